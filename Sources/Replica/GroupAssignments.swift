@@ -158,7 +158,7 @@ struct GroupAssignments {
     if index < pending.count, pending[index].offset == offset {
       if pending[index].edge == nil { pending[index].edge = edge }
     } else if offset > scanned, !doneAhead.contains(offset) {
-      pending.insert(Pending(offset: offset, bytes: 0, edge: edge), at: index)
+      pending.insert(Pending(offset: offset, bytes: 0, edge: edge, wasReassigned: reassignedAhead.remove(offset) != nil), at: index)
     }
   }
 
@@ -270,9 +270,14 @@ struct GroupAssignments {
 
   /// Decides on the claim of a session that has the message in progress. The message may come from an earlier edge, which failed after the session
   /// was saved and before the group was informed. The session keeps the message unless another member has received it since.
-  mutating func claim(_ offset: Offset, by session: UInt64, at edge: EdgeReactorID) -> ClaimResult {
+  ///
+  /// `owner` is the session that has the message according to the log. It decides, because this leader may not have seen that claim.
+  mutating func claim(_ offset: Offset, by session: UInt64, at edge: EdgeReactorID, owner: UInt64? = nil) -> ClaimResult {
     let index = pendingIndex(of: offset)
-    if index < pending.count, pending[index].offset == offset {
+    if let owner {
+      acknowledge([offset])
+      return owner == session ? .granted : .refused
+    } else if index < pending.count, pending[index].offset == offset {
       guard pending[index].edge == nil || pending[index].edge == edge || !pending[index].wasReassigned else { return .undecided }
       if pending[index].wasReassigned { reassigned.insert(offset, session) }
     } else if let owner = reassigned[offset], owner != session {

@@ -47,9 +47,9 @@ extension ShardReplica {
       answer(requester, nil, into: &output)
     case .claim(let session, let offsets):
       // A group that does not exist has no other members.
-      guard state.groups[name] != nil else { return answer(requester, nil, into: &output) }
+      guard let progress = state.groups[name] else { return answer(requester, nil, into: &output) }
       let index = groups.entry(name)
-      var claims = offsets.map { groups[index].assignments.claim($0, by: session, at: sender.edge) }
+      var claims = offsets.map { groups[index].assignments.claim($0, by: session, at: sender.edge, owner: progress.owner(of: $0)) }
       if settings.faults.contains(.claimsGranted) { claims.removeAll() }
       if claims.contains(.refused) { return answer(requester, .sessionLost, into: &output) }
       if claims.contains(.undecided) { return answer(requester, .unknownOutcome, into: &output) }

@@ -15,6 +15,12 @@ public struct GroupProgress: Sendable, Hashable {
   /// The sessions that have received messages with QoS 2, sorted by offset.
   public internal(set) var claims: [GroupClaim] = []
 
+  /// The session that has claimed the message at `offset`. O(log claims).
+  public func owner(of offset: Offset) -> UInt64? {
+    let index = claims.lowerBound { $0.offset < offset }
+    return index < claims.count && claims[index].offset == offset ? claims[index].session : nil
+  }
+
   /// Whether the message at `offset` needs no further delivery. O(log ranges).
   public func isDone(_ offset: Offset) -> Bool {
     if offset <= cursor { return true }
@@ -91,10 +97,7 @@ public struct GroupTable {
 
 extension GroupProgress {
   fileprivate mutating func claim(_ offsets: [Offset], by session: UInt64) -> Bool {
-    for offset in offsets {
-      let index = claims.lowerBound { $0.offset < offset }
-      if index < claims.count, claims[index].offset == offset, claims[index].session != session { return false }
-    }
+    guard offsets.allSatisfy({ owner(of: $0) ?? session == session }) else { return false }
     for offset in offsets {
       let index = claims.lowerBound { $0.offset < offset }
       if index == claims.count || claims[index].offset != offset { claims.insert(GroupClaim(offset: offset, session: session), at: index) }

@@ -10,6 +10,23 @@ import Testing
     GroupMembership(opening: opening, members: members, credit: credit, holding: holding.map { Offset($0) })
   }
 
+  @Test("A session keeps the message that it has claimed, also if a session that lost it claims it afterwards", arguments: [false, true])
+  func lateClaim(byNewLeader: Bool) {
+    var assignments = GroupAssignments()
+    let (message, first, second) = (Offset(5), EdgeReactorID(1), EdgeReactorID(2))
+    assignments.join(first, GroupMembership(opening: 1, members: 1, credit: 9, holding: [message]))
+    assignments.release(first, opening: 1, [message])
+    var owner: UInt64?
+    if byNewLeader {
+      owner = 20
+    } else {
+      assignments.join(second, GroupMembership(opening: 2, members: 1, credit: 9, holding: [message]))
+      #expect(assignments.claim(message, by: 20, at: second) == .granted)
+    }
+    #expect(assignments.claim(message, by: 10, at: first, owner: owner) == .refused)
+    #expect(assignments.claim(message, by: 20, at: second, owner: owner) == .granted)
+  }
+
   @Test("Edges take turns, in proportion to the number of their members")
   func turns() {
     let leader = Leader()
