@@ -16,7 +16,7 @@ struct Erasure: ~Copyable {
   var pausedUntil = Instant.zero
   /// As the leader: when the last command, or an entry after it, was written.
   var requestedAt: Instant?
-  /// As the leader: the number of entries to write after the command, see `entriesAfterCommand`.
+  /// The number of entries to write after the command, see `entriesAfterCommand`. Followers know it too, because the leader can change.
   var remainingEntries = 0
 
   /// The journal may need all entries after the older snapshot when it is opened.
@@ -48,12 +48,10 @@ extension ShardReplica {
       appendNonMessage(.noOp, body: ByteBuffer(), [], wall: wall, into: &output)
     }
     guard let waiting = state.deletions.waiting, erasure.range == nil, group.offsetOnAllMembers >= waiting.last else { return }
-    let size = Double(waiting.count) * Double(log.retainedBytes) / Double(max(1, log.next.value - log.first.value))
-    let isLarge = size >= Double(max(settings.smallestErasure, log.retainedBytes / 8, snapshots.lastSize))
+    let isLarge = waiting.bytes >= max(settings.smallestErasure, log.retainedBytes / 8, snapshots.lastSize)
     guard isLarge || wall.milliseconds - waiting.since.milliseconds >= settings.eraseAfter.milliseconds else { return }
     erasure.requestedAt = clock
-    erasure.remainingEntries = ShardReplica.entriesAfterCommand
-    commandBatch.add(.eraseDeleted(upTo: waiting.last), nil)
+    commandBatch.add(.eraseDeleted(upTo: waiting.last, bytes: waiting.bytes), nil)
     appendCommands(wall: wall, into: &output)
   }
 
@@ -66,6 +64,7 @@ extension ShardReplica {
       let first = isNext ? min(erasable.lowerBound, erasure.range?.lowerBound ?? erasable.lowerBound) : Offset(1)
       erasure.range = first...erasable.upperBound
       erasure.commands = deletions.commands
+      erasure.remainingEntries = ShardReplica.entriesAfterCommand
     }
     guard let range = erasure.range, !erasure.isReading, clock >= erasure.pausedUntil else { return }
     log.closeActiveSegment(ifStartsBy: range.upperBound, into: &output.disk)

@@ -11,8 +11,8 @@ public struct Deletions: Hashable, Sendable {
     public var first: Offset
     /// The newest deletion.
     public var last: Offset
-    /// The number of deleted messages.
-    public var count: UInt64
+    /// The size of the deleted messages.
+    public var bytes: UInt64
     /// The time of the oldest deletion.
     public var since: WallTime
   }
@@ -27,17 +27,17 @@ public struct Deletions: Hashable, Sendable {
   init() {}
 
   /// Adds deleted messages, which are all after `start`. `offset` is the deletion itself.
-  mutating func add(count: UInt32, after start: Offset, at offset: Offset, _ time: WallTime) {
-    let known = waiting ?? Waiting(first: start.next, last: offset, count: 0, since: time)
-    waiting = Waiting(first: min(known.first, start.next), last: offset, count: known.count + UInt64(count), since: known.since)
+  mutating func add(bytes: UInt64, after start: Offset, at offset: Offset, _ time: WallTime) {
+    let known = waiting ?? Waiting(first: start.next, last: offset, bytes: 0, since: time)
+    waiting = Waiting(first: min(known.first, start.next), last: offset, bytes: known.bytes &+ bytes, since: known.since)
   }
 
-  mutating func allowErasing(upTo offset: Offset, at time: WallTime) {
-    guard let known = waiting, known.first <= offset else { return }
+  mutating func allowErasing(upTo offset: Offset, bytes: UInt64, at time: WallTime) {
+    guard let known = waiting, known.first <= offset, offset > erasable?.upperBound ?? .zero else { return }
     commands += 1
     erasable = known.first...offset
     // Messages were deleted since the leader wrote the command. The next command includes them.
-    waiting = known.last > offset ? Waiting(first: known.first, last: known.last, count: 0, since: time) : nil
+    waiting = known.last > offset ? Waiting(first: known.first, last: known.last, bytes: known.bytes - min(bytes, known.bytes), since: time) : nil
   }
 }
 

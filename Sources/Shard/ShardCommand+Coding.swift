@@ -49,9 +49,10 @@ extension ShardCommand {
     case .forgetTopics(let first):
       buffer.append(Kind.forgetTopics.rawValue)
       buffer.append(littleEndian: first.value)
-    case .eraseDeleted(let offset):
+    case .eraseDeleted(let offset, let bytes):
       buffer.append(Kind.eraseDeleted.rawValue)
       buffer.append(littleEndian: offset.value)
+      buffer.append(littleEndian: bytes)
     case .session(let change):
       buffer.append(Kind.session.rawValue)
       buffer.append(lengthPrefixed: change)
@@ -114,7 +115,7 @@ extension ShardCommand {
     case .forgetTopics:
       return .forgetTopics(before: Offset(try reader.u64()))
     case .eraseDeleted:
-      return .eraseDeleted(upTo: Offset(try reader.u64()))
+      return .eraseDeleted(upTo: Offset(try reader.u64()), bytes: try reader.u64())
     case .session:
       return .session(try reader.lengthPrefixedSessionChange())
     case .openGroup:

@@ -12,7 +12,7 @@ public enum ShardCommand: Sendable, Hashable {
   /// Each command examines only some of the topics.
   case forgetTopics(before: Offset)
   /// Allows all replicas to erase deleted messages up to this offset from their disks.
-  case eraseDeleted(upTo: Offset)
+  case eraseDeleted(upTo: Offset, bytes: UInt64)
   case session(SessionChange)
   /// Creates the group, starting after this entry, if it does not exist.
   case openGroup(GroupName)

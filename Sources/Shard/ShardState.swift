@@ -90,10 +90,10 @@ public struct ShardState {
       isReleased = wasNeeded && !stream.isStillNeeded
     }
     if change.deletesMessages {
-      deletions.add(count: head?.count ?? 0, after: start, at: offset, record.time)
+      deletions.add(bytes: head?.bytes ?? 0, after: start, at: offset, record.time)
       topics.delete(record.topic)
     } else if isReleased {
-      deletions.add(count: 0, after: .zero, at: offset, record.time)
+      deletions.add(bytes: 0, after: .zero, at: offset, record.time)
     }
   }
 
@@ -130,8 +130,8 @@ public struct ShardState {
       sweepAt = topics.forget(
         before: first, from: sweepAt, limit: ShardCommand.topicsPerSweep, newest: &forgottenUpTo)
       return .done
-    case .eraseDeleted(let offset):
-      deletions.allowErasing(upTo: offset, at: time)
+    case .eraseDeleted(let offset, let bytes):
+      deletions.allowErasing(upTo: offset, bytes: bytes, at: time)
       return .done
     case .openGroup(let group):
       return groups.open(group, at: applied.next, time)

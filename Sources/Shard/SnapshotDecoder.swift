@@ -81,8 +81,8 @@ public struct SnapshotDecoder: ~Copyable {
         throw ShardStateError.malformedSnapshot("runs of non-message entries out of order")
       }
       state.nonMessages = plain
-    case .topic:
-      try readTopic(&reader)
+    case .topic, .topicWithoutSize:
+      try readTopic(&reader, hasSize: tag == .topic)
     case .closed:
       let topic = try reader.copiedField()
       guard topic.withUnsafeBytes({ state.topics.restoreClosed($0) }) else { throw ShardStateError.malformedSnapshot("invalid closed topic") }
@@ -91,7 +91,7 @@ public struct SnapshotDecoder: ~Copyable {
       guard state.streams.restore(topic, try DurableStream(&reader)) else { throw ShardStateError.malformedSnapshot("duplicate stream") }
     case .deletions:
       let waiting = Deletions.Waiting(
-        first: Offset(try reader.u64()), last: Offset(try reader.u64()), count: try reader.u64(), since: try reader.time())
+        first: Offset(try reader.u64()), last: Offset(try reader.u64()), bytes: try reader.u64(), since: try reader.time())
       let (first, last) = (Offset(try reader.u64()), Offset(try reader.u64()))
       guard waiting.first <= waiting.last, first <= last, max(waiting.last, last) <= state.applied else {
         throw ShardStateError.malformedSnapshot("invalid deletions")
@@ -135,10 +135,11 @@ public struct SnapshotDecoder: ~Copyable {
     }
   }
 
-  private mutating func readTopic(_ reader: inout FieldReader<FormatError>) throws {
+  private mutating func readTopic(_ reader: inout FieldReader<FormatError>, hasSize: Bool) throws {
     let topic = try reader.field()
     let newest = Offset(try reader.u64())
     let count = try reader.u32()
+    let bytes = hasSize ? try reader.u64() : UInt64(count) * UInt64(RecordLayout.headerSize)
     var retained: Bytes?
     if !reader.isAtEnd {
       let record = Bytes(copying: reader.bytes.extracting(try reader.skip(reader.remaining)))
@@ -149,7 +150,7 @@ public struct SnapshotDecoder: ~Copyable {
       retained = record
     }
     let isNew = reader.bytes.extracting(topic).withUnsafeBytes { name in
-      state.topics.restore(name, newest: newest, count: count, retained: retained)
+      state.topics.restore(name, TopicHeads.Head(newest: newest, count: count, bytes: bytes), retained: retained)
     }
     guard isNew else { throw ShardStateError.malformedSnapshot("duplicate topic") }
   }

@@ -127,7 +127,7 @@ public struct SnapshotEncoder {
     guard deletions != Deletions() else { return }
     SnapshotEncoder.writeItem(.deletions, into: &buffer) { buffer in
       let waiting = deletions.waiting
-      for number in [waiting?.first.value ?? 0, waiting?.last.value ?? 0, waiting?.count ?? 0] { buffer.append(littleEndian: number) }
+      for number in [waiting?.first.value ?? 0, waiting?.last.value ?? 0, waiting?.bytes ?? 0] { buffer.append(littleEndian: number) }
       buffer.append(littleEndian: waiting?.since.milliseconds ?? 0)
       buffer.append(littleEndian: deletions.erasable?.lowerBound.value ?? 0)
       buffer.append(littleEndian: deletions.erasable?.upperBound.value ?? 0)
@@ -141,6 +141,7 @@ public struct SnapshotEncoder {
       state.topics.withTopic(at: index) { buffer.append(field: $0) }
       buffer.append(littleEndian: head.newest.value)
       buffer.append(littleEndian: head.count)
+      buffer.append(littleEndian: head.bytes)
       if let retained = state.topics.retainedValue(at: index) { buffer.append(retained) }
     }
     guard head.isClosed else { return }

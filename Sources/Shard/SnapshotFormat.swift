@@ -4,7 +4,7 @@ internal import Core
 ///
 /// ```
 /// header       u16 version, u64 applied, i64 time, u64 messages, u64 sweep, u64 forgotten
-/// topic        name, u64 newest, u32 count, the record of the current value if there is one
+/// topic        name, u64 newest, u32 count, u64 bytes, the record of the current value if there is one; old snapshots lack the bytes
 /// closed       the name of a closed topic; after the topic
 /// stream       topic, see DurableStream+Coding
 /// key          name, u64 offset, i64 time; oldest first
@@ -14,7 +14,7 @@ internal import Core
 /// nonMessages  u64 known after, u32 count, then u64 first and u64 last each; missing in old snapshots
 /// group        name, filter, u64 cursor, u16 count, then u64 first and u64 last each; i64 created, i64 updated; then, if not empty,
 ///              u32 expiry, and u64 offset and u64 session of each claim
-/// deletions    u64 first, last and count, i64 since of the waiting ones; u64 first and last of the erasable ones; u64 commands; only if any
+/// deletions    u64 first, last and bytes, i64 since of the waiting ones; u64 first and last of the erasable ones; u64 commands; only if any
 /// end          u64 topics, u64 keys, u64 consumers
 /// ```
 enum SnapshotFormat {
@@ -25,7 +25,7 @@ enum SnapshotFormat {
 
   enum Tag: UInt8 {
     case header = 1
-    case topic = 2
+    case topicWithoutSize = 2
     case key = 3
     case consumer = 4
     case end = 5
@@ -35,6 +35,7 @@ enum SnapshotFormat {
     case closed = 9
     case stream = 10
     case deletions = 11
+    case topic = 12
     case group = 16
   }
 }

@@ -1,11 +1,13 @@
 public import Core
 
-/// What a shard stores for each topic: the newest offset, the number of messages, the current value, and whether it is closed.
+/// What a shard stores for each topic: the newest offset, the number and size of its messages, the current value, and whether it is closed.
 ///
-/// Each topic uses about 60 bytes and its name.
+/// Each topic uses about 70 bytes and its name.
 public struct TopicHeads {
   public struct Head {
     public internal(set) var newest: Offset
+    /// The size of all its records, including those that retention has deleted.
+    var bytes: UInt64
     /// The number of messages, and in the highest bit whether the topic is closed.
     private var bits: UInt32
     /// The index in `retained` plus one, or 0 if there is no current value.
@@ -14,8 +16,9 @@ public struct TopicHeads {
     private static let closedBit: UInt32 = 1 << 31
     static let maximumCount = closedBit - 1
 
-    init(newest: Offset, count: UInt32) {
+    init(newest: Offset, count: UInt32, bytes: UInt64) {
       self.newest = newest
+      self.bytes = bytes
       bits = min(count, Head.maximumCount)
     }
 
@@ -23,7 +26,12 @@ public struct TopicHeads {
     public var count: UInt32 { bits & Head.maximumCount }
     public var isClosed: Bool { bits & Head.closedBit != 0 }
 
-    mutating func countMessage() { if count < Head.maximumCount { bits += 1 } }
+    mutating func add(_ record: RecordView) {
+      newest = record.offset
+      bytes &+= UInt64(record.length)
+      if count < Head.maximumCount { bits += 1 }
+    }
+
     mutating func close() { bits |= Head.closedBit }
   }
 
@@ -70,9 +78,8 @@ public struct TopicHeads {
   public func areClosed(_ filters: [Filter]) -> Bool { closedCount > 0 && filters.allSatisfy { isClosed($0) } }
 
   mutating func apply(_ record: RecordView) {
-    let index = table.insert(record.topic, default: Head(newest: .zero, count: 0)).index
-    table[at: index].newest = record.offset
-    table[at: index].countMessage()
+    let index = table.insert(record.topic, default: Head(newest: .zero, count: 0, bytes: 0)).index
+    table[at: index].add(record)
     let flags = record.flags
     if flags.isDisjoint(with: [.retain, .clear, .close]) { return }
     if flags.contains(.close) { close(at: index) }
@@ -93,8 +100,8 @@ public struct TopicHeads {
   }
 
   /// Restores a topic from a snapshot. Returns false if the topic exists already.
-  mutating func restore(_ topic: UnsafeRawBufferPointer, newest: Offset, count: UInt32, retained: Bytes?) -> Bool {
-    let (index, inserted) = table.insert(topic, default: Head(newest: newest, count: count))
+  mutating func restore(_ topic: UnsafeRawBufferPointer, _ head: Head, retained: Bytes?) -> Bool {
+    let (index, inserted) = table.insert(topic, default: head)
     if let retained { setRetained(retained, at: index) }
     return inserted
   }

@@ -1,5 +1,6 @@
 """Disk space of deleted messages, on real disks."""
 
+import contextlib
 import pathlib
 import shutil
 import subprocess
@@ -11,13 +12,20 @@ from harness.node import BINARY, until
 TEXT = b"secret-of-ann-" * 40
 
 
+def read_logs(broker, read):
+    """Applies `read` to all log files of a broker. Starts again if the broker replaces one meanwhile."""
+    while True:
+        with contextlib.suppress(FileNotFoundError):
+            return [read(path) for path in pathlib.Path(broker.data).glob("shards/*/*.log")]
+
+
 def size(broker):
     """Returns the size of a broker's log files in bytes."""
-    return sum(path.stat().st_size for path in pathlib.Path(broker.data).glob("shards/*/*.log"))
+    return sum(read_logs(broker, lambda path: path.stat().st_size))
 
 
 def contains(broker, text):
-    return any(text in path.read_bytes() for path in pathlib.Path(broker.data).glob("shards/*/*.log"))
+    return any(read_logs(broker, lambda path: text in path.read_bytes()))
 
 
 class DeletionTests(unittest.TestCase):
@@ -54,3 +62,16 @@ class DeletionTests(unittest.TestCase):
             until(lambda: edge.status()["cluster"]["state"] != "unavailable", 30, "a majority of two brokers")
             until(lambda: cluster.read_all("kept/#") == kept, 20, "all messages to be readable")
             edge.publish("kept/new", "works")
+
+    def test_new_leader(self):
+        """Deleted messages also leave the disks if their shards get new leaders directly after the deletion, and nothing more is published"""
+        with Cluster(brokers=3, edges=1) as cluster:
+            edge = cluster.edges[0]
+            for number in range(12):
+                for _ in range(2):
+                    edge.publish(f"users/ann/{number}", TEXT * 1000)
+            subprocess.run([str(BINARY), "delete", "users/ann/#", "--url", edge.url], check=True, capture_output=True, timeout=60)
+            # The first snapshot of a shard shows that its leader has begun.
+            until(lambda: len(list(pathlib.Path(cluster.brokers[0].data).glob("shards/*/*.snapshot"))) >= 6, 30, "the erasing to begin")
+            self.assertEqual(edge.request("POST", "/v1/cluster/nodes/broker-1/drain")[0] // 100, 2)
+            until(lambda: not any(contains(broker, TEXT) for broker in cluster.brokers), 60, "no file to contain the deleted text")

@@ -66,4 +66,21 @@ import Testing
     try harness.reopen()
     #expect(harness.facts.contains { if case .damaged(let reason) = $0 { reason.contains("was erased") } else { false } })
   }
+
+  @Test("A few large messages among many small ones leave the disk within a minute, also after an earlier deletion")
+  func largeMessages() throws {
+    let harness = try Harness { $0.smallestErasure = 15_000 }
+    harness.publish((0..<300).map { Draft("kept", "\($0)") })
+    for topic in ["first", "second"] { harness.publish([Draft(topic, String(repeating: ".", count: 20_000))]) }
+    harness.settle()
+    for topic in ["first", "second"] {
+      let before = harness.replica.status.bytes
+      delete(topic, harness)
+      for _ in 0..<60 {
+        harness.tick(after: 1000)
+        harness.settle()
+      }
+      #expect(harness.replica.status.bytes < before - 19_000, "\(topic)")
+    }
+  }
 }
