@@ -77,7 +77,8 @@ extension RaftGroup {
 
   private func isCaughtUp(_ node: NodeID) -> Bool {
     guard let index = index(of: node) else { return false }
-    return followers[index].match.value + settings.promotionLagEntries >= log.last.value && followers[index].match > .zero
+    let match = followers[index].match
+    return match.value + settings.promotionLagEntries >= log.last.value && match > erasedUpTo
   }
 
   private mutating func append(_ membership: Membership, into output: inout RaftOutput) {

@@ -9,7 +9,7 @@ extension RaftGroup {
       let next = followers[index].next
       guard next <= log.last || isProbe else { return }
       let previous = Offset(next.value - 1)
-      let needsState = hasErasedEntries && previous == .zero && !followers[index].hasSnapshot
+      let needsState = erasedUpTo > .zero && previous == .zero && !followers[index].hasSnapshot
       guard !needsState, let previousTerm = log.term(at: previous) else { return beginSnapshot(index, into: &output) }
       var entries = Bytes()
       var last = previous

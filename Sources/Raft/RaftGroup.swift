@@ -85,8 +85,9 @@ public struct RaftGroup: ~Copyable {
   /// The newest dispute. It is kept after its term, so that the replica does not vote for that leader.
   var dispute: Dispute?
 
-  /// Whether entries of the log were erased. A member without a log then needs a snapshot, even if the log begins with its first entry.
-  public var hasErasedEntries = false
+  /// Entries up to this offset may have been erased. A member without a log then needs a snapshot, even if the log begins with its first entry.
+  /// A learner that lacks such entries may have to start over, so it does not become a voter.
+  public var erasedUpTo = Offset.zero
   /// As a leader: the other members, in ascending order.
   var followers: [FollowerProgress] = []
   /// The first entry of this leader. Once it is committed, all committed entries of earlier leaders are known.

@@ -176,7 +176,7 @@ public struct ShardReplica: ~Copyable {
     log.tick(at: now, into: &output.disk)
     if failure == nil {
       group.wallTime = wall
-      group.hasErasedEntries = state.deletions.commands > 0
+      group.erasedUpTo = state.deletions.erasable?.upperBound ?? .zero
       group.mayLead = isTimeUsable || isOnlyReplica
       if repair == nil { group.tick(at: now, into: &consensus) } else { requestRepair(at: now, into: &output) }
       promoteLearners(into: &output)

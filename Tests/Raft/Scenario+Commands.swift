@@ -36,6 +36,7 @@ extension Scenario {
     case "members": try changeMembers(words)
     case "transfer": try transfer(words)
     case "snapshot": try takeSnapshot(words)
+    case "erase": nodes[try node(words.first)].machine.erasedUpTo = Offset(UInt64(try number(words.last)))
     case "status": for index in nodes.indices { record("\(index + 1) \(nodes[index].traceText)") }
     case "network": for envelope in network { record("\(envelope.from + 1)→\(envelope.to + 1) \(envelope.message.traceText)") }
     case "lease": try reportLease(words)
