@@ -149,7 +149,7 @@ let testTargets: [Target] =
     tests("Sessions", ["Sessions", "MQTT", "Feeds"]),
     tests("Gossip", ["Gossip"]),
     tests("Sealing", ["Sealing", "Gossip"]),
-    tests("TLS", ["TLS", "Sealing"]),
+    tests("TLS", ["TLS", "Sealing", "COpenSSL"]),
     tests("Placement", ["Placement"]),
     tests("Journal", ["Journal"]),
     tests("GroupLogs", ["GroupLogs", "Journal"]),

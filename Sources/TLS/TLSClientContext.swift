@@ -3,7 +3,7 @@ public import Core
 
 /// What a client needs: the authorities that it trusts. All its connections can use the same context.
 public final class TLSClientContext: @unchecked Sendable {
-  private let settings: OpaquePointer
+  let settings: OpaquePointer
 
   /// Trusts the certificates in `authorities`, a PEM file, or the system's if it is nil. `certificate` identifies the client.
   public init(trusting authorities: Bytes?, certificate: TLSCertificate? = nil) throws(TLSError) {

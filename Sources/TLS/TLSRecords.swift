@@ -4,11 +4,19 @@ public import Core
 /// The encrypted bytes of the current call. All connections of one event loop use the same object, so an idle connection has no buffers.
 public final class TLSRecords {
   /// Received bytes that OpenSSL has not taken yet. Empty between calls.
-  private var input = UnsafeRawBufferPointer(start: nil, count: 0)
+  private(set) var input = UnsafeRawBufferPointer(start: nil, count: 0)
   /// Encrypted bytes for the peer. The caller sends and removes them after each call.
   public var output = ByteBuffer()
+  private var ciphers = [RecordCipher?](repeating: nil, count: CipherSuite.allCases.count)
 
   public init() {}
+
+  func cipher(_ suite: CipherSuite) -> RecordCipher {
+    if let known = ciphers[suite.rawValue] { return known }
+    let new = RecordCipher(suite)
+    ciphers[suite.rawValue] = new
+    return new
+  }
 
   /// Offers `bytes` to OpenSSL while `body` runs.
   func offer<R>(_ bytes: UnsafeRawBufferPointer, _ body: () -> R) -> R {

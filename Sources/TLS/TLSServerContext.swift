@@ -31,10 +31,11 @@ public final class TLSServerContext: @unchecked Sendable {
 
   deinit { for identity in identities { SSL_CTX_free(identity.settings) } }
 
-  /// A new connection of OpenSSL, an `SSL`.
-  func makeConnection() -> OpaquePointer {
+  /// A new connection of OpenSSL, an `SSL`, which passes its secrets to `layer`. OpenSSL does not keep the layer alive.
+  func makeConnection(for layer: RecordLayer) -> OpaquePointer {
     guard let connection = SSL_new(identities[0].settings) else { preconditionFailure("OpenSSL has no memory for a connection") }
     SSL_set_accept_state(connection)
+    SSL_set_ex_data(connection, 0, Unmanaged.passUnretained(layer).toOpaque())
     return connection
   }
 
@@ -54,6 +55,9 @@ public final class TLSServerContext: @unchecked Sendable {
     tidings_ssl_ctx_set_session_cache_mode(settings, Int(SSL_SESS_CACHE_OFF))
     tidings_ssl_ctx_set_server_name_callback(settings, { TLSServerContext.of($2).chooseCertificate($0) }, context)
     SSL_CTX_set_alpn_select_cb(settings, { TLSServerContext.of($5).chooseProtocol($1, $2, $3, $4) }, context)
+    SSL_CTX_set_keylog_callback(settings) { connection, line in
+      if let line, let layer = SSL_get_ex_data(connection, 0) { Unmanaged<RecordLayer>.fromOpaque(layer).takeUnretainedValue().storeSecret(line) }
+    }
     SSL_CTX_set_tlsext_ticket_key_evp_cb(settings) { connection, name, vector, cipher, code, isNew in
       let context = SSL_CTX_get_ex_data(SSL_get_SSL_CTX(connection), 0)
       // With TLS 1.3, a client uses each ticket once (RFC 8446, appendix C.4). Without a new one, only every other connection would resume.
@@ -148,7 +152,9 @@ enum TLSSettings {
     precondition(tidings_ssl_ctx_set_minimum_version(settings, TLS1_2_VERSION) == 1, "OpenSSL does not support TLS 1.2")
     // Without a forward-secret key exchange, a stolen private key would reveal recorded traffic.
     precondition(SSL_CTX_set_cipher_list(settings, "ECDHE+AESGCM:ECDHE+CHACHA20") == 1, "OpenSSL does not support the required ciphers")
-    // X25519 is the fastest, and its keys use 2.6 KB less memory for each connection than those of P-256.
+    let suites = "TLS_AES_256_GCM_SHA384:TLS_CHACHA20_POLY1305_SHA256:TLS_AES_128_GCM_SHA256"
+    precondition(SSL_CTX_set_ciphersuites(settings, suites) == 1, "OpenSSL does not support the required ciphers")
+    // X25519 is the fastest.
     precondition(tidings_ssl_ctx_set_groups(settings, "X25519:P-256:P-384") == 1, "OpenSSL does not support the required key exchanges")
     // An idle connection has no buffers. The bytes of a repeated write can be at another address.
     tidings_ssl_ctx_set_mode(settings, Int(SSL_MODE_RELEASE_BUFFERS) | Int(SSL_MODE_ACCEPT_MOVING_WRITE_BUFFER))

@@ -6,7 +6,7 @@ import Testing
 @testable import TLS
 
 /// A client and a server that exchange encrypted bytes in memory.
-private final class Pair {
+final class Pair {
   let client: TLSConnection
   let server: TLSConnection
   let clientRecords = TLSRecords()
@@ -18,10 +18,12 @@ private final class Pair {
 
   init(
     _ context: TLSServerContext, trusting authority: CertificateAuthority, connectingTo name: String = "localhost",
-    with certificate: TLSCertificate? = nil
+    with certificate: TLSCertificate? = nil, configure: (OpaquePointer) -> Void = { _ in }
   ) throws {
     server = TLSConnection(context, serverRecords)
-    client = TLSConnection(try TLSClientContext(trusting: authority.certificateText, certificate: certificate), to: name, clientRecords)
+    let clientContext = try TLSClientContext(trusting: authority.certificateText, certificate: certificate)
+    configure(clientContext.settings)
+    client = TLSConnection(clientContext, to: name, clientRecords)
   }
 
   /// Passes on the bytes, in pieces of `size`, until neither side has more.
@@ -33,7 +35,7 @@ private final class Pair {
     }
   }
 
-  private static func move(
+  static func move(
     _ records: TLSRecords, to connection: TLSConnection, _ size: Int, _ received: inout [UInt8]
   ) -> TLSConnection.Input {
     var bytes = records.output.withUnsafeBytes { [UInt8]($0) }[...]
