@@ -25,6 +25,9 @@ public struct Identity: Hashable, Sendable {
 
   public var isSignedIn: Bool { user != nil || isFromToken }
 
+  /// Compares the bytes of the names, because strings can be equal with different characters.
+  public func isSameUser(as other: Identity) -> Bool { isSignedIn == other.isSignedIn && user.map { Bytes($0) } == other.user.map { Bytes($0) } }
+
   /// The value of a variable in a filter: `user`, or a claim with exactly one value.
   func value(of name: String) -> String? {
     if name == "user" { return user }

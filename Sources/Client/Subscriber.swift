@@ -130,6 +130,10 @@ public final class Subscriber {
     do throws(ClientError) {
       if type.elementsEqual("tidings.gap".utf8) {
         try sink.writeGap(data)
+      } else if type.elementsEqual("tidings.revoked".utf8) {
+        sink.showNotice("you may no longer read these topics, the others continue: \(String(decoding: data, as: UTF8.self))")
+      } else if type.elementsEqual("tidings.auth-expires".utf8) {
+        sink.showNotice("your token or certificate expires within a minute, which ends this subscription")
       } else if hasTopicClosed {
         try sink.writeClosed(data)
       } else {

@@ -106,6 +106,9 @@ public final class EdgeReactor {
   /// The result of `NodeServices.check`.
   public func credentialsChecked(_ number: UInt32, _ result: CredentialResult) { access.credentialsChecked(number, result) }
 
+  /// A client has shown both tokens. Its event streams with the old one continue with the new one.
+  public func replaceToken(_ old: Bytes, by new: Bytes) { access.replaceToken(old, by: new) }
+
   // MARK: Events
 
   public func socketReady(_ token: PollToken, _ events: SocketEvents) {

@@ -112,6 +112,25 @@ extension LogReader {
   }
 }
 
+extension LogReader.SubscriptionCursor {
+  /// Returns the cursor without these filters, or nil if none are left.
+  public func removing(_ removed: [Filter]) -> Self? {
+    var cursor = self
+    cursor.filters.removeAll { removed.contains($0) }
+    guard !cursor.filters.isEmpty else { return nil }
+    for index in cursor.shardCursors.indices { cursor.shardCursors[index].filters.removeAll { removed.contains($0) } }
+    cursor.removeEmptyShards()
+    return cursor
+  }
+
+  private mutating func removeEmptyShards() {
+    for index in shardCursors.indices.reversed() where shardCursors[index].filters.isEmpty {
+      shardCursors.remove(at: index)
+      startOffsets.remove(at: index)
+    }
+  }
+}
+
 /// The durable consumer that a client reads as.
 public struct ConsumerBinding {
   public var name: String

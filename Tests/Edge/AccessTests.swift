@@ -429,7 +429,7 @@ struct MQTTAccessTests {
     #expect(wills == [end == .revoked ? .discard : .publish])
   }
 
-  @Test("When its rule is removed, a client is disconnected, and its session continues without those topics")
+  @Test("When its rule is removed, a client is told and loses only those topics, also in its stored session")
   func revocation() throws {
     let fixture = try AccessFixture()
     let harness = fixture.harness
@@ -440,8 +440,9 @@ struct MQTTAccessTests {
     try fixture.setRules("anyone subscribe news/#")
     harness.publish("orders/1", "secret")
     let last = first.packets()
-    #expect(last.first?[0] == 0xe0 && last.first?[2] == notAuthorized)
+    #expect(last == [RawMQTTClient.publish("$tidings/revoked", #"{"topics":["orders/#"]}"#)])
     harness.publish("news/1", "public")
+    #expect(first.packets().map { String(decoding: $0.suffix(6), as: UTF8.self) } == ["public"])
     let second = try RawMQTTClient(harness, "r", user: "", password: token, isClean: false, expiry: 100)
     let packets = second.packets().map { String(decoding: $0, as: UTF8.self) }
     #expect(packets.contains { $0.contains("public") } && !packets.contains { $0.contains("secret") })

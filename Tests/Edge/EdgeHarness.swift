@@ -178,6 +178,7 @@ final class FakeNodeServices: NodeServices {
 
   func status(for page: ResponseTicket) { requests.append(page) }
   func metrics(for page: ResponseTicket) { requests.append(page) }
+  func replaceToken(_ old: Bytes, by new: Bytes) { edge?.replaceToken(old, by: new) }
 
   private(set) var maintenanceWaits: [TimeSpan] = []
   func maintenanceReadiness(for page: ResponseTicket, within wait: TimeSpan) {

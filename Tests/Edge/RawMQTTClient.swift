@@ -17,12 +17,13 @@ struct RawMQTTClient {
 
   /// Connects with a user name and a password. `expiry` is that of the session, in seconds; `will` is the topic of a will message.
   init(
-    _ harness: EdgeHarness, _ name: String, user: String?, password: String?, isClean: Bool = true, expiry: UInt8 = 0, will: String? = nil
+    _ harness: EdgeHarness, _ name: String, user: String?, password: String?, isClean: Bool = true, expiry: UInt8 = 0, will: String? = nil,
+    properties more: [UInt8] = []
   ) throws {
     self.harness = harness
     client = try harness.connect(speaking: ListenerProtocol.mqtt)
     let flags: UInt8 = (isClean ? 2 : 0) | (user == nil ? 0 : 0x80) | (password == nil ? 0 : 0x40) | (will == nil ? 0 : 4)
-    let properties: [UInt8] = expiry == 0 ? [0] : [5, 0x11, 0, 0, 0, expiry]
+    let properties: [UInt8] = RawMQTTClient.withLength((expiry == 0 ? [] : [0x11, 0, 0, 0, expiry]) + more)
     let message = will.map { [0] + RawMQTTClient.text($0) + RawMQTTClient.text("gone") } ?? []
     let credentials = [user, password].compactMap { $0.map(RawMQTTClient.text) }.flatMap(\.self)
     client.send(
@@ -58,8 +59,10 @@ struct RawMQTTClient {
     return packets()
   }
 
-  static func packet(_ first: UInt8, _ body: [UInt8]) -> [UInt8] {
-    var bytes = [first]
+  static func packet(_ first: UInt8, _ body: [UInt8]) -> [UInt8] { [first] + withLength(body) }
+
+  static func withLength(_ body: [UInt8]) -> [UInt8] {
+    var bytes: [UInt8] = []
     var rest = body.count
     while rest > 127 {
       bytes.append(UInt8(rest & 127) | 128)

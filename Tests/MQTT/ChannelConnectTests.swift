@@ -118,7 +118,7 @@ import Testing
     #expect(scene.connectResponse == ChannelResponse(expected))
   }
 
-  @Test("[MQTT-4.12.0-1] Enhanced authentication is refused with 0x8C")
+  @Test("[MQTT-4.12.0-1] An unknown authentication method is refused with 0x8C")
   func authentication() {
     let (_, said) = sendConnect(.v5) {
       $0.properties.authenticationMethod = Bytes("SCRAM")

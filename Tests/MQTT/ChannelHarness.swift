@@ -212,6 +212,7 @@ final class ChannelHarness {
     case .received(let token): return "received \(token)"
     case .resend(let token, let identifier, let qos): return "resend \(token) qos \(qos.rawValue) id \(identifier)"
     case .dropped(let reason, let text): return "dropped \(reason.rawValue) \(text?.text ?? "")"
+    case .reauthenticate(let token): return "reauthenticate \(token.text)"
     case .refusedConnect(let client, let reason, _): return "refused \(client.text) \(reason.rawValue)"
     case .will(let will, let delay):
       wills.append(will)

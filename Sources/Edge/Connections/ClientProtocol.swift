@@ -99,10 +99,14 @@ protocol ClientProtocol: AnyObject {
   func signedIn(_ result: SignInResult, _ connection: Connection)
   /// Whether the client may still do everything that it is doing.
   func mayContinue(_ connection: Connection) -> Bool
+  /// Ends what the client may no longer receive, and tells it. Returns false if nothing remains, or if the rest cannot continue alone.
+  func continueWithAllowedTopics(_ connection: Connection) -> Bool
   /// The client may no longer do what it is doing.
   func accessEnded(_ end: AccessEnd, _ connection: Connection)
   /// The client's credentials expire soon.
   func accessExpires(at time: WallTime, _ connection: Connection)
+  /// The client has replaced its token with another request. Only clients that cannot send anything on this connection need that.
+  func tokenReplaced(by token: Bytes, _ connection: Connection)
   /// A second has passed in which the client had to wait because it had published too much.
   func mayPublishAgain(_ connection: Connection)
 
@@ -162,6 +166,8 @@ extension ClientProtocol {
   func mayContinue(_ connection: Connection) -> Bool { connection.usesOnlyAllowedTopics }
   func accessEnded(_ end: AccessEnd, _ connection: Connection) { connection.edge.closeWhenSent(connection) }
   func accessExpires(at time: WallTime, _ connection: Connection) {}
+  func continueWithAllowedTopics(_ connection: Connection) -> Bool { false }
+  func tokenReplaced(by token: Bytes, _ connection: Connection) {}
   func mayPublishAgain(_ connection: Connection) {}
 
   var confirmsPresence: Bool { false }

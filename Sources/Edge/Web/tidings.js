@@ -720,7 +720,9 @@ class Client {
       case "presence": return this.takePresence(message);
       case "cursor": return this.reached(message.cursor);
       case "drain": return void (stream.delay = message.reconnectAfter);
-      case "auth-expires": return void this.#renew();
+      case "auth-expires": return void this.#renew(message, stream);
+      // A subscription has one cursor for all its topics, so it cannot continue with some. The next connection refuses it.
+      case "revoked": return this.#replace();
       case "published": return this.#answered(message.ref)?.resolve(message);
       case "error": {
         const error = PASSING.includes(message.code) ? new Error(message.detail) : new Refused(message);
@@ -735,8 +737,12 @@ class Client {
   }
 
   /** Sends a new token before the current one expires, so the connection can stay. */
-  async #renew() {
+  async #renew({ at }, stream) {
     if (this.options.token === undefined) return;
+    // The application may issue tokens that expire within a minute. Each of them is announced at once.
+    await new Promise((resolve) => setTimeout(resolve, Math.min(30_000, (Date.parse(at) - Date.now()) / 2)));
+    if (stream.signal.aborted) return;
+    if (!this.#socket) return void this.signIn();
     const token = await this.#token().catch(() => null);
     // Without a new token, the server closes the connection, and the client signs in again.
     if (token && this.#socket) this.#send({ op: "auth", token });
@@ -950,9 +956,11 @@ const TRANSPORT = {
     const response = await client.request(filters, { ...question, format: "json" }, "text/event-stream", stream);
     if (response.status === 204) return client.union().started.forEach((subscription) => subscription.endAll());
     for await (const { event, data, id, retry } of serverSentEvents(response.body, () => client.opened(stream))) {
+      if (stream.signal.aborted) return;
       if (retry) stream.delay = retry;
       if (event === "tidings.gap") client.skip(JSON.parse(data));
       else if (event === "tidings.presence") client.takePresence(JSON.parse(data));
+      else if (event === "tidings.revoked" || event === "tidings.auth-expires") client.receive({ ...JSON.parse(data), op: event.split(".")[1] }, stream);
       else if (data) client.deliver(JSON.parse(data));
       if (id) client.reached(id);
     }

@@ -5,6 +5,8 @@ public enum MQTTAction: Sendable {
   /// Authenticate the client and find its session. Answer with `accept` or `refuse`. The channel processes no further
   /// packets before that.
   indirect case connect(MQTTConnect)
+  /// The client has sent a new token with AUTH. Answer with `reauthenticated`, or with `end`. Other packets continue meanwhile.
+  case reauthenticate(token: Bytes)
   /// Publish a message. Answer with `published`, for every QoS.
   ///
   /// For QoS 2 in a persistent session, store the packet identifier as unreleased together with the message.

@@ -20,8 +20,8 @@ extension MQTTChannel {
 
   /// Returns the reason to refuse a CONNECT that no client may send.
   private func problem(_ connect: MQTTConnect) -> (MQTTReasonCode, StaticString)? {
-    if connect.properties.authenticationMethod != nil {
-      return (.badAuthenticationMethod, "Enhanced authentication is not supported.")
+    if let method = connect.properties.authenticationMethod, method != MQTTChannel.authenticationMethod {
+      return (.badAuthenticationMethod, "The only authentication method is 'token'.")
     }
     if connect.clientIdentifier.count > MQTTChannelSettings.maximumClientIdentifierSize {
       return (.clientIdentifierNotValid, "The client identifier is too long.")
@@ -96,6 +96,9 @@ extension MQTTChannel {
     if isOverruled { properties.serverKeepAlive = UInt16(longest) }
     // [MQTT-3.1.2-28].
     if request.requestResponseInformation == true { properties.responseInformation = acceptance.responseInformation }
+    // [MQTT-4.12.0-5].
+    properties.authenticationMethod = request.authenticationMethod
+    hasAuthenticationMethod = request.authenticationMethod != nil
   }
 
   private mutating func resume(_ session: MQTTSessionState, into output: inout MQTTChannelOutput) {
@@ -129,6 +132,30 @@ extension MQTTChannel {
     ack.properties.serverReference = serverReference.map { Bytes($0) }
     send(ack, into: &output)
     close(into: &output)
+  }
+}
+
+/// Enhanced authentication (section 4.12), in one step: the authentication data is a token.
+extension MQTTChannel {
+  static let authenticationMethod = Bytes("token")
+
+  mutating func handle(_ packet: MQTTAuthentication, into output: inout MQTTChannelOutput) {
+    // [MQTT-4.12.0-7], [MQTT-4.12.1-1].
+    guard hasAuthenticationMethod else {
+      return fail(.protocolError, "AUTH is only allowed after a CONNECT with an authentication method.", into: &output)
+    }
+    guard packet.reasonCode == .reauthenticate, packet.properties.authenticationMethod == MQTTChannel.authenticationMethod,
+      let token = packet.properties.authenticationData
+    else { return fail(.protocolError, "AUTH needs the reason 0x19, the method 'token', and the new token as its data.", into: &output) }
+    output.actions.append(.reauthenticate(token: token))
+  }
+
+  /// Confirms the client's new token. Does nothing if the connection has ended.
+  public mutating func reauthenticated(into output: inout MQTTChannelOutput) {
+    guard isConnected else { return }
+    var packet = MQTTAuthentication(.success)
+    packet.properties.authenticationMethod = MQTTChannel.authenticationMethod
+    send(packet, into: &output)
   }
 }
 

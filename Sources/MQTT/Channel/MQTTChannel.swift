@@ -42,6 +42,7 @@ public struct MQTTChannel: ~Copyable {
   var requestedSessionExpiry: UInt32 = 0
   var clientMaximumPacketSize = Int.max
   var sendsReasons = true
+  var hasAuthenticationMethod = false
 
   /// How long the session is stored after the connection ends, in seconds. Read it after the action `close`, because a
   /// DISCONNECT can change it.
@@ -146,9 +147,7 @@ public struct MQTTChannel: ~Copyable {
     case .unsubscribe(let packet): handle(packet, into: &output)
     case .connect(let connect): handle(connect, into: &output)
     case .disconnect(let disconnect): handle(disconnect, into: &output)
-    // Only clients that specified an authentication method can send AUTH, and such clients are refused
-    // ([MQTT-4.12.0-7]).
-    case .authentication: fail(.protocolError, "AUTH is only allowed after a CONNECT with an authentication method.", into: &output)
+    case .authentication(let packet): handle(packet, into: &output)
     case .connectAck, .subscribeAck, .unsubscribeAck, .pingResponse:
       preconditionFailure("the decoder must reject packets that only servers send")
     }

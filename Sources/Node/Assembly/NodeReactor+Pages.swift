@@ -59,6 +59,8 @@ extension NodeReactor: NodeServices {
     plan.access?.check(credentials) { mailbox.post(.credentialsChecked(number, $0)) }
   }
 
+  func replaceToken(_ old: Bytes, by new: Bytes) { for reactor in 0..<plan.reactors { send(.replaceToken(old, by: new), to: reactor) } }
+
   func usage(of user: String) -> (any SharedUserUsage)? { plan.access?.usages.usage(of: user, at: loop.now) }
 
   func maintenanceReadiness(for page: ResponseTicket, within wait: TimeSpan) {

@@ -40,6 +40,7 @@ enum ReactorMessage: Sendable {
   case setAccess(AccessControl)
   /// The result of a check with this number.
   case credentialsChecked(UInt32, CredentialResult)
+  case replaceToken(Bytes, by: Bytes)
   /// Stop: disconnect the clients and close the shards.
   case close
 }

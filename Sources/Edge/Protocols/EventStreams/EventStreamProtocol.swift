@@ -1,3 +1,4 @@
+internal import Access
 internal import Core
 internal import Feeds
 internal import HTTP
@@ -8,7 +9,7 @@ internal import Reading
 ///
 /// In HTTP/1.1 each message is one chunk. The audience's stream consists of complete chunks, and a chunk contains
 /// nothing that is specific to one subscriber. A member therefore always joins or leaves the stream between two chunks.
-final class EventStreamProtocol: StreamingProtocol {
+final class EventStreamProtocol: NotifyingProtocol {
   let format: EventFormat
   /// Anything that the client still sends is discarded.
   let acceptsInput = false
@@ -85,12 +86,27 @@ final class EventStreamProtocol: StreamingProtocol {
     return true
   }
 
-  func sendPresence(_ members: Bytes, _ connection: Connection) {
+  func sendNotice(_ name: StaticString, _ members: Bytes, _ connection: Connection) {
     let isLine = transport == .ndjson
     connection.write(as: format) { buffer in
-      buffer.append(isLine ? "{\"presence\":{" : "event: tidings.presence\ndata: {")
+      buffer.append(isLine ? "{\"" : "event: tidings.")
+      buffer.append(name)
+      buffer.append(isLine ? "\":{" : "\ndata: {")
       buffer.append(members)
       buffer.append(isLine ? "}}\n" : "}\n\n")
     }
+  }
+
+  // MARK: Access
+
+  /// While the operator's application has not answered, this is called again every second. A refused token changes nothing.
+  func tokenReplaced(by token: Bytes, _ connection: Connection) {
+    let access = connection.edge.access
+    guard let result = access.signIn(connection, with: .token(token)) else { return }
+    if access.renew(connection, with: result) == nil { access.enforce(on: connection) } else { connection.access.nextToken = nil }
+  }
+
+  func signedIn(_ result: SignInResult, _ connection: Connection) {
+    if case .refused = result { connection.access.nextToken = nil }
   }
 }

@@ -71,12 +71,16 @@ extension HTTPSession {
       }
       return .failure(Problem(.badRequest, "The header Authorization must be 'Bearer TOKEN' or 'Basic' with a name and a password."))
     }
-    guard let cookies = head.first(.cookie) else { return .success(nil) }
-    for cookie in span.text(cookies).split(separator: ";") {
+    return .success(cookieToken.map { .token($0) })
+  }
+
+  private var cookieToken: Bytes? {
+    guard let cookies = head.first(.cookie) else { return nil }
+    for cookie in headSpan.text(cookies).split(separator: ";") {
       let parts = cookie.split(separator: "=", maxSplits: 1)
-      if parts.count == 2, parts[0].drop(while: { $0 == " " }) == Self.cookieName { return .success(.token(Bytes(String(parts[1])))) }
+      if parts.count == 2, parts[0].drop(while: { $0 == " " }) == Self.cookieName { return Bytes(String(parts[1])) }
     }
-    return .success(nil)
+    return nil
   }
 
   /// Why the current request is refused, whatever it contains; nil if it may be made.
@@ -95,7 +99,8 @@ extension HTTPSession {
     }
   }
 
-  /// `POST /v1/session`: stores the client's token in a cookie, for `EventSource` and WebSockets of browsers, which cannot send headers.
+  /// `POST /v1/session`: stores the client's token in a cookie, for `EventSource` and WebSockets of browsers, which cannot send headers. Event streams
+  /// with the token of the old cookie continue with the new one.
   func startSession(_ connection: Connection, _ options: ResponseOptions) {
     let sequence = reserveResponse(options)
     // Without access control, a page that signs in works as well.
@@ -107,6 +112,7 @@ extension HTTPSession {
       let detail = "The token has \(token.count) bytes. Browsers store cookies of up to \(Self.maximumCookieBytes) bytes."
       return respondWithProblem(connection, sequence, Problem(.badRequest, detail))
     }
+    if let old = cookieToken, old != token { edge.nodeServices.replaceToken(old, by: token) }
     let expiry = connection.access.identity.expiresAt.map { max(0, ($0.milliseconds - edge.host.wallTime.milliseconds) / 1000) }
     sendCookie(token.text, maximumAge: expiry, connection, sequence)
   }

@@ -5,8 +5,11 @@ internal import Sessions
 internal import Security
 internal import MQTT
 
-/// User names, passwords and tokens in CONNECT.
+/// User names, passwords and tokens: in CONNECT, and while the client is connected.
 extension MQTTSession {
+  /// Clients without the packet AUTH publish a new token to this topic. It is not stored.
+  static var tokenTopic: StaticString { "$tidings/auth" }
+
   /// Continues with the connection if the client may connect. A client that sends neither a password nor a certificate signs in as nobody.
   func signIn(_ connect: MQTTConnect, _ connection: Connection) {
     guard edge.access.isEnforced else { return openSession(connect, connection) }
@@ -16,21 +19,46 @@ extension MQTTSession {
       }
       return openSession(connect, connection)
     }
-    waitingConnect = connect
+    pendingSignIn = .connect(connect)
     if let result = edge.access.signIn(connection, with: credentials) {
       signedIn(result, connection)
     }
   }
 
   private func credentials(_ connect: MQTTConnect, _ connection: Connection) -> Credentials? {
+    if let token = connect.properties.authenticationData { return .token(token) }
     if let password = connect.password { return .password(user: connect.userName?.text ?? "", password: password) }
     // The request that opened a WebSocket may have signed in.
     return connection.access.identity.isSignedIn ? nil : edge.host.credentials(of: connection.socket)
   }
 
+  /// Replaces the client's token.
+  func renew(_ token: Bytes, _ packet: PendingSignIn, _ connection: Connection) {
+    guard pendingSignIn == nil else { return answer(packet, .unavailable("Wait for the answer to the previous token."), connection) }
+    pendingSignIn = packet
+    if let result = edge.access.signIn(connection, with: .token(token)) { signedIn(result, connection) }
+  }
+
   func signedIn(_ result: SignInResult, _ connection: Connection) {
-    guard let connect = waitingConnect else { return }
-    waitingConnect = nil
+    if let packet = pendingSignIn.take() { answer(packet, result, connection) }
+  }
+
+  private func answer(_ packet: PendingSignIn, _ result: SignInResult, _ connection: Connection) {
+    if case .connect(let connect) = packet { return answer(connect, result, connection) }
+    guard connection.isMQTT else { return }
+    let refusal = edge.access.renew(connection, with: result)
+    if case .publish(let ticket) = packet {
+      completePublish(ticket, refusal.map { .refused(.notAuthorized, $0) } ?? .accepted, connection)
+    } else if let refusal {
+      // [MQTT-4.12.1-2].
+      withChannel(connection) { $0.end(.notAuthorized, refusal, at: edge.host.instant, into: &$1) }
+    } else {
+      withChannel(connection) { $0.reauthenticated(into: &$1) }
+    }
+    if connection.isMQTT { edge.access.enforce(on: connection) }
+  }
+
+  private func answer(_ connect: MQTTConnect, _ result: SignInResult, _ connection: Connection) {
     switch result {
     case .accepted(let access):
       if let reason = edge.access.apply(access, to: connection) { return rejectConnect(connection, .quotaExceeded, reason) }
@@ -42,9 +70,28 @@ extension MQTTSession {
     }
   }
 
-  func mayContinue(_ connection: Connection) -> Bool {
-    let shared = sharedSubscriptions.groups.map(\.name.filter)
-    return (subscriptions.map(\.filter) + shared).allSatisfy { connection.allows(.subscribe, $0.bytes) }
+  /// The filters that the client may no longer subscribe to, as it has sent them.
+  private func unallowedFilters(_ connection: Connection) -> [Bytes] {
+    let groups = sharedSubscriptions.groups.filter { !connection.allows(.subscribe, $0.name.filter.bytes) }
+    return subscriptions.map(\.filter.bytes).filter { !connection.allows(.subscribe, $0) } + groups.compactMap { sharedSubscriptions[$0]?.filter }
+  }
+
+  func mayContinue(_ connection: Connection) -> Bool { unallowedFilters(connection).isEmpty }
+
+  func continueWithAllowedTopics(_ connection: Connection) -> Bool {
+    let lost = unallowedFilters(connection)
+    guard lost.count < subscriptions.count + sharedSubscriptions.count, send(.revoked(lost), connection) else { return false }
+    // Unlike after UNSUBSCRIBE, a group keeps its messages for other members.
+    removeSubscriptions(lost, endsGroups: false, connection)
+    return true
+  }
+
+  func accessExpires(at time: WallTime, _ connection: Connection) {
+    if connection.access.identity.isFromToken { send(.expires(at: time), connection) }
+  }
+
+  @discardableResult private func send(_ notice: AccessNotice, _ connection: Connection) -> Bool {
+    channel.isConnected && sendNotice(Bytes("{\(notice.members.text)}"), to: Bytes("$tidings/\(notice.name)"), connection)
   }
 
   /// Counts a message that was accepted. If the user has published too many, none is refused: the client's next messages wait.

@@ -161,6 +161,7 @@ extension MQTTSession {
   func perform(_ action: MQTTAction, _ connection: Connection) {
     switch action {
     case .connect(let connect): accept(connect, connection)
+    case .reauthenticate(let token): renew(token, .authentication, connection)
     case .publish(let request):
       edge.mqtt.traffic.publishesReceived += 1
       edge.mqtt.traffic.payloadBytesReceived += request.payload.count

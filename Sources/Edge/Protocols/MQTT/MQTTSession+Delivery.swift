@@ -19,9 +19,6 @@ extension MQTTService {
 
 /// The message that was last rendered for individual clients.
 final class MQTTRenderedMessage {
-  /// The maximum size of a `$tidings/gap` message without its payload.
-  static let gapOverhead = 5 + 2 + EventRenderer.gapTopic.utf8CodeUnitCount + 1
-
   var source: (shard: ShardID, offset: Offset, milliseconds: Int64)?
   var bytes: ByteBuffer
   var rendering: MQTTPublishRendering
@@ -138,30 +135,24 @@ extension MQTTSession {
 
   /// Reports a gap as a message to `$tidings/gap`.
   func sendMQTTGap(_ gap: SubscriptionGap, _ connection: Connection) {
-    // If the client accepts only short packets, the notification contains only the reason, or nothing
-    // ([MQTT-3.1.2-24]).
-    let available = channel.maximumDeliverySize - MQTTRenderedMessage.gapOverhead
-    guard available >= 0 else {
-      edge.mqtt.output.counters.deliveriesTooLarge += 1
-      return
+    var whole = ByteBuffer()
+    edge.fanout.renderer.appendGap(gap, operation: false, into: &whole)
+    // If the client accepts only short packets, the notification contains only the reason, or nothing.
+    for payload in [whole.freeze(), Bytes("{\"reason\":\"\(gap.reason.rawValue)\"}"), Bytes()] {
+      if sendNotice(payload, to: Bytes(static: EventRenderer.gapTopic), connection) { return }
     }
-    edge.scratch.removeAll()
-    edge.fanout.renderer.appendGap(gap, operation: false, into: &edge.scratch)
-    if edge.scratch.count > available {
-      edge.scratch.removeAll()
-      edge.scratch.append("{\"reason\":\"")
-      edge.scratch.append(text: gap.reason.rawValue)
-      edge.scratch.append("\"}")
-    }
-    if edge.scratch.count > available { edge.scratch.removeAll() }
-    let version = channel.version ?? .v311
+    edge.mqtt.output.counters.deliveriesTooLarge += 1
+  }
+
+  /// Sends a message of the node to this client alone, with QoS 0. Returns false if it is too large for the client ([MQTT-3.1.2-24]).
+  func sendNotice(_ payload: Bytes, to topic: Bytes, _ connection: Connection) -> Bool {
+    // The fixed header, the length of the topic, and the length of the properties.
+    guard 5 + 2 + 1 + topic.count + payload.count <= channel.maximumDeliverySize else { return false }
+    let (version, properties) = (channel.version ?? .v311, Bytes())
     edge.mqtt.traffic.publishesSent += 1
     withChannel(connection) { _, output in
-      edge.scratch.withUnsafeBytes { text in
-        let topic = Bytes(static: EventRenderer.gapTopic)
-        let properties = Bytes()
-        _ = MQTTPublishRendering.append(version, topic: topic.bytes, properties: properties.bytes, payload: text.bytes, into: &output.bytes)
-      }
+      _ = MQTTPublishRendering.append(version, topic: topic.bytes, properties: properties.bytes, payload: payload.bytes, into: &output.bytes)
     }
+    return true
   }
 }

@@ -121,6 +121,7 @@ extension MQTTPublishOutcome {
 
 extension MQTTSession {
   func publish(_ request: MQTTPublishRequest, _ connection: Connection) {
+    if request.topic.isEqual(to: Self.tokenTopic) { return renew(request.payload, .publish(request.ticket), connection) }
     let facts = MQTTRecordFields(request.userProperties)
     if let (reason, text) = edge.mqtt.refusal(of: request, facts, connection) {
       edge.counters.publishErrors += 1

@@ -20,25 +20,6 @@ extension MQTTService {
   }
 }
 
-extension LogReader.SubscriptionCursor {
-  /// Returns the cursor without these filters, or nil if none are left.
-  func removing(_ removed: [Filter]) -> Reader.SubscriptionCursor? {
-    var cursor = self
-    cursor.filters.removeAll { removed.contains($0) }
-    guard !cursor.filters.isEmpty else { return nil }
-    for index in cursor.shardCursors.indices { cursor.shardCursors[index].filters.removeAll { removed.contains($0) } }
-    cursor.removeEmptyShards()
-    return cursor
-  }
-
-  private mutating func removeEmptyShards() {
-    for index in shardCursors.indices.reversed() where shardCursors[index].filters.isEmpty {
-      shardCursors.remove(at: index)
-      startOffsets.remove(at: index)
-    }
-  }
-}
-
 extension MQTTSession {
   /// Adds the subscriptions. The SUBACK is sent when all of them are live, so that the client misses no message after it.
   func subscribe(_ request: MQTTSubscribeRequest, _ connection: Connection) {
@@ -119,11 +100,17 @@ extension MQTTSession {
   }
 
   func unsubscribe(_ request: MQTTUnsubscribeRequest, _ connection: Connection) {
+    let codes = removeSubscriptions(request.filters, endsGroups: true, connection)
+    if connection.isMQTT { withChannel(connection) { $0.unsubscribed(request.ticket, codes, at: edge.host.instant, into: &$1) } }
+  }
+
+  /// Returns the reason code for each filter.
+  @discardableResult func removeSubscriptions(_ filters: [Bytes], endsGroups: Bool, _ connection: Connection) -> [MQTTReasonCode] {
     var codes: [MQTTReasonCode] = []
     var removed: [Filter] = []
-    for bytes in request.filters {
+    for bytes in filters {
       if MQTTSharedFilter.isShared(bytes) {
-        codes.append(unsubscribeFromGroup(bytes, connection) ? .success : .noSubscriptionExisted)
+        codes.append(unsubscribeFromGroup(bytes, isPermanent: endsGroups, connection) ? .success : .noSubscriptionExisted)
         continue
       }
       guard let index = subscriptions.firstIndex(where: { $0.filter.bytes == bytes }) else {
@@ -138,10 +125,9 @@ extension MQTTSession {
       resumeSubscriptions(cursors, connection)
       // A pending SUBACK may have waited for these filters only.
       sendReadySubacks(cursors, connection)
-      guard connection.isMQTT else { return }
-      subscriptionsChanged(connection)
+      if connection.isMQTT { subscriptionsChanged(connection) }
     }
-    withChannel(connection) { $0.unsubscribed(request.ticket, codes, at: edge.host.instant, into: &$1) }
+    return codes
   }
 
   /// Returns the current cursors of all subscriptions, without interrupting them.

@@ -42,6 +42,13 @@ final class MQTTSession {
     }
   }
 
+  /// The packet whose credentials are being checked.
+  indirect enum PendingSignIn {
+    case connect(MQTTConnect)
+    case authentication
+    case publish(MQTTTicket)
+  }
+
   var channel: MQTTChannel
   /// Decodes the WebSocket frames around the MQTT packets; nil over TCP.
   let framing: MQTTFraming?
@@ -52,8 +59,7 @@ final class MQTTSession {
   /// Identifies the session in the cluster. It begins with the user, so that nobody can take over the session of another user.
   var sessionName = Bytes()
   var willTopic: Bytes?
-  /// The CONNECT of a client whose password is being checked.
-  var waitingConnect: MQTTConnect?
+  var pendingSignIn: PendingSignIn?
   /// The user has published more messages than it may, so the client's input waits.
   var isThrottled = false
   /// For how many seconds the client has been gone while its input waits.

@@ -1,5 +1,7 @@
 internal import Access
 internal import Core
+internal import Reading
+internal import Security
 internal import WebSocket
 internal import JSON
 
@@ -38,7 +40,7 @@ extension WebSocketSession {
         return sendError(connection, OperationError(code: "too-many-connections", detail: reason), reference: reference)
       }
       confirmSignIn(reference, connection)
-      if !mayContinue(connection) { accessEnded(.revoked, connection) }
+      edge.access.enforce(on: connection)
     case .refused(let reason): sendError(connection, OperationError(code: "unauthorized", detail: reason), reference: reference)
     case .unavailable(let reason): sendError(connection, OperationError(code: "unavailable", detail: reason), reference: reference)
     }
@@ -64,12 +66,9 @@ extension WebSocketSession {
     }
   }
 
-  func accessExpires(at time: WallTime, _ connection: Connection) {
-    send(connection) { buffer in
-      buffer.append("{\"op\":\"auth-expires\",\"at\":\"")
-      buffer.append(timestamp: time)
-      buffer.append("\"}")
-    }
+  /// While a consumer is being opened, the other subscriptions have neither a reader nor an audience.
+  func mayContinue(_ connection: Connection) -> Bool {
+    connection.usesOnlyAllowedTopics && cursors.allSatisfy { $0.filters.allSatisfy { connection.allows(.subscribe, $0.bytes) } }
   }
 
   func accessEnded(_ end: AccessEnd, _ connection: Connection) {

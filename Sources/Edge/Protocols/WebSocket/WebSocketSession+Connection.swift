@@ -15,7 +15,7 @@ enum WebSocketLimits {
 }
 
 /// How `tidings.v1` reacts to what happens on its connection.
-extension WebSocketSession: StreamingProtocol {
+extension WebSocketSession: NotifyingProtocol {
   var transport: Transport { .webSocket }
 
   func connectionStarted(_ connection: Connection) {

@@ -74,9 +74,11 @@ extension WebSocketSession {
     sendError(connection, OperationError(code: "presence-full", detail: detail), id: membership.subscription, reference: membership.reference)
   }
 
-  func sendPresence(_ members: Bytes, _ connection: Connection) {
+  func sendNotice(_ name: StaticString, _ members: Bytes, _ connection: Connection) {
     send(connection) { buffer in
-      buffer.append("{\"op\":\"presence\",")
+      buffer.append("{\"op\":\"")
+      buffer.append(name)
+      buffer.append("\",")
       buffer.append(members)
       buffer.append(UInt8(ascii: "}"))
     }

@@ -23,7 +23,7 @@ extension AccessService {
         _ = update(connection.access)
       }
     }
-    disconnectUnallowed()
+    enforceOnAll()
     // Each event loop gets the new rules, but the node has changed only once.
     if id == EdgeReactorID(0) { record(.rulesChanged, "The node uses changed rules, passwords or keys.") }
   }
@@ -46,31 +46,37 @@ extension AccessService {
     guard let control else { return }
     access.update(identity, by: control.policy)
     for key in connections.keys { if let connection = connections[key], connection.access === access { watchExpiry(of: connection) } }
-    disconnectUnallowed()
+    enforceOnAll()
   }
 
-  /// Ends all connections that receive something that they may no longer receive.
-  func disconnectUnallowed() {
+  /// Ends what a connection may no longer receive. Returns whether there was anything.
+  @discardableResult func enforce(on connection: Connection) -> Bool {
+    guard connection.access.isOver || !connection.client.mayContinue(connection) else { return false }
+    if connection.access.isOver || !connection.client.continueWithAllowedTopics(connection) { connection.client.accessEnded(.revoked, connection) }
+    return true
+  }
+
+  func enforceOnAll() {
     var count = 0
     var user: String?
     for key in connections.keys {
-      guard let connection = connections[key], !connection.isClosed, connection.access.isOver || !connection.client.mayContinue(connection) else {
-        continue
-      }
+      guard let connection = connections[key], !connection.isClosed else { continue }
+      let name = connection.access.identity.user
+      guard enforce(on: connection) else { continue }
       count += 1
-      user = connection.access.identity.user ?? user
-      connection.client.accessEnded(.revoked, connection)
+      user = name ?? user
     }
     guard count > 0 else { return }
-    record(.accessRevoked, count: count, user: user, "Connections have ended, because they may no longer receive one of their topics.")
+    record(.accessRevoked, count: count, user: user, "Connections have lost topics that they may no longer receive.")
   }
 
   func checkExpiry() {
     let time = host.wallTime
     let watched = expiring
     expiring.removeAll(keepingCapacity: true)
-    for (key, isWarned) in watched {
+    for (key, announcedEnd) in watched {
       guard let connection = connections[key], !connection.isClosed else { continue }
+      if let token = connection.access.nextToken { connection.client.tokenReplaced(by: token, connection) }
       guard let end = connection.access.identity.expiresAt else {
         connection.isExpiryWatched = false
         continue
@@ -83,8 +89,8 @@ extension AccessService {
         continue
       }
       let isSoon = end.milliseconds - time.milliseconds <= Int64(Self.warningTime.milliseconds)
-      if isSoon, !isWarned { connection.client.accessExpires(at: end, connection) }
-      expiring.append((key, isSoon))
+      if isSoon, announcedEnd != end { connection.client.accessExpires(at: end, connection) }
+      expiring.append((key, isSoon ? end : nil))
     }
   }
 }

@@ -25,8 +25,8 @@ final class AccessService: EdgeService {
   /// By user; nil for clients that have not signed in.
   var refusedRequests: [String?: Refusals] = [:]
   var nextReportAt = Instant.zero
-  /// Connections whose credentials expire.
-  var expiring: [(connection: SlotKey, isWarned: Bool)] = []
+  /// Connections whose credentials expire, with the end of which their clients were told.
+  var expiring: [(connection: SlotKey, announcedEnd: WallTime?)] = []
   /// MQTT clients that publish more than they may. Their input waits.
   var throttled: [SlotKey] = []
 
@@ -117,7 +117,7 @@ final class AccessService: EdgeService {
         // The credentials belong to somebody else now.
         known[entry.digest] = nil
         old.end()
-        disconnectUnallowed()
+        enforceOnAll()
       }
       let access = known[entry.digest] ?? remember(makeAccess(identity, entry.digest, by: control.policy, password: password), as: entry.digest)
       if let validFor, case .application(let credentials) = entry.check {
@@ -138,7 +138,7 @@ final class AccessService: EdgeService {
     refuseLater(entry.connections, reason, since: entry.startedAt, user: user)
     guard let access = known.removeValue(forKey: entry.digest) else { return }
     access.end()
-    disconnectUnallowed()
+    enforceOnAll()
   }
 
   private func waiting(_ entry: PendingChecks.Entry) -> [Connection] { entry.connections.compactMap { connections[$0] }.filter { !$0.isClosed } }
@@ -158,10 +158,26 @@ final class AccessService: EdgeService {
     return nil
   }
 
+  /// Continues a connection with new credentials of the same user. Returns why that is not possible. Call `enforce` afterwards.
+  func renew(_ connection: Connection, with result: SignInResult) -> String? {
+    switch result {
+    case .accepted(let access):
+      return access.identity.isSameUser(as: connection.access.identity) ? apply(access, to: connection) : "The token belongs to another user."
+    case .refused(let reason), .unavailable(let reason): return reason
+    }
+  }
+
+  /// The connections with the old token learn of the new one when their expiry is checked next.
+  func replaceToken(_ old: Bytes, by new: Bytes) {
+    known[CredentialDigest(.token(old), key: digestKey)]?.nextToken = new
+    // Otherwise two tokens could replace each other forever.
+    known[CredentialDigest(.token(new), key: digestKey)]?.nextToken = nil
+  }
+
   func watchExpiry(of connection: Connection) {
     guard connection.access.identity.expiresAt != nil, !connection.isExpiryWatched else { return }
     connection.isExpiryWatched = true
-    expiring.append((connection.key, false))
+    expiring.append((connection.key, nil))
   }
 
   // MARK: Later

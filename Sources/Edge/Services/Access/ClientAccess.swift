@@ -18,6 +18,8 @@ final class ClientAccess {
   let password: PasswordCheck?
   /// Only for answers of the operator's application: it is asked again with these credentials at this time.
   var renewal: (credentials: Credentials, at: Instant)?
+  /// The token with which the client has replaced this one.
+  var nextToken: Bytes?
 
   init(
     _ identity: Identity, _ permissions: Permissions, _ limits: UserLimits = UserLimits(), usage: (any SharedUserUsage)? = nil,
@@ -67,10 +69,12 @@ extension Connection {
   /// Whether the client may still receive everything that it has subscribed to.
   var usesOnlyAllowedTopics: Bool {
     let filters = audience?.key.filters ?? reader?.filters ?? []
-    let topics = (presence?.memberships.map(\.topic.bytes) ?? []) + (presence?.watches.map(\.topic.bytes) ?? [])
     guard access.permissions.allows(.status) || !edge.http.statusSubscribers.contains(key) else { return false }
-    return filters.allSatisfy { allows(.subscribe, $0.bytes) } && topics.allSatisfy { allows(.subscribe, $0) }
+    return filters.allSatisfy { allows(.subscribe, $0.bytes) } && presenceTopics.allSatisfy { allows(.subscribe, $0.bytes) }
   }
+
+  /// The topics that the client has entered or watches.
+  var presenceTopics: [Topic] { (presence?.memberships.map(\.topic) ?? []) + (presence?.watches.map(\.topic) ?? []) }
 
   /// Why the client may not change what others rely on, such as the position of a consumer; nil if it may. Reading alone needs no user.
   var sharingProblem: Problem? {

@@ -71,7 +71,7 @@ extension ReadingService {
   }
 
   /// The member leaves the stream, and keeps only a cursor.
-  private func readIndividually(_ connection: Connection) {
+  func readIndividually(_ connection: Connection) {
     guard let audience = connection.audience else { return }
     let member = audience.members[connection.memberIndex]
     let hasAll = audience.stream.isEmpty || member.position == audience.stream.end

@@ -174,9 +174,9 @@ extension MQTTSession {
   }
 
   /// Returns false if the subscription did not exist. The client still acknowledges the messages that it has received.
-  func unsubscribeFromGroup(_ filter: Bytes, _ connection: Connection) -> Bool {
+  func unsubscribeFromGroup(_ filter: Bytes, isPermanent: Bool, _ connection: Connection) -> Bool {
     guard let group = sharedSubscriptions.remove(filter) else { return false }
-    edge.mqtt.groups.leave(group, connection, isPermanent: true)
+    edge.mqtt.groups.leave(group, connection, isPermanent: isPermanent)
     subscriptionsChanged(connection)
     // A pending SUBSCRIBE may have waited for this group only.
     for index in pendingSubscribes.indices { pendingSubscribes[index].groups.removeAll { $0 === group } }

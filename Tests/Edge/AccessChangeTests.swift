@@ -1,0 +1,140 @@
+import Core
+import Testing
+
+@testable import Edge
+
+private func text(_ bytes: some Sequence<UInt8>) -> String { String(decoding: Array(bytes), as: UTF8.self) }
+
+@Suite("Losing some topics")
+struct PartialRevocationTests {
+  private let fixture: AccessFixture
+  private var harness: EdgeHarness { fixture.harness }
+
+  init() throws { fixture = try AccessFixture() }
+
+  private func revokeOrders() throws {
+    harness.publish("news/1", "before")
+    try fixture.setRules("anyone subscribe news/#")
+    harness.publish("orders/1", "secret")
+    harness.publish("news/1", "after")
+  }
+
+  private func expectOnlyNews(in received: String, notice: String) {
+    #expect(["before", "secret", "after", notice].map { received.ranges(of: $0).count } == [1, 0, 1, 1], "\(received)")
+  }
+
+  @Test(
+    "An event stream is told which topics it has lost, and continues with the others",
+    arguments: [("text/event-stream", "event: tidings.revoked\ndata: "), ("application/x-ndjson", "{\"revoked\":")])
+  func eventStreams(type: String, start: String) throws {
+    let path = "/v1/events?topic=orders/%23&topic=news/1&presence=orders/7"
+    let client = try harness.connect(sending: request(path, "Accept: \(type)", try fixture.bearer("reader")))
+    try revokeOrders()
+    expectOnlyNews(in: text(client.received), notice: start + #"{"topics":["orders/#","orders/7"]}"#)
+    #expect(!client.hasEnded && harness.edge.connections.keys.allSatisfy { harness.edge.connections[$0]?.presenceTopics.isEmpty == true })
+  }
+
+  @Test("A stream that is still reading old messages receives none of a lost topic afterwards", arguments: 1...12, ["since=earliest", "last=1"])
+  func whileReading(turns: Int, start: String) throws {
+    harness.publish("orders/1", "secret")
+    harness.publish("news/1", "old")
+    harness.delays = SeededGenerator(seed: UInt64(turns))
+    let client = try harness.connect()
+    client.send(request("/v1/events?topic=orders/%23&topic=news/1&\(start)", eventStream, try fixture.bearer("reader")))
+    for _ in 0..<turns { harness.turn() }
+    try fixture.setRules("anyone subscribe news/#")
+    let received = text(client.received)
+    guard let notice = received.firstRange(of: "tidings.revoked") else { return #expect(client.hasEnded) }
+    #expect(!received[notice.upperBound...].contains("secret") && received.ranges(of: "data: old").count == 1)
+  }
+
+  @Test("The stream of a consumer ends, because it would skip the messages of the lost topics")
+  func consumer() throws {
+    let client = try harness.connect(sending: request("/v1/events?topic=orders/1&topic=news/1&consumer=c", eventStream, try fixture.bearer("reader")))
+    try revokeOrders()
+    #expect(client.hasEnded && !text(client.received).contains("after"))
+  }
+
+  @Test("A WebSocket keeps its other topics. A subscription without any has ended")
+  func webSocket() throws {
+    let client = try harness.connect(sending: TestClient.upgrade)
+    client.sendFrame(#"{"op":"auth","token":"\#(try fixture.token("reader"))"}"#)
+    client.sendFrame(#"{"op":"subscribe","id":"a","topics":["orders/#","news/1"]}"#)
+    client.sendFrame(#"{"op":"subscribe","id":"b","topics":["orders/1"]}"#)
+    harness.settle()
+    try revokeOrders()
+    expectOnlyNews(in: client.messages().joined(), notice: #"{"op":"revoked","topics":["orders/#","orders/1"]}"#)
+    client.sendFrame(#"{"op":"subscribe","id":"b","topics":["news/2"]}"#)
+    harness.settle()
+    #expect(client.messages().last?.contains("\"subscribed\"") == true)
+  }
+
+  @Test("An MQTT client keeps its other subscriptions, and is disconnected when it has lost all", arguments: [0, 1] as [UInt8])
+  func mqtt(qos: UInt8) throws {
+    let client = try RawMQTTClient(harness, "r", user: "", password: try fixture.token("reader"))
+    _ = client.subscribe([("orders/#", qos), ("$share/g/orders/1", qos), ("news/1", qos)])
+    try revokeOrders()
+    expectOnlyNews(in: text(client.packets().joined()), notice: #"{"topics":["$share/g/orders/1","orders/#"]}"#)
+    try fixture.setRules("anyone status")
+    #expect(client.packets().map { [$0[0], $0[2]] } == [[0xe0, 0x87]])
+  }
+}
+
+@Suite("A new token on an open connection")
+struct TokenRenewalTests {
+  private let fixture: AccessFixture
+  private var harness: EdgeHarness { fixture.harness }
+  private let old: String
+  /// Only the first of these new tokens can replace the old one.
+  private static let tokens: [(String, Int64, Bool)] = [("ann", 900, true), ("eve", 900, false), ("ann", -1, false)]
+  private let method = [0x15] + RawMQTTClient.text("token")
+
+  init() throws {
+    fixture = try AccessFixture("users subscribe orders/#")
+    old = try fixture.token("ann", expiresIn: 90)
+  }
+
+  private func publishAfterExpiry() {
+    harness.advance(by: .seconds(60))
+    harness.publish("orders/1", "a coffee")
+  }
+
+  @Test("An event stream is told before its token expires, and continues if its user replaces the cookie", arguments: tokens)
+  func eventStreams(user: String, seconds: Int64, isAccepted: Bool) throws {
+    let cookie = "Cookie: tidings-token=\(old)"
+    let client = try harness.connect(sending: request("/v1/events?topic=orders/1", eventStream, cookie))
+    let other = try harness.connect(sending: request("/v1/events?topic=orders/1", eventStream, try fixture.bearer("ann", expiresIn: 91)))
+    harness.advance(by: .seconds(40))
+    #expect(text(client.received).ranges(of: "event: tidings.auth-expires\ndata: {\"at\":\"").count == 1)
+    _ = try fixture.status(post("/v1/session", "", cookie, try fixture.bearer(user, expiresIn: seconds)))
+    publishAfterExpiry()
+    #expect(text(client.received).contains("a coffee") == isAccepted && client.hasEnded != isAccepted)
+    #expect(other.hasEnded, "a stream with another token of the same user")
+  }
+
+  @Test("An MQTT client is told before its token expires, and publishes a new one, which is not stored", arguments: tokens)
+  func published(user: String, seconds: Int64, isAccepted: Bool) throws {
+    let client = try RawMQTTClient(harness, "c", user: "", password: old)
+    _ = client.subscribe([("orders/1", 0)])
+    harness.advance(by: .seconds(40))
+    #expect(client.packets().map { text($0).contains("$tidings/auth-expires") } == [true])
+    client.client.send(RawMQTTClient.publish("$tidings/auth", identifier: 7, try fixture.token(user, expiresIn: seconds)))
+    #expect(client.packets().map { Array($0.dropFirst(2).prefix(3)) } == [isAccepted ? [0, 7] : [0, 7, 0x87]])
+    #expect(harness.shards.allSatisfy { $0.log.isEmpty })
+    publishAfterExpiry()
+    #expect(text(client.packets().joined()).contains("a coffee") == isAccepted)
+  }
+
+  @Test("[MQTT-4.12.0-5] [MQTT-4.12.1-2] An MQTT 5 client sends a new token with AUTH, and is disconnected if it is refused", arguments: tokens)
+  func authentication(user: String, seconds: Int64, isAccepted: Bool) throws {
+    let client = try RawMQTTClient(harness, "c", user: nil, password: nil, properties: method + [0x16] + RawMQTTClient.text(old))
+    #expect(client.packets().first?.contains(method) == true)
+    _ = client.subscribe([("orders/1", 0)])
+    let data = [0x16] + RawMQTTClient.text(try fixture.token(user, expiresIn: seconds))
+    client.client.send(RawMQTTClient.packet(0xf0, [0x19] + RawMQTTClient.withLength(method + data)))
+    #expect(client.packets().map { [$0[0], $0[2]] } == [isAccepted ? [0xf0, 0] : [0xe0, 0x87]])
+    harness.advance(by: .seconds(40))
+    publishAfterExpiry()
+    #expect(text(client.packets().joined()).contains("a coffee") == isAccepted)
+  }
+}
