@@ -158,11 +158,11 @@ public final class BrokerReactor {
       submit(shard)
       shard.isDirty = false
     }
-    changedShards.removeAll(keepingCapacity: true)
+    changedShards.clear()
     journals.submit(journalBatches)
-    journalBatches.removeAll(keepingCapacity: true)
+    journalBatches.clear()
     for (edge, replies) in outbox { postToEdge(edge, replies) }
-    outbox.removeAll(keepingCapacity: true)
+    outbox.clear()
   }
 
   /// Call this every 50 to 100 ms. `finishTurn` must follow in the same turn.
@@ -207,8 +207,8 @@ public final class BrokerReactor {
       shard.isDirty = true
       changedShards.append(shard)
     }
-    shard.batches.append(contentsOf: output.disk.batches)
-    shard.reads.append(contentsOf: output.reads)
+    if !output.disk.batches.isEmpty { shard.batches += output.disk.batches }
+    if !output.reads.isEmpty { shard.reads += output.reads }
     for addressed in output.replies { add(addressed.reply, for: addressed.edge) }
     for notice in output.notices { add(.sessionNotice(notice), for: settings.ownEdge) }
     for addressed in output.messages { postToPeer(addressed.to, shard.id, addressed.message) }
@@ -238,13 +238,14 @@ public final class BrokerReactor {
       journalBatches.append(JournalBatches(journal: shard.id.index, batches: shard.batches))
       shard.batches.removeAll()
     }
+    guard !shard.reads.isEmpty else { return }
     let post = postToSelf
     let id = shard.id
     for read in shard.reads {
       let ticket = read.ticket
       store.readers.read(read.plan, in: shard.directory) { result in post(.readCompleted(id, ticket, result)) }
     }
-    shard.reads.removeAll(keepingCapacity: true)
+    shard.reads.clear()
   }
 }
 

@@ -4,7 +4,7 @@
 public struct ByteBuffer: ~Copyable, @unchecked Sendable {
   // This is Sendable because the memory has exactly one owner: the value itself, which cannot be copied.
   @usableFromInline var base: UnsafeMutableRawPointer?
-  public private(set) var count: Int
+  @usableFromInline var used: Int
   public private(set) var capacity: Int
 
   @inlinable public init() {
@@ -13,12 +13,13 @@ public struct ByteBuffer: ~Copyable, @unchecked Sendable {
 
   public init(capacity: Int) {
     base = capacity > 0 ? .allocate(byteCount: capacity, alignment: 16) : nil
-    count = 0
+    used = 0
     self.capacity = capacity
   }
 
   deinit { base?.deallocate() }
 
+  @inlinable public var count: Int { used }
   @inlinable public var isEmpty: Bool { count == 0 }
 
   /// The bytes written so far.
@@ -43,15 +44,15 @@ public struct ByteBuffer: ~Copyable, @unchecked Sendable {
   @inlinable public var readPointer: UnsafeRawPointer { UnsafeRawPointer(base ?? emptyBytesAddress) }
 
   /// Reserves space for `extra` more bytes and returns its address. Call `advance` after writing to it.
-  @inlinable public mutating func reserve(_ extra: Int) -> UnsafeMutableRawPointer {
+  @inlinable @inline(__always) public mutating func reserve(_ extra: Int) -> UnsafeMutableRawPointer {
     // Reserve at least one byte, so that there is an address to return even if `extra` is 0.
-    if capacity - count < max(extra, 1) { grow(by: max(extra, 1)) }
+    if capacity &- count < max(extra, 1) { grow(by: max(extra, 1)) }
     return base.unsafelyUnwrapped + count
   }
 
-  public mutating func advance(_ written: Int) {
+  @inlinable public mutating func advance(_ written: Int) {
     precondition(written >= 0 && written <= capacity - count, "advanced past the reserved space")
-    count += written
+    used += written
   }
 
   @usableFromInline @inline(never) mutating func grow(by extra: Int) {
@@ -65,23 +66,25 @@ public struct ByteBuffer: ~Copyable, @unchecked Sendable {
     capacity = newCapacity
   }
 
-  @inlinable public mutating func append(_ byte: UInt8) {
+  @inlinable @inline(__always) public mutating func append(_ byte: UInt8) {
     reserve(1).storeBytes(of: byte, as: UInt8.self)
-    advance(1)
+    used &+= 1
   }
 
   @inlinable public mutating func append(_ bytes: UnsafeRawBufferPointer) {
     guard let source = bytes.baseAddress, bytes.count > 0 else { return }
     reserve(bytes.count).copyMemory(from: source, byteCount: bytes.count)
-    advance(bytes.count)
+    used &+= bytes.count
   }
 
   @inlinable public mutating func append(_ bytes: RawSpan) {
     bytes.withUnsafeBytes { append($0) }
   }
 
-  @inlinable public mutating func append(_ text: StaticString) {
-    append(UnsafeRawBufferPointer(start: text.utf8Start, count: text.utf8CodeUnitCount))
+  /// A literal becomes a few stores of constants.
+  @inlinable @inline(__always) public mutating func append(_ text: StaticString) {
+    reserve(text.utf8CodeUnitCount).copyMemory(from: text.utf8Start, byteCount: text.utf8CodeUnitCount)
+    used &+= text.utf8CodeUnitCount
   }
 
   @inlinable public mutating func append(_ bytes: [UInt8]) {
@@ -106,18 +109,17 @@ public struct ByteBuffer: ~Copyable, @unchecked Sendable {
   }
 
   public mutating func append(decimal value: UInt64) {
-    let end = reserve(20) + 20
+    var (length, limit) = (1, UInt64(10))
+    while length < 20, value >= limit { (length, limit) = (length &+ 1, limit &* 10) }
     var rest = value
-    var start = end
+    var start = reserve(length) + length
     repeat {
       let (quotient, digit) = rest.quotientAndRemainder(dividingBy: 10)
       start -= 1
       start.storeBytes(of: UInt8(ascii: "0") &+ UInt8(truncatingIfNeeded: digit), as: UInt8.self)
       rest = quotient
     } while rest != 0
-    let length = end - start
-    (end - 20).copyMemory(from: start, byteCount: length)
-    advance(length)
+    used &+= length
   }
 
   @inlinable public mutating func append<T: FixedWidthInteger & BitwiseCopyable>(littleEndian value: T) {
@@ -137,7 +139,7 @@ public struct ByteBuffer: ~Copyable, @unchecked Sendable {
   }
 
   public mutating func removeAll(keepingCapacity: Bool = true) {
-    count = 0
+    used = 0
     if !keepingCapacity {
       base?.deallocate()
       base = nil
@@ -148,14 +150,14 @@ public struct ByteBuffer: ~Copyable, @unchecked Sendable {
   /// Drops everything after the first `newCount` bytes.
   public mutating func truncate(to newCount: Int) {
     precondition(newCount >= 0 && newCount <= count, "cannot truncate to more than the buffer holds")
-    count = newCount
+    used = newCount
   }
 
   /// Removes the first `amount` bytes and moves the rest to the front. O(remaining bytes).
   public mutating func removeFirst(_ amount: Int) {
     precondition(amount >= 0 && amount <= count, "cannot remove more than the buffer holds")
     guard amount > 0 else { return }
-    count -= amount
+    used -= amount
     if count > 0, let base { base.copyMemory(from: base + amount, byteCount: count) }
   }
 
@@ -172,7 +174,7 @@ public struct ByteBuffer: ~Copyable, @unchecked Sendable {
       fitted.append(bytes)
       swap(&self, &fitted)
     }
-    let storage = ByteStorage(adopting: base, count: count)
+    let storage = ByteStorage.adopting(base)
     let length = count
     discard self
     return Bytes(storage: storage, lower: 0, count: length)

@@ -72,27 +72,12 @@ public struct ByteKeyTable<Value> {
   }
 
   @inlinable func matches(_ start: Int, _ key: UnsafeRawBufferPointer) -> Bool {
-    guard let bytes = key.baseAddress else { return true }
-    return keys.withUnsafeBytes { stored in
-      var index = 0
-      let base = stored.baseAddress.unsafelyUnwrapped + start
-      while index + 8 <= key.count {
-        if base.loadUnaligned(fromByteOffset: index, as: UInt64.self) != bytes.loadUnaligned(fromByteOffset: index, as: UInt64.self) {
-          return false
-        }
-        index += 8
-      }
-      while index < key.count {
-        if base.load(fromByteOffset: index, as: UInt8.self) != bytes.load(fromByteOffset: index, as: UInt8.self) { return false }
-        index += 1
-      }
-      return true
-    }
+    keys.withUnsafeBytes { key.isEqual(to: UnsafeRawBufferPointer(rebasing: $0[start..<start &+ key.count])) }
   }
 
   /// Returns the index of the entry with this key. It is valid until the next removal.
   @inlinable public func index(of key: UnsafeRawBufferPointer, scope: UInt32 = 0) -> Int? {
-    guard let slotIndex = slot(of: key, scope: scope, hash: Self.hash(key, scope)) else { return nil }
+    guard !isEmpty, let slotIndex = slot(of: key, scope: scope, hash: Self.hash(key, scope)) else { return nil }
     return slots[slotIndex].number - 1
   }
 
@@ -122,7 +107,7 @@ public struct ByteKeyTable<Value> {
     if let slotIndex = slot(of: key, scope: scope, hash: hash) { return (slots[slotIndex].number - 1, false) }
     if (entries.count + 1) * 4 > slots.count * 3 { rehash(slotCount: Swift.max(16, slots.count * 2)) }
     let start = keys.count
-    keys.append(contentsOf: key)
+    keys.append(contentsOf: key.assumingMemoryBound(to: UInt8.self))
     entries.append(Entry(hash: hash, scope: scope, length: UInt32(key.count), start: start, value: value()))
     addSlot(entries.count)
     return (entries.count - 1, true)
@@ -166,6 +151,16 @@ public struct ByteKeyTable<Value> {
     if wastedKeyBytes > 4096, wastedKeyBytes > keys.count / 2 { compactKeys() }
     if entries.capacity > Self.smallCapacity, entries.count * 8 < entries.capacity { shrink() }
     return removed.value
+  }
+
+  /// Removes all entries. Keeps the memory, unless they used only a small part of it.
+  @inlinable public mutating func removeAll() {
+    guard !isEmpty else { return }
+    guard slots.count <= Swift.max(64, count * 16) else { return self = ByteKeyTable() }
+    entries.clear()
+    keys.clear()
+    slots.withUnsafeMutableBufferPointer { $0.update(repeating: .empty) }
+    wastedKeyBytes = 0
   }
 
   /// Tables with up to this many entries keep their memory.

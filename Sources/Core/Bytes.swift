@@ -1,5 +1,6 @@
 /// Immutable bytes that any thread can share. A slice shares the memory of its parent.
-public struct Bytes: Sendable {
+public struct Bytes: @unchecked Sendable {
+  // This is Sendable because nothing writes to the memory after this value exists.
   @usableFromInline let storage: ByteStorage?
   @usableFromInline let lower: Int
   public let count: Int
@@ -15,9 +16,7 @@ public struct Bytes: Sendable {
   }
 
   public init(copying bytes: UnsafeRawBufferPointer) {
-    var buffer = ByteBuffer(capacity: bytes.count)
-    buffer.append(bytes)
-    self = buffer.freeze()
+    self.init(storage: bytes.isEmpty ? nil : .copying(bytes), lower: 0, count: bytes.count)
   }
 
   public init(copying bytes: RawSpan) {
@@ -80,7 +79,7 @@ extension Bytes {
 
 extension Bytes: Equatable, Hashable {
   public static func == (a: Bytes, b: Bytes) -> Bool {
-    a.count == b.count && a.withUnsafeBytes { left in b.withUnsafeBytes { right in left.elementsEqual(right) } }
+    a.count == b.count && a.withUnsafeBytes { left in b.withUnsafeBytes { right in left.isEqual(to: right) } }
   }
 
   public func hash(into hasher: inout Hasher) {
@@ -88,20 +87,41 @@ extension Bytes: Equatable, Hashable {
   }
 }
 
-/// The memory that `Bytes` values share.
-@usableFromInline final class ByteStorage: @unchecked Sendable {
-  // This is Sendable because nothing writes to the memory after this object exists.
-  @usableFromInline let base: UnsafeMutableRawPointer?
+/// The memory that `Bytes` values share. The header is its address: a block that a buffer has given up, or the end of this object.
+@usableFromInline final class ByteStorage: ManagedBuffer<UnsafeMutableRawPointer?, UInt8> {
+  @inlinable var base: UnsafeMutableRawPointer? { header }
+  private var ownMemory: UnsafeMutableRawPointer { withUnsafeMutablePointerToElements { UnsafeMutableRawPointer($0) } }
 
-  @usableFromInline init(adopting base: UnsafeMutableRawPointer?, count: Int) {
-    self.base = base
+  static func adopting(_ base: UnsafeMutableRawPointer?) -> ByteStorage { unsafeDowncast(create(minimumCapacity: 0) { _ in base }, to: self) }
+
+  /// Needs only one allocation.
+  static func copying(_ bytes: UnsafeRawBufferPointer) -> ByteStorage {
+    let storage = unsafeDowncast(create(minimumCapacity: bytes.count) { _ in nil }, to: self)
+    UnsafeMutableRawBufferPointer(start: storage.ownMemory, count: bytes.count).copyMemory(from: bytes)
+    storage.header = storage.ownMemory
+    return storage
   }
 
-  deinit { base?.deallocate() }
+  deinit { if base != ownMemory { base?.deallocate() } }
 }
 
 /// A valid address for zero bytes.
 @usableFromInline nonisolated(unsafe) let emptyBytesAddress = UnsafeMutableRawPointer.allocate(byteCount: 16, alignment: 16)
+
+extension UnsafeRawBufferPointer {
+  /// Compares several bytes at a time, unlike `elementsEqual`.
+  @inlinable @inline(__always) public func isEqual(to other: UnsafeRawBufferPointer) -> Bool {
+    guard count == other.count else { return false }
+    guard let left = baseAddress, let right = other.baseAddress else { return true }
+    if count < 8 { return StableHash.tail(left, count: count) == StableHash.tail(right, count: count) }
+    func isSame(at index: Int) -> Bool {
+      left.loadUnaligned(fromByteOffset: index, as: UInt64.self) == right.loadUnaligned(fromByteOffset: index, as: UInt64.self)
+    }
+    var index = count &- 8
+    while index > 0, isSame(at: index) { index &-= 8 }
+    return index <= 0 && isSame(at: 0)
+  }
+}
 
 extension RawSpan {
   @inlinable @inline(__always) public func byte(at offset: Int) -> UInt8 {

@@ -13,7 +13,13 @@ public struct FilterTrie {
     var children = 0
   }
 
-  private var exactFilters = ByteKeyTable<[UInt32]>()
+  /// The values of a filter without wildcards. Most have one, which needs no memory of its own.
+  private struct Values {
+    var others: [UInt32] = []
+    var first: UInt32
+  }
+
+  private var exactFilters = ByteKeyTable<Values>()
   private var nodes: [Node] = [Node()]
   private var freeNodes: [UInt32] = []
   private var children = ByteKeyTable<UInt32>()
@@ -25,8 +31,8 @@ public struct FilterTrie {
   public mutating func insert(_ filter: Filter, _ value: UInt32) {
     filter.bytes.withUnsafeBytes { bytes in
       if !filter.hasWildcard {
-        let index = exactFilters.insert(bytes, default: []).index
-        exactFilters[at: index].append(value)
+        let (index, isNew) = exactFilters.insert(bytes, default: Values(first: value))
+        if !isNew { exactFilters[at: index].others.append(value) }
         return
       }
       wildcardCount += 1
@@ -43,13 +49,7 @@ public struct FilterTrie {
   /// Removes `value` from `filter`. Returns false if the filter did not have it.
   @discardableResult public mutating func remove(_ filter: Filter, _ value: UInt32) -> Bool {
     filter.bytes.withUnsafeBytes { bytes in
-      if !filter.hasWildcard {
-        guard let index = exactFilters.index(of: bytes), let at = exactFilters[at: index].firstIndex(of: value) else { return false }
-        exactFilters[at: index].swapAt(at, exactFilters[at: index].count - 1)
-        exactFilters[at: index].removeLast()
-        if exactFilters[at: index].isEmpty { exactFilters.remove(bytes) }
-        return true
-      }
+      if !filter.hasWildcard { return remove(value, fromExact: bytes) }
       var node: UInt32? = 0
       var path: [(parent: UInt32, level: UnsafeRawBufferPointer)] = []
       let endsInRest = FilterTrie.forEachLevel(bytes) { level in
@@ -73,13 +73,24 @@ public struct FilterTrie {
     }
   }
 
+  private mutating func remove(_ value: UInt32, fromExact filter: UnsafeRawBufferPointer) -> Bool {
+    guard let index = exactFilters.index(of: filter) else { return false }
+    if let at = exactFilters[at: index].others.firstIndex(of: value) {
+      exactFilters[at: index].others.remove(at: at)
+      return true
+    }
+    guard exactFilters[at: index].first == value else { return false }
+    if let other = exactFilters[at: index].others.popLast() { exactFilters[at: index].first = other } else { exactFilters.remove(filter) }
+    return true
+  }
+
   /// Removes `value` from every filter. O(filters).
   public mutating func removeAll(_ value: UInt32) {
     for index in stride(from: exactFilters.count - 1, through: 0, by: -1) {
-      exactFilters[at: index].removeAll { $0 == value }
-      guard exactFilters[at: index].isEmpty else { continue }
+      exactFilters[at: index].others.removeAll { $0 == value }
+      guard exactFilters[at: index].first == value else { continue }
       let key = exactFilters.withKey(at: index) { Array($0) }
-      key.withUnsafeBytes { _ = exactFilters.remove($0) }
+      key.withUnsafeBytes { _ = remove(value, fromExact: $0) }
     }
     for node in nodes.indices {
       let before = nodes[node].values.count + nodes[node].multiLevelValues.count
@@ -99,13 +110,16 @@ public struct FilterTrie {
 
   /// Appends the values of every filter that matches `topic`.
   public mutating func match(_ topic: UnsafeRawBufferPointer, into found: inout [UInt32]) {
-    if let index = exactFilters.index(of: topic) { found.append(contentsOf: exactFilters[at: index]) }
+    if let index = exactFilters.index(of: topic) {
+      found.append(exactFilters[at: index].first)
+      if !exactFilters[at: index].others.isEmpty { found += exactFilters[at: index].others }
+    }
     if wildcardCount > 0 { matchWildcards(topic, into: &found) }
   }
 
   private mutating func matchWildcards(_ topic: UnsafeRawBufferPointer, into found: inout [UInt32]) {
     let isSystem = Topic.isSystem(topic)
-    stack.removeAll(keepingCapacity: true)
+    stack.clear()
     stack.append((0, 0))
     while let (node, at) = stack.popLast() {
       let here = nodes[Int(node)]

@@ -18,11 +18,18 @@ public enum StableHash {
     while rest >= 8 {
       hash = mix(hash ^ UInt64(littleEndian: at.loadUnaligned(as: UInt64.self)), second)
       at += 8
-      rest -= 8
+      rest &-= 8
     }
-    var tail: UInt64 = 0
-    for index in 0..<rest { tail |= UInt64(at.load(fromByteOffset: index, as: UInt8.self)) << UInt64(8 * index) }
-    hash = mix(hash ^ tail, second)
-    return mix(hash ^ UInt64(bytes.count), first)
+    hash = mix(hash ^ tail(at, count: rest), second)
+    return mix(hash ^ UInt64(truncatingIfNeeded: bytes.count), first)
+  }
+
+  /// Reads up to seven bytes as a little-endian number. The reads overlap instead of looping.
+  @inlinable @inline(__always) static func tail(_ start: UnsafeRawPointer, count: Int) -> UInt64 {
+    func part<T: FixedWidthInteger & BitwiseCopyable>(_ type: T.Type, at offset: Int) -> UInt64 {
+      UInt64(truncatingIfNeeded: T(littleEndian: start.loadUnaligned(fromByteOffset: offset, as: type))) &<< UInt64(truncatingIfNeeded: offset &* 8)
+    }
+    if count >= 4 { return part(UInt32.self, at: 0) | part(UInt32.self, at: count &- 4) }
+    return count == 0 ? 0 : part(UInt8.self, at: 0) | part(UInt8.self, at: count &>> 1) | part(UInt8.self, at: count &- 1)
   }
 }

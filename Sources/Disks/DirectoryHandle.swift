@@ -89,12 +89,12 @@ public final class DirectoryHandle: Sendable {
 
 /// Reads and writes that continue until they are complete.
 enum FileIO {
-  static func write(_ file: Int32, _ bytes: UnsafeRawBufferPointer, at position: Int, _ name: String) throws(DiskError) {
+  static func write(_ file: Int32, _ bytes: UnsafeRawBufferPointer, at position: Int, _ name: @autoclosure () -> String) throws(DiskError) {
     var done = 0
     while done < bytes.count {
       let written = pwrite(file, bytes.baseAddress.unsafelyUnwrapped + done, bytes.count - done, off_t(position + done))
       if written < 0 {
-        guard errno == EINTR else { throw DiskError(errno: errno, "write", name) }
+        guard errno == EINTR else { throw DiskError(errno: errno, "write", name()) }
       } else {
         done += written
       }
@@ -103,13 +103,13 @@ enum FileIO {
 
   /// Reads up to `count` bytes. The result is shorter only at the end of the file.
   static func read(
-    _ file: Int32, at position: Int, count: Int, into start: UnsafeMutableRawPointer, _ name: String
+    _ file: Int32, at position: Int, count: Int, into start: UnsafeMutableRawPointer, _ name: @autoclosure () -> String
   ) throws(DiskError) -> Int {
     var done = 0
     while done < count {
       let got = pread(file, start + done, count - done, off_t(position + done))
       if got < 0 {
-        guard errno == EINTR else { throw DiskError(errno: errno, "read", name) }
+        guard errno == EINTR else { throw DiskError(errno: errno, "read", name()) }
       } else if got == 0 {
         break
       } else {

@@ -13,6 +13,8 @@ struct JournalWriter {
 
   /// The maximum delay before the next round.
   static let maximumPause = TimeSpan(nanoseconds: 300_000)
+  /// Without syncs, no publisher waits for a round. Under load, this pause saves most changes between the threads.
+  static let pauseWithoutSync = TimeSpan.milliseconds(1)
 
   /// Runs until the queue is closed and empty. `reportLogFailure` is called once if the group log fails.
   static func run(
@@ -60,6 +62,7 @@ struct JournalWriter {
     // can join the next round; otherwise two half-full rounds would alternate. A single publisher never causes this
     // wait.
     if durability == .fsync, queue.hasWork { Self.pause(min(Self.now - start, Self.maximumPause)) }
+    if durability == .memory { Self.pause(Self.pauseWithoutSync) }
   }
 
   private mutating func deliverResults() {

@@ -57,7 +57,7 @@ package final class WorkQueue<Work: Sendable>: Sendable {
   /// Returns all waiting work in order. Sleeps while there is none, at most for `patience`; nil means no limit.
   /// `emptied` is swapped with the internal array, so that no array is allocated.
   package func dequeueAll(into emptied: inout [Work], timeout patience: TimeSpan? = nil) -> WaitResult {
-    emptied.removeAll(keepingCapacity: true)
+    emptied.clear()
     var isLate = false
     while true {
       let taking: WaitResult? = state.withLock { state in

@@ -91,13 +91,13 @@ extension EdgeReactor {
         report.queuedBytes += reader.heldBytes
       }
       report.queuedBytes += connection.output.pendingBytes
-      if connection.client.transport == .mqtt { report.mqttSubscriptions += connection.client.subscriptionCount }
     }
     for format in EventFormat.allCases {
       report.delivered[format.transport.rawValue] += fanout.counters.deliveries[Int(format.rawValue)]
     }
     report.latencies = latencies
     report.mqtt = mqtt.totals
+    report.mqttSubscriptions = mqtt.subscriptionCount
     report.mqttProtocol = mqtt.output.counters
     report.mqttLoad = mqtt.systemTopics.publisher.load
     for transport in Transport.allCases { report.delivered[transport.rawValue] += counters.catchUpEvents[transport.rawValue] }

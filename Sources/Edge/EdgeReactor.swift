@@ -32,15 +32,15 @@ public final class EdgeReactor {
   let nodeServices: any NodeServices
 
   let fanout: Fanout
-  private(set) lazy var access = AccessService(self, seed: accessSeed)
-  private let accessSeed: UInt64
-  private(set) lazy var publishing = PublishingService(self, keySource: generator.next())
-  private(set) lazy var reading = ReadingService(self)
-  private(set) lazy var consumers = ConsumerService(self)
-  private(set) lazy var presence = PresenceService(self, source: generator.next())
-  private(set) lazy var http = HTTPService(self)
-  private(set) lazy var http2 = HTTP2Service(self)
-  private(set) lazy var mqtt = MQTTService(self)
+  // Set at the end of `init`. They are not `lazy`, which would cost a call for each use.
+  private(set) var access: AccessService!
+  private(set) var publishing: PublishingService!
+  private(set) var reading: ReadingService!
+  private(set) var consumers: ConsumerService!
+  private(set) var presence: PresenceService!
+  private(set) var http: HTTPService!
+  private(set) var http2: HTTP2Service!
+  private(set) var mqtt: MQTTService!
 
   let connectionBudget: ConnectionBudget
   var connections = SlotTable<Connection>()
@@ -82,10 +82,15 @@ public final class EdgeReactor {
     fanout = Fanout(host: sockets, edge: edge, cluster: settings.cluster, shardCount: settings.shardCount, limits: settings.fanout)
     fanout.renderer.isCursorTooFar = settings.faults.contains(.cursorTooFar)
     generator = SeededGenerator(seed: seed)
-    accessSeed = ~seed
+    access = AccessService(self, seed: ~seed)
+    reading = ReadingService(self)
+    consumers = ConsumerService(self)
+    http = HTTPService(self)
+    http2 = HTTP2Service(self)
+    mqtt = MQTTService(self)
+    publishing = PublishingService(self, keySource: generator.next())
+    presence = PresenceService(self, source: generator.next())
     sockets.http2 = http2
-    // They take their random numbers in a fixed order.
-    _ = (mqtt, publishing, presence)
     scheduleMaintenance()
   }
 
@@ -145,7 +150,7 @@ public final class EdgeReactor {
   public func receive(_ reply: ShardReply) {
     switch reply {
     case .push(let push): reading.receive(push)
-    case .published(let shard, let results): for result in results { publishing.handleResult(shard, result) }
+    case .published(let shard, let results): publishing.handle(results, of: shard)
     case .read(let reply): if !reading.handleFeedCatchUp(reply) { reading.handle(reply) }
     case .interest(let reply): reading.receive(reply)
     case .feedEnded(let shard, _): reading.feedEnded(shard)
@@ -178,7 +183,7 @@ public final class EdgeReactor {
 
   /// Whether `flushRequests` has more to send, for example because replies allowed readers to continue.
   public var hasRequests: Bool {
-    reading.hasWork || mqtt.hasRequests || presence.registry.hasRequests || fanout.feeds.contains(where: \.needsCatchUpRead)
+    reading.hasWork || mqtt.hasRequests || presence.registry.hasRequests || fanout.feedClients.needsCatchUpRead
   }
 
   /// Writes the output of this turn. Responses go first, so that publishers can continue while subscribers are served.

@@ -19,26 +19,38 @@ public struct EdgeKey: Sendable {
   static let orderLength = 13
   static let followsOtherShard: UInt64 = 1 << 63
 
-  private var bytes: [UInt8]
-  private let numberStart: Int
+  private let edge: UInt64
+  private let purpose: Purpose
   private var number: UInt64 = 0
 
   /// `edge` must be a new random number for every start of every reactor.
   public init(edge: UInt64, for purpose: Purpose = .retryAndOrder) {
-    let length = purpose == .order ? EdgeKey.orderLength : EdgeKey.retryLength
-    numberStart = length - 8
-    bytes = [UInt8](repeating: 0, count: length)
-    withUnsafeBytes(of: edge.littleEndian) { drawn in bytes.replaceSubrange(1..<numberStart, with: drawn.prefix(numberStart - 1)) }
+    self.edge = edge
+    self.purpose = purpose
   }
 
   /// Passes the next key to `body`. The key is valid only during the call.
-  public mutating func withNext<T>(followsOtherShard: Bool = false, _ body: (UnsafeRawBufferPointer) -> T) -> T {
+  @inline(__always) public mutating func withNext<T>(followsOtherShard: Bool = false, _ body: (UnsafeRawBufferPointer) -> T) -> T {
     number += 1
-    let (number, start) = (followsOtherShard ? number | EdgeKey.followsOtherShard : number, numberStart)
-    return bytes.withUnsafeMutableBytes { key in
-      key.storeBytes(of: number.littleEndian, toByteOffset: start, as: UInt64.self)
-      return body(UnsafeRawBufferPointer(key))
+    return EdgeKey.withKey(edge: edge, number: followsOtherShard ? number | EdgeKey.followsOtherShard : number, for: purpose, body)
+  }
+
+  @inline(__always) public static func withKey<T>(edge: UInt64, number: UInt64, for purpose: Purpose, _ body: (UnsafeRawBufferPointer) -> T) -> T {
+    let length = purpose == .order ? orderLength : retryLength
+    var memory: (UInt64, UInt64, UInt8) = (0, 0, 0)
+    return withUnsafeMutableBytes(of: &memory) { key in
+      // In a short key, the number replaces half of the edge.
+      key.storeBytes(of: edge.littleEndian, toByteOffset: 1, as: UInt64.self)
+      key.storeBytes(of: number.littleEndian, toByteOffset: length - 8, as: UInt64.self)
+      return body(UnsafeRawBufferPointer(rebasing: key[..<length]))
     }
+  }
+
+  /// The two numbers of a key for retries; nil for all other keys.
+  @inline(__always) public static func parts(ofRetryKey key: UnsafeRawBufferPointer) -> (edge: UInt64, number: UInt64)? {
+    guard isRetryKey(key) else { return nil }
+    let number = UInt64(littleEndian: key.loadUnaligned(fromByteOffset: 9, as: UInt64.self))
+    return (UInt64(littleEndian: key.loadUnaligned(fromByteOffset: 1, as: UInt64.self)), number & ~followsOtherShard)
   }
 
   public static func isEdgeKey(_ key: UnsafeRawBufferPointer) -> Bool { isRetryKey(key) || isOrderKey(key) }

@@ -12,4 +12,15 @@ public final class FeedClients {
     _read { yield feeds[shard.index] }
     _modify { yield &feeds[shard.index] }
   }
+
+  public var needsCatchUpRead: Bool {
+    for index in feeds.indices where feeds[index].catchUp != nil { if feeds[index].needsCatchUpRead { return true } }
+    return false
+  }
+
+  /// Whether a feed may have something to send. This is asked in every turn, and is nearly always false.
+  public var hasRequests: Bool {
+    for index in feeds.indices where feeds[index].hasChange { return true }
+    return needsCatchUpRead
+  }
 }

@@ -100,7 +100,7 @@ public struct PushSequencer {
   }
 
   private mutating func removeAll() -> [FeedPush] {
-    defer { held.removeAll(keepingCapacity: true) }
+    defer { held.clear() }
     return held.map(\.push)
   }
 }

@@ -53,8 +53,11 @@ public final class PublishBatch: @unchecked Sendable {
   public var records: ByteBuffer
   public var entries: [PublishEntry]
 
+  /// The journal appends a footer to the records. With this much room, it need not copy them.
+  public static let footerRoom = 64
+
   public init(capacity: Int = 4096) {
-    records = ByteBuffer(capacity: capacity)
+    records = ByteBuffer(capacity: capacity + PublishBatch.footerRoom)
     entries = []
   }
 }

@@ -112,7 +112,7 @@ package struct GroupCommit<Files: GroupLogFiles> {
     roundStartedAt = now
     commit(roundShards)
     for shard in roundShards { collectResults(of: shard) }
-    roundShards.removeAll(keepingCapacity: true)
+    roundShards.clear()
     if !loggedShards.isEmpty, now - lastUsefulAt >= settings.checkpointAfter { checkpoint() }
   }
 
@@ -130,7 +130,7 @@ package struct GroupCommit<Files: GroupLogFiles> {
   /// Passes on all results since the last call.
   package mutating func drainResults(_ body: (JournalGroupResults) -> Void) {
     for group in results { body(group) }
-    results.removeAll(keepingCapacity: true)
+    results.clear()
   }
 
   /// How long to wait for work before calling `handleIdle`; nil means no limit.
@@ -166,7 +166,9 @@ package struct GroupCommit<Files: GroupLogFiles> {
     for shard in group { shard.writePending() }
     if group.count > 1 { for shard in group { shard.startWriteback() } }
     for shard in group { shard.syncAndConfirm() }
-    if let needing = group.first(where: \.needsLog), let failure = needing.failure { failLog(because: failure) }
+    for shard in group where shard.needsLog {
+      if let failure = shard.failure { return failLog(because: failure) }
+    }
   }
 
   /// Writes the round to the log if that saves syncs or is required.

@@ -57,7 +57,10 @@ package final class ShardWriter<ShardDisk: WritableDisk> {
   }
 
   private func performPending() {
-    for (number, write) in pending.enumerated() {
+    var next = 0
+    while next < pending.count {
+      let number = next
+      let write = FileWrite(joining: pending, from: &next)
       do throws(DiskError) {
         try disk.perform(.write(write.file, at: write.position, write.bytes))
       } catch {
@@ -66,8 +69,8 @@ package final class ShardWriter<ShardDisk: WritableDisk> {
         return fail(with: error)
       }
     }
-    pending.removeAll(keepingCapacity: true)
-    resultsBefore.removeAll(keepingCapacity: true)
+    pending.clear()
+    resultsBefore.clear()
   }
 
   /// Carries out the pending writes after the log has made them durable.
@@ -96,7 +99,7 @@ package final class ShardWriter<ShardDisk: WritableDisk> {
         return fail(with: error)
       }
     }
-    unsynced.removeAll(keepingCapacity: true)
+    unsynced.clear()
     confirmedCount = max(confirmedCount, min(count, results.count))
   }
 
@@ -120,7 +123,7 @@ package final class ShardWriter<ShardDisk: WritableDisk> {
 
   /// Call this when the log has no more writes of this journal, or was removed.
   func clearLogged() {
-    loggedFiles.removeAll(keepingCapacity: true)
+    loggedFiles.clear()
     needsLog = false
   }
 
@@ -146,5 +149,31 @@ package final class ShardWriter<ShardDisk: WritableDisk> {
       confirmedCount = 0
     }
     return results
+  }
+}
+
+extension FileWrite {
+  /// Up to this size, a copy costs less than another system call.
+  private static var largestJoined: Int { 32 << 10 }
+
+  /// Joins small writes that continue each other. Each may overwrite the end of the previous one, as the entries of a journal overwrite its footer.
+  fileprivate init(joining writes: [FileWrite], from next: inout Int) {
+    let first = next
+    self = writes[first]
+    var end = position + bytes.count
+    next += 1
+    while next < writes.count, writes[next].file == file, (position...end).contains(writes[next].position) {
+      let newEnd = writes[next].position + writes[next].bytes.count
+      guard newEnd >= end, newEnd - position <= Self.largestJoined else { break }
+      end = newEnd
+      next += 1
+    }
+    guard next > first + 1 else { return }
+    var joined = ByteBuffer(capacity: end - position)
+    for write in writes[first..<next] {
+      joined.truncate(to: write.position - position)
+      joined.append(write.bytes)
+    }
+    bytes = joined.freeze()
   }
 }

@@ -7,7 +7,7 @@ struct CharacterClass: Equatable {
 
   @inline(__always) func contains(_ byte: UInt8) -> Bool {
     let word = byte < 64 ? low : high
-    return byte < 128 && (word >> UInt64(byte & 63)) & 1 != 0
+    return byte < 128 && (word &>> UInt64(byte)) & 1 != 0
   }
 
   /// The sets are written as numbers, because Swift would check a set that is computed at startup on every use. A test

@@ -3,7 +3,7 @@ public import Core
 /// Encodes header lines. Values from outside can never end a line or add another one.
 public enum HTTPFieldEncoder {
   /// Appends a header with a constant value.
-  @inlinable public static func field(_ name: StaticString, _ value: StaticString, into buffer: inout ByteBuffer) {
+  @inlinable @inline(__always) public static func field(_ name: StaticString, _ value: StaticString, into buffer: inout ByteBuffer) {
     buffer.append(name)
     buffer.append(": ")
     buffer.append(value)
@@ -11,7 +11,7 @@ public enum HTTPFieldEncoder {
   }
 
   /// Appends a header with a numeric value.
-  @inlinable public static func field(_ name: StaticString, decimal value: Int, into buffer: inout ByteBuffer) {
+  @inlinable @inline(__always) public static func field(_ name: StaticString, decimal value: Int, into buffer: inout ByteBuffer) {
     buffer.append(name)
     buffer.append(": ")
     buffer.append(decimal: value)

@@ -34,8 +34,11 @@ public struct HTTPFields: Sendable {
   public func contains(_ name: HTTPFieldName) -> Bool { presentNames & name.bit != 0 }
 
   /// The value of the first line with this name.
-  public func first(_ name: HTTPFieldName) -> Range<Int>? {
-    guard contains(name) else { return nil }
+  @inline(__always) public func first(_ name: HTTPFieldName) -> Range<Int>? {
+    contains(name) ? find(name) : nil
+  }
+
+  private func find(_ name: HTTPFieldName) -> Range<Int>? {
     for line in lines where line.known == name { return line.value }
     return nil
   }

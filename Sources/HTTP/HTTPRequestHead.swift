@@ -29,13 +29,13 @@ public struct HTTPRequestHead: Sendable {
 
   public init() {}
 
-  /// Whether a body follows. A chunked body can be empty.
   /// Whether the receiver must handle the body piece by piece, because it can have any size.
   public var isBodyDivided: Bool { fields.contains(.tidingsSplit) }
+  /// Whether a body follows. A chunked body can be empty.
   public var hasBody: Bool { isChunked || (contentLength ?? 0) > 0 }
 
   /// The value of the first header line with this name.
-  public func first(_ name: HTTPFieldName) -> Range<Int>? { fields.first(name) }
+  @inline(__always) public func first(_ name: HTTPFieldName) -> Range<Int>? { fields.first(name) }
 
   mutating func reset() {
     query = nil

@@ -5,18 +5,24 @@ extension RawSpan {
     UInt64(littleEndian: unsafeLoadUnaligned(fromByteOffset: offset, as: UInt64.self))
   }
 
+  /// One check before a loop, instead of one for each byte.
+  @inline(__always) private func checkBounds(_ start: Int, _ end: Int) {
+    precondition(start >= 0 && end >= 0 && end <= byteCount, "the range is outside the input")
+  }
+
   /// Returns the offset of the first control character in `start..<end`, including tab, or `end`. It checks eight bytes
   /// at a time.
   @inline(__always) func firstControl(from start: Int, to end: Int) -> Int {
+    checkBounds(start, end)
     var at = start
-    while at + 8 <= end {
-      let word = word(at: at)
+    while at <= end &- 8 {
+      let word = UInt64(littleEndian: unsafeLoadUnaligned(fromUncheckedByteOffset: at, as: UInt64.self))
       let below = (word &- 0x2020_2020_2020_2020) & ~word
       let delete = word ^ 0x7f7f_7f7f_7f7f_7f7f
       // A borrow can set a wrong flag only above a correct one, and only the lowest flag is used.
       let flags = (below | ((delete &- 0x0101_0101_0101_0101) & ~delete)) & 0x8080_8080_8080_8080
-      if flags != 0 { return at + flags.trailingZeroBitCount / 8 }
-      at += 8
+      if flags != 0 { return at &+ flags.trailingZeroBitCount &>> 3 }
+      at &+= 8
     }
     while at < end, byte(at: at) >= 0x20, byte(at: at) != 0x7f { at += 1 }
     return at
@@ -24,8 +30,9 @@ extension RawSpan {
 
   /// Returns the offset of the first byte in `start..<end` that is not in `set`, or `end`.
   @inline(__always) func first(notIn set: CharacterClass, from start: Int, to end: Int) -> Int {
+    checkBounds(start, end)
     var at = start
-    while at < end, set.contains(byte(at: at)) { at += 1 }
+    while at < end, set.contains(unsafeLoad(fromUncheckedByteOffset: at, as: UInt8.self)) { at &+= 1 }
     return at
   }
 
@@ -45,12 +52,8 @@ extension RawSpan {
 
   /// Whether the bytes at `offset` begin with `text`. There must be at least as many bytes as in `text`.
   @inline(__always) func starts(with text: StaticString, at offset: Int) -> Bool {
-    var index = 0
-    while index < text.utf8CodeUnitCount {
-      if byte(at: offset + index) != text.utf8Start[index] { return false }
-      index += 1
-    }
-    return true
+    let wanted = UnsafeRawBufferPointer(start: text.utf8Start, count: text.utf8CodeUnitCount)
+    return extracting(offset..<offset + wanted.count).withUnsafeBytes { $0.isEqual(to: wanted) }
   }
 
   /// Whether the bytes in `range` are equal to `text`, ignoring case. `text` must be in lower case.

@@ -125,9 +125,8 @@ public struct JournalLog: ~Copyable, Sendable {
   var claimedDurable: Offset { settings.claimsDurability ? durable : .zero }
 
   private mutating func rollIfNeeded(for count: Int) {
-    let active = segments[segments.count - 1]
-    guard !active.isEmpty, active.end + count + AppendFooter.size > settings.segmentBytes else { return }
-    segments.append(Segment(first: active.last.next))
+    let end = segments[segments.count - 1].end
+    if end > 0, end + count + AppendFooter.size > settings.segmentBytes { segments.append(Segment(first: next)) }
   }
 
   mutating func emit(_ purpose: PendingBatch.Purpose, _ operations: [DiskOperation], into output: inout JournalOutput) {

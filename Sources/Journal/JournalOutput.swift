@@ -12,8 +12,8 @@ public struct JournalOutput: Sendable {
   public var isEmpty: Bool { batches.isEmpty && facts.isEmpty }
 
   public mutating func removeAll() {
-    batches.removeAll(keepingCapacity: true)
-    facts.removeAll(keepingCapacity: true)
+    batches.clear()
+    facts.clear()
   }
 }
 

@@ -106,7 +106,7 @@ extension MQTTProperties {
 
   /// Replaces the first property with this identifier, or appends a new one. Nil removes all of them.
   public mutating func set(_ identifier: MQTTPropertyIdentifier, _ value: MQTTProperty.Value?) {
-    guard let value else { return list.removeAll { $0.identifier == identifier } }
+    guard let value else { return list.isEmpty ? () : list.removeAll { $0.identifier == identifier } }
     if let index = list.firstIndex(where: { $0.identifier == identifier }) {
       list[index].value = value
     } else {

@@ -40,15 +40,15 @@ public struct RaftOutput: Sendable {
 
   public mutating func removeAll() {
     hardState = nil
-    writes.removeAll(keepingCapacity: true)
-    messages.removeAll(keepingCapacity: true)
-    heartbeats.removeAll(keepingCapacity: true)
-    heartbeatReplies.removeAll(keepingCapacity: true)
+    writes.clear()
+    messages.clear()
+    heartbeats.clear()
+    heartbeatReplies.clear()
     committed = nil
-    fetches.removeAll(keepingCapacity: true)
-    snapshotReads.removeAll(keepingCapacity: true)
-    snapshotWrites.removeAll(keepingCapacity: true)
-    facts.removeAll(keepingCapacity: true)
+    fetches.clear()
+    snapshotReads.clear()
+    snapshotWrites.clear()
+    facts.clear()
   }
 }
 

@@ -76,28 +76,12 @@ struct FeedTable {
 
   /// Matches the record at `range` of the current batch.
   mutating func offer(_ topic: UnsafeRawBufferPointer, at range: Range<Int>, of batch: Bytes) {
-    if !FeedTable.isSame(topic, lastTopic) {
-      found.removeAll(keepingCapacity: true)
+    if !topic.isEqual(to: lastTopic) {
+      found.clear()
       trie.match(topic, into: &found)
       lastTopic = topic
     }
     for number in found { extendRun(number, range, batch) }
-  }
-
-  @inline(__always) private static func isSame(_ a: UnsafeRawBufferPointer, _ b: UnsafeRawBufferPointer) -> Bool {
-    guard a.count == b.count, let left = a.baseAddress, let right = b.baseAddress else { return false }
-    var index = 0
-    while index + 8 <= a.count {
-      if left.loadUnaligned(fromByteOffset: index, as: UInt64.self) != right.loadUnaligned(fromByteOffset: index, as: UInt64.self) {
-        return false
-      }
-      index += 8
-    }
-    while index < a.count {
-      if left.load(fromByteOffset: index, as: UInt8.self) != right.load(fromByteOffset: index, as: UInt8.self) { return false }
-      index += 1
-    }
-    return true
   }
 
   private mutating func extendRun(_ number: UInt32, _ range: Range<Int>, _ batch: Bytes) {
@@ -130,7 +114,7 @@ struct FeedTable {
       feeds[index].runStart = 0
       feeds[index].runEnd = 0
     }
-    running.removeAll(keepingCapacity: true)
+    running.clear()
     lastTopic = UnsafeRawBufferPointer(start: nil, count: 0)
   }
 
@@ -146,7 +130,7 @@ struct FeedTable {
       output.replies.append(
         AddressedReply(edge: feeds[index].edge, reply: .push(FeedPush(shard: shard, pieces: pieces, upTo: committed))))
     }
-    pushing.removeAll(keepingCapacity: true)
+    pushing.clear()
   }
 
   /// Reports the shard's progress to the feeds without matching records.

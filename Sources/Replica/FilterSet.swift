@@ -22,7 +22,7 @@ struct FilterSet {
 
   mutating func matches(_ topic: UnsafeRawBufferPointer) -> Bool {
     guard trie != nil else { return filters.contains { $0.matches(topic) } }
-    found.removeAll(keepingCapacity: true)
+    found.clear()
     trie!.match(topic, into: &found)
     return !found.isEmpty
   }

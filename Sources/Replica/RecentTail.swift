@@ -38,13 +38,7 @@ struct RecentTail {
   /// The batch that contains `offset`. O(log batches).
   func batch(holding offset: Offset) -> Bytes? {
     guard let oldest = batches.first, oldest.first <= offset else { return nil }
-    var low = 0
-    var high = batches.count
-    while low < high {
-      let middle = (low + high) / 2
-      if batches[middle].first <= offset { low = middle + 1 } else { high = middle }
-    }
-    let batch = batches[low - 1]
+    let batch = batches[batches.lowerBound { $0.first <= offset } - 1]
     return batch.last >= offset ? batch.bytes : nil
   }
 }

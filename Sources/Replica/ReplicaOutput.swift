@@ -28,12 +28,12 @@ public struct ReplicaOutput: Sendable {
 
   public mutating func removeAll() {
     disk.removeAll()
-    reads.removeAll(keepingCapacity: true)
-    replies.removeAll(keepingCapacity: true)
-    messages.removeAll(keepingCapacity: true)
-    commits.removeAll(keepingCapacity: true)
-    facts.removeAll(keepingCapacity: true)
-    notices.removeAll(keepingCapacity: true)
+    reads.clear()
+    replies.clear()
+    messages.clear()
+    commits.clear()
+    facts.clear()
+    notices.clear()
   }
 }
 

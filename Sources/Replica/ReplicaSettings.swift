@@ -68,9 +68,6 @@ public struct ReplicaSettings: Sendable {
   /// The time between two requests of a damaged replica to be repaired.
   public var repairRequestInterval = TimeSpan.seconds(1)
 
-  /// Space for the data that the journal adds to the end of an append. It avoids a copy.
-  static var footerRoom: Int { 64 }
-
   /// Whether the output contains the committed entries, for tests that check them.
   package var reportsCommits = false
   package var faults: ReplicaFaults = []

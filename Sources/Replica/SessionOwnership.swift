@@ -38,7 +38,7 @@ struct SessionOwnership {
   }
 
   private(set) var takeovers: [Takeover] = []
-  private var delayedReplies: [DelayedReply] = []
+  private(set) var delayedReplies: [DelayedReply] = []
 
   private struct OwnerContact {
     var edge: EdgeReactorID?
@@ -62,7 +62,6 @@ struct SessionOwnership {
 
   /// Removes and returns the takeovers that need not wait any longer, in the order of their arrival.
   mutating func removeReadyTakeovers(_ sessions: SessionTable, at now: Instant) -> [Takeover] {
-    guard !takeovers.isEmpty else { return [] }
     func isReady(_ one: Takeover) -> Bool { now >= one.until || sessions[one.opening.client]?.owner == nil }
     let ready = takeovers.filter(isReady)
     if !ready.isEmpty { takeovers.removeAll(where: isReady) }
@@ -75,7 +74,6 @@ struct SessionOwnership {
 
   /// Removes and returns the replies that need not wait any longer, in the order of their arrival.
   mutating func removeReadyReplies(_ sessions: SessionTable, at now: Instant) -> [DelayedReply] {
-    guard !delayedReplies.isEmpty else { return [] }
     func isReady(_ one: DelayedReply) -> Bool { now >= one.until || !sessions.hasPendingWill(of: one.client) }
     let ready = delayedReplies.filter(isReady)
     if !ready.isEmpty { delayedReplies.removeAll(where: isReady) }

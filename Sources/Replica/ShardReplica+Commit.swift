@@ -8,7 +8,7 @@ extension ShardReplica {
   /// Commits everything up to `offset`: applies it to the state, answers the waiting requests, and pushes to the feeds.
   mutating func commit(upTo offset: Offset, into output: inout ReplicaOutput) {
     var moved = false
-    while let head = queue.first, head.last <= offset {
+    while !queue.isEmpty, queue[0].last <= offset {
       moved = true
       let appended = queue.removeFirst()
       pendingBytes -= appended.cost
@@ -26,7 +26,7 @@ extension ShardReplica {
 
   /// Returns false if the state cannot apply an entry. Then nothing more is served from this shard.
   private mutating func apply(_ appended: PendingAppend, into output: inout ReplicaOutput) -> Bool {
-    outcomes.removeAll(keepingCapacity: true)
+    outcomes.clear()
     let before = committed
     let problem = applyEntries(appended.bytes)
     if let problem {
@@ -144,6 +144,6 @@ extension ShardReplica {
     for (edge, results) in pendingResults {
       output.replies.append(AddressedReply(edge: edge, reply: .published(settings.shard, results)))
     }
-    pendingResults.removeAll(keepingCapacity: true)
+    pendingResults.clear()
   }
 }

@@ -65,12 +65,11 @@ extension ShardReplica {
   /// Does everything that consensus requests, until it requests nothing more.
   mutating func processConsensus(into output: inout ReplicaOutput) {
     while !consensus.isEmpty {
-      var step = RaftOutput()
-      swap(&step, &spareConsensus)
+      var step = spareConsensus.take() ?? RaftOutput()
       swap(&step, &consensus)
       perform(step, into: &output)
       step.removeAll()
-      swap(&step, &spareConsensus)
+      spareConsensus = consume step
     }
     if group.isReadyToServe, !isServing, failure == nil, repair == nil { beginServing(into: &output) }
   }

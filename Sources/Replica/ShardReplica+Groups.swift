@@ -100,7 +100,7 @@ extension ShardReplica {
 
   /// Assigns committed messages to the edges, as far as they accept them.
   mutating func distributeToGroups(wall: WallTime, into output: inout ReplicaOutput) {
-    guard isServing, hasSettled else { return }
+    guard isServing, !groups.entries.isEmpty, hasSettled else { return }
     for index in groups.entries.indices {
       sendAssigned(index, into: &output)
       while pendingReads.waitingCount < settings.maximumWaitingReads, let scan = groups.nextPage(index, committed: committed) {
@@ -133,7 +133,7 @@ extension ShardReplica {
 
   /// Writes the acknowledgements since the last tick to the log, with one command for each group.
   mutating func tickGroups(into output: inout ReplicaOutput) {
-    guard isServing, appendRefusal == nil else { return }
+    guard isServing, !groups.entries.isEmpty, appendRefusal == nil else { return }
     var rangeCount = 0
     for index in groups.entries.indices.reversed() {
       if rangeCount > GroupCoordinator.rangesPerEntry { return }

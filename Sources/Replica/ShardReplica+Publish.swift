@@ -59,7 +59,7 @@ extension ShardReplica {
           from += entry.length
           continue
         }
-        let decision = gate.admit(record, expectedHead: entry.expectedHead, at: offset, time: stamped, over: state)
+        let decision = gate.admit(record, expectedHead: entry.expectedHead, at: offset, time: stamped, over: &stateStorage.state)
         switch decision {
         case .accept(let previous):
           if from != to { (base + to).copyMemory(from: base + from, byteCount: entry.length) }
@@ -93,14 +93,16 @@ extension ShardReplica {
 
   /// Why nothing can be appended now, or nil.
   var appendRefusal: ShardError? {
-    if let failure { return .journalFailed(failure) }
-    if isClosing { return .journalFailed("the node is shutting down") }
-    if repair != nil { return readRefusal }
-    switch log.admission {
-    case .accepting: return consensusRefusal
-    case .full: return .diskFull
-    case .failed(let error): return .journalFailed("\(error)")
-    case .damaged(let damage): return .journalFailed("\(damage)")
+    mutating get {
+      if let failure { return .journalFailed(failure) }
+      if isClosing { return .journalFailed("the node is shutting down") }
+      if repair != nil { return readRefusal }
+      switch log.admission {
+      case .accepting: return consensusRefusal
+      case .full: return .diskFull
+      case .failed(let error): return .journalFailed("\(error)")
+      case .damaged(let damage): return .journalFailed("\(damage)")
+      }
     }
   }
 

@@ -56,6 +56,7 @@ extension ShardReplica {
 
   /// Opens the sessions that were returned, and those whose owners did not answer in time.
   mutating func openTakeovers(into output: inout ReplicaOutput) {
+    guard !sessionOwnership.takeovers.isEmpty else { return }
     for ready in sessionOwnership.removeReadyTakeovers(state.sessions, at: clock) {
       addCommand(.session(.open(ready.opening)), ready.requester, wall: ready.wall, into: &output)
     }
@@ -70,6 +71,7 @@ extension ShardReplica {
   }
 
   mutating func sendDelayedReplies(into output: inout ReplicaOutput) {
+    guard !sessionOwnership.delayedReplies.isEmpty else { return }
     for held in sessionOwnership.removeReadyReplies(state.sessions, at: clock) {
       answer(held.requester, .success(.opened(held.opened)), into: &output)
     }

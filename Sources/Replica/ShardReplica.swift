@@ -28,7 +28,7 @@ public struct ShardReplica: ~Copyable {
   var group: RaftGroup
   /// What consensus has requested and is not done yet. Empty between calls.
   var consensus = RaftOutput()
-  var spareConsensus = RaftOutput()
+  var spareConsensus: RaftOutput?
   let stateStorage: StateStorage
   var gate = PublishGate()
   /// Uncommitted appends, oldest first.
@@ -229,10 +229,8 @@ public struct ShardReplica: ~Copyable {
   }
 
   private mutating func processJournalFacts(into output: inout ReplicaOutput) {
-    let facts = output.disk.facts
-    output.disk.facts.removeAll(keepingCapacity: true)
-    for fact in facts {
-      switch fact {
+    while !output.disk.facts.isEmpty {
+      switch output.disk.facts.removeFirst() {
       case .durable(let offset):
         if repair == nil { group.persisted(upTo: offset, generation: group.generation, at: clock, into: &consensus) }
         tail.shrink(durable: offset)

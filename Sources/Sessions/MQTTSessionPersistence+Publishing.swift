@@ -12,6 +12,9 @@ extension MQTTSessionPersistence {
     case hold(needsSave: Bool)
   }
 
+  /// Whether `handlePublish` has anything to decide for a message.
+  public func mayHold(_ qos: MQTTQoS) -> Bool { isDurable && (qos == .exactlyOnce || hasHeldPublishes) }
+
   /// Handles a message from a client whose session is stored.
   public func handlePublish(_ request: MQTTPublishRequest) -> PublishDecision {
     let (number, isNew) = number(request)

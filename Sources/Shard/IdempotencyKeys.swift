@@ -11,8 +11,8 @@ public struct IdempotencyKeys {
   public struct Limits: Sendable {
     public var windowMilliseconds: Int64
     public var count: Int
-    /// Includes the topics of the keys.
-    public var bytes: Int
+    /// Includes the topics of the keys. The keys of edges have a fixed size.
+    public var bytes = Int.max
 
     /// Whether a use is still within the time window.
     func isValid(_ use: Use, at now: WallTime) -> Bool {
@@ -24,7 +24,7 @@ public struct IdempotencyKeys {
   public static let publisherLimits = Limits(windowMilliseconds: 10 * 60 * 1000, count: 100_000, bytes: 32 << 20)
   /// An edge retries for eight seconds. The window is longer because the clock of the next leader may be ahead. The count is
   /// sufficient for a shard with 6,000 messages per second.
-  public static let edgeLimits = Limits(windowMilliseconds: 10 * 60 * 1000, count: 50_000, bytes: 8 << 20)
+  public static let edgeLimits = Limits(windowMilliseconds: 10 * 60 * 1000, count: 50_000)
 
   public struct Use: Sendable, Equatable {
     public var offset: Offset
@@ -32,7 +32,7 @@ public struct IdempotencyKeys {
   }
 
   private var publishers = RecentKeys(publisherLimits)
-  private var edges = RecentKeys(edgeLimits)
+  private(set) var edges = RetryKeys()
 
   public init() {}
 
@@ -40,46 +40,52 @@ public struct IdempotencyKeys {
 
   /// Encodes the name under which a key is stored: the length of the topic, the topic and the key.
   static func encodeName(topic: UnsafeRawBufferPointer, key: UnsafeRawBufferPointer, into name: inout [UInt8]) {
-    name.removeAll(keepingCapacity: true)
+    name.clear()
     name.append(UInt8(truncatingIfNeeded: topic.count))
     name.append(UInt8(truncatingIfNeeded: topic.count >> 8))
     name.append(contentsOf: topic)
     name.append(contentsOf: key)
   }
 
-  private static func isEdgeKey(_ name: [UInt8]) -> Bool {
-    guard name.count > 2 else { return false }
+  private static func retryKey(in name: [UInt8]) -> RetryKeys.Key? {
+    guard name.count > 2 else { return nil }
     let topic = Int(name[0]) | Int(name[1]) << 8
-    guard name.count == 2 + topic + EdgeKey.retryLength else { return false }
-    return name.withUnsafeBytes { EdgeKey.isRetryKey(UnsafeRawBufferPointer(rebasing: $0[(2 + topic)...])) }
+    return name.withUnsafeBytes { EdgeKey.parts(ofRetryKey: UnsafeRawBufferPointer(rebasing: $0.dropFirst(2 + topic))) }
   }
 
-  /// The use of `name` if it is still valid at `now`. For names, see `encodeName(topic:key:into:)`.
-  func use(_ name: [UInt8], at now: WallTime) -> Use? {
-    IdempotencyKeys.isEdgeKey(name) ? edges.use(name, at: now) : publishers.use(name, at: now)
+  /// The use of a publisher's key if it is still valid at `now`. For names, see `encodeName(topic:key:into:)`.
+  func use(_ name: [UInt8], at now: WallTime) -> Use? { publishers.use(name, at: now) }
+
+  /// Adds the key of a record, if it has one, and removes the keys that have expired at its time. `name` is memory for the key's name.
+  @inline(__always) mutating func apply(_ record: RecordView, name: inout [UInt8]) {
+    let (key, use) = (record.key, Use(offset: record.offset, time: record.time))
+    if let key = EdgeKey.parts(ofRetryKey: key) {
+      edges.insert(key, use)
+    } else if !key.isEmpty, !EdgeKey.isOrderKey(key) {
+      IdempotencyKeys.encodeName(topic: record.topic, key: key, into: &name)
+      publishers.insert(name, use)
+    }
+    if publishers.count > 0 { publishers.expire(at: use.time) }
+    let limits = IdempotencyKeys.edgeLimits
+    edges.removeOldest { count, oldest in count > limits.count || !limits.isValid(oldest, at: use.time) }
   }
 
-  /// Whether a use of `name` is still valid at `now`.
-  static func isValid(_ use: Use, of name: [UInt8], at now: WallTime) -> Bool {
-    (isEdgeKey(name) ? edgeLimits : publisherLimits).isValid(use, at: now)
+  /// Adds a key from a snapshot.
+  mutating func restore(_ name: [UInt8], _ use: Use) {
+    if let key = IdempotencyKeys.retryKey(in: name) { edges.insert(key, use) } else { publishers.insert(name, use) }
   }
 
-  mutating func insert(_ name: [UInt8], _ use: Use) {
-    if IdempotencyKeys.isEdgeKey(name) { edges.insert(name, use) } else { publishers.insert(name, use) }
-  }
-
-  /// Removes the keys that have expired at the time of a record. O(removed keys).
-  mutating func expire(at now: WallTime) {
-    publishers.expire(at: now)
-    edges.expire(at: now)
-  }
-
-  /// Visits one key and returns the position of the next one, or nil at the end. A nil `position` means the first key. The keys of
-  /// publishers come first, then those of edges, each oldest first.
+  /// Visits one key of a publisher and returns the position of the next one. A nil `position` means the first key. At the end, it visits the keys
+  /// of edges, which have no topic, and returns nil.
   func visitNext(from position: Int?, _ body: (UnsafeRawBufferPointer, Use) -> Void) -> Int? {
-    let edgeStart = 1 << 60
-    if let position, position >= edgeStart { return edges.visitNext(from: position - edgeStart, body).map { $0 + edgeStart } }
     if let next = publishers.visitNext(from: position, body) { return next }
-    return edges.visitNext(from: nil, body).map { $0 + edgeStart }
+    var name = ByteBuffer()
+    edges.visitAll { key, use in
+      name.removeAll()
+      name.append(littleEndian: UInt16(0))
+      EdgeKey.withKey(edge: key.edge, number: key.number, for: .retryAndOrder) { name.append($0) }
+      name.withUnsafeBytes { body($0, use) }
+    }
+    return nil
   }
 }

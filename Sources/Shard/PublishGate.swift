@@ -6,6 +6,8 @@ public import Feeds
 ///
 /// The gate stores what is appended but not yet applied, in two generations. It removes a whole generation when the last entry of that
 /// generation is applied.
+///
+/// It never changes the state. The state is `inout`, and all functions are `mutating`, because the compiler would otherwise copy both for each record.
 public struct PublishGate {
   public enum Decision: Equatable, Sendable {
     /// Append the record. `previous` is the offset of the topic's previous record.
@@ -25,10 +27,19 @@ public struct PublishGate {
     var closed = ByteKeyTable<Bool>()
     var streams = ByteKeyTable<DurableStream>()
     var last = Offset.zero
+
+    mutating func removeAll() {
+      heads.removeAll()
+      keys.removeAll()
+      closed.removeAll()
+      streams.removeAll()
+      last = .zero
+    }
   }
 
   private var newer = Generation()
   private var older = Generation()
+  private var retryKeys = RetryKeys()
   private var keyName: [UInt8] = []
 
   public init() {}
@@ -38,79 +49,91 @@ public struct PublishGate {
   /// The key is checked before everything else. A publisher that repeats a successful conditional publish, or the one that has closed the
   /// topic, therefore learns that it succeeded.
   public mutating func admit(
-    _ record: RecordView, expectedHead: Offset?, at offset: Offset, time: WallTime, over state: borrowing ShardState
+    _ record: RecordView, expectedHead: Offset?, at offset: Offset, time: WallTime, over state: inout ShardState
   ) -> Decision {
-    let key = record.key
-    let hasIdempotencyKey = !key.isEmpty && !EdgeKey.isOrderKey(key)
-    if hasIdempotencyKey {
-      IdempotencyKeys.encodeName(topic: record.topic, key: key, into: &keyName)
-      if let use = use(at: time, over: state) { return .duplicate(use) }
-    }
+    if let use = earlierUse(ofKeyIn: record, at: time, over: &state) { return .duplicate(use) }
     let topic = record.topic
-    if StreamChange.isIn(record) {
-      if let refusal = changeStream(record, at: offset, time, over: state) { return .streamRefused(refusal) }
+    let changesStream = StreamChange.isIn(record)
+    if changesStream {
+      if let refusal = changeStream(record, at: offset, time, over: &state) { return .streamRefused(refusal) }
       if record.isSilent {
         newer.last = offset
-        if hasIdempotencyKey { noteKey(at: offset, time) }
+        noteKey(of: record, at: offset, time)
         return .accept(previous: .zero)
       }
-    } else if isClosed(topic, over: state) {
-      return .closed(newest(topic, over: state))
+    } else if isClosed(topic, over: &state) {
+      return .closed(newest(topic, over: &state))
     }
-    let index: Int
-    if let known = newer.heads.index(of: topic) {
-      index = known
-    } else {
-      let head = newest(topic, over: state)
-      if let expectedHead, expectedHead != head { return .headMoved(head) }
-      index = newer.heads.insert(topic, default: head).index
-    }
+    let (index, isNew) = newer.heads.insert(topic, default: .zero)
+    if isNew { newer.heads[at: index] = older.heads[topic] ?? state.topics.newest(topic) }
     let previous = newer.heads[at: index]
-    if let expectedHead, expectedHead != previous { return .headMoved(previous) }
-    if !StreamChange.isIn(record), var stream = stream(topic, over: state) {
+    if let expectedHead, expectedHead != previous {
+      if isNew { newer.heads.remove(topic) }
+      return .headMoved(previous)
+    }
+    if !changesStream, hasStreams(&state), var stream = stream(topic, over: &state) {
       stream.note(record, newest: previous, at: time)
       newer.streams.set(topic, stream)
     }
     newer.heads[at: index] = offset
     newer.last = offset
     if record.flags.contains(.close) { newer.closed.set(topic, true) }
-    if hasIdempotencyKey { noteKey(at: offset, time) }
+    noteKey(of: record, at: offset, time)
     return .accept(previous: previous)
   }
 
-  private mutating func noteKey(at offset: Offset, _ time: WallTime) {
-    let use = IdempotencyKeys.Use(offset: offset, time: time)
-    keyName.withUnsafeBytes { newer.keys.set($0, use) }
+  @inline(__always) private mutating func earlierUse(ofKeyIn record: RecordView, at time: WallTime, over state: inout ShardState) -> IdempotencyKeys
+    .Use?
+  {
+    let key = record.key
+    if let key = EdgeKey.parts(ofRetryKey: key) {
+      if let use = retryKeys.use(key) { return use }
+      return state.keys.edges.use(key)
+    }
+    guard !key.isEmpty, !EdgeKey.isOrderKey(key) else { return nil }
+    IdempotencyKeys.encodeName(topic: record.topic, key: key, into: &keyName)
+    guard let appended = keyName.withUnsafeBytes({ newer.keys[$0] ?? older.keys[$0] }) else { return state.keys.use(keyName, at: time) }
+    return IdempotencyKeys.publisherLimits.isValid(appended, at: time) ? appended : nil
+  }
+
+  /// `earlierUse` has encoded the name of a publisher's key.
+  @inline(__always) private mutating func noteKey(of record: RecordView, at offset: Offset, _ time: WallTime) {
+    let (key, use) = (record.key, IdempotencyKeys.Use(offset: offset, time: time))
+    if let key = EdgeKey.parts(ofRetryKey: key) { return retryKeys.insert(key, use) }
+    if !key.isEmpty, !EdgeKey.isOrderKey(key) { keyName.withUnsafeBytes { newer.keys.set($0, use) } }
+  }
+
+  @inline(__always) private mutating func hasStreams(_ state: inout ShardState) -> Bool {
+    state.streams.count + newer.streams.count + older.streams.count > 0
   }
 
   /// The offset of the topic's newest record, which may not be committed yet.
-  private func newest(_ topic: UnsafeRawBufferPointer, over state: borrowing ShardState) -> Offset {
+  private mutating func newest(_ topic: UnsafeRawBufferPointer, over state: inout ShardState) -> Offset {
     newer.heads[topic] ?? older.heads[topic] ?? state.topics.newest(topic)
   }
 
   /// The durable stream of the topic, as the appended records leave it.
-  private func stream(_ topic: UnsafeRawBufferPointer, over state: borrowing ShardState) -> DurableStream? {
-    guard state.streams.count + newer.streams.count + older.streams.count > 0 else { return nil }
-    return newer.streams[topic] ?? older.streams[topic] ?? state.streams[topic]
+  private mutating func stream(_ topic: UnsafeRawBufferPointer, over state: inout ShardState) -> DurableStream? {
+    newer.streams[topic] ?? older.streams[topic] ?? state.streams[topic]
   }
 
-  private func isClosed(_ topic: UnsafeRawBufferPointer, over state: borrowing ShardState) -> Bool {
+  private mutating func isClosed(_ topic: UnsafeRawBufferPointer, over state: inout ShardState) -> Bool {
     if newer.closed.count > 0, let isClosed = newer.closed[topic] { return isClosed }
     if older.closed.count > 0, let isClosed = older.closed[topic] { return isClosed }
-    return state.topics.isClosed(topic)
+    return state.topics.closedCount > 0 ? state.topics.isClosed(topic) : false
   }
 
   /// Changes the durable stream of the topic, as the state will when the record is committed. Returns why this is refused, or nil.
   private mutating func changeStream(
-    _ record: RecordView, at offset: Offset, _ time: WallTime, over state: borrowing ShardState
+    _ record: RecordView, at offset: Offset, _ time: WallTime, over state: inout ShardState
   ) -> StreamRefusal? {
     guard let change = StreamChange(record) else { preconditionFailure("the record has an invalid stream change") }
     let topic = record.topic
-    let known = stream(topic, over: state)
+    let known = stream(topic, over: &state)
     if known == nil, state.streams.count + newer.streams.count >= StreamTable.maximumCount { return .tooMany }
     var stream = known ?? DurableStream()
-    let newest = newest(topic, over: state)
-    let refusal = stream.refusal(of: change, record, hasMessages: newest > .zero, isClosed: isClosed(topic, over: state), at: time)
+    let newest = newest(topic, over: &state)
+    let refusal = stream.refusal(of: change, record, hasMessages: newest > .zero, isClosed: isClosed(topic, over: &state), at: time)
     if let refusal { return refusal }
     stream.perform(change, record, newest: newest, at: offset, time)
     newer.streams.set(topic, stream)
@@ -121,25 +144,17 @@ public struct PublishGate {
     return nil
   }
 
-  private func use(at time: WallTime, over state: borrowing ShardState) -> IdempotencyKeys.Use? {
-    let appended = keyName.withUnsafeBytes { newer.keys[$0] ?? older.keys[$0] }
-    if let appended { return IdempotencyKeys.isValid(appended, of: keyName, at: time) ? appended : nil }
-    return state.keys.use(keyName, at: time)
-  }
-
   /// Removes everything up to `offset`, which is now part of the state.
   public mutating func discardApplied(upTo offset: Offset) {
-    if older.last <= offset, older.last != .zero { older = Generation() }
+    // The newest key remains, so that the memory of its edge is used again.
+    retryKeys.removeOldest { count, use in count > 1 && use.offset <= offset }
+    if older.last <= offset, older.last != .zero { older.removeAll() }
     guard older.last == .zero, newer.last != .zero else { return }
-    if newer.last > offset { older = newer }
-    newer = Generation()
+    if newer.last > offset { swap(&older, &newer) } else { newer.removeAll() }
   }
 
   /// Removes everything, because the log was truncated to what is applied.
-  public mutating func reset() {
-    newer = Generation()
-    older = Generation()
-  }
+  public mutating func reset() { self = PublishGate() }
 }
 
 extension ByteKeyTable {

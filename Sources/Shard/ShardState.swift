@@ -62,20 +62,18 @@ public struct ShardState {
   }
 
   @inline(__always) private mutating func applyRecord(_ record: RecordView, _ offset: Offset) {
-    if StreamChange.isIn(record) { changeStream(record, offset) } else { streams.note(record, newest: topics.newest(record.topic)) }
+    if StreamChange.isIn(record) {
+      changeStream(record, offset)
+    } else if streams.count > 0 {
+      streams.note(record, newest: topics.newest(record.topic))
+    }
     if record.isSilent {
       nonMessages.append(offset)
     } else {
       topics.apply(record)
       messages += 1
     }
-    let key = record.key
-    if !key.isEmpty, !EdgeKey.isOrderKey(key) {
-      IdempotencyKeys.encodeName(topic: record.topic, key: key, into: &keyName)
-      keys.insert(keyName, IdempotencyKeys.Use(offset: offset, time: record.time))
-    } else if keys.count > 0 {
-      keys.expire(at: record.time)
-    }
+    keys.apply(record, name: &keyName)
   }
 
   private mutating func changeStream(_ record: RecordView, _ offset: Offset) {

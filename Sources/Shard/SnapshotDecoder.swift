@@ -101,7 +101,7 @@ public struct SnapshotDecoder: ~Copyable {
       state.deletions.commands = try reader.u64()
     case .key:
       let name = try reader.copiedField().array
-      state.keys.insert(name, IdempotencyKeys.Use(offset: Offset(try reader.u64()), time: try reader.time()))
+      state.keys.restore(name, IdempotencyKeys.Use(offset: Offset(try reader.u64()), time: try reader.time()))
     case .consumer:
       let name = try reader.consumerName()
       let consumer = Consumer(

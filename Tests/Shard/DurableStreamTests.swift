@@ -15,7 +15,7 @@ import Testing
     mutating func offer(_ record: Bytes, time: WallTime) -> PublishGate.Decision {
       let decision = record.withUnsafeBytes {
         let record = RecordView(trusting: $0.baseAddress!)
-        return gate.admit(record, expectedHead: nil, at: record.offset, time: time, over: state)
+        return gate.admit(record, expectedHead: nil, at: record.offset, time: time, over: &state)
       }
       if case .accept = decision { waiting.append(record) }
       return decision

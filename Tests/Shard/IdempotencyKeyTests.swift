@@ -8,6 +8,7 @@ import Testing
   private func use(_ state: ShardState, _ topic: String, _ key: String, at time: Int64) -> UInt64? {
     var name: [UInt8] = []
     Bytes(topic).withUnsafeBytes { topic in Bytes(key).withUnsafeBytes { IdempotencyKeys.encodeName(topic: topic, key: $0, into: &name) } }
+    if let key = Bytes(key).withUnsafeBytes(EdgeKey.parts) { return state.keys.edges.use(key)?.offset.value }
     return state.keys.use(name, at: WallTime(milliseconds: time))?.offset.value
   }
 
@@ -66,7 +67,9 @@ import Testing
     let first = next()
     let start = log.time.milliseconds
     try state.apply(log.record("a", key: first))
-    #expect(use(state, "a", first, at: start + IdempotencyKeys.edgeLimits.windowMilliseconds - 1) == 2)
+    log.time.milliseconds = start + IdempotencyKeys.edgeLimits.windowMilliseconds - 1
+    try state.apply(log.record("a"))
+    #expect(use(state, "a", first, at: log.time.milliseconds) == 2)
     for _ in 0..<IdempotencyKeys.publisherLimits.count { try state.apply(log.record("a", key: next())) }
     #expect(use(state, "a", "k", at: log.time.milliseconds) == 1)
     #expect(use(state, "a", first, at: log.time.milliseconds) == nil)
@@ -74,5 +77,22 @@ import Testing
     log.time.milliseconds += IdempotencyKeys.edgeLimits.windowMilliseconds
     try state.apply(log.record("a"))
     #expect(state.keys.count == 0)
+  }
+
+  @Test("Keys of edges are found in whatever order they were stored, and a replica that starts from a snapshot removes the same ones")
+  func retryKeys() {
+    var random = SeededGenerator(seed: 1)
+    var keys = RetryKeys()
+    let all = (0..<300).map { (edge: UInt64($0 % 7), number: UInt64($0 * 2)) }.shuffled(using: &random)
+    for (index, key) in all.enumerated() {
+      #expect(keys.use(key) == nil)
+      keys.insert(key, IdempotencyKeys.Use(offset: Offset(UInt64(index)), time: WallTime(milliseconds: 0)))
+    }
+    #expect(all.map { keys.use($0)?.offset.value } == Array(0..<300))
+    var restored = RetryKeys()
+    keys.visitAll { restored.insert($0, $1) }
+    keys.removeOldest { count, _ in count > 100 }
+    restored.removeOldest { count, _ in count > 100 }
+    #expect(all.compactMap(keys.use).count == 100 && all.map(keys.use) == all.map(restored.use))
   }
 }

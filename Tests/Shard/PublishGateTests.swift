@@ -8,9 +8,10 @@ import Testing
   private func admit(
     _ gate: inout PublishGate, _ state: ShardState, _ record: Bytes, at offset: UInt64, head: UInt64? = nil, time: WallTime
   ) -> PublishGate.Decision {
-    record.withUnsafeBytes {
+    var state = state
+    return record.withUnsafeBytes {
       gate.admit(
-        RecordView(trusting: $0.baseAddress!), expectedHead: head.map { Offset($0) }, at: Offset(offset), time: time, over: state)
+        RecordView(trusting: $0.baseAddress!), expectedHead: head.map { Offset($0) }, at: Offset(offset), time: time, over: &state)
     }
   }
 

@@ -72,7 +72,6 @@ protocol ClientProtocol: AnyObject {
 
   /// The cursors of its subscriptions; nil if it can have only one.
   var subscriptionCursors: [Reader.SubscriptionCursor]? { get set }
-  var subscriptionCount: Int { get }
   /// Whether a reader may read for the client now.
   func canRead(_ connection: Connection) -> Bool
   /// Delivers a message for a reader. Returns false, and writes nothing, if the client accepts no more now.
@@ -150,7 +149,6 @@ extension ClientProtocol {
     get { nil }
     set {}
   }
-  var subscriptionCount: Int { 0 }
   func canRead(_ connection: Connection) -> Bool { true }
   func deliverCurrent(_ record: RecordView, _ shard: ShardID, for reader: Reader, _ connection: Connection) {}
   func deliver(_ record: RecordView, _ cursors: Reader.AlignedCursors, for reader: Reader, _ connection: Connection) -> Bool { true }

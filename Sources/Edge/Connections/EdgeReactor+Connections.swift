@@ -130,8 +130,8 @@ extension EdgeReactor {
   }
 
   func receive(_ bytes: UnsafeMutableRawBufferPointer, on connection: Connection) {
-    publishing.receivingConnection = connection.key
-    defer { publishing.receivingConnection = nil }
+    publishing.receiving = (connection.key, now)
+    defer { publishing.receiving = nil }
     let client = connection.client
     consumeInput(bytes, of: connection) { client.receive($0, from: connection) }
     if !connection.isClosed, connection.client === client { client.inputHandled(connection) }
@@ -154,7 +154,7 @@ extension EdgeReactor {
       if !connection.isClosed, !connection.isBlocked { write(connection) }
       index += 1
     }
-    connectionsToWrite.removeAll(keepingCapacity: true)
+    connectionsToWrite.clear()
   }
 
   /// Sends the connection's own output, then continues with the stream of its audience.
@@ -180,7 +180,7 @@ extension EdgeReactor {
       switch host.send(segment.start, count: segment.count, to: connection.socket) {
       case .bytes(let sent):
         fanout.counters.bytes += sent
-        if connection.client.transport == .mqtt { fanout.counters.mqttBytes += sent }
+        fanout.counters.sharedBytes[connection.client.transport.rawValue] += sent
         if sent < segment.count {
           connection.output.sharedSegments[0].start += sent
           connection.output.sharedSegments[0].count -= sent

@@ -24,6 +24,17 @@ struct RequestNumbers {
   }
 }
 
+extension Queue {
+  /// Finds a request in a queue that is in the order in which the requests were numbered. Most replies belong to the first one.
+  @inline(__always) func index(ofRequest number: UInt32, _ numberOf: (Element) -> UInt32) -> Int? {
+    guard !isEmpty else { return nil }
+    let first = numberOf(self[0])
+    if first == number { return 0 }
+    let index = lowerBound { numberOf($0) &- first < number &- first }
+    return index < count && numberOf(self[index]) == number ? index : nil
+  }
+}
+
 extension EdgeReactor {
   /// Sends a request to a shard. The reply comes to the owner of the ticket.
   func ask(_ shard: ShardID, _ ticket: Ticket, _ operation: ShardRequest.Operation) {

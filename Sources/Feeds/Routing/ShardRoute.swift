@@ -36,7 +36,7 @@ struct ShardRoute {
 
   mutating func clearLeaderless() {
     leaderlessSince = nil
-    refusedBy.removeAll()
+    refusedBy.clear()
   }
 
   /// Whether the shard has had no leader for longer than an election takes.
@@ -72,16 +72,11 @@ struct ShardRoute {
   }
 
   /// The batch and the entry of an unanswered publish. Replies arrive in order, so the first entry nearly always matches.
-  mutating func find(_ ticket: Ticket) -> (batch: Int, entry: Int)? {
-    for index in publishes.indices {
-      if let entry = publishes[index].find(ticket) { return (index, entry) }
+  mutating func find(_ ticket: Ticket) -> (batch: RoutedBatch, entry: Int)? {
+    for batch in publishes {
+      if let entry = batch.find(ticket) { return (batch, entry) }
     }
     return nil
-  }
-
-  /// Completes a publish. Returns the result for the publisher, or nil if the publisher does not wait.
-  mutating func complete(_ batch: Int, _ entry: Int, _ result: PublishResult) -> PublishResult? {
-    publishes[batch].complete(entry, result)
   }
 
   mutating func dropAnswered() {
@@ -126,19 +121,17 @@ struct ShardRoute {
 }
 
 /// A batch with unanswered publishes.
-struct RoutedBatch {
+final class RoutedBatch {
   let edge: EdgeReactorID
   let requestedAt: Instant
   let bytes: Int
   /// Stored until the last reply, because any part of it may have to be sent again.
-  private let records: Bytes
-  private var entries: [PublishEntry]
-  private var starts: [Int] = []
-  private var isSettled: [Bool]
-  /// Entries whose publishers do not wait. The broker still answers them to the router, so that they can be sent again if necessary.
-  private var isSilent: [Bool]
-  private var unansweredCount: Int
-  private var hint = 0
+  private let batch: PublishBatch
+  /// All entries before this one are answered. Its record begins at `firstPosition`.
+  private var firstOpen = 0
+  private var firstPosition = 0
+  /// Later entries that are answered. There are nearly never any, because results arrive in order.
+  private var answeredEarly: Set<Int> = []
   /// Entries whose last attempt certainly had no effect.
   private var refusedCount = 0
   /// An attempt may have succeeded without a reply.
@@ -146,67 +139,67 @@ struct RoutedBatch {
   private(set) var sentTo: NodeID?
   var sentAt = Instant.zero
 
-  /// `lastTicket` numbers the entries whose publishers do not wait.
+  /// `lastTicket` numbers the entries whose publishers do not wait. The broker still answers them to the router, so that they can be sent again
+  /// if necessary.
   init(_ batch: PublishBatch, from edge: EdgeReactorID, lastTicket: inout UInt32, at now: Instant) {
     self.edge = edge
+    self.batch = batch
     requestedAt = now
     bytes = batch.records.count
-    entries = batch.entries
-    var buffer = ByteBuffer()
-    swap(&buffer, &batch.records)
-    records = buffer.freeze()
-    var start = 0
-    for entry in entries {
-      starts.append(start)
-      start += entry.length
-    }
-    isSettled = entries.map { _ in false }
-    isSilent = entries.map { !$0.wantsAnswer }
-    unansweredCount = entries.count
-    for index in entries.indices where isSilent[index] {
+    for index in batch.entries.indices where !batch.entries[index].wantsAnswer {
       lastTicket &+= 1
-      entries[index].ticket = Ticket(.router, lastTicket)
-      entries[index].wantsAnswer = true
+      batch.entries[index].ticket = Ticket(.router, lastTicket)
+      batch.entries[index].wantsAnswer = true
     }
   }
 
-  var isAnswered: Bool { unansweredCount == 0 }
+  var isAnswered: Bool { firstOpen == batch.entries.count }
+  private var unansweredCount: Int { batch.entries.count - firstOpen - answeredEarly.count }
 
-  mutating func send(to broker: NodeID, at now: Instant) -> ShardRequest {
-    let again = PublishBatch(capacity: bytes)
-    for index in entries.indices where !isSettled[index] {
-      again.records.append(records.slice(starts[index]..<starts[index] + entries[index].length))
-      again.entries.append(entries[index])
+  func send(to broker: NodeID, at now: Instant) -> ShardRequest {
+    // The shard changes the records that it receives.
+    let copy = PublishBatch(capacity: bytes)
+    if unansweredCount == batch.entries.count {
+      batch.records.withUnsafeBytes { copy.records.append($0) }
+      copy.entries = batch.entries
+    } else {
+      var position = firstPosition
+      for index in firstOpen..<batch.entries.count {
+        let entry = batch.entries[index]
+        position += entry.length
+        guard !answeredEarly.contains(index) else { continue }
+        batch.records.withUnsafeBytes { copy.records.append(UnsafeRawBufferPointer(rebasing: $0[position - entry.length..<position])) }
+        copy.entries.append(entry)
+      }
     }
     refusedCount = 0
     sentTo = broker
     sentAt = now
-    hint = 0
-    return .publish(again, from: edge)
+    return .publish(copy, from: edge)
   }
 
-  mutating func find(_ ticket: Ticket) -> Int? {
-    if hint < entries.count, entries[hint].ticket == ticket, !isSettled[hint] { return hint }
-    return entries.indices.first { !isSettled[$0] && entries[$0].ticket == ticket }
+  func find(_ ticket: Ticket) -> Int? {
+    for index in firstOpen..<batch.entries.count where batch.entries[index].ticket == ticket {
+      if index == firstOpen || !answeredEarly.contains(index) { return index }
+    }
+    return nil
   }
 
   /// Counts an entry that was refused and must be sent again.
-  mutating func countRefusal(_ refusal: ShardError) {
+  func countRefusal(_ refusal: ShardError) {
     if refusal != .unknownOutcome { refusedCount += 1 }
   }
 
   /// Marks the unanswered entries to be sent again.
-  mutating func requeue() {
+  func requeue() {
     if refusedCount < unansweredCount { isUncertain = true }
     sentTo = nil
-    hint = 0
   }
 
-  mutating func complete(_ entry: Int, _ result: PublishResult) -> PublishResult? {
-    isSettled[entry] = true
-    unansweredCount -= 1
-    hint = entry + 1
-    if isSilent[entry] { return nil }
+  /// Returns the result for the publisher, or nil if the publisher does not wait.
+  func complete(_ entry: Int, _ result: PublishResult) -> PublishResult? {
+    defer { markAnswered(entry) }
+    if result.ticket.owner == .router { return nil }
     // This broker has written nothing, but an earlier attempt at another broker may have succeeded.
     if isUncertain, result.outcome == .refused(.diskFull) || result.outcome == .refused(.overloaded) {
       return PublishResult(ticket: result.ticket, outcome: .refused(.unknownOutcome))
@@ -216,22 +209,40 @@ struct RoutedBatch {
     return PublishResult(ticket: result.ticket, outcome: .accepted(offset, time))
   }
 
-  private func hasOwnKey(_ entry: Int) -> Bool {
-    records.withUnsafeBytes { memory in
-      guard let base = memory.baseAddress else { return false }
-      return EdgeKey.isRetryKey(RecordView(trusting: base + starts[entry]).key)
+  /// Handles the usual results without a search: those that accept the next entries, in their order.
+  func completeAccepted(_ results: inout ArraySlice<PublishResult>, into answers: inout [PublishResult]) {
+    var count = 0
+    for result in results {
+      guard !isAnswered, case .accepted = result.outcome, result.ticket == batch.entries[firstOpen].ticket else { break }
+      markAnswered(firstOpen)
+      if result.ticket.owner != .router { answers.append(result) }
+      count += 1
     }
+    results = results.dropFirst(count)
+  }
+
+  private func markAnswered(_ entry: Int) {
+    guard entry == firstOpen else { return answeredEarly.formUnion([entry]) }
+    repeat {
+      firstPosition += batch.entries[firstOpen].length
+      firstOpen += 1
+    } while !answeredEarly.isEmpty && answeredEarly.remove(firstOpen) != nil
+  }
+
+  private func hasOwnKey(_ entry: Int) -> Bool {
+    let position = batch.entries[firstOpen..<entry].reduce(firstPosition) { $0 + $1.length }
+    return EdgeKey.isRetryKey(RecordView(trusting: batch.records.readPointer + position).key)
   }
 
   /// Refuses all unanswered entries.
-  mutating func refuseAll() -> [PublishResult] {
+  func refuseAll() -> [PublishResult] {
     var refused: [PublishResult] = []
-    for index in entries.indices where !isSettled[index] {
-      isSettled[index] = true
-      if isSilent[index] { continue }
-      refused.append(PublishResult(ticket: entries[index].ticket, outcome: .refused(isUncertain || sentTo != nil ? .unknownOutcome : .noQuorum)))
+    while !isAnswered {
+      let ticket = batch.entries[firstOpen].ticket
+      markAnswered(firstOpen)
+      if ticket.owner == .router { continue }
+      refused.append(PublishResult(ticket: ticket, outcome: .refused(isUncertain || sentTo != nil ? .unknownOutcome : .noQuorum)))
     }
-    unansweredCount = 0
     return refused
   }
 }

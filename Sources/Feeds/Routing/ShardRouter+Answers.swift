@@ -58,16 +58,18 @@ extension ShardRouter {
     answers.reserveCapacity(results.count)
     var later: ShardError?
     var isDone = false
-    for result in results {
+    var rest = results[...]
+    while let result = rest.popFirst() {
       guard let (batch, entry) = routes[index].find(result.ticket) else { continue }
       if case .refused(let refusal) = result.outcome, refusal.isRetryable {
         // This is the reply to an earlier attempt, and does not apply to the last one.
-        guard routes[index].publishes[batch].sentTo == broker else { continue }
-        routes[index].publishes[batch].countRefusal(refusal)
+        guard batch.sentTo == broker else { continue }
+        batch.countRefusal(refusal)
         later = refusal
         continue
       }
-      if let answer = routes[index].complete(batch, entry, result) { answers.append(answer) }
+      if let answer = batch.complete(entry, result) { answers.append(answer) }
+      batch.completeAccepted(&rest, into: &answers)
       isDone = true
     }
     if let later {

@@ -125,12 +125,11 @@ public struct ShardRouter: ~Copyable {
 
   /// Sends all requests that can be sent. Call this at the end of each turn.
   public mutating func flush(at now: Instant, into output: inout RouterOutput) {
-    let indices = scheduled
-    scheduled.removeAll(keepingCapacity: true)
-    for index in indices {
+    for index in scheduled {
       routes[index].isScheduled = false
       flush(index, at: now, into: &output)
     }
+    scheduled.clear()
   }
 
   private mutating func flush(_ index: Int, at now: Instant, into output: inout RouterOutput) {
@@ -139,7 +138,7 @@ public struct ShardRouter: ~Copyable {
     if routes[index].feedBroker == nil, !routes[index].changes.isEmpty { routes[index].feedBroker = leader }
     if routes[index].feedBroker == leader {
       for change in routes[index].changes { output.sends.append(RoutedSend(to: leader, shard: shard, request: change)) }
-      routes[index].changes.removeAll(keepingCapacity: true)
+      routes[index].changes.clear()
     }
     for batch in routes[index].publishes.indices {
       // The messages must stay in the order in which they were published.
@@ -193,8 +192,8 @@ public struct RouterOutput {
   public init() {}
 
   public mutating func removeAll() {
-    sends.removeAll(keepingCapacity: true)
-    replies.removeAll(keepingCapacity: true)
+    sends.clear()
+    replies.clear()
   }
 }
 

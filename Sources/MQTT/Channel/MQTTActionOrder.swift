@@ -18,7 +18,7 @@ struct MQTTActionOrder {
   /// When the first waiting action is submitted without waiting any longer, or nil if none is waiting.
   var deadline: Instant? { held.isEmpty ? nil : heldSince + MQTTActionOrder.maximumDelay }
 
-  mutating func submitMessage(_ request: MQTTPublishRequest, at now: Instant, into output: inout MQTTChannelOutput) {
+  mutating func submitMessage(_ request: consuming MQTTPublishRequest, at now: Instant, into output: inout MQTTChannelOutput) {
     guard held.isEmpty, requests == 0 else { return hold(.publish(request), at: now) }
     messages += 1
     output.actions.append(.publish(request))

@@ -16,8 +16,7 @@ public struct MQTTUserProperty: Hashable, Sendable {
 public struct MQTTPublishRequest: Sendable {
   /// Pass the ticket to `published` exactly once, for every QoS.
   public let ticket: MQTTTicket
-  /// The validated topic. A topic alias is already resolved.
-  public let topic: Bytes
+  private let topicOfAlias: Bytes?
   private let body: Bytes
   private let publish: MQTTPublish
 
@@ -28,7 +27,18 @@ public struct MQTTPublishRequest: Sendable {
     let start = publish.topic.lowerBound
     body = Bytes(copying: input.extracting(start..<publish.payload.upperBound))
     self.publish = publish.moved(by: -start)
-    topic = resolved ?? body.slice(self.publish.topic)
+    topicOfAlias = resolved
+  }
+
+  /// The validated topic. A topic alias is already resolved.
+  public var topic: Bytes { topicOfAlias ?? body.slice(publish.topic) }
+  /// Whether the message has only a topic and a payload, like most.
+  public var isPlain: Bool { publish.properties.isEmpty && topicOfAlias == nil && !publish.isRetained }
+  public var payloadCount: Int { publish.payload.count }
+
+  /// Passes on the topic and the payload of a plain message.
+  @inline(__always) public func withTopicAndPayload<R>(_ use: (UnsafeRawBufferPointer, UnsafeRawBufferPointer) -> R) -> R {
+    body.withUnsafeBytes { use(UnsafeRawBufferPointer(rebasing: $0[publish.topic]), UnsafeRawBufferPointer(rebasing: $0[publish.payload])) }
   }
 
   public var qos: MQTTQoS { publish.qos }

@@ -38,12 +38,15 @@ extension NodeReactor: ShardTransport {
     swap(&replies, &localReplies)
     if let routing {
       if !replies.isEmpty { routing.receive(replies, from: plan.node, at: loop.now) }
-      replies = routing.removeReplies()
+      replies.clear()
+      routing.moveReplies(into: &replies)
     }
     for reply in replies {
       if let service = clusterService, service.consume(reply) { continue }
       edge.receive(reply)
     }
+    replies.clear()
+    if localReplies.isEmpty { localReplies = replies }
     edge.deliverPushes()
   }
 
@@ -58,7 +61,7 @@ extension NodeReactor: ShardTransport {
     }
     for reactor in outgoing.indices where !outgoing[reactor].isEmpty {
       plan.sharedState.mailbox(at: reactor)?.post(contentsOf: outgoing[reactor])
-      outgoing[reactor].removeAll(keepingCapacity: true)
+      outgoing[reactor].clear()
     }
   }
 

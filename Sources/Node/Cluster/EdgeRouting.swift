@@ -6,7 +6,6 @@ final class EdgeRouting {
   private var router: ShardRouter
   private var output = RouterOutput()
   private let send: (RoutedSend) -> Void
-  private var edgeReplies: [ShardReply] = []
 
   init(shards: Int, seed: UInt64, send: @escaping (RoutedSend) -> Void) {
     router = ShardRouter(shards: shards, seed: seed)
@@ -49,20 +48,18 @@ final class EdgeRouting {
     collectOutput()
   }
 
-  /// Removes and returns the replies for the edge.
-  func removeReplies() -> [ShardReply] {
-    var replies: [ShardReply] = []
-    swap(&replies, &edgeReplies)
-    return replies
-  }
+  /// Moves the replies for the edge into an empty array, whose memory is used for the next ones.
+  func moveReplies(into replies: inout [ShardReply]) { swap(&replies, &output.replies) }
 
-  var hasReplies: Bool { !edgeReplies.isEmpty }
+  var hasReplies: Bool { !output.replies.isEmpty }
 
   private func collectOutput() {
-    edgeReplies += output.replies
-    // Sending can produce a reply within the same call.
-    let sends = output.sends
-    output.removeAll()
+    guard !output.sends.isEmpty else { return }
+    // Sending can produce more output within the same call.
+    var sends: [RoutedSend] = []
+    swap(&sends, &output.sends)
     for each in sends { send(each) }
+    sends.clear()
+    if output.sends.isEmpty { output.sends = sends }
   }
 }

@@ -82,7 +82,7 @@ final class StreamRequest {
     if message.payload.isEmpty {
       draft.flags = message.closes ? [.close, .noMessage] : .noMessage
     } else {
-      draft.flags = edge.publishing.payloadFlags(message.payload.bytes, isJSON: message.isJSON)
+      draft.flags = RecordFlags(payload: message.payload.bytes, isJSON: message.isJSON)
       if message.closes { draft.flags.insert(.close) }
     }
     edge.publishing.enqueue(

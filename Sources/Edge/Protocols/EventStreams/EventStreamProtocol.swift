@@ -101,7 +101,7 @@ final class EventStreamProtocol: NotifyingProtocol {
 
   /// While the operator's application has not answered, this is called again every second. A refused token changes nothing.
   func tokenReplaced(by token: Bytes, _ connection: Connection) {
-    let access = connection.edge.access
+    let access: AccessService = connection.edge.access
     guard let result = access.signIn(connection, with: .token(token)) else { return }
     if access.renew(connection, with: result) == nil { access.enforce(on: connection) } else { connection.access.nextToken = nil }
   }

@@ -61,7 +61,7 @@ final class BodyPublisher {
     let isLines = MediaType.matches("application/x-ndjson", sent, in: head) || MediaType.matches("application/jsonl", sent, in: head)
     // The type of the whole body is not the type of one line or event.
     contentType = isLines ? Bytes("application/json") : split == .events ? Bytes() : Bytes(copying: head.extracting(sent))
-    isJSON = isLines || (!sent.isEmpty && MediaType.isJSON(sent, in: head))
+    isJSON = isLines || headers.isJSON
     timeToLive = headers.timeToLive
     closesTopic = closes
     largestChunk = max(4, edge.settings.maximumMessage)
@@ -148,7 +148,7 @@ final class BodyPublisher {
     next = nil
     var draft = RecordDraft()
     let isJSON = isJSON || split == .events
-    draft.flags = edge.publishing.payloadFlags(message.payload.bytes, isJSON: isJSON)
+    draft.flags = RecordFlags(payload: message.payload.bytes, isJSON: isJSON)
     let contentType = split == .events && draft.flags.contains(.json) ? Bytes("application/json") : contentType
     send(draft, type: message.type, contentType, message.payload, connection, wantsAnswer: wantsAnswer)
   }

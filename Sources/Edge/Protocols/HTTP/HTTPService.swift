@@ -6,6 +6,8 @@ final class HTTPService: EdgeService {
   unowned(unsafe) let edge: EdgeReactor
   let limits: HTTPLimits
   private var dateCache = DateCache()
+  /// The last valid content type. Most publishers always send the same one.
+  private var lastContentType = (text: Bytes("application/json"), isJSON: true)
   var sharedValues = SharedValues()
   /// Subscribers of the cluster status.
   var statusSubscribers: [SlotKey] = []
@@ -15,6 +17,16 @@ final class HTTPService: EdgeService {
   init(_ edge: EdgeReactor) {
     self.edge = edge
     limits = HTTPLimits(body: edge.settings.maximumMessage)
+  }
+
+  /// Returns whether the type is JSON, or nil if it is not valid.
+  func examine(contentType text: RawSpan) -> Bool? {
+    if !text.withUnsafeBytes({ new in lastContentType.text.withUnsafeBytes { new.isEqual(to: $0) } }) {
+      let all = 0..<text.byteCount
+      guard MediaType.isWellFormed(all, in: text), edge.publishing.isText(text, all) else { return nil }
+      lastContentType = (Bytes(copying: text), MediaType.isJSON(all, in: text))
+    }
+    return lastContentType.isJSON
   }
 
   /// Appends a response with the headers that all responses have. `fields` adds more headers.

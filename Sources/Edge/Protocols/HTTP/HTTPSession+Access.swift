@@ -86,7 +86,7 @@ extension HTTPSession {
   /// Why the current request is refused, whatever it contains; nil if it may be made.
   func refusal(of route: Route, _ connection: Connection) -> Problem? {
     if let signInProblem, !route.isPublic { return signInProblem }
-    guard edge.access.isEnforced, let privilege = route.requiredPrivilege, !connection.access.permissions.allows(privilege) else { return nil }
+    guard let privilege = route.requiredPrivilege, edge.access.isEnforced, !connection.access.permissions.allows(privilege) else { return nil }
     return connection.accessProblem("This requires the grant '\(privilege == .admin ? "admin" : "status")'.")
   }
 

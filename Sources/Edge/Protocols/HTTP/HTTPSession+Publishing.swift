@@ -15,6 +15,7 @@ struct PublishHeaders {
   var expectedHead: Offset?
   var wantsCommit = true
   var closesTopic = false
+  var isJSON = false
 }
 
 /// Parses values that appear in headers, parameters and JSON members.
@@ -55,7 +56,7 @@ extension HTTPSession {
       if streamRequest?.receive(outcome, number) != true { finishItem(number, shard, outcome, connection) }
       return
     }
-    let topic = pendingResponses[index].topic
+    let (edge, topic) = (edge, pendingResponses[index].topic)
     switch outcome {
     case .accepted(let offset, let time), .duplicate(let offset, let time):
       var isDuplicate = false
@@ -63,7 +64,7 @@ extension HTTPSession {
       sendResponse(connection, number) { options, buffer in
         edge.scratch.removeAll()
         topics.withUnsafeBytes {
-          edge.publishing.appendPublished(
+          edge.fanout.renderer.appendPublished(
             UnsafeRawBufferPointer(rebasing: $0[topic]), shard, offset, time, isDuplicate: isDuplicate, into: &edge.scratch)
         }
         edge.scratch.withUnsafeBytes { edge.http.appendResponse(.ok, "application/json", $0, options, into: &buffer) { _ in } }
@@ -75,6 +76,7 @@ extension HTTPSession {
 
   /// `POST` and `PUT /v1/topics/{topic}`. Nearly all messages take this path, so it allocates no objects.
   func publish(_ connection: Connection, _ options: ResponseOptions, retain: Bool, body: RawSpan) {
+    let edge = edge
     let sequence = reserveResponse(options)
     let topicStart = self.topics.count
     if let problem = decodeTopic() ?? permissionProblem(from: topicStart, connection) {
@@ -91,8 +93,7 @@ extension HTTPSession {
     if retain { draft.flags.insert(.retain) }
     draft.timeToLiveMilliseconds = facts.timeToLive
     if facts.closesTopic { draft.close(hasMessage: retain || body.byteCount > 0 || !facts.type.isEmpty) }
-    let span = headSpan
-    draft.flags.formUnion(edge.publishing.payloadFlags(body, isJSON: !facts.contentType.isEmpty && MediaType.isJSON(facts.contentType, in: span)))
+    draft.flags.formUnion(RecordFlags(payload: body, isJSON: facts.isJSON))
     let ticket = facts.wantsCommit ? edge.ticket(sequence, of: connection) : Ticket.none
     self.topics.withUnsafeBytes { topics in
       headBytes.withUnsafeBytes { head in
@@ -105,7 +106,7 @@ extension HTTPSession {
         }
       }
     }
-    if let index = pendingIndex(sequence) { pendingResponses[index].topic = topic }
+    pendingResponses[pendingResponses.count - 1].topic = topic
     if !facts.wantsCommit {
       sendResponse(connection, sequence) { options, buffer in
         let text: StaticString = "{\"accepted\":true}"
@@ -138,7 +139,7 @@ extension HTTPSession {
           PublishEntry(ticket: edge.ticket(sequence, of: connection), length: 0, expectedHead: facts.expectedHead))
       }
     }
-    if let index = pendingIndex(sequence) { pendingResponses[index].topic = topic }
+    pendingResponses[pendingResponses.count - 1].topic = topic
   }
 
   /// Decodes the topic in the path, and appends it to the session's `topics`.
@@ -162,16 +163,15 @@ extension HTTPSession {
   }
 
   func parsePublishHeaders(_ facts: inout PublishHeaders) -> Problem? {
-    let head = self.head
     let span = headSpan
     if let contentType = head.first(.contentType) {
       guard contentType.count <= RequestLimits.contentTypeLength else {
         return Problem(.badRequest, "Content-Type can have at most \(RequestLimits.contentTypeLength) bytes.")
       }
-      guard MediaType.isWellFormed(contentType, in: span), edge.publishing.isText(span, contentType) else {
+      guard let isJSON = edge.http.examine(contentType: span.extracting(contentType)) else {
         return Problem(.unsupportedMediaType, "Content-Type is not a valid media type. Example: application/json.")
       }
-      facts.contentType = contentType
+      (facts.contentType, facts.isJSON) = (contentType, isJSON)
     }
     if let type = head.first(.tidingsEvent) {
       guard edge.publishing.isText(span, type) else { return Problem(.badRequest, "Tidings-Event must be UTF-8 text.") }

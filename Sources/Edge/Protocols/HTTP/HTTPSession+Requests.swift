@@ -56,10 +56,11 @@ extension HTTPSession {
   }
 
   func headArrived(_ connection: Connection) {
-    route = Route.match(head, headSpan, diagnostics: edge.settings.diagnostics)
+    let edge = edge
+    route = Route.match(&head, headSpan, diagnostics: edge.settings.diagnostics)
     if connection.budgetPool == .reserve, route?.isHealthCheck != true { return edge.rejectWhenFull(connection) }
     if edge.access.isEnforced { signIn(connection) }
-    if head.hasBody { bodyStarted = edge.host.instant }
+    if head.hasBody { bodyStarted = edge.now }
     mustSendContinue = head.expectsContinue
     if pendingResponses.isEmpty { sendContinueIfDue(connection) }
   }
@@ -82,6 +83,7 @@ extension HTTPSession {
 
   /// How the response to the current request must be sent, and why the request is refused before its operation begins, or nil.
   func examineRequest(_ connection: Connection) -> (ResponseOptions, Problem?) {
+    let edge = edge
     let span = headSpan
     let route = self.route ?? .unknown
     var options = ResponseOptions(
@@ -202,14 +204,12 @@ extension HTTPSession {
     }
     render(options, &connection.output.own)
     if let body { connection.output.append(body) }
-    var sentCount = 1
+    pendingResponses.removeFirst()
     var closes = options.closes
-    while sentCount < pendingResponses.count, case .done(let bytes) = pendingResponses[sentCount].state {
+    while !pendingResponses.isEmpty, case .done(let bytes) = pendingResponses[0].state {
       connection.output.own.append(bytes)
-      closes = closes || pendingResponses[sentCount].options.closes
-      sentCount += 1
+      if pendingResponses.removeFirst().options.closes { closes = true }
     }
-    pendingResponses.removeFirst(sentCount)
     discardAnsweredTopics()
     isLongPolling = false
     // A draining node closes connections that have no pending requests.

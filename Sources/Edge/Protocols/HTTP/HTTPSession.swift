@@ -30,7 +30,7 @@ final class HTTPSession {
   var unfinishedSince: Instant?
 
   /// Requests without a response yet, in order.
-  var pendingResponses: [PendingResponse] = []
+  var pendingResponses = Queue<PendingResponse>()
   /// Batches whose messages have not all been published yet.
   var pendingBatches: [PendingBatchPublish] = []
   /// The topics of pending publishes, which their responses contain.
@@ -78,9 +78,10 @@ final class HTTPSession {
   func discardAnsweredTopics() {
     guard !pendingResponses.isEmpty else { return topics.removeAll(keepingCapacity: topics.capacity <= Self.keptTopicBytes) }
     guard topics.count > Self.keptTopicBytes else { return }
-    let passed = pendingResponses.first { !$0.topic.isEmpty }?.topic.lowerBound ?? topics.count
+    let publishes = (0..<pendingResponses.count).filter { !pendingResponses[$0].topic.isEmpty }
+    let passed = publishes.first.map { pendingResponses[$0].topic.lowerBound } ?? topics.count
     topics.removeFirst(passed)
-    for index in pendingResponses.indices where !pendingResponses[index].topic.isEmpty {
+    for index in publishes {
       pendingResponses[index].topic = pendingResponses[index].topic.lowerBound - passed..<pendingResponses[index].topic.upperBound - passed
     }
   }
@@ -91,8 +92,8 @@ final class HTTPSession {
   /// Bytes for topics that a connection keeps between responses.
   static let keptTopicBytes = 4096
 
-  /// Returns nil if the response has been sent. Most results belong to the first one.
-  func pendingIndex(_ number: UInt32) -> Int? { pendingResponses.firstIndex { $0.number == number } }
+  /// Returns nil if the response has been sent.
+  func pendingIndex(_ number: UInt32) -> Int? { pendingResponses.index(ofRequest: number) { $0.number } }
 }
 
 /// A response that has not been sent yet.

@@ -43,8 +43,8 @@ enum Route: Equatable {
 }
 
 extension Route {
-  /// Returns the route of a request in O(path length). It allocates nothing on the publishing path.
-  static func match(_ head: HTTPRequestHead, _ span: RawSpan, diagnostics: Bool) -> Route {
+  /// Returns the route of a request in O(path length). It allocates nothing on the publishing path. `head` is `inout` only to avoid a copy.
+  @inline(__always) static func match(_ head: inout HTTPRequestHead, _ span: RawSpan, diagnostics: Bool) -> Route {
     let path = head.path
     if HTTPPath.rest(of: path, in: span, after: "/v1/topics/") != nil {
       switch head.method {
@@ -56,6 +56,11 @@ extension Route {
       default: return .notAllowed(allow: "GET, HEAD, POST, PUT, DELETE, OPTIONS")
       }
     }
+    return matchOther(head, span, diagnostics: diagnostics)
+  }
+
+  private static func matchOther(_ head: HTTPRequestHead, _ span: RawSpan, diagnostics: Bool) -> Route {
+    let path = head.path
     func only(_ allow: String, _ choose: (HTTPMethod) -> Route?) -> Route {
       if head.method == .options { return optionsRoute(head, allow + ", OPTIONS") }
       return choose(head.method) ?? .notAllowed(allow: allow + ", OPTIONS")

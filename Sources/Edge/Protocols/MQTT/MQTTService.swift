@@ -24,6 +24,8 @@ final class MQTTService: EdgeService {
 
   var hasRequests: Bool { groups.registry.hasScheduled || !sessions.registry.urgentSaves.isEmpty }
 
+  var subscriptionCount: Int { sessions.clients.values.reduce(0) { $0 + (connections[$1]?.mqttSession?.subscriptions.count ?? 0) } }
+
   /// Adds up counters that are kept in several places.
   var totals: MQTTTraffic {
     var total = traffic
@@ -33,9 +35,9 @@ final class MQTTService: EdgeService {
       total.publishesSent += fanout.counters.deliveries[Int(format.rawValue)]
     }
     total.publishesDropped = output.counters.deliveriesTooLarge
-    total.payloadBytesSent += fanout.counters.mqttPayloadBytes
+    total.payloadBytesSent += fanout.counters.payloadBytes[Transport.mqtt.rawValue]
     total.packetsSent = output.counters.responsesSent + total.publishesSent
-    total.bytesSent += fanout.counters.mqttBytes
+    total.bytesSent += fanout.counters.sharedBytes[Transport.mqtt.rawValue]
     return total
   }
 }

@@ -74,7 +74,8 @@ extension MQTTSession: ClientProtocol {
 
 extension Connection {
   var isMQTT: Bool { !isClosed && mqttSession != nil }
-  var mqttSession: MQTTSession? { client as? MQTTSession }
+  /// `as?` would call the runtime, several times for each packet.
+  var mqttSession: MQTTSession? { type(of: client) == MQTTSession.self ? unsafeDowncast(client, to: MQTTSession.self) : nil }
 }
 
 extension MQTTSession {
@@ -104,15 +105,16 @@ extension MQTTSession {
     _ connection: Connection, _ body: (inout MQTTChannel, inout MQTTChannelOutput) -> Outcome
   ) -> Outcome {
     guard framing == nil, persistence?.isDurable != true else { return withBufferedChannel(connection, body) }
+    let mqtt: MQTTService = edge.mqtt
     // The channel writes directly into the connection's output.
-    swap(&edge.mqtt.output.bytes, &connection.output.own)
-    let before = edge.mqtt.output.bytes.count
-    let result = body(&channel, &edge.mqtt.output)
-    let hasWritten = edge.mqtt.output.bytes.count > before
-    edge.mqtt.traffic.bytesSent += edge.mqtt.output.bytes.count - before
-    swap(&edge.mqtt.output.bytes, &connection.output.own)
-    if hasWritten { edge.scheduleWrite(connection) }
-    performActions(connection)
+    swap(&mqtt.output.bytes, &connection.output.own)
+    let before = mqtt.output.bytes.count
+    let result = body(&channel, &mqtt.output)
+    let hasWritten = mqtt.output.bytes.count > before
+    mqtt.traffic.bytesSent += mqtt.output.bytes.count - before
+    swap(&mqtt.output.bytes, &connection.output.own)
+    if hasWritten, !connection.isWriteScheduled { edge.scheduleWrite(connection) }
+    if !mqtt.output.actions.isEmpty { performActions(connection) }
     return result
   }
 
@@ -155,6 +157,8 @@ extension MQTTSession {
     var actions: [MQTTAction] = []
     swap(&actions, &edge.mqtt.output.actions)
     for action in actions { perform(action, connection) }
+    actions.clear()
+    if edge.mqtt.output.actions.isEmpty { edge.mqtt.output.actions = actions }
     if persistence?.redeliveries.isEmpty == false, connection.isMQTT { continueRedelivery(connection) }
   }
 
@@ -162,10 +166,7 @@ extension MQTTSession {
     switch action {
     case .connect(let connect): accept(connect, connection)
     case .reauthenticate(let token): renew(token, .authentication, connection)
-    case .publish(let request):
-      edge.mqtt.traffic.publishesReceived += 1
-      edge.mqtt.traffic.payloadBytesReceived += request.payload.count
-      publish(request, connection)
+    case .publish(let request): publish(request, connection)
     case .subscribe(let request): subscribe(request, connection)
     case .unsubscribe(let request): unsubscribe(request, connection)
     case .acknowledged(let token):

@@ -21,7 +21,7 @@ extension MQTTService {
     // An empty retained message clears the topic's current value ([MQTT-3.3.1-6]).
     if isRetained { draft.flags.insert(payload.isEmpty ? .clear : .retain) }
     let isJSON = contentType.map { MediaType.isJSON(0..<$0.count, in: $0.bytes) } ?? false
-    draft.flags.formUnion(edge.publishing.payloadFlags(payload.bytes, isJSON: isJSON))
+    draft.flags.formUnion(RecordFlags(payload: payload.bytes, isJSON: isJSON))
   }
 
   /// Converts an expiry interval. 0 s becomes 1 ms: the message expires immediately.
@@ -98,8 +98,6 @@ extension MQTTService {
     }
     return nil
   }
-
-  // MARK: Results
 }
 
 extension MQTTPublishOutcome {
@@ -121,6 +119,10 @@ extension MQTTPublishOutcome {
 
 extension MQTTSession {
   func publish(_ request: MQTTPublishRequest, _ connection: Connection) {
+    let edge = edge
+    edge.mqtt.traffic.publishesReceived += 1
+    edge.mqtt.traffic.payloadBytesReceived += request.payloadCount
+    if request.isPlain, persistence?.mayHold(request.qos) != true, publishPlain(request, connection, edge) { return }
     if request.topic.isEqual(to: Self.tokenTopic) { return renew(request.payload, .publish(request.ticket), connection) }
     let facts = MQTTRecordFields(request.userProperties)
     if let (reason, text) = edge.mqtt.refusal(of: request, facts, connection) {
@@ -133,6 +135,30 @@ extension MQTTSession {
     case .forward(let number): send(request, facts, number: number, connection)
     case .hold(let owesSave): if owesSave { requestSave(connection) }
     }
+  }
+
+  /// Publishes a message that needs none of the work for properties and current values. Returns false if it must be refused.
+  @inline(__always) private func publishPlain(_ request: MQTTPublishRequest, _ connection: Connection, _ edge: EdgeReactor) -> Bool {
+    request.withTopicAndPayload { topic, payload in
+      guard !Topic.isSystem(topic), payload.count <= edge.settings.maximumMessage, connection.allows(.publish, topic) else { return false }
+      countPublish(connection)
+      var draft = RecordDraft()
+      draft.publisher = publisher
+      draft.flags = RecordFlags(payload: payload.bytes, isJSON: false)
+      let (nothing, entry) = (UnsafeRawBufferPointer(start: nil, count: 0), awaitResult(request.ticket, packetIdentifier: 0, connection))
+      edge.scratch.removeAll()
+      MQTTRecordProperties.begin(request.qos, into: &edge.scratch)
+      edge.scratch.withUnsafeBytes {
+        edge.publishing.enqueue(draft, topic: topic, type: nothing, contentType: nothing, key: nothing, properties: $0, payload: payload, entry)
+      }
+      return true
+    }
+  }
+
+  @inline(__always) private func awaitResult(_ ticket: MQTTTicket, packetIdentifier: UInt16, _ connection: Connection) -> PublishEntry {
+    let sequence = edge.requestNumbers.next()
+    pendingPublishes.append(PendingPublish(sequence: sequence, ticket: ticket, packetIdentifier: packetIdentifier))
+    return PublishEntry(ticket: edge.ticket(sequence, of: connection), length: 0)
   }
 
   /// Sends a publish that was held until its number had been saved.
@@ -152,15 +178,12 @@ extension MQTTSession {
     if request.isPayloadText { properties.isPayloadText = true }
     properties.responseTopic = request.responseTopic
     properties.correlationData = request.correlationData
-    let sequence = edge.requestNumbers.next()
-    let packetIdentifier = number == nil ? 0 : request.packetIdentifier
-    pendingPublishes.append(
-      MQTTSession.PendingPublish(sequence: sequence, ticket: request.ticket, packetIdentifier: packetIdentifier))
+    let entry = awaitResult(request.ticket, packetIdentifier: number == nil ? 0 : request.packetIdentifier, connection)
     var key = facts.key
     if key.isEmpty, let number, let persistence = self.persistence { key = persistence.idempotencyKey(number) }
     edge.mqtt.enqueue(
       draft, topic: request.topic, type: facts.type, contentType: request.contentType ?? Bytes(), key: key, qos: request.qos, properties,
-      payload: request.payload, PublishEntry(ticket: edge.ticket(sequence, of: connection), length: 0))
+      payload: request.payload, entry)
   }
 
   /// Encodes a will as the record that will be published; nil for a system topic.
@@ -193,7 +216,7 @@ extension MQTTSession {
 
   /// Handles the result of one of the client's publishes.
   func publishFinished(_ number: UInt32, _ shard: ShardID, _ outcome: PublishResult.Outcome, _ connection: Connection) {
-    guard let index = pendingPublishes.firstIndex(where: { $0.sequence == number }) else { return }
+    guard let index = pendingPublishes.index(ofRequest: number, { $0.sequence }) else { return }
     let pending = pendingPublishes.remove(at: index)
     if pending.packetIdentifier != 0, case .refused(let refusal) = outcome, let persistence = self.persistence {
       guard persistence.forgetNumber(pending.packetIdentifier, refused: refusal, in: channel.version) else {

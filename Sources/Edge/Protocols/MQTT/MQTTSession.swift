@@ -75,7 +75,7 @@ final class MQTTSession {
   var sharedSubscriptions = MQTTSharedSubscriptions()
   /// The cursors of the subscriptions. They are up to date while no reader is active.
   var cursors: [Reader.SubscriptionCursor] = []
-  var pendingPublishes: [PendingPublish] = []
+  var pendingPublishes = Queue<PendingPublish>()
   var pendingSubscribes: [PendingSubscribe] = []
   /// When to repeat a failed read; nil if there is none.
   var readRetryAt: Instant?
@@ -102,8 +102,6 @@ final class MQTTSession {
     get { cursors }
     set { cursors = newValue ?? [] }
   }
-
-  var subscriptionCount: Int { subscriptions.count }
 
   /// The client is about to receive a SUBACK for these filters.
   func confirm(_ filters: [Bytes]) {

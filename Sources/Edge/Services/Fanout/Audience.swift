@@ -21,12 +21,26 @@ final class Audience {
     var isStalled: Bool
   }
 
+  /// The shards that can contain matching messages. All audiences of one single shard share a list.
+  final class ShardList {
+    /// Sorted.
+    let shards: [ShardID]
+    /// The index in `shards` for each shard number; -1 for shards that are not in it.
+    let indices: [Int32]
+
+    init(_ shards: [ShardID], among count: Int) {
+      self.shards = shards
+      var indices = [Int32](repeating: -1, count: count)
+      for (position, shard) in shards.enumerated() { indices[shard.index] = Int32(position) }
+      self.indices = indices
+    }
+  }
+
   let key: Key
   let index: Int
-  /// The shards that can contain matching messages, sorted.
-  let shards: [ShardID]
-  /// The index in `shards` for each shard number; -1 for shards that are not in it.
-  let shardIndices: [Int32]
+  private let shardList: ShardList
+  var shards: [ShardID] { shardList.shards }
+  var shardIndices: [Int32] { shardList.indices }
 
   var members: [Member] = []
   /// Long-polls, with the position in the stream after which they want messages.
@@ -60,19 +74,16 @@ final class Audience {
   /// When the shard's leader accepted the oldest message of this pass.
   var oldestUnsent: WallTime?
   var lastSent: Instant
-  /// The cursor that members received last, and when. A heartbeat contains the cursor only if it has changed.
-  var announcedCursor: [Offset] = []
+  /// The sum of the offsets in the cursor that members received last, and when. A heartbeat contains the cursor only if it has changed.
+  var announcedProgress = UInt64.max
   var announcedAt: Instant
   /// Since when the audience has no subscribers; nil while it has some.
   var emptySince: Instant?
 
-  init(key: Key, index: Int, shards: [ShardID], shardCount: Int, now: Instant) {
+  init(key: Key, index: Int, shards: ShardList, now: Instant) {
     self.key = key
     self.index = index
-    self.shards = shards
-    var indices = [Int32](repeating: -1, count: shardCount)
-    for (position, shard) in shards.enumerated() { indices[shard.index] = Int32(position) }
-    self.shardIndices = indices
+    shardList = shards
     lastSent = now
     announcedAt = now
     emptySince = now
@@ -133,6 +144,7 @@ final class Audience {
     if let at = readers.firstIndex(of: reader) {
       readers.swapAt(at, readers.count - 1)
       readers.removeLast()
+      if readers.isEmpty { readers = [] }
     }
   }
 }

@@ -6,7 +6,7 @@ internal import Core
 /// Parts that all members have received are freed. The stream of an audience whose members all keep up holds no memory
 /// between turns.
 struct AudienceStream {
-  private struct Part {
+  fileprivate struct Part {
     var start: UnsafeRawPointer
     var count: Int
     var chunk: Int
@@ -14,46 +14,61 @@ struct AudienceStream {
   }
 
   /// The end of a message, and its position in the log.
-  private struct Mark {
+  fileprivate struct Mark {
     var end: UInt64
     var shard: Int32
     var offset: Offset
   }
 
+  /// What a stream needs only while it is not empty. The arena passes it on to the next stream, so it is usually in the processor's cache.
+  final class Contents {
+    fileprivate var parts: [Part] = []
+    fileprivate var marks: [Mark] = []
+    /// The audience's cursor at `start`, in the order of its shards.
+    fileprivate var base: [Offset] = []
+  }
+
+  /// The memory of a stream that had more messages is freed instead of used again.
+  private static let keptMarks = 2048
+
   private(set) var start: UInt64 = 0
   private(set) var end: UInt64 = 0
-  private var parts: [Part] = []
-  private var marks: [Mark] = []
-  /// The audience's cursor at `start`, in the order of its shards. It is valid while the stream is not empty.
-  private var base: [Offset] = []
+  private var contents: Contents?
+  private var parts: [Part] { contents?.parts ?? [] }
+  private var marks: [Mark] { contents?.marks ?? [] }
 
   var isEmpty: Bool { start == end }
   var byteCount: Int { Int(end - start) }
 
   /// Stores the audience's cursor before the first bytes are appended to an empty stream.
-  mutating func begin(at cursor: [Offset]) {
-    base = cursor
+  mutating func begin(at cursor: [Offset], arena: inout RenderArena) {
+    let contents = contents ?? arena.spareContents.popLast() ?? Contents()
+    self.contents = contents
+    contents.base.clear()
+    for offset in cursor { contents.base.append(offset) }
   }
 
   mutating func append(_ piece: RenderArena.Piece, arena: inout RenderArena) {
     guard piece.count > 0 else { return }
-    if let last = parts.indices.last, parts[last].chunk == piece.chunk, parts[last].start + parts[last].count == piece.start {
-      parts[last].count += piece.count
+    guard let contents else { preconditionFailure("the stream has not begun") }
+    if let last = contents.parts.last, last.chunk == piece.chunk, last.start + last.count == piece.start {
+      contents.parts[contents.parts.count - 1].count += piece.count
     } else {
       arena.retain(piece.chunk)
-      parts.append(Part(start: piece.start, count: piece.count, chunk: piece.chunk, position: end))
+      contents.parts.append(Part(start: piece.start, count: piece.count, chunk: piece.chunk, position: end))
     }
     end += UInt64(piece.count)
   }
 
   /// Marks the end of a message.
   mutating func mark(shard: Int, offset: Offset) {
-    marks.append(Mark(end: end, shard: Int32(shard), offset: offset))
+    contents?.marks.append(Mark(end: end, shard: Int32(shard), offset: offset))
   }
 
   /// Fills `vectors` with the bytes from `position` on. Returns the number of vectors and of bytes.
   func gather(from position: UInt64, into vectors: UnsafeMutableBufferPointer<OutputPart>) -> (count: Int, bytes: Int) {
-    var index = partIndex(at: position)
+    let parts = parts
+    var index = parts.count <= 1 ? 0 : max(0, parts.lowerBound { $0.position <= position } - 1)
     var filled = 0
     var bytes = 0
     while index < parts.count, filled < vectors.count {
@@ -67,27 +82,11 @@ struct AudienceStream {
     return (filled, bytes)
   }
 
-  private func partIndex(at position: UInt64) -> Int {
-    if parts.count <= 1 || position < parts[1].position { return 0 }
-    var low = 1
-    var high = parts.count
-    while low < high {
-      let middle = (low + high) / 2
-      if parts[middle].position <= position { low = middle + 1 } else { high = middle }
-    }
-    return low - 1
-  }
-
   /// The end of the message that contains `position`, or `position` itself if it is between two messages.
   func messageEnd(at position: UInt64) -> UInt64 {
     if position == start { return position }
-    var low = 0
-    var high = marks.count
-    while low < high {
-      let middle = (low + high) / 2
-      if marks[middle].end < position { low = middle + 1 } else { high = middle }
-    }
-    return low < marks.count ? marks[low].end : end
+    let index = marks.lowerBound { $0.end < position }
+    return index < marks.count ? marks[index].end : end
   }
 
   /// The number of messages that end after `position`.
@@ -97,7 +96,7 @@ struct AudienceStream {
 
   /// The cursor of a member that has received everything before `position`, which is the end of a message.
   func cursor(at position: UInt64) -> [Offset] {
-    var cursor = base
+    var cursor = contents?.base ?? []
     for mark in marks where mark.end <= position && mark.shard >= 0 { cursor[Int(mark.shard)] = mark.offset }
     return cursor
   }
@@ -115,26 +114,28 @@ struct AudienceStream {
 
   /// Frees everything before `position`, which is the lowest position of all members.
   mutating func trim(to position: UInt64, arena: inout RenderArena) {
-    guard position > start else { return }
+    guard position > start, let contents else { return }
     if position == end {
-      for part in parts { arena.release(part.chunk) }
-      parts.removeAll(keepingCapacity: parts.capacity <= 64)
-      marks.removeAll(keepingCapacity: marks.capacity <= 1024)
+      for part in contents.parts { arena.release(part.chunk) }
+      contents.parts.clear()
+      contents.marks.clear()
+      if contents.marks.capacity <= Self.keptMarks, arena.spareContents.count < RenderArena.keptContents { arena.spareContents.append(contents) }
+      self.contents = nil
       start = end
       return
     }
     var keptFrom = 0
-    while keptFrom < parts.count, parts[keptFrom].position + UInt64(parts[keptFrom].count) <= position {
-      arena.release(parts[keptFrom].chunk)
+    while keptFrom < contents.parts.count, contents.parts[keptFrom].position + UInt64(contents.parts[keptFrom].count) <= position {
+      arena.release(contents.parts[keptFrom].chunk)
       keptFrom += 1
     }
-    if keptFrom > 0 { parts.removeFirst(keptFrom) }
+    if keptFrom > 0 { contents.parts.removeFirst(keptFrom) }
     var passed = 0
-    while passed < marks.count, marks[passed].end <= position {
-      if marks[passed].shard >= 0 { base[Int(marks[passed].shard)] = marks[passed].offset }
+    while passed < contents.marks.count, contents.marks[passed].end <= position {
+      if contents.marks[passed].shard >= 0 { contents.base[Int(contents.marks[passed].shard)] = contents.marks[passed].offset }
       passed += 1
     }
-    if passed > 0 { marks.removeFirst(passed) }
+    if passed > 0 { contents.marks.removeFirst(passed) }
     start = position
   }
 }

@@ -19,6 +19,9 @@ final class EventRenderer {
   private let cursorPrefix: Bytes
   private let deflater = Deflater()
   private var json = ByteBuffer(capacity: 1024)
+  /// The messages of a batch have the same time, which is formatted once.
+  private var lastTime: WallTime?
+  private var lastTimestamp = ByteBuffer()
   /// Scratch memory for the properties of a PUBLISH packet, and for the packet itself.
   var properties = ByteBuffer(capacity: 256)
   var packet = ByteBuffer(capacity: 1024)
@@ -173,7 +176,7 @@ final class EventRenderer {
     buffer.append(UInt8(ascii: "."))
     buffer.append(decimal: record.offset.value)
     buffer.append("\",\"time\":\"")
-    buffer.append(timestamp: record.time)
+    appendTimestamp(record.time, into: &buffer)
     buffer.append(UInt8(ascii: "\""))
   }
 
@@ -204,6 +207,32 @@ final class EventRenderer {
       buffer.append(UInt8(ascii: "\""))
     }
     buffer.append(UInt8(ascii: "}"))
+  }
+
+  /// Appends `{"topic","cursor","position","time","duplicate"}`.
+  func appendPublished(
+    _ topic: UnsafeRawBufferPointer, _ shard: ShardID, _ offset: Offset, _ time: WallTime, isDuplicate: Bool, into buffer: inout ByteBuffer
+  ) {
+    buffer.append("{\"topic\":")
+    buffer.append(jsonString: topic)
+    buffer.append(",\"cursor\":\"")
+    appendCursor(shard, offset, into: &buffer)
+    buffer.append("\",\"position\":\"")
+    buffer.append(decimal: UInt64(shard.value))
+    buffer.append(UInt8(ascii: "."))
+    buffer.append(decimal: offset.value)
+    buffer.append("\",\"time\":\"")
+    appendTimestamp(time, into: &buffer)
+    buffer.append(isDuplicate ? "\",\"duplicate\":true}" : "\",\"duplicate\":false}")
+  }
+
+  private func appendTimestamp(_ time: WallTime, into buffer: inout ByteBuffer) {
+    if time != lastTime {
+      lastTime = time
+      lastTimestamp.removeAll()
+      lastTimestamp.append(timestamp: time)
+    }
+    lastTimestamp.withUnsafeBytes { buffer.append($0) }
   }
 
   // MARK: Gaps and heartbeats

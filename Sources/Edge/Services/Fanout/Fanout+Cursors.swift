@@ -18,10 +18,12 @@ extension Fanout {
     audience.shards.map { feeds[$0.index].upTo }
   }
 
+  /// Changes whenever the cursor does, because offsets only grow.
+  func progress(of audience: Audience) -> UInt64 { audience.shards.reduce(0) { $0 &+ feeds[$1.index].upTo.value } }
+
   /// Stores that the members know their cursor, from the ID of a message or heartbeat, or because they start here.
   func recordAnnouncedCursor(of audience: Audience, now: Instant) {
-    if audience.announcedCursor.isEmpty { audience.announcedCursor = [Offset](repeating: .zero, count: audience.shards.count) }
-    for (shardIndex, shard) in audience.shards.enumerated() { audience.announcedCursor[shardIndex] = feeds[shard.index].upTo }
+    audience.announcedProgress = progress(of: audience)
     audience.announcedAt = now
   }
 }

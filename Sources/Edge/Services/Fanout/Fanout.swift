@@ -15,7 +15,7 @@ internal import Reading
 /// A delivery to a member that keeps up costs one system call and two written words. Nothing is copied, counted or
 /// allocated. It is confined to its reactor.
 final class Fanout {
-  private let host: EdgeSockets
+  let host: EdgeSockets
   let edge: EdgeReactorID
   let shardCount: Int
   let limits: FanoutLimits
@@ -32,12 +32,15 @@ final class Fanout {
   /// One arena per format, so that consecutive messages of an audience are adjacent in memory.
   var arenas: [RenderArena]
   private var rendered: [RenderedRecord]
+  private let singleShards: [Audience.ShardList]
+  /// The cursor of the audience that is receiving a message.
+  private var offsets: [Offset] = []
   private var recordNumber: UInt64 = 0
   private var scratch = ByteBuffer(capacity: 4096)
   private var id = ByteBuffer(capacity: 256)
-  private let vectors = UnsafeMutableBufferPointer<OutputPart>.allocate(capacity: FanoutLimits.partsPerWrite)
+  let vectors = UnsafeMutableBufferPointer<OutputPart>.allocate(capacity: FanoutLimits.partsPerWrite)
 
-  private(set) var dirty: [Int] = []
+  var dirty: [Int] = []
   /// Audiences whose long-polls can be answered.
   var audiencesToAnswer: [Int] = []
   /// Audiences whose readers can continue.
@@ -68,6 +71,7 @@ final class Fanout {
     renderer = EventRenderer(cluster: cluster)
     feedClients = FeedClients(shardCount: shardCount, cacheBytes: limits.recentCacheBytes)
     clocks = (0..<shardCount).map { _ in ShardClock(at: .zero) }
+    singleShards = (0..<shardCount).map { Audience.ShardList([ShardID($0)], among: shardCount) }
     arenas = EventFormat.allCases.map { _ in RenderArena() }
     rendered = EventFormat.allCases.map { _ in RenderedRecord() }
     latencies = EventFormat.allCases.map { _ in LatencyHistogram() }
@@ -90,7 +94,8 @@ final class Fanout {
     if let index = audienceByKey[key], let audience = audiences[index] { return audience }
     let index = vacantAudiences.popLast() ?? audiences.count
     let shards = ShardID.shards(of: key.filters, among: shardCount)
-    let audience = Audience(key: key, index: index, shards: shards, shardCount: shardCount, now: now)
+    let list = shards.count == 1 ? singleShards[shards[0].index] : Audience.ShardList(shards, among: shardCount)
+    let audience = Audience(key: key, index: index, shards: list, now: now)
     if index == audiences.count { audiences.append(audience) } else { audiences[index] = audience }
     audienceByKey[key] = index
     if shards.count > 1 { audiencesOfSeveralShards += 1 }
@@ -178,7 +183,7 @@ final class Fanout {
       if let closed { recheckMembers(of: closed) }
       return feeds[shard.index].advance(to: record.offset)
     }
-    matched.removeAll(keepingCapacity: true)
+    matched.clear()
     trie.match(record.topic, into: &matched)
     recordNumber += 1
     let before = feeds[shard.index].upTo
@@ -189,10 +194,14 @@ final class Fanout {
       let shardIndex = Int(audience.shardIndices[shard.index])
       if !audience.parkedReaders.isEmpty { wakeParkedReaders(audience, shardIndex, before) }
       if audience.members.isEmpty, audience.waiters.isEmpty { continue }
+      if audience.stream.isEmpty || audience.key.format.carriesCursor {
+        offsets.clear()
+        for shard in audience.shards { offsets.append(feeds[shard.index].upTo) }
+      }
       if audience.stream.isEmpty {
-        var base = cursor(of: audience)
-        base[shardIndex] = before
-        audience.stream.begin(at: base)
+        let current = exchange(&offsets[shardIndex], with: before)
+        audience.stream.begin(at: offsets, arena: &arenas[Int(audience.key.format.rawValue)])
+        offsets[shardIndex] = current
       }
       append(record, shard, to: audience, wallTime)
       audience.stream.mark(shard: shardIndex, offset: record.offset)
@@ -201,7 +210,7 @@ final class Fanout {
         audiencesToAnswer.append(audience.index)
       }
       counters.deliveries[Int(audience.key.format.rawValue)] += audience.members.count
-      if audience.key.format.transport == .mqtt { counters.mqttPayloadBytes += record.payload.count * audience.members.count }
+      counters.payloadBytes[audience.key.format.transport.rawValue] += record.payload.count * audience.members.count
       if audience.oldestUnsent == nil { audience.oldestUnsent = record.time }
       audience.lastSent = now
       if audience.key.format.carriesCursor { recordAnnouncedCursor(of: audience, now: now) }
@@ -258,7 +267,7 @@ final class Fanout {
     } else if audience.shards.count > 1 {
       // The ID differs for each audience; the rest is shared. Both are in one chunk, so the chunk size differs as well.
       id.removeAll()
-      renderer.appendID(audience.shards, cursor(of: audience), into: &id)
+      renderer.appendID(audience.shards, offsets, into: &id)
       scratch.removeAll()
       if format.isChunked {
         HTTPChunkEncoder.chunkStart(count: id.count + rendered[slot].body.count - HTTPChunkEncoder.chunkEnd.utf8CodeUnitCount, into: &scratch)
@@ -270,7 +279,7 @@ final class Fanout {
       return
     }
     scratch.removeAll()
-    if format.carriesCursor { renderer.appendID(audience.shards, cursor(of: audience), into: &scratch) }
+    if format.carriesCursor { renderer.appendID(audience.shards, offsets, into: &scratch) }
     var own = scratch.count
     renderer.appendBody(record, shard, as: format, wall: wallTime, into: &scratch)
     if format.isChunked {
@@ -288,9 +297,9 @@ final class Fanout {
   /// Appends a heartbeat to the audience's stream.
   func appendHeartbeat(to audience: Audience, now: Instant) {
     let cursor = cursor(of: audience)
-    if audience.stream.isEmpty { audience.stream.begin(at: cursor) }
+    if audience.stream.isEmpty { audience.stream.begin(at: cursor, arena: &arenas[Int(audience.key.format.rawValue)]) }
     let isDue = !audience.key.format.carriesCursor || now - audience.announcedAt >= limits.cursorRefresh
-    let moved = isDue && cursor != audience.announcedCursor
+    let moved = isDue && progress(of: audience) != audience.announcedProgress
     scratch.removeAll()
     renderer.appendHeartbeat(audience.key.format, shards: audience.shards, offsets: cursor, moved: moved, into: &scratch)
     if audience.key.format.isChunked { HTTPChunkEncoder.chunk(from: 0, in: &scratch) }
@@ -303,124 +312,4 @@ final class Fanout {
     markDirty(audience)
   }
 
-  // MARK: Flushing
-
-  /// Writes to members until all have everything, or until `budget` writes were made. Returns whether it is finished.
-  func flush(budget: inout Int, wallTime: WallTime, _ outcome: (MemberEvent) -> Void) -> Bool {
-    var looked = 0
-    while looked < dirty.count, budget > 0 {
-      guard let audience = audiences[dirty[looked]] else {
-        looked += 1
-        continue
-      }
-      flush(audience, budget: &budget, outcome)
-      if audience.passRemaining > 0 {
-        // The other audiences go first.
-        dirty.append(audience.index)
-      } else {
-        finishPass(audience, wallTime)
-      }
-      looked += 1
-    }
-    dirty.removeFirst(looked)
-    return dirty.isEmpty
-  }
-
-  private func flush(_ audience: Audience, budget: inout Int, _ outcome: (MemberEvent) -> Void) {
-    let end = audience.stream.end
-    let bytesBefore = counters.bytes
-    defer { if audience.key.format.transport == .mqtt { counters.mqttBytes += counters.bytes - bytesBefore } }
-    var gatheredAt = UInt64.max
-    var gathered = (count: 0, bytes: 0)
-    while audience.passRemaining > 0, budget > 0 {
-      if audience.flushIndex >= audience.members.count { endRound(audience) }
-      let index = audience.flushIndex
-      audience.flushIndex = index + 1
-      audience.passRemaining -= 1
-      let member = audience.members[index]
-      if member.position == end {
-        audience.roundMinimum = min(audience.roundMinimum, end)
-        continue
-      }
-      if member.isStalled {
-        let lag = end - member.position
-        if lag > UInt64(limits.readerBuffer) {
-          // The caller turns the member into a reader. Another member moves to its index and may not have been visited.
-          outcome(.fellBehind(member.connection))
-        } else {
-          audience.roundMinimum = min(audience.roundMinimum, member.position)
-        }
-        continue
-      }
-      if gatheredAt != member.position {
-        gathered = audience.stream.gather(from: member.position, into: vectors)
-        gatheredAt = member.position
-      }
-      budget -= 1
-      send(audience, index, gathered, outcome)
-      // One write accepts a limited number of parts. The rest must follow immediately, because no member may be left in
-      // the middle of a message.
-      while audience.hasUnsentBytes(index, member.connection, to: end) {
-        let rest = audience.stream.gather(from: audience.members[index].position, into: vectors)
-        gatheredAt = UInt64.max
-        budget -= 1
-        send(audience, index, rest, outcome)
-      }
-      if index < audience.members.count, audience.members[index].connection == member.connection {
-        audience.roundMinimum = min(audience.roundMinimum, audience.members[index].position)
-      }
-    }
-  }
-
-  @inline(__always)
-  private func send(_ audience: Audience, _ index: Int, _ gathered: (count: Int, bytes: Int), _ outcome: (MemberEvent) -> Void) {
-    let socket = audience.members[index].socket
-    let result =
-      gathered.count == 1
-      ? host.send(vectors[0].start, count: vectors[0].count, to: socket)
-      : host.send(parts: UnsafePointer(vectors.baseAddress.unsafelyUnwrapped), count: gathered.count, to: socket)
-    switch result {
-    case .bytes(let sent):
-      counters.writes += 1
-      counters.bytes += sent
-      audience.members[index].position += UInt64(sent)
-      if sent < gathered.bytes { outcome(.stalled(audience, index)) }
-    case .wouldBlock:
-      outcome(.stalled(audience, index))
-    case .closed, .failed:
-      outcome(.failed(audience.members[index].connection))
-    }
-  }
-
-  private func finishPass(_ audience: Audience, _ wallTime: WallTime) {
-    audience.isDirty = false
-    if let oldest = audience.oldestUnsent {
-      audience.oldestUnsent = nil
-      latencies[Int(audience.key.format.rawValue)].record(
-        milliseconds: wallTime.milliseconds - oldest.milliseconds, times: audience.members.count)
-    }
-    // All members have been visited since the last bytes were appended, so every member that is not stalled has
-    // everything.
-    var least = audience.stream.end
-    for member in audience.members where member.isStalled { least = min(least, member.position) }
-    audience.stream.trim(to: least, arena: &arenas[Int(audience.key.format.rawValue)])
-    audience.flushIndex = 0
-    audience.roundMinimum = .max
-  }
-
-  /// All members have been visited once: everything before the lowest position is freed.
-  private func endRound(_ audience: Audience) {
-    audience.flushIndex = 0
-    audience.stream.trim(to: min(audience.roundMinimum, audience.stream.end), arena: &arenas[Int(audience.key.format.rawValue)])
-    audience.roundMinimum = .max
-  }
-
-  /// What a flush found out about a member.
-  enum MemberEvent {
-    /// The socket accepted only part of the bytes.
-    case stalled(Audience, Int)
-    /// The member is stalled and has more unread output than allowed.
-    case fellBehind(SlotKey)
-    case failed(SlotKey)
-  }
 }

@@ -27,7 +27,7 @@ struct FanoutCounters {
   var renderings = 0
   var writes = 0
   var bytes = 0
-  /// The part of `bytes`, and of payload bytes, that MQTT clients received from shared streams.
-  var mqttBytes = 0
-  var mqttPayloadBytes = 0
+  /// The part of `bytes` that several clients share, and the payloads in it, by transport.
+  var sharedBytes = [Int](repeating: 0, count: Transport.allCases.count)
+  var payloadBytes = [Int](repeating: 0, count: Transport.allCases.count)
 }

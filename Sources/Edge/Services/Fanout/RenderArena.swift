@@ -11,6 +11,8 @@ struct RenderArena {
   static let largestShared = 16 << 10
   /// The number of empty chunks that are kept for reuse.
   static let keptChunks = 4
+  /// The number of empty lists of streams that are kept for reuse.
+  static let keptContents = 256
 
   struct Chunk {
     var memory: UnsafeMutableRawPointer
@@ -23,6 +25,7 @@ struct RenderArena {
   private var vacant: [Int] = []
   private var spare: [Int] = []
   private var current = -1
+  var spareContents: [AudienceStream.Contents] = []
 
   /// The location of rendered bytes, and the chunk that contains them.
   struct Piece {

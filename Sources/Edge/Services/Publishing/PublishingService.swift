@@ -11,28 +11,35 @@ final class PublishingService: EdgeService {
   private var edgeKey: EdgeKey
   /// The messages of this turn, by shard.
   private var batches: [PublishBatch?]
+  /// The size of each shard's last batch. The next one is usually similar, so it need not grow.
+  private var lastSizes: [(bytes: Int, entries: Int)]
+  private static let smallestReservation = 896
+  private static let largestReservation = 64 << 10
+  private(set) var hasMessages = false
   /// The last message without a key of its own, until it is acknowledged.
   private var lastPublish: (connection: SlotKey, shard: ShardID, ticket: Ticket, at: Instant)?
-  /// The connection whose input is being processed.
-  var receivingConnection: SlotKey?
+  /// The connection whose input is being processed, and when the input arrived.
+  var receiving: (connection: SlotKey, at: Instant)?
 
   init(_ edge: EdgeReactor, keySource: UInt64) {
     self.edge = edge
     edgeKey = EdgeKey(edge: keySource, for: edge.settings.retriesPublishes ? .retryAndOrder : .order)
     batches = [PublishBatch?](repeating: nil, count: edge.settings.shardCount)
+    lastSizes = batches.map { _ in (0, 0) }
   }
 
   /// Sends the messages of this turn.
   func flush() {
+    guard hasMessages else { return }
+    hasMessages = false
     for index in batches.indices {
       if let batch = batches[index] {
         batches[index] = nil
+        lastSizes[index] = (min(batch.records.count, Self.largestReservation), batch.entries.count)
         ask(ShardID(index), .publish(batch, from: id))
       }
     }
   }
-
-  var hasMessages: Bool { batches.contains { $0 != nil } }
 
   /// Publishes a message of a client. The client's protocol receives the result in `publishFinished`, with the returned number.
   func publish(_ event: EventDraft, for connection: Connection) -> UInt32 {
@@ -50,7 +57,7 @@ final class PublishingService: EdgeService {
   /// Adds an event that was received as JSON to its shard's batch.
   func enqueue(_ event: EventDraft, _ ticket: Ticket, wantsAnswer: Bool = true) {
     var draft = RecordDraft()
-    draft.flags = payloadFlags(event.payload.bytes, isJSON: event.isJSON)
+    draft.flags = RecordFlags(payload: event.payload.bytes, isJSON: event.isJSON)
     if event.retain { draft.flags.insert(.retain) }
     if event.closesTopic { draft.close(hasMessage: event.retain || event.payload.count > 0 || !event.type.isEmpty) }
     draft.timeToLiveMilliseconds = event.timeToLive
@@ -74,7 +81,7 @@ final class PublishingService: EdgeService {
     key: UnsafeRawBufferPointer, properties: UnsafeRawBufferPointer = UnsafeRawBufferPointer(start: nil, count: 0),
     payload: UnsafeRawBufferPointer, _ entry: PublishEntry
   ) {
-    let shard = Topic.shard(of: topic, among: settings.shardCount)
+    let shard = Topic.shard(of: topic, among: batches.count)
     let batch = batch(for: shard)
     let before = batch.records.count
     if key.isEmpty {
@@ -95,13 +102,12 @@ final class PublishingService: EdgeService {
   /// previous one.
   func followsOtherShard(_ shard: ShardID, _ ticket: Ticket) -> Bool {
     let previous = lastPublish
-    lastPublish = receivingConnection.map { ($0, shard, ticket, now) }
-    guard let previous, previous.connection == receivingConnection, previous.shard != shard else { return false }
+    lastPublish = receiving.map { ($0.connection, shard, ticket, $0.at) }
+    guard let previous, let receiving, previous.connection == receiving.connection, previous.shard != shard else { return false }
     // Some publishers want no acknowledgement. After this time, no message would wait for theirs.
-    return now - previous.at < PushSequencer.longestWait
+    return receiving.at - previous.at < PushSequencer.longestWait
   }
 
-  /// Adds a record that is already encoded.
   /// Adds a record whose parts are kept elsewhere.
   func enqueue(
     _ draft: RecordDraft, topic: Bytes, type: Bytes = Bytes(), contentType: Bytes, properties: Bytes = Bytes(), payload: Bytes, _ entry: PublishEntry
@@ -120,6 +126,7 @@ final class PublishingService: EdgeService {
     }
   }
 
+  /// Adds a record that is already encoded.
   func enqueue(encoded record: UnsafeRawBufferPointer, to shard: ShardID, _ entry: PublishEntry) {
     let batch = batch(for: shard)
     batch.records.append(record)
@@ -129,49 +136,41 @@ final class PublishingService: EdgeService {
   /// The batch of a shard for this turn.
   func batch(for shard: ShardID) -> PublishBatch {
     if let open = batches[shard.index] { return open }
-    let batch = PublishBatch(capacity: 1024)
+    let batch = PublishBatch(capacity: max(Self.smallestReservation, lastSizes[shard.index].bytes))
+    batch.entries.reserveCapacity(max(8, lastSizes[shard.index].entries))
+    hasMessages = true
     batches[shard.index] = batch
     return batch
   }
 
-  /// Handles the result of one publish.
-  func handleResult(_ shard: ShardID, _ result: PublishResult) {
+  /// Passes the results of a shard to the publishers.
+  func handle(_ results: [PublishResult], of shard: ShardID) {
+    let edge = edge
+    for result in results { handle(result, of: shard, edge) }
+  }
+
+  @inline(__always) private func handle(_ result: PublishResult, of shard: ShardID, _ edge: EdgeReactor) {
     if lastPublish?.ticket == result.ticket { lastPublish = nil }
     switch result.outcome {
-    case .accepted: counters.published += 1
+    case .accepted: edge.counters.published += 1
     case .duplicate: break
-    case .refused: counters.publishErrors += 1
+    case .refused: edge.counters.publishErrors += 1
     }
     if result.ticket.owner == .sessions { return edge.mqtt.sessions.willPublished(result) }
     guard let connection = edge.connection(of: result.ticket) else { return }
     connection.client.publishFinished(result.ticket.number, shard, result.outcome, connection)
   }
 
-  /// Determines once whether a payload is text or JSON, for all later renderings.
-  func payloadFlags(_ payload: RawSpan, isJSON: Bool) -> RecordFlags {
-    guard payload.withUnsafeBytes({ UTF8Validator.isValid($0) }) else { return [] }
-    if isJSON, JSONValidator.validate(payload) == nil { return [.text, .json] }
-    return .text
-  }
-
   func isText(_ span: RawSpan, _ range: Range<Int>) -> Bool {
     span.withUnsafeBytes { UTF8Validator.isValid(UnsafeRawBufferPointer(rebasing: $0[range])) }
   }
 
-  /// Appends `{"topic","cursor","position","time","duplicate"}`.
-  func appendPublished(
-    _ topic: UnsafeRawBufferPointer, _ shard: ShardID, _ offset: Offset, _ time: WallTime, isDuplicate: Bool, into buffer: inout ByteBuffer
-  ) {
-    buffer.append("{\"topic\":")
-    buffer.append(jsonString: topic)
-    buffer.append(",\"cursor\":\"")
-    fanout.renderer.appendCursor(shard, offset, into: &buffer)
-    buffer.append("\",\"position\":\"")
-    buffer.append(decimal: UInt64(shard.value))
-    buffer.append(UInt8(ascii: "."))
-    buffer.append(decimal: offset.value)
-    buffer.append("\",\"time\":\"")
-    buffer.append(timestamp: time)
-    buffer.append(isDuplicate ? "\",\"duplicate\":true}" : "\",\"duplicate\":false}")
+}
+
+extension RecordFlags {
+  /// Determines once whether a payload is text or JSON, for all later renderings.
+  init(payload: RawSpan, isJSON: Bool) {
+    let isText = payload.withUnsafeBytes { UTF8Validator.isValid($0) }
+    self = !isText ? [] : isJSON && JSONValidator.validate(payload) == nil ? [.text, .json] : .text
   }
 }

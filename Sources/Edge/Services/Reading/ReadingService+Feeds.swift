@@ -38,7 +38,7 @@ extension ReadingService {
   /// Delivers the messages that shards have pushed, in the order in which they were published.
   func deliverPushes(in order: PushSequencer.Order) {
     guard !pushes.isEmpty else { return }
-    let (now, wallTime) = (now, host.wallTime)
+    let (fanout, now, wallTime) = (fanout, now, host.wallTime)
     let delivered = pushes.deliver(at: now, in: fanout.hasSubscribersOfSeveralShards ? order : .byShard) { shard, record in
       fanout.deliver(record, shard, now: now, wallTime: wallTime)
     }
@@ -58,6 +58,7 @@ extension ReadingService {
 
   /// Sends the changes of filters, and the reads that the feeds need.
   func flushFeeds() {
+    guard fanout.feedClients.hasRequests else { return }
     for index in fanout.feeds.indices {
       while let change = fanout.feeds[index].change(for: id) { ask(ShardID(index), change) }
       if let read = fanout.feeds[index].nextCatchUpRead(for: id, maximumBytes: settings.reading.pageBytes) { ask(ShardID(index), read) }

@@ -35,6 +35,7 @@ extension ReadingService {
   /// Handles replies from the cache. This happens in the turn after the request, so that a reader with many messages
   /// does not delay others.
   func handleCachedReplies() {
+    guard !cachedReplies.isEmpty else { return }
     let replies = cachedReplies
     cachedReplies.removeAll(keepingCapacity: true)
     for reply in replies { deliverReadReply(reply) }

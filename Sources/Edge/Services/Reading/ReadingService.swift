@@ -94,7 +94,7 @@ extension ReadingService {
       }
       index += 1
     }
-    readersToAdvance.removeAll(keepingCapacity: true)
+    readersToAdvance.clear()
   }
 
   /// The feed of `shard` has advanced: readers that wait for it may continue.
