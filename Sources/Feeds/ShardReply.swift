@@ -18,6 +18,13 @@ public enum ShardReply: Sendable {
   case group(GroupReply)
   case stream(StreamReply)
 
+  /// A new leader tells all edges about itself, so that they do not wait for an old one that hangs. The notice has the form of a feed's end,
+  /// which edges of release 0.1.0 ignore.
+  public static func newLeader(_ leader: NodeID, of shard: ShardID) -> ShardReply { .feedEnded(shard, .notLeader(leader)) }
+
+  /// Whether this is the notice that `broker` leads.
+  public func isNewLeader(_ broker: NodeID) -> Bool { if case .feedEnded(_, .notLeader(broker)) = self { true } else { false } }
+
   /// The shard that sent this.
   public var shard: ShardID {
     switch self {

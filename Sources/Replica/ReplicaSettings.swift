@@ -79,5 +79,7 @@ public struct ReplicaSettings: Sendable {
     self.shard = shard
     members = Membership(voters: [node])
     raft = RaftSettings(node: node)
+    // This leaves time for the election itself, so that a leader that hangs is replaced within a second.
+    raft.maximumElectionTimeout = .milliseconds(850)
   }
 }

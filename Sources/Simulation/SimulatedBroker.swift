@@ -235,7 +235,11 @@ extension SimulatedCluster {
     let host = broker.replicas[shard]
     log("broker \(broker.index), shard \(shard): \(fact)")
     switch fact {
-    case .becameLeader(let term): try ledger.recordLeader(broker.index, shard: shard, term: term)
+    case .becameLeader(let term):
+      try ledger.recordLeader(broker.index, shard: shard, term: term)
+      for edge in edges {
+        try deliver([.newLeader(broker.node, of: ShardID(shard))], to: EdgeReactorID(edge.links[broker.index].number), from: broker.index)
+      }
     case .damaged(let reason):
       guard broker.mayBeDamaged(in: plan) || host.isDamaged else {
         throw CheckError("broker \(broker.index) reports damage to shard \(shard), but no fault has damaged its disk: \(reason)")

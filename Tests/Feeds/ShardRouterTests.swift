@@ -32,6 +32,16 @@ import Testing
     #expect(fixture.sent(to: Self.b) == [[1], [2]], "an answer to an older attempt")
   }
 
+  @Test("If a leader hangs, its publishes go to the next leader as soon as that one announces itself")
+  func silentLeader() {
+    var fixture = RouterFixture(leader: Self.a, [Self.a, Self.b])
+    fixture.publish(1)
+    fixture.flush()
+    fixture.receive(Self.b, .newLeader(Self.b, of: ShardID(0)))
+    fixture.flush()
+    #expect(fixture.sent(to: Self.b) == [[1]] && fixture.endings == 0)
+  }
+
   @Test("After a lost link, unanswered publishes go to another broker, in order and before newer ones")
   func brokenLink() {
     var fixture = RouterFixture(leader: Self.a, [Self.a, Self.b])

@@ -120,6 +120,7 @@ final class NodeReactor: ReactorApplication {
       onFact: { [unowned self] shard, fact in
         plan.logEvent(of: shard, fact)
         if fact.changesStatus { plan.sharedState.statusChanged() }
+        if case .becameLeader = fact { send(.announceLeadership(shard), to: 0) }
         if case .leaderChanged(let leader?, _) = fact { routing?.setLeader(leader, of: shard, at: loop.now) }
       })
     broker.onReplicaChange = { [unowned self] shard, move in plan.logEvent(of: shard, move) }
@@ -266,6 +267,7 @@ final class NodeReactor: ReactorApplication {
     case .toPeer(let node, let messages): for message in messages { clusterService?.send(message, to: node) }
     case .toRemoteEdge(let edge, let replies): clusterService?.answer(replies, to: edge)
     case .joinAddresses(let addresses, let problems): clusterService?.joinGossip(addresses, problems)
+    case .announceLeadership(let shard): clusterService?.announceLeadership(of: shard)
     case .startServing: startServing()
     case .requestReport(let request): send(.report(report(), request), to: request.reactor)
     case .report(let report, let request): handle(report, request)

@@ -40,6 +40,8 @@ enum ReactorMessage: Sendable {
   case setAccess(AccessControl)
   /// The result of a check with this number.
   case credentialsChecked(UInt32, CredentialResult)
+  /// For the first reactor: this node has become the leader of a shard.
+  case announceLeadership(ShardID)
   case replaceToken(Bytes, by: Bytes)
   /// Stop: disconnect the clients and close the shards.
   case close

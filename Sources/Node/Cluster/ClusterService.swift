@@ -32,6 +32,8 @@ final class ClusterService: LinkHost, GossipHost {
   private(set) var links: LinkPort!
   private(set) var gossip: GossipPort!
   private var remoteEdges = RemoteEdges()
+  /// The links on which other nodes can send requests.
+  private var acceptedLinks: Set<ConnectionID> = []
   var formation: ClusterFormation?
   var reports = PeerReports()
   /// An existing cluster, as one of its brokers described it.
@@ -192,6 +194,13 @@ final class ClusterService: LinkHost, GossipHost {
     }
   }
 
+  /// Tells the edges of all nodes that this node leads the shard.
+  func announceLeadership(of shard: ShardID) {
+    let notice = ShardReply.newLeader(plan.node, of: shard)
+    for reactor in 0..<plan.reactors { post(.brokerReplies([notice], from: plan.node), reactor) }
+    for link in acceptedLinks { links.answer(.reply(edge: EdgeReactorID(0), notice), on: link) }
+  }
+
   // MARK: Links
 
   func linked(_ hello: NodeHello, dialled: Bool, connection: ConnectionID) {
@@ -199,6 +208,7 @@ final class ClusterService: LinkHost, GossipHost {
       "linked", dialled ? "Connected to \(hello.name)." : "\(hello.name) has connected to this node.",
       ["node": LogValue(hello.node), "name": LogValue(hello.name)])
     if plan.hasCluster, hello.cluster == plan.cluster { recordClock(of: hello) }
+    if !dialled { acceptedLinks.insert(connection) }
     guard dialled, hello.roles.contains(.broker) else { return }
     if !plan.hasCluster, let found = hello.cluster, hello.shards > 0 {
       let existing = ClusterDescription(cluster: found, shards: Int(hello.shards), replicas: Int(hello.replicas))
@@ -215,6 +225,7 @@ final class ClusterService: LinkHost, GossipHost {
     if dialled {
       for reactor in 0..<plan.reactors { post(.brokerLink(node, isUp: false), reactor) }
     } else {
+      acceptedLinks.remove(connection)
       let removed = remoteEdges.remove(connection)
       guard !removed.isEmpty else { return }
       for reactor in 0..<plan.reactors { post(.broker(.edgesRemoved(removed)), reactor) }
@@ -231,7 +242,8 @@ final class ClusterService: LinkHost, GossipHost {
       post(.broker(.request(shard, request)), plan.owner(of: shard))
     case .reply(let edge, let reply):
       guard peer.dialled, Int(edge.value) < plan.reactors, isValid(reply.shard) else { return }
-      post(.brokerReplies([reply], from: peer.node), Int(edge.value))
+      let reactors = reply.isNewLeader(peer.node) ? 0..<plan.reactors : Int(edge.value)..<Int(edge.value) + 1
+      for reactor in reactors { post(.brokerReplies([reply], from: peer.node), reactor) }
     case .formation(let message): received(message, from: peer.node)
     case .statusRequest(let ticket, _): links.answer(.statusReply(ticket: ticket, reports.encoded(at: now)), on: peer.connection)
     case .statusReply(_, let bytes): if reports.store(bytes, at: now) { plan.sharedState.statusChanged() }
