@@ -14,12 +14,12 @@ extension LogReader {
     public var startOffsets: [Offset]
     /// Whether the client knows the start. Nothing is delivered before.
     public var isAnnounced = false
-    /// Set if the client's cursor belongs to another cluster. This gap is reported first.
-    public var foreignCursor: String?
     /// Whether the subscription continues from a cursor of the client.
     public var isResumed = false
+    /// Set if the client's cursor belongs to another cluster. This gap is reported first.
+    @OnDemand public var foreignCursor: String?
     /// The durable consumer whose cursor this subscription advances.
-    public var consumer: ConsumerBinding?
+    @OnDemand public var consumer: ConsumerBinding?
 
     /// A subscription whose offsets are known.
     public init(filters: [Filter], subscriptionID: String, shardCursors: [ShardCursor]) {
@@ -75,7 +75,7 @@ extension LogReader {
     public var isLast = false
     /// A page that was read and not delivered completely: the other shards do not know their start yet, or the messages are
     /// being merged.
-    public var heldPage: ReadReply.Page?
+    @OnDemand public var heldPage: ReadReply.Page?
 
     public init(shard: ShardID, filters: [Filter], offset: Offset, phase: Phase = .ready) {
       self.shard = shard

@@ -22,19 +22,34 @@ public final class MQTTSessionPersistence {
     let awaitsSave: Bool
   }
 
+  /// Output and messages that wait for a save.
+  private struct Held: UsuallyUnused {
+    var bytes: [UInt8] = []
+    var publishes: [HeldPublish] = []
+    /// How much of each waits for the save in progress.
+    var bytesSaved = 0
+    var publishesSaved = 0
+
+    var isUnused: Bool { bytes.isEmpty && publishes.isEmpty }
+  }
+
   public let client: Bytes
-  public let shard: ShardID
   /// A random number for this connection's opening of the session.
   public let nonce: UInt64
   /// 0 until the shard has replied.
   public var epoch: UInt64 = 0
   public var identity: UInt64 = 0
-  /// Whether the session can be resumed later. False if it ends with its connection.
-  public var isDurable = false
   /// How many seconds the session outlives its connection.
   public var expiry: UInt32 = 0
+  public let shard: ShardID
+  /// Whether the session can be resumed later. False if it ends with its connection.
+  public var isDurable = false
   /// The session belongs to another connection or has ended. Nothing about it is sent to the shard any longer.
   public var isLost = false
+  /// The node has assigned the client identifier.
+  public var hasAssignedIdentifier = false
+  /// Faults that tests inject.
+  package var faults: SessionPersistenceFaults = []
 
   /// There is output, or will be, that must not be sent before a save.
   public private(set) var needsSave = false
@@ -43,20 +58,13 @@ public final class MQTTSessionPersistence {
   public var hasUnsavedSubscriptions = true
   /// Messages were delivered or acknowledged since the last save.
   public var hasUnsavedProgress = false
-  public var savedAt = Instant.zero
   /// The session is in the registry's list of deferred saves.
   var isQueued = false
+  public var savedAt = Instant.zero
   private var lastSave: UInt64 = 0
   /// The numbers that the last save gave to the filters. The cursors refer to their subscriptions by these numbers.
   public private(set) var filterNumbers: [Bytes: Int] = [:]
-  /// The node has assigned the client identifier.
-  public var hasAssignedIdentifier = false
-
-  private var held = ByteBuffer()
-  private var publishes: [HeldPublish] = []
-  /// How much of the held output, and how many of the held messages, wait for the save in progress.
-  private var bytesSaved = 0
-  private var publishesSaved = 0
+  @OnDemand private var held: Held
 
   /// The numbers of the QoS 2 messages that the client has not released, by packet identifier.
   public var numbers: [UInt16: UInt64] = [:]
@@ -71,9 +79,6 @@ public final class MQTTSessionPersistence {
   var pendingGaps: [(gap: MQTTSessionProgress.Gap, behind: UInt64?)] = []
   /// QoS 0 messages up to this time may already have been delivered.
   public var possibleDuplicatesUntil = WallTime(milliseconds: 0)
-
-  /// Faults that tests inject.
-  package var faults: SessionPersistenceFaults = []
 
   public init(client: Bytes, shard: ShardID, nonce: UInt64) {
     self.client = client
@@ -90,15 +95,15 @@ public final class MQTTSessionPersistence {
   }
 
   /// Whether new output must wait for a save.
-  public var mustHoldOutput: Bool { (needsSave || !held.isEmpty) && !faults.contains(.answeredBeforeSaved) }
-  public var heldBytes: Int { held.count }
-  var hasHeldPublishes: Bool { !publishes.isEmpty }
+  public var mustHoldOutput: Bool { (needsSave || !held.bytes.isEmpty) && !faults.contains(.answeredBeforeSaved) }
+  public var heldBytes: Int { held.bytes.count }
+  var hasHeldPublishes: Bool { !held.publishes.isEmpty }
   /// Whether a save must begin now.
   public var canBeginSave: Bool { needsSave && !isSaving && epoch > 0 && !isLost }
 
   public func requestSave() { if isDurable { needsSave = true } }
-  public func hold(_ bytes: RawSpan) { held.append(bytes) }
-  func hold(_ publish: HeldPublish) { publishes.append(publish) }
+  public func hold(_ bytes: RawSpan) { bytes.withUnsafeBytes { held.bytes += $0.assumingMemoryBound(to: UInt8.self) } }
+  func hold(_ publish: HeldPublish) { held.publishes.append(publish) }
 
   public func beginSave(at now: Instant) -> UInt64 {
     needsSave = false
@@ -106,8 +111,8 @@ public final class MQTTSessionPersistence {
     hasUnsavedProgress = false
     hasUnsavedSubscriptions = false
     savedAt = now
-    bytesSaved = held.count
-    publishesSaved = publishes.count
+    held.bytesSaved = held.bytes.count
+    held.publishesSaved = held.publishes.count
     return nextSaveNumber()
   }
 
@@ -120,25 +125,21 @@ public final class MQTTSessionPersistence {
   /// held when the save began, and whatever has arrived since and needs no further save.
   public func finishSave(into bytes: inout ByteBuffer) -> [HeldPublish] {
     isSaving = false
-    if !needsSave || bytesSaved == held.count {
-      bytes.append(held.bytes)
-      held.removeAll()
-    } else if bytesSaved > 0 {
-      held.withUnsafeBytes { bytes.append(UnsafeRawBufferPointer(rebasing: $0[..<bytesSaved])) }
-      held.removeFirst(bytesSaved)
-    }
-    bytesSaved = 0
-    var free = publishesSaved
-    while free < publishes.count, !publishes[free].awaitsSave { free += 1 }
-    publishesSaved = 0
-    defer { publishes.removeFirst(free) }
-    return Array(publishes.prefix(free))
+    let count = needsSave ? held.bytesSaved : held.bytes.count
+    held.bytes.prefix(count).withUnsafeBytes { bytes.append($0) }
+    held.bytes.removeFirst(count)
+    held.bytesSaved = 0
+    var free = held.publishesSaved
+    while free < held.publishes.count, !held.publishes[free].awaitsSave { free += 1 }
+    held.publishesSaved = 0
+    defer { held.publishes.removeFirst(free) }
+    return Array(held.publishes.prefix(free))
   }
 
   /// Removes all held messages because the connection has ended. Returns those that need no save.
   public func removeHeldPublishes() -> [HeldPublish] {
-    defer { publishes.removeAll() }
-    return publishes.filter { $0.number == nil }
+    defer { held.publishes.removeAll() }
+    return held.publishes.filter { $0.number == nil }
   }
 
   /// The save has failed. The next one includes everything that is held by then.

@@ -21,7 +21,7 @@ public struct MQTTSharedMembership<Member: Hashable & Sendable> {
 }
 
 /// The shared subscriptions of a session, and the deliveries in progress from them.
-public struct MQTTSharedSubscriptions<Member: Hashable & Sendable> {
+public struct MQTTSharedSubscriptions<Member: Hashable & Sendable>: UsuallyUnused {
   public struct Delivery {
     public let group: SharedGroup<Member>
     public let message: SharedGroup<Member>.Message
@@ -52,6 +52,7 @@ public struct MQTTSharedSubscriptions<Member: Hashable & Sendable> {
   public var count: Int { byGroup.count }
   public var filterBytes: Int { byGroup.values.reduce(0) { $0 + $1.filter.count } }
   public var isEmpty: Bool { byGroup.isEmpty && deliveries.isEmpty }
+  public var isUnused: Bool { isEmpty && unsaved.isEmpty && pendingClaims == 0 }
   public var groups: [SharedGroup<Member>] { byGroup.values.map(\.group) }
 
   public subscript(group: SharedGroup<Member>) -> MQTTSharedMembership<Member>? { byGroup[ObjectIdentifier(group)] }

@@ -7,13 +7,13 @@ public struct StoredSession: Hashable, Sendable {
   public var epoch: UInt64
   public var identity: UInt64
   var nonce: UInt64
+  /// The number of the last save.
+  var lastSave: UInt64 = 0
+  /// Nil while the client is disconnected.
+  public internal(set) var owner: SessionOwner?
   /// Whether the last opening resumed an existing session, and whether the stored state of that session was exact.
   var wasPresent = false
   var wasExact = false
-  /// Nil while the client is disconnected.
-  public internal(set) var owner: SessionOwner?
-  /// The number of the last save.
-  var lastSave: UInt64 = 0
   /// Whether the last owner saved the session when the client disconnected.
   var isExact = false
   /// Seconds between the disconnect and the end of the session; `.max` for no end.
@@ -21,8 +21,25 @@ public struct StoredSession: Hashable, Sendable {
   /// When the client disconnected. Has no meaning while there is an owner.
   var disconnectedAt = WallTime(milliseconds: 0)
   private var willState = WillState.none
-  public internal(set) var subscriptions = Bytes()
-  public internal(set) var progress = Bytes()
+  @OnDemand private var saved: Saved
+
+  /// A session that ends with its connection saves nothing.
+  private struct Saved: UsuallyUnused, Hashable {
+    var subscriptions = Bytes()
+    var progress = Bytes()
+
+    var isUnused: Bool { subscriptions.isEmpty && progress.isEmpty }
+  }
+
+  public internal(set) var subscriptions: Bytes {
+    get { saved.subscriptions }
+    set { saved.subscriptions = newValue }
+  }
+
+  public internal(set) var progress: Bytes {
+    get { saved.progress }
+    set { saved.progress = newValue }
+  }
 
   /// Stored indirectly: only few sessions have a will, but all would reserve the space.
   private enum WillState: Hashable {

@@ -5,16 +5,19 @@ internal import Reading
 
 /// One client's socket and its state. It is confined to its reactor.
 ///
-/// An idle subscriber consists of this object and its entry in an `Audience`. Its buffers are empty and own no memory.
+/// An idle subscriber consists of this object and its entry in an `Audience`. Its buffers are empty and own no memory. Small
+/// properties stand together, so that the object needs no padding.
 final class Connection {
   let key: SlotKey
   let socket: ClientSocket
-  unowned(unsafe) let edge: EdgeReactor
-  /// The protocol that the client speaks. It can change, for example to a WebSocket.
-  var client: any ClientProtocol
+  /// Whether the client connected through the loopback interface.
+  let isFromLoopback: Bool
   /// The part of the budget that this connection uses. A connection from the reserve may send one health check and
   /// nothing else.
   var budgetPool = ConnectionBudget.Pool.regular
+  unowned(unsafe) let edge: EdgeReactor
+  /// The protocol that the client speaks. It can change, for example to a WebSocket.
+  var client: any ClientProtocol
   /// Received bytes that cannot be decoded yet.
   var input = ByteBuffer()
   var output = OutputQueue()
@@ -31,21 +34,16 @@ final class Connection {
   var reader: Reader?
 
   /// The durable consumer whose cursor this connection advances.
-  var consumer: ConsumerBinding?
+  @OnDemand var consumer: ConsumerBinding?
   /// The consumer request that the client waits for.
   var pendingConsumerRequest: PendingConsumerRequest?
   /// The topics that the client has entered or watches; nil for most connections.
   var presence: ConnectionPresence?
-  /// The presence query that the client waits for.
-  var pendingPresenceRequest: PendingPresenceRequest?
 
   /// The socket accepted less than it was given. The poller reports when it is writable again.
   var isBlocked = false
-  /// Whether the connection is in `blockedConnections`. `lastProgress` is when the client last read something.
+  /// Whether the connection is in `blockedConnections`.
   var isProgressWatched = false
-  var lastProgress: Instant
-  /// How many sent bytes the client had not yet received at the last check.
-  var unacknowledgedBytes = 0
   /// Whether the access service waits for the end of the client's credentials.
   var isExpiryWatched = false
   /// Whether the connection is written to at the end of this turn.
@@ -63,10 +61,11 @@ final class Connection {
 
   var timer: TimerID?
   var lastActive: Instant
+  /// When the client last read something, and how many sent bytes it had not yet received at the last check.
+  var lastProgress: Instant
+  var unacknowledgedBytes = 0
   /// How many requests the event loop had sent to the shards before this connection.
   let earlierRequests: UInt64
-  /// Whether the client connected through the loopback interface.
-  let isFromLoopback: Bool
 
   init(_ edge: EdgeReactor, key: SlotKey, socket: ClientSocket, client: any ClientProtocol, now: Instant, isFromLoopback: Bool) {
     self.edge = edge

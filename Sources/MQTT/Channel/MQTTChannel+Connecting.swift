@@ -74,12 +74,13 @@ extension MQTTChannel {
     // Before 5.0, the server cannot announce a different keep-alive, so the client would be disconnected for using its
     // own.
     let isOverruled = longest > 0 && connect.version == .v5 && (connect.keepAlive == 0 || Int(connect.keepAlive) > longest)
-    keepAlive = isOverruled ? longest : Int(connect.keepAlive)
-    outgoing.begin(quota: Int(request.receiveMaximum ?? 0xffff), most: settings.maximumInFlight)
+    keepAlive = isOverruled ? UInt16(longest) : connect.keepAlive
+    sendQuota = min(request.receiveMaximum ?? 0xffff, UInt16(settings.maximumInFlight))
     sessionExpiry = acceptance.sessionExpiry ?? settings.sessionExpiry(for: connect)
     guard connect.version == .v5 else { return }
-    requestedSessionExpiry = request.sessionExpiry ?? 0
-    outgoingAliases = MQTTOutgoingAliases(limit: min(Int(request.topicAliasMaximum ?? 0), settings.topicAliasMaximum))
+    let requestedSessionExpiry = request.sessionExpiry ?? 0
+    hasRequestedExpiry = requestedSessionExpiry != 0
+    outgoingAliasLimit = UInt8(clamping: min(Int(request.topicAliasMaximum ?? 0), settings.topicAliasMaximum))
 
     if sessionExpiry != requestedSessionExpiry { properties.sessionExpiry = sessionExpiry }
     if settings.receiveMaximum != 0xffff { properties.receiveMaximum = UInt16(settings.receiveMaximum) }
@@ -102,11 +103,11 @@ extension MQTTChannel {
   }
 
   private mutating func resume(_ session: MQTTSessionState, into output: inout MQTTChannelOutput) {
-    incoming.resume(session.unreleased)
-    outgoing.resume(session.inFlight, next: session.nextPacketIdentifier)
+    active.incoming.resume(session.unreleased)
+    active.outgoing.resume(session.inFlight, next: session.nextPacketIdentifier)
     // [MQTT-4.4.0-1]. PUBREL is sent immediately, PUBLISH when the caller has provided the message.
-    for index in 0..<outgoing.count where outgoing[index].currentStage == .received {
-      send(.release, outgoing[index].identifier, into: &output)
+    for index in 0..<active.outgoing.count where active.outgoing[index].currentStage == .received {
+      send(.release, active.outgoing[index].identifier, into: &output)
     }
     requestResends(into: &output)
   }

@@ -5,13 +5,13 @@ internal import Core
 extension MQTTChannel {
   /// How many more QoS 1 and 2 messages can be sent now. The client's receive maximum and the settings limit this
   /// number. It is 0 while messages of a resumed session have to be sent again ([MQTT-3.3.4-9], [MQTT-4.6.0-1]).
-  public var window: Int { isConnected ? outgoing.window : 0 }
+  public var window: Int { isConnected ? activity?.outgoing.window ?? Int(sendQuota) : 0 }
 
   /// The number of QoS 1 and 2 messages that the client has not acknowledged.
-  public var inFlightCount: Int { outgoing.count }
+  public var inFlightCount: Int { activity?.outgoing.count ?? 0 }
 
   /// Whether QoS 0 messages should be sent with `deliver` too, because a topic alias makes them smaller.
-  public var usesTopicAliases: Bool { outgoingAliases.isAllowed }
+  public var usesTopicAliases: Bool { outgoingAliasLimit > 0 }
 
   /// The client's maximum packet size in bytes, for callers that send QoS 0 messages without the channel.
   public var maximumDeliverySize: Int { clientMaximumPacketSize }
@@ -33,11 +33,11 @@ extension MQTTChannel {
     guard isConnected else { return .notConnected }
     var head = MQTTPublishHead(qos: delivery.qos, isRetained: delivery.isRetained)
     if delivery.qos != .atMostOnce {
-      guard outgoing.window > 0 else { return .windowFull }
-      head.packetIdentifier = outgoing.freeIdentifier()
+      guard active.outgoing.window > 0 else { return .windowFull }
+      head.packetIdentifier = active.outgoing.freeIdentifier()
     }
     guard append(&head, delivery, rendering, of: bytes, into: &output) else { return .tooLarge }
-    if delivery.qos != .atMostOnce { outgoing.send(delivery.qos, token: delivery.token) }
+    if delivery.qos != .atMostOnce { active.outgoing.send(delivery.qos, token: delivery.token) }
     return .sent
   }
 
@@ -47,31 +47,31 @@ extension MQTTChannel {
     _ delivery: MQTTDelivery, _ rendering: MQTTPublishRendering, of bytes: RawSpan, into output: inout MQTTChannelOutput
   ) -> MQTTDeliveryOutcome {
     guard isConnected else { return .notConnected }
-    guard let (index, isNext) = outgoing.findRequested(delivery.token) else { return .sent }
+    guard let (index, isNext) = active.outgoing.findRequested(delivery.token) else { return .sent }
     precondition(isNext, "messages must be sent again in the order of the resend actions")
-    let entry = outgoing[index]
+    let entry = active.outgoing[index]
     var head = MQTTPublishHead(
       qos: entry.isExactlyOnce ? .exactlyOnce : .atLeastOnce, isDuplicate: true, isRetained: delivery.isRetained,
       packetIdentifier: entry.identifier)
     guard append(&head, delivery, rendering, of: bytes, into: &output) else {
-      outgoing.remove(at: index)
+      active.outgoing.remove(at: index)
       requestResends(into: &output)
       return .tooLarge
     }
     output.bytes.append(bytes.extracting(rendering.rest))
-    outgoing.set(.sent, at: index)
+    active.outgoing.set(.sent, at: index)
     return .sent
   }
 
   /// Removes a message that `resend` requested but that no longer exists.
   public mutating func abandon(_ token: UInt64, into output: inout MQTTChannelOutput) {
-    guard let (index, _) = outgoing.findRequested(token) else { return }
-    outgoing.remove(at: index)
+    guard let (index, _) = activity?.outgoing.findRequested(token) else { return }
+    active.outgoing.remove(at: index)
     if isConnected { requestResends(into: &output) }
   }
 
   mutating func requestResends(into output: inout MQTTChannelOutput) {
-    while let entry = outgoing.nextToResend() {
+    while let entry = active.outgoing.nextToResend() {
       let qos: MQTTQoS = entry.isExactlyOnce ? .exactlyOnce : .atLeastOnce
       output.actions.append(.resend(token: entry.token, packetIdentifier: entry.identifier, qos: qos))
     }
@@ -92,8 +92,8 @@ extension MQTTChannel {
     head.subscriptionIdentifiers = delivery.subscriptionIdentifiers
     let topic = bytes.extracting(rendering.topic)
     var choice: MQTTOutgoingAliases.Choice?
-    if outgoingAliases.isAllowed, !topic.isEmpty {
-      let found = outgoingAliases.selectAlias(topic)
+    if usesTopicAliases, !topic.isEmpty {
+      let found = active.outgoingAliases.selectAlias(topic)
       head.topicAlias = found.alias
       head.omitsTopic = found.isKnown
       choice = found
@@ -109,7 +109,7 @@ extension MQTTChannel {
       }
     }
     rendering.append(head, of: bytes, into: &output.bytes)
-    if let choice { outgoingAliases.recordUse(choice, topic) }
+    if let choice { active.outgoingAliases.recordUse(choice, topic) }
     return true
   }
 
@@ -118,7 +118,7 @@ extension MQTTChannel {
   mutating func handle(_ ack: MQTTDeliveryAck, into output: inout MQTTChannelOutput) {
     let identifier = ack.packetIdentifier
     if ack.step == .release { return release(identifier, into: &output) }
-    guard let index = outgoing.index(of: identifier) else {
+    guard let index = active.outgoing.index(of: identifier) else {
       output.counters.unknownAcknowledgements += 1
       // The client may refer to a lost session. Without a PUBREL, it would wait forever.
       if ack.step == .received, !ack.reasonCode.isFailure {
@@ -126,7 +126,7 @@ extension MQTTChannel {
       }
       return
     }
-    let entry = outgoing[index]
+    let entry = active.outgoing[index]
     switch (ack.step, entry.isExactlyOnce, entry.currentStage) {
     case (.acknowledged, false, _), (.complete, true, .received): finish(index, into: &output)
     case (.received, true, .received): send(.release, identifier, into: &output)
@@ -138,15 +138,15 @@ extension MQTTChannel {
   }
 
   private mutating func received(_ index: Int, into output: inout MQTTChannelOutput) {
-    let entry = outgoing[index]
+    let entry = active.outgoing[index]
     output.actions.append(.received(token: entry.token))
-    outgoing.set(.received, at: index)
+    active.outgoing.set(.received, at: index)
     send(.release, entry.identifier, into: &output)
   }
 
   private mutating func finish(_ index: Int, into output: inout MQTTChannelOutput) {
-    output.actions.append(.acknowledged(token: outgoing[index].token))
-    outgoing.remove(at: index)
+    output.actions.append(.acknowledged(token: active.outgoing[index].token))
+    active.outgoing.remove(at: index)
     requestResends(into: &output)
   }
 }

@@ -6,7 +6,7 @@ extension MQTTChannel {
   /// Handles timeouts. Does nothing before `deadline`.
   public mutating func tick(at now: Instant, into output: inout MQTTChannelOutput) {
     // Packets wait for the results of earlier ones, but not longer than this.
-    if let orderDeadline = order.deadline, now >= orderDeadline { order.releaseAll(into: &output) }
+    if let orderDeadline = activity?.order.deadline, now >= orderDeadline { active.order.releaseAll(into: &output) }
     guard let inactivityDeadline, now >= inactivityDeadline else { return }
     if isConnected {
       endWithError(.keepAliveTimeout, "No packet arrived for 1.5 times the keep-alive interval.", into: &output)
@@ -39,7 +39,7 @@ extension MQTTChannel {
   mutating func handle(_ packet: MQTTDisconnect, into output: inout MQTTChannelOutput) {
     if let expiry = packet.properties.sessionExpiry {
       // MQTT 5.0, section 3.14.2.2.2. An invalid packet does not count as DISCONNECT, so the will becomes due.
-      guard expiry == 0 || requestedSessionExpiry != 0 else {
+      guard expiry == 0 || hasRequestedExpiry else {
         return fail(.protocolError, "DISCONNECT cannot extend a session whose expiry interval was 0 in CONNECT.", into: &output)
       }
       sessionExpiry = min(expiry, settings.sessionExpiryMaximum)
@@ -95,7 +95,7 @@ extension MQTTChannel {
 
   private mutating func markClosed(into output: inout MQTTChannelOutput) {
     phase = .closed
-    order.end(into: &output)
+    activity?.order.end(into: &output)
     guard case .some(let dueWill) = will else { return }
     will = .none
     // The will is due after its delay or at the end of the session, whichever is earlier (section 3.1.3.2.2).

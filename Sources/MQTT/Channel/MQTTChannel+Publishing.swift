@@ -24,10 +24,10 @@ extension MQTTChannel {
         return fail(.topicAliasInvalid, "The topic alias exceeds the maximum.", into: &output)
       }
       if publish.topic.isEmpty {
-        topic = incomingAliases.topic(publish.topicAlias)
+        topic = active.incomingAliases.topic(publish.topicAlias)
         guard topic != nil else { return fail(.protocolError, "The topic alias is not defined.", into: &output) }
       } else if problem == nil {
-        topic = incomingAliases.define(publish.topicAlias, input.extracting(publish.topic))
+        topic = active.incomingAliases.define(publish.topicAlias, input.extracting(publish.topic))
       }
     } else if publish.topic.isEmpty {
       // Only before 5.0. In 5.0, the decoder has already reported this.
@@ -41,8 +41,8 @@ extension MQTTChannel {
       return refuse(publish, .payloadFormatInvalid, "The payload is marked as UTF-8, but it is not valid UTF-8.", into: &output)
     }
     let size = publish.payload.upperBound - publish.topic.lowerBound
-    let ticket = incoming.begin(publish.qos, publish.packetIdentifier, size: size)
-    order.submitMessage(MQTTPublishRequest(ticket, publish, in: input, topic: topic), at: lastReceived, into: &output)
+    let ticket = active.incoming.begin(publish.qos, publish.packetIdentifier, size: size)
+    active.order.submitMessage(MQTTPublishRequest(ticket, publish, in: input, topic: topic), at: lastReceived, into: &output)
   }
 
   private enum TopicProblem {
@@ -61,18 +61,18 @@ extension MQTTChannel {
 
   /// Whether a QoS 1 or 2 message is new and allowed. If not, this function also sends the response.
   private mutating func isNewMessage(_ publish: MQTTPublish, into output: inout MQTTChannelOutput) -> Bool {
-    let identifier = publish.packetIdentifier
+    let (identifier, active) = (publish.packetIdentifier, active)
     let isExactlyOnce = publish.qos == .exactlyOnce
-    if isExactlyOnce, incoming.isUnreleased(identifier) {
+    if isExactlyOnce, active.incoming.isUnreleased(identifier) {
       // The same message again, regardless of its DUP flag ([MQTT-4.3.3-10]).
-      incoming.markRepeated(identifier)
+      active.incoming.markRepeated(identifier)
       send(.received, identifier, into: &output)
       return false
     }
-    if isExactlyOnce, incoming.isReceiving(identifier) { return false }
-    if incoming.isInUse(identifier) || requests.isInUse(identifier) {
+    if isExactlyOnce, active.incoming.isReceiving(identifier) { return false }
+    if active.incoming.isInUse(identifier) || active.requests.isInUse(identifier) {
       // Before 5.0, clients can repeat a message that is not yet acknowledged. One PUBACK is sufficient for both.
-      if !isVersion5, !isExactlyOnce, incoming.isAcknowledging(identifier) { return false }
+      if !isVersion5, !isExactlyOnce, active.incoming.isAcknowledging(identifier) { return false }
       guard isVersion5 else {
         fail(.packetIdentifierInUse, "The packet identifier is in use.", into: &output)
         return false
@@ -81,7 +81,7 @@ extension MQTTChannel {
       return false
     }
     // [MQTT-3.3.4-7]. There is no receive maximum before 5.0.
-    guard !isVersion5 || incoming.unacknowledgedCount < settings.receiveMaximum else {
+    guard !isVersion5 || active.incoming.unacknowledgedCount < settings.receiveMaximum else {
       fail(.receiveMaximumExceeded, "The client sent more unacknowledged messages than the receive maximum allows.", into: &output)
       return false
     }
@@ -96,7 +96,7 @@ extension MQTTChannel {
     guard isVersion5 else { return drop(publish.qos, publish.packetIdentifier, reason, text, into: &output) }
     guard publish.qos != .atMostOnce else { return fail(reason, text, into: &output) }
     output.counters.count(reason)
-    incoming.refuse(publish.qos, publish.packetIdentifier, reason, Bytes(sentence: text))
+    active.incoming.refuse(publish.qos, publish.packetIdentifier, reason, Bytes(sentence: text))
     acknowledge(into: &output)
   }
 
@@ -117,7 +117,7 @@ extension MQTTChannel {
   ) {
     recordDropped(reason, Bytes(sentence: text), into: &output)
     guard qos != .atMostOnce else { return }
-    incoming.refuse(qos, identifier, .success, nil)
+    active.incoming.refuse(qos, identifier, .success, nil)
     acknowledge(into: &output)
   }
 
@@ -131,33 +131,34 @@ extension MQTTChannel {
   public mutating func published(
     _ ticket: MQTTTicket, _ outcome: MQTTPublishOutcome, at now: Instant, into output: inout MQTTChannelOutput
   ) {
-    let wasPaused = isPaused
+    let (wasPaused, active) = (isPaused, active)
     switch outcome {
-    case .accepted: incoming.answer(ticket, .success, nil)
-    case .acceptedWithoutSubscribers: incoming.answer(ticket, .noMatchingSubscribers, nil)
+    case .accepted: active.incoming.answer(ticket, .success, nil)
+    case .acceptedWithoutSubscribers: active.incoming.answer(ticket, .noMatchingSubscribers, nil)
     case .refused(let reason, let text) where !isVersion5 || ticket.kind == .qos0Message:
       recordDropped(reason, Bytes.reason(text), into: &output)
-      incoming.answer(ticket, .success, nil)
+      active.incoming.answer(ticket, .success, nil)
     case .refused(let reason, let text), .refusedTemporarily(let reason, let text):
       output.counters.count(reason)
       let isTold = reason.isFailure && reason.isAllowed(in: .publishAck)
-      incoming.answer(ticket, isTold ? reason : .unspecifiedError, Bytes.reason(text))
+      active.incoming.answer(ticket, isTold ? reason : .unspecifiedError, Bytes.reason(text))
     case .retryLater:
       // MQTT 5.0 has no code for "try again later". This one means that the server does not accept a valid message.
       // 0x97 (quota exceeded) would blame the client.
       output.counters.count(.implementationSpecificError)
-      incoming.answer(ticket, .implementationSpecificError, Bytes(sentence: "The message could not be stored. Send it again later."))
+      active.incoming.answer(ticket, .implementationSpecificError, Bytes(sentence: "The message could not be stored. Send it again later."))
     }
     acknowledge(into: &output)
-    order.messageAnswered(at: now, into: &output)
+    active.order.messageAnswered(at: now, into: &output)
     restartKeepAlive(wasPaused, at: now)
   }
 
   /// Sends the pending acknowledgements, up to the first message without a result.
   private mutating func acknowledge(into output: inout MQTTChannelOutput) {
-    while let (entry, reason) = incoming.nextAnswered() {
+    let active = active
+    while let (entry, reason) = active.incoming.nextAnswered() {
       guard let code = MQTTReasonCode(rawValue: entry.code) else { preconditionFailure("the result must be a reason code") }
-      incoming.end(entry, isFailure: code.isFailure)
+      active.incoming.end(entry, isFailure: code.isFailure)
       guard isConnected else { continue }
       if isVersion5 {
         send(entry.isExactlyOnce ? .received : .acknowledged, entry.identifier, code, reason, into: &output)
@@ -173,16 +174,16 @@ extension MQTTChannel {
 
   /// Handles PUBREL, after which the client does not send the message again.
   mutating func release(_ identifier: UInt16, into output: inout MQTTChannelOutput) {
-    guard incoming.isUnreleased(identifier) else {
+    guard active.incoming.isUnreleased(identifier) else {
       // If the session's previous owner failed, the stored session may contain an identifier that this connection does
       // not know.
-      if !incoming.isReceiving(identifier) { output.actions.append(.release(packetIdentifier: identifier)) }
+      if !active.incoming.isReceiving(identifier) { output.actions.append(.release(packetIdentifier: identifier)) }
       if isVersion5 { output.counters.count(.packetIdentifierNotFound) }
       // This happens if a PUBCOMP was lost. MQTT 3.1.1 cannot report that the identifier is unknown.
       return send(.complete, identifier, isVersion5 ? .packetIdentifierNotFound : .success, nil, into: &output)
     }
     output.actions.append(.release(packetIdentifier: identifier))
-    _ = incoming.release(identifier)
+    _ = active.incoming.release(identifier)
     send(.complete, identifier, into: &output)
   }
 }

@@ -24,12 +24,12 @@ extension MQTTChannel {
       subscriptions.append(subscription)
     }
     request.isAnswered = request.isDecided
-    let ticket = requests.begin(request)
+    let ticket = active.requests.begin(request)
     guard !request.isAnswered else { return sendResponses(into: &output) }
     let requested = MQTTSubscribeRequest(
       ticket: ticket, subscriptions: subscriptions, identifier: packet.properties.subscriptionIdentifier,
       properties: packet.properties)
-    order.submitRequest(.subscribe(requested), at: lastReceived, into: &output)
+    active.order.submitRequest(.subscribe(requested), at: lastReceived, into: &output)
   }
 
   mutating func handle(_ packet: MQTTUnsubscribe, into output: inout MQTTChannelOutput) {
@@ -47,17 +47,17 @@ extension MQTTChannel {
       if refusal == nil { filters.append(filter) }
     }
     request.isAnswered = request.isDecided
-    let ticket = requests.begin(request)
+    let ticket = active.requests.begin(request)
     guard !request.isAnswered else { return sendResponses(into: &output) }
     let requested = MQTTUnsubscribeRequest(ticket: ticket, filters: filters, properties: packet.properties)
-    order.submitRequest(.unsubscribe(requested), at: lastReceived, into: &output)
+    active.order.submitRequest(.unsubscribe(requested), at: lastReceived, into: &output)
   }
 
   /// Whether a request can use the packet identifier. Returns false if the response must report an error, and nil if
   /// the connection was closed.
   private mutating func isIdentifierFree(_ identifier: UInt16, into output: inout MQTTChannelOutput) -> Bool? {
-    let isRequested = requests.isInUse(identifier)
-    guard isRequested || incoming.isInUse(identifier) else { return true }
+    let isRequested = active.requests.isInUse(identifier)
+    guard isRequested || active.incoming.isInUse(identifier) else { return true }
     if isVersion5 { return false }
     // MQTT 3.1 clients repeat requests without a response. Repeating a request does no harm, and each one gets a
     // response.
@@ -81,10 +81,10 @@ extension MQTTChannel {
   ) {
     let wasPaused = isPaused
     let allowedCodes = codes.map { $0.isAllowed(in: .subscribeAck) ? $0 : .unspecifiedError }
-    requests.answer(ticket, .subscribe, allowedCodes, Bytes.reason(text))
+    active.requests.answer(ticket, .subscribe, allowedCodes, Bytes.reason(text))
     for code in allowedCodes where code.isFailure { output.counters.count(code) }
     sendResponses(into: &output)
-    order.requestAnswered(at: now, into: &output)
+    active.order.requestAnswered(at: now, into: &output)
     restartKeepAlive(wasPaused, at: now)
   }
 
@@ -94,15 +94,15 @@ extension MQTTChannel {
   ) {
     let wasPaused = isPaused
     let allowedCodes = codes.map { $0.isAllowed(in: .unsubscribeAck) ? $0 : .unspecifiedError }
-    requests.answer(ticket, .unsubscribe, allowedCodes, Bytes.reason(text))
+    active.requests.answer(ticket, .unsubscribe, allowedCodes, Bytes.reason(text))
     for code in allowedCodes where code.isFailure { output.counters.count(code) }
     sendResponses(into: &output)
-    order.requestAnswered(at: now, into: &output)
+    active.order.requestAnswered(at: now, into: &output)
     restartKeepAlive(wasPaused, at: now)
   }
 
   private mutating func sendResponses(into output: inout MQTTChannelOutput) {
-    while let request = requests.nextAnswered() {
+    while let request = active.requests.nextAnswered() {
       guard isConnected else { continue }
       let codes = request.codes.compactMap(\.self)
       var properties = MQTTProperties()

@@ -29,7 +29,8 @@ public struct MQTTChannel: ~Copyable {
     indirect case some(MQTTWill)
   }
 
-  let settings: MQTTChannelSettings
+  private let shared: MQTTSharedSettings
+  var settings: MQTTChannelSettings { _read { yield shared.value } }
   var decoder: MQTTDecoder
   var phase = Phase.awaitingConnect
   /// When the client last sent a complete packet, or when the channel last resumed reading.
@@ -37,10 +38,13 @@ public struct MQTTChannel: ~Copyable {
 
   // Values from CONNECT.
   var will = Will.none
-  /// The number of seconds without a packet after which the client counts as disconnected, or 0 for no limit.
-  var keepAlive = 0
-  var requestedSessionExpiry: UInt32 = 0
   var clientMaximumPacketSize = Int.max
+  /// The number of seconds without a packet after which the client counts as disconnected, or 0 for no limit.
+  var keepAlive: UInt16 = 0
+  /// How many QoS 1 and 2 messages to the client can be unacknowledged.
+  var sendQuota: UInt16 = 0
+  var outgoingAliasLimit: UInt8 = 0
+  var hasRequestedExpiry = false
   var sendsReasons = true
   var hasAuthenticationMethod = false
 
@@ -51,18 +55,16 @@ public struct MQTTChannel: ~Copyable {
   /// Whether the client has sent DISCONNECT.
   public internal(set) var hasReceivedDisconnect = false
 
-  var incoming = MQTTIncomingMessages()
-  var incomingAliases = MQTTIncomingAliases()
-  var requests = MQTTIncomingRequests()
-  var order = MQTTActionOrder()
-  var outgoing = MQTTOutgoingMessages()
-  var outgoingAliases = MQTTOutgoingAliases(limit: 0)
+  /// The next packet identifier while there is no activity.
+  var idleNextIdentifier: UInt16 = 1
+  var activity: MQTTChannelActivity?
 
   /// Creates a channel for a new connection.
-  public init(settings: MQTTChannelSettings, at now: Instant) {
-    settings.validate()
-    self.settings = settings
-    decoder = MQTTDecoder(serverWith: MQTTLimits(maximumPacketSize: settings.maximumPacketSize))
+  public init(settings: MQTTChannelSettings, at now: Instant) { self.init(sharing: MQTTSharedSettings(settings), at: now) }
+
+  public init(sharing shared: MQTTSharedSettings, at now: Instant) {
+    self.shared = shared
+    decoder = MQTTDecoder(serverWith: MQTTLimits(maximumPacketSize: shared.value.maximumPacketSize))
     lastReceived = now
   }
 
@@ -86,18 +88,20 @@ public struct MQTTChannel: ~Copyable {
     case .awaitingConnect, .closed: false
     case .connecting: true
     case .connected:
-      incoming.unansweredCount >= settings.maximumUnansweredMessages || incoming.unansweredBytes >= settings.maximumUnansweredBytes
-        || requests.count >= settings.maximumUnansweredRequests
+      activity.map {
+        $0.incoming.unansweredCount >= settings.maximumUnansweredMessages || $0.incoming.unansweredBytes >= settings.maximumUnansweredBytes
+          || $0.requests.count >= settings.maximumUnansweredRequests
+      } ?? false
     }
   }
 
   /// Whether packets are waiting for the results of earlier ones. If so, `deadline` is affected.
-  public var hasWaitingActions: Bool { order.deadline != nil }
+  public var hasWaitingActions: Bool { activity?.order.deadline != nil }
 
   /// When to call `tick`: when the client has been silent for too long, or when a waiting packet must not wait any
   /// longer. Do not call `tick` while you have stopped reading for other reasons.
   public var deadline: Instant? {
-    guard let held = order.deadline else { return inactivityDeadline }
+    guard let held = activity?.order.deadline else { return inactivityDeadline }
     return inactivityDeadline.map { min($0, held) } ?? held
   }
 
@@ -106,7 +110,7 @@ public struct MQTTChannel: ~Copyable {
     switch phase {
     case .awaitingConnect: lastReceived + settings.connectTimeout
     // While the channel is paused, the client cannot prove that it is alive.
-    case .connected: keepAlive == 0 || isPaused ? nil : lastReceived + .milliseconds(keepAlive * 1500)
+    case .connected: keepAlive == 0 || isPaused ? nil : lastReceived + .milliseconds(Int(keepAlive) * 1500)
     case .connecting, .closed: nil
     }
   }
@@ -161,13 +165,14 @@ public struct MQTTChannel: ~Copyable {
   // The state to store, so that another connection can resume the session. Each property is O(n).
 
   /// The packet identifiers of accepted QoS 2 messages that the client has not released, in ascending order.
-  public var unreleasedIdentifiers: [UInt16] { incoming.unreleased.sorted }
+  public var unreleasedIdentifiers: [UInt16] { activity?.incoming.unreleased.sorted ?? [] }
 
-  public var nextPacketIdentifier: UInt16 { outgoing.nextIdentifier }
+  public var nextPacketIdentifier: UInt16 { activity?.outgoing.nextIdentifier ?? idleNextIdentifier }
 
   /// The unacknowledged messages, in the order in which they were sent.
   public var messagesInFlight: [MQTTSessionState.InFlight] {
-    (0..<outgoing.count).map { index in
+    guard let outgoing = activity?.outgoing else { return [] }
+    return (0..<outgoing.count).map { index in
       let entry = outgoing[index]
       return MQTTSessionState.InFlight(
         packetIdentifier: entry.identifier, token: entry.token, qos: entry.isExactlyOnce ? .exactlyOnce : .atLeastOnce,

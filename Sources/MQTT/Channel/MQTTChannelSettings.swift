@@ -50,3 +50,13 @@ public struct MQTTChannelSettings: Equatable, Sendable {
     precondition(maximumUnansweredMessages > 0 && maximumUnansweredBytes > 0 && maximumUnansweredRequests > 0, "these limits must be positive")
   }
 }
+
+/// One copy of the settings for many channels.
+public final class MQTTSharedSettings: Sendable {
+  let value: MQTTChannelSettings
+
+  public init(_ settings: MQTTChannelSettings) {
+    settings.validate()
+    value = settings
+  }
+}

@@ -4,6 +4,8 @@ import Core
 struct MQTTIncomingAliases {
   private var topics: [Bytes] = []
 
+  var isEmpty: Bool { topics.isEmpty }
+
   /// Returns the topic, or nil if the alias is not defined.
   func topic(_ alias: UInt16) -> Bytes? {
     let index = Int(alias) - 1

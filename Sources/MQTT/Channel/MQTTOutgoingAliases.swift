@@ -18,7 +18,7 @@ struct MQTTOutgoingAliases {
 
   init(limit: Int) { self.limit = min(limit, MQTTOutgoingAliases.maximumCount) }
 
-  var isAllowed: Bool { limit > 0 }
+  var isEmpty: Bool { slots.isEmpty }
 
   struct Choice {
     /// The alias, at least 1.

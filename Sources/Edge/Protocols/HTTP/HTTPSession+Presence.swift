@@ -67,12 +67,12 @@ final class PendingPresenceRequest {
 extension HTTPService {
   func handle(_ reply: PresenceReply) {
     guard let connection = edge.connection(of: reply.ticket), let session = connection.client as? HTTPSession,
-      let call = connection.pendingPresenceRequest,
+      let call = session.pendingPresenceRequest,
       call.sequence == reply.ticket.number
     else { return }
     switch reply.result {
     case .failure(let refusal):
-      connection.pendingPresenceRequest = nil
+      session.pendingPresenceRequest = nil
       session.isPaused = false
       session.respondWithProblem(connection, call.sequence, Problem(refusal))
     case .success(.receipt): return
@@ -83,7 +83,7 @@ extension HTTPService {
       if list.isPartial { call.list.isPartial = true }
       call.remaining -= 1
       guard call.remaining == 0 else { return }
-      connection.pendingPresenceRequest = nil
+      session.pendingPresenceRequest = nil
       session.isPaused = false
       session.respondWithPresence(call, connection)
     }
@@ -132,7 +132,7 @@ extension HTTPSession {
       return respondWithProblem(connection, sequence, connection.accessProblem("You may not subscribe to '\(filter)' or see its members."))
     }
     let shards = ShardID.shards(of: parameters.filters, among: edge.settings.shardCount)
-    connection.pendingPresenceRequest = PendingPresenceRequest(sequence: sequence, parameters: parameters, remaining: shards.count)
+    pendingPresenceRequest = PendingPresenceRequest(sequence: sequence, parameters: parameters, remaining: shards.count)
     isPaused = true
     for shard in shards {
       let request = PresenceListRequest(

@@ -51,6 +51,8 @@ final class HTTPSession {
   var startingStream: StartingStream?
   /// The request to a durable stream that waits for the shards.
   var streamRequest: StreamRequest?
+  /// The presence query that the client waits for.
+  var pendingPresenceRequest: PendingPresenceRequest?
   /// The response to a poll, and the entity tags that the client has.
   var responseSequence: UInt32 = 0
   var ifNoneMatch: String?

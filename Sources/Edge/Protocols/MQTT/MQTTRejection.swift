@@ -29,10 +29,9 @@ public struct MQTTRejection: Sendable {
 
 extension MQTTSession {
   func reportDropped(_ reason: MQTTReasonCode, _ text: Bytes?) {
-    droppedMessages += 1
-    guard edge.host.instant >= nextDropReportAt else { return }
-    nextDropReportAt = edge.host.instant + MQTTRejection.reportInterval
-    edge.nodeServices.report(MQTTRejection(.messages(droppedMessages), of: clientIdentifier, reason, text))
-    droppedMessages = 0
+    let count = (dropped?.count ?? 0) + 1
+    if let next = dropped?.nextReportAt, edge.now < next { return dropped = (count, next) }
+    dropped = (0, edge.now + MQTTRejection.reportInterval)
+    edge.nodeServices.report(MQTTRejection(.messages(count), of: clientIdentifier, reason, text))
   }
 }

@@ -5,6 +5,7 @@ internal import Sessions
 /// What the MQTT clients of an event loop share.
 final class MQTTService: EdgeService {
   unowned(unsafe) let edge: EdgeReactor
+  let channelSettings: MQTTSharedSettings
   let sessions: MQTTSessionService
   let groups: SharedSubscriptionService
   let systemTopics: SystemTopicService
@@ -17,6 +18,7 @@ final class MQTTService: EdgeService {
 
   init(_ edge: EdgeReactor) {
     self.edge = edge
+    channelSettings = MQTTSharedSettings(edge.settings.mqtt)
     sessions = MQTTSessionService(edge)
     groups = SharedSubscriptionService(edge)
     systemTopics = SystemTopicService(edge)

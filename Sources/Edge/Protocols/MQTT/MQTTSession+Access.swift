@@ -19,7 +19,7 @@ extension MQTTSession {
       }
       return openSession(connect, connection)
     }
-    pendingSignIn = .connect(connect)
+    pending.signIn = .connect(connect)
     if let result = edge.access.signIn(connection, with: credentials) {
       signedIn(result, connection)
     }
@@ -34,13 +34,13 @@ extension MQTTSession {
 
   /// Replaces the client's token.
   func renew(_ token: Bytes, _ packet: PendingSignIn, _ connection: Connection) {
-    guard pendingSignIn == nil else { return answer(packet, .unavailable("Wait for the answer to the previous token."), connection) }
-    pendingSignIn = packet
+    guard pending.signIn == nil else { return answer(packet, .unavailable("Wait for the answer to the previous token."), connection) }
+    pending.signIn = packet
     if let result = edge.access.signIn(connection, with: .token(token)) { signedIn(result, connection) }
   }
 
   func signedIn(_ result: SignInResult, _ connection: Connection) {
-    if let packet = pendingSignIn.take() { answer(packet, result, connection) }
+    if let packet = pending.signIn.take() { answer(packet, result, connection) }
   }
 
   private func answer(_ packet: PendingSignIn, _ result: SignInResult, _ connection: Connection) {

@@ -57,8 +57,9 @@ extension MQTTSession: ClientProtocol {
     if isThrottled { return edge.setTimer(connection, after: .seconds(1)) }
     withChannel(connection) { $0.tick(at: edge.host.instant, into: &$1) }
     guard connection.isMQTT else { return }
-    if let due = readRetryAt, edge.host.instant >= due {
-      readRetryAt = nil
+    releaseIdleMemory()
+    if let due = pending.readRetryAt, edge.host.instant >= due {
+      pending.readRetryAt = nil
       continueRedelivery(connection)
       edge.reading.scheduleReader(of: connection)
     }
@@ -66,7 +67,7 @@ extension MQTTSession: ClientProtocol {
   }
 
   func scheduleMQTTTimer(_ connection: Connection) {
-    let deadlines = [channel.deadline, readRetryAt].compactMap(\.self)
+    let deadlines = [channel.deadline, pending.readRetryAt].compactMap(\.self)
     guard let deadline = deadlines.min() else { return edge.setTimer(connection, after: edge.settings.mqttIdleCheckInterval) }
     edge.setTimer(connection, after: max(deadline - edge.host.instant, .milliseconds(1)))
   }

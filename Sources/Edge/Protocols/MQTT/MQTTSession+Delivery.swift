@@ -85,7 +85,7 @@ extension MQTTSession {
   func deliverCurrent(_ record: RecordView, _ shard: ShardID, _ connection: Connection) {
     // A cleared value does not exist.
     if record.flags.contains(.clear) { return }
-    guard backlog.isEmpty, deliver(record, shard, isCurrent: true, connection) else { return backlog.append(record) }
+    guard pending.backlog.isEmpty, deliver(record, shard, isCurrent: true, connection) else { return pending.backlog.append(record) }
   }
 
   /// Continues delivery after the client has acknowledged a message.
@@ -96,13 +96,13 @@ extension MQTTSession {
 
   /// Sends the queued current values, which precede everything else. Returns false if some remain.
   func sendBacklog(_ connection: Connection) -> Bool {
-    while let record = backlog.next {
+    while let record = pending.backlog.next {
       let isSent = record.withUnsafeBytes { bytes in
         let view = RecordView(trusting: bytes.baseAddress.unsafelyUnwrapped)
         return deliver(view, Topic.shard(of: view.topic, among: edge.settings.shardCount), isCurrent: true, connection)
       }
       guard isSent, connection.isMQTT else { return false }
-      backlog.removeFirst()
+      pending.backlog.removeFirst()
     }
     return true
   }
@@ -113,7 +113,7 @@ extension MQTTSession {
     if refusal.isPermanent {
       return withChannel(connection) { $0.end(.unspecifiedError, "A subscribed topic cannot be read.", at: edge.host.instant, into: &$1) }
     }
-    readRetryAt = edge.host.instant + edge.settings.mqttReadRetryDelay
+    pending.readRetryAt = edge.host.instant + edge.settings.mqttReadRetryDelay
     scheduleMQTTTimer(connection)
   }
 

@@ -43,7 +43,7 @@ extension MQTTSession {
   }
 
   func continueRedelivery(_ connection: Connection) {
-    guard let persistence = self.persistence, persistence.redeliveryRequest == nil, readRetryAt == nil else { return }
+    guard let persistence = self.persistence, persistence.redeliveryRequest == nil, pending.readRetryAt == nil else { return }
     while let first = persistence.redeliveries.first, connection.isMQTT {
       guard let position = MQTTDeliveryToken.position(of: first.token), position.offset > .zero, position.shard.index < edge.settings.shardCount
       else {

@@ -84,10 +84,10 @@ extension MQTTSession {
       return withChannel(connection) { $0.subscribed(request.ticket, codes, at: edge.host.instant, into: &$1) }
     }
     let name = nextSubscribeName()
-    var pending = MQTTSession.PendingSubscribe(name: name, ticket: request.ticket, codes: codes)
-    pending.groups = groups.filter { !$0.isLive }
-    pending.filters = request.subscriptions.map(\.filter)
-    pendingSubscribes.append(pending)
+    var waiting = MQTTSession.PendingSubscribe(name: name, ticket: request.ticket, codes: codes)
+    waiting.groups = groups.filter { !$0.isLive }
+    waiting.filters = request.subscriptions.map(\.filter)
+    pending.subscribes.append(waiting)
     if withValues.isEmpty, fromNow.isEmpty { return sendReadySubacks(connection.reader?.cursors ?? self.cursors, connection) }
     var cursors = pauseSubscriptions(connection)
     if let cursor {
@@ -156,7 +156,7 @@ extension MQTTSession {
 
   /// Starts to read again after `pauseSubscriptions`, from these cursors.
   func resumeSubscriptions(_ cursors: [Reader.SubscriptionCursor], _ connection: Connection) {
-    self.cursors = cursors
+    self.cursors = []
     guard !cursors.isEmpty else { return }
     let format = self.format(largestMessage: edge.settings.mqtt.maximumPacketSize)
     let reader = Reader(goal: .subscribe(format), cursors: cursors)
@@ -170,20 +170,21 @@ extension MQTTSession {
   }
 
   func sendReadySubacks(_ cursors: [Reader.SubscriptionCursor], _ connection: Connection) {
-    while let first = pendingSubscribes.first {
+    while let first = pending.subscribes.first {
       guard first.groups.isEmpty, cursors.allSatisfy({ $0.subscriptionID != first.name || $0.isAnnounced }) else { return }
-      pendingSubscribes.removeFirst()
+      pending.subscribes.removeFirst()
       confirm(first.filters)
       subscriptionsChanged(connection)
       withChannel(connection) { $0.subscribed(first.ticket, first.codes, at: edge.host.instant, into: &$1) }
       if !connection.isMQTT { return }
       resumeSharedDelivery()
+      releaseIdleMemory()
     }
   }
 
   // MARK: Reading
 
-  func canRead(_ connection: Connection) -> Bool { readRetryAt == nil && sendBacklog(connection) }
+  func canRead(_ connection: Connection) -> Bool { pending.readRetryAt == nil && sendBacklog(connection) }
 
   func handleRead(_ reply: ReadReply, _ connection: Connection) -> Bool { handleRedeliveryRead(reply, connection) }
 
@@ -217,7 +218,9 @@ extension MQTTSession {
     if reader.format == .individual { edge.reading.park(reader, connection) } else { edge.reading.joinAudience(reader, connection) }
   }
 
-  func joinedStream(_ reader: Reader, _ connection: Connection) { cursors = [Reader.SubscriptionCursor(merging: reader.cursors)] }
+  func joinedStream(_ reader: Reader, _ connection: Connection) {
+    cursors = [Reader.SubscriptionCursor(merging: reader.cursors).reduced(for: connection.audience)]
+  }
 
   func readFailed(_ error: ShardError, _ reader: Reader, _ connection: Connection) { retryRead(connection, error) }
 }

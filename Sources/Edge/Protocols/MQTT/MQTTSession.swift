@@ -49,51 +49,54 @@ final class MQTTSession {
     case publish(MQTTTicket)
   }
 
+  /// What the client waits for.
+  struct Pending: UsuallyUnused {
+    var signIn: PendingSignIn?
+    var subscribes: [PendingSubscribe] = []
+    /// When to repeat a failed read.
+    var readRetryAt: Instant?
+    /// Current values that wait for the receive window.
+    var backlog = MQTTBacklog()
+
+    var isUnused: Bool { signIn == nil && subscribes.isEmpty && readRetryAt == nil && backlog.isEmpty }
+  }
+
   var channel: MQTTChannel
   /// Decodes the WebSocket frames around the MQTT packets; nil over TCP.
   let framing: MQTTFraming?
-  /// Identifies the client's own messages in the log, for the option No Local.
-  var publisher: UInt32
-  /// Empty until CONNECT has been accepted.
-  var clientIdentifier = Bytes()
   /// Identifies the session in the cluster. It begins with the user, so that nobody can take over the session of another user.
   var sessionName = Bytes()
-  var willTopic: Bytes?
-  var pendingSignIn: PendingSignIn?
-  /// The user has published more messages than it may, so the client's input waits.
-  var isThrottled = false
-  /// For how many seconds the client has been gone while its input waits.
-  var lingering = 0
-  /// Whether the client is included in the node's client count.
-  var isCounted = false
+  @OnDemand var willTopic: Bytes?
   /// The stored state of the session; nil for a client without identifier, will and session.
   var persistence: MQTTSessionPersistence?
-  /// Whether the connection ended without DISCONNECT, so that the will must be published.
-  var isWillDue = false
   var subscriptions: [Subscription] = []
   /// Shared subscriptions. They are not in `subscriptions`.
-  var sharedSubscriptions = MQTTSharedSubscriptions()
-  /// The cursors of the subscriptions. They are up to date while no reader is active.
+  @OnDemand var sharedSubscriptions: MQTTSharedSubscriptions
+  /// The cursors of the subscriptions while no reader is active.
   var cursors: [Reader.SubscriptionCursor] = []
   var pendingPublishes = Queue<PendingPublish>()
-  var pendingSubscribes: [PendingSubscribe] = []
-  /// When to repeat a failed read; nil if there is none.
-  var readRetryAt: Instant?
+  @OnDemand var pending: Pending
   /// Messages that were acknowledged but not published since the last report, and the earliest time of the next report.
-  var droppedMessages = 0
-  var nextDropReportAt = Instant.zero
-  /// Current values that wait for the receive window.
-  var backlog = MQTTBacklog()
+  @OnDemand var dropped: (count: Int, nextReportAt: Instant)?
   /// How many bytes of the last input remained.
   var unconsumedBytes = 0
   private var lastToken: UInt64 = 0
-  private var lastSubscribe: UInt64 = 0
+  /// Identifies the client's own messages in the log, for the option No Local.
+  var publisher: UInt32
+  /// The user has published more messages than it may, so the client's input waits.
+  var isThrottled = false
+  /// For how many seconds the client has been gone while its input waits.
+  var lingering: UInt8 = 0
+  /// Whether the client is included in the node's client count.
+  var isCounted = false
+  /// Whether the connection ended without DISCONNECT, so that the will must be published.
+  var isWillDue = false
 
   unowned(unsafe) let edge: EdgeReactor
 
   init(_ edge: EdgeReactor, framing: MQTTFraming? = nil) {
     self.edge = edge
-    channel = MQTTChannel(settings: edge.settings.mqtt, at: edge.host.instant)
+    channel = MQTTChannel(sharing: edge.mqtt.channelSettings, at: edge.host.instant)
     publisher = UInt32(truncatingIfNeeded: edge.generator.next()) | 1
     self.framing = framing
   }
@@ -101,6 +104,15 @@ final class MQTTSession {
   var subscriptionCursors: [Reader.SubscriptionCursor]? {
     get { cursors }
     set { cursors = newValue ?? [] }
+  }
+
+  /// The session's name without the user. Empty until CONNECT has been accepted.
+  var clientIdentifier: Bytes { sessionName.slice((sessionName.withUnsafeBytes { $0.lastIndex(of: 0) } ?? -1) + 1..<sessionName.count) }
+
+  /// Frees what only a busy client needs.
+  func releaseIdleMemory() {
+    channel.releaseIdleMemory()
+    if pendingPublishes.isEmpty { pendingPublishes.removeAll() }
   }
 
   /// The client is about to receive a SUBACK for these filters.
@@ -120,10 +132,7 @@ final class MQTTSession {
   }
 
   /// Returns a name for the cursors of one SUBSCRIBE.
-  func nextSubscribeName() -> String {
-    lastSubscribe += 1
-    return "s\(lastSubscribe)"
-  }
+  func nextSubscribeName() -> String { "s\(nextToken())" }
 
   /// The shared stream that the client can join. It contains only plain QoS 0 messages; a client that needs more is
   /// served individually.

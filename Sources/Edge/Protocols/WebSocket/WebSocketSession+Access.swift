@@ -17,7 +17,7 @@ extension WebSocketSession {
     guard let token else {
       return sendError(connection, OperationError(code: "bad-message", detail: "'auth' requires a 'token'."), reference: reference)
     }
-    (isSigningIn, signInReference) = (true, reference)
+    (isSigningIn, pending.signInReference) = (true, reference)
     if let result = edge.access.signIn(connection, with: .token(Bytes(token))) { finishSignIn(result, connection) }
   }
 
@@ -32,8 +32,8 @@ extension WebSocketSession {
   }
 
   private func finishSignIn(_ result: SignInResult, _ connection: Connection) {
-    let reference = signInReference
-    (isSigningIn, signInReference) = (false, nil)
+    let reference = pending.signInReference
+    (isSigningIn, pending.signInReference) = (false, nil)
     switch result {
     case .accepted(let access):
       if let reason = edge.access.apply(access, to: connection) {

@@ -127,8 +127,8 @@ extension WebSocketSession: NotifyingProtocol {
   // MARK: Results
 
   func publishFinished(_ number: UInt32, _ shard: ShardID, _ outcome: PublishResult.Outcome, _ connection: Connection) {
-    guard let index = pendingPublishes.firstIndex(where: { $0.sequence == number }) else { return }
-    let reference = pendingPublishes.remove(at: index).reference
+    guard let index = pending.publishes.index(ofRequest: number, { $0.sequence }) else { return }
+    let reference = pending.publishes.remove(at: index).reference
     switch outcome {
     case .accepted(let offset, let time), .duplicate(let offset, let time):
       var isDuplicate = false

@@ -39,10 +39,10 @@ extension WebSocketSession {
     if let reference, reference.count > 256 { return sendError(connection, OperationError(code: "bad-message", detail: "'ref' exceeds 256 bytes.")) }
     // Subscriptions change one at a time.
     if connection.reader != nil || isOpeningConsumer, operation == "subscribe" || operation == "unsubscribe" {
-      guard deferredOperations.count < WebSocketLimits.deferredOperations else {
+      guard pending.deferredOperations.count < WebSocketLimits.deferredOperations else {
         return connection.closeWebSocket(.policyViolation, "too many operations at once")
       }
-      deferredOperations.append(Bytes(copying: text))
+      pending.deferredOperations.append(Bytes(copying: text))
       return
     }
     switch operation {
@@ -88,14 +88,14 @@ extension WebSocketSession {
       edge.counters.publishErrors += 1
       return sendError(connection, OperationError(code: "forbidden", detail: problem.detail), reference: reference)
     }
-    guard pendingPublishes.count < WebSocketLimits.pendingPublishes else {
+    guard pending.publishes.count < WebSocketLimits.pendingPublishes else {
       return sendError(connection, OperationError(code: "overloaded", detail: "Too many publishes are pending."), reference: reference)
     }
     if let problem = connection.rateProblem() {
       return sendError(connection, OperationError(code: "overloaded", detail: problem.detail), reference: reference)
     }
     let number = edge.publishing.publish(event, for: connection)
-    pendingPublishes.append(WebSocketSession.PendingPublish(sequence: number, reference: reference ?? Bytes()))
+    pending.publishes.append(WebSocketSession.PendingPublish(sequence: number, reference: reference ?? Bytes()))
   }
 
   /// Handles a binary frame: the members of the operation as JSON on the first line, and the payload after it.
@@ -153,17 +153,17 @@ extension WebSocketSession {
     guard !edge.access.isEnforced || cursors.contains(where: { $0.consumer?.name == name }) else {
       return refuse("forbidden", "You can acknowledge only for consumers that you read as on this connection.")
     }
-    guard pendingAcknowledgements.count < WebSocketLimits.pendingAcknowledgements else {
+    guard pending.acknowledgements.count < WebSocketLimits.pendingAcknowledgements else {
       return refuse("overloaded", "Too many acknowledgements are pending.")
     }
     let sequence = edge.requestNumbers.next()
-    pendingAcknowledgements.append((sequence, id ?? Bytes(), reference ?? Bytes()))
+    pending.acknowledgements.append((sequence, id ?? Bytes(), reference ?? Bytes()))
     edge.consumers.acknowledge(name, parsedCursor, edge.ticket(sequence, of: connection))
   }
 
   func acknowledgeFinished(_ number: UInt32, _ result: Result<[Consumer], ShardError>, _ connection: Connection) {
-    guard let index = pendingAcknowledgements.firstIndex(where: { $0.sequence == number }) else { return }
-    let (_, id, reference) = pendingAcknowledgements.remove(at: index)
+    guard let index = pending.acknowledgements.firstIndex(where: { $0.sequence == number }) else { return }
+    let (_, id, reference) = pending.acknowledgements.remove(at: index)
     if case .failure(let refusal) = result {
       sendError(connection, OperationError(code: refusal.code, detail: Problem(refusal).detail), id: id, reference: reference)
     }

@@ -6,17 +6,6 @@ internal import Security
 internal import WebSocket
 internal import Reading
 
-extension LogReader.SubscriptionCursor {
-  /// Moves the cursor to the offsets of the audience.
-  mutating func move(to offsets: [Offset], of audience: Audience) {
-    for index in shardCursors.indices {
-      shardCursors[index].offset = offsets[Int(audience.shardIndices[shardCursors[index].shard.index])]
-      shardCursors[index].phase = .ready
-      shardCursors[index].isAtEnd = false
-    }
-  }
-}
-
 extension ConsumerOpenError {
   /// The error code in `tidings.v1`.
   var code: StaticString {
@@ -135,9 +124,9 @@ extension WebSocketSession {
 
   /// Runs the operations that waited for a subscription to be complete.
   func runDeferred(_ connection: Connection) {
-    while !deferredOperations.isEmpty, connection.reader == nil, !isOpeningConsumer, !connection.isClosed {
+    while !pending.deferredOperations.isEmpty, connection.reader == nil, !isOpeningConsumer, !connection.isClosed {
       guard connection.client === self else { return }
-      let text = deferredOperations.removeFirst()
+      let text = pending.deferredOperations.removeFirst()
       do throws(JSONError) {
         try handleOperation(text.bytes, connection)
       } catch {
@@ -176,7 +165,7 @@ extension WebSocketSession {
   }
 
   func joinedStream(_ reader: Reader, _ connection: Connection) {
-    cursors = reader.cursors
+    cursors = reader.cursors.map { $0.reduced(for: connection.audience) }
     if cursors.contains(where: { $0.consumer?.acknowledgesAutomatically == true }) { edge.consumers.scheduleAcknowledgements(for: connection) }
     if !endClosedSubscriptions(connection) { runDeferred(connection) }
   }

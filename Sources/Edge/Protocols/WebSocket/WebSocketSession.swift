@@ -11,23 +11,30 @@ final class WebSocketSession {
     var reference: Bytes
   }
 
+  /// Operations that are not complete.
+  struct Pending: UsuallyUnused {
+    var publishes = Queue<PendingPublish>()
+    /// The client receives a response only if they fail.
+    var acknowledgements: [(sequence: UInt32, id: Bytes, reference: Bytes)] = []
+    /// Operations that arrived while a subscription was being set up, in order.
+    var deferredOperations: [Bytes] = []
+    /// The client's ID of an `auth` that waits for its result.
+    var signInReference: Bytes?
+
+    var isUnused: Bool { publishes.isEmpty && acknowledgements.isEmpty && deferredOperations.isEmpty && signInReference == nil }
+  }
+
   var receiver: WebSocketReceiver
   let isCompressed: Bool
   let isEcho: Bool
-  /// The subscriptions, with the start of each.
-  var cursors: [Reader.SubscriptionCursor] = []
-  var pendingPublishes: [PendingPublish] = []
-  /// Acknowledgements without a result yet. The client receives a response only if they fail.
-  var pendingAcknowledgements: [(sequence: UInt32, id: Bytes, reference: Bytes)] = []
-  /// Operations that arrived while a subscription was being set up, in order.
-  var deferredOperations: [Bytes] = []
   var isClosing = false
   /// Whether an `auth` waits for its result. Further input waits too, so that operations run with the new rights.
   var isSigningIn = false
-  /// The client's ID of that `auth`.
-  var signInReference: Bytes?
   /// Whether a consumer is being found or created for a subscription. Meanwhile nothing is delivered.
   var isOpeningConsumer = false
+  /// The subscriptions, with the start of each.
+  var cursors: [Reader.SubscriptionCursor] = []
+  @OnDemand var pending: Pending
 
   unowned(unsafe) let edge: EdgeReactor
 

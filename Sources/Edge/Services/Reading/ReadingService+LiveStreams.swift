@@ -129,3 +129,23 @@ extension ReadingService {
     dropUnusedPages()
   }
 }
+
+extension LogReader.SubscriptionCursor {
+  /// What a subscription must keep while its client is a member of an audience, which knows the offsets. `move` restores the rest.
+  func reduced(for audience: Audience?) -> Self {
+    guard let audience, isAnnounced, consumer == nil else { return self }
+    var cursor = self
+    cursor.shardCursors = []
+    // Equal filters share their memory.
+    if filters == audience.key.filters { cursor.filters = audience.key.filters }
+    return cursor
+  }
+
+  /// Moves the cursor to the offsets of the audience.
+  mutating func move(to offsets: [Offset], of audience: Audience) {
+    let count = audience.shardIndices.count
+    shardCursors = ShardID.shards(of: filters, among: count).map { shard in
+      LogReader.ShardCursor(shard: shard, filters: filters.matching(shard, among: count), offset: offsets[Int(audience.shardIndices[shard.index])])
+    }
+  }
+}

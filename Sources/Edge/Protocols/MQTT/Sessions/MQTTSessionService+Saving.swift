@@ -191,7 +191,7 @@ extension MQTTSession {
 
   /// Fills in the current state of the session.
   func fill(_ save: inout SessionSave, _ connection: Connection, _ persistence: MQTTSessionPersistence) {
-    persistence.fill(&save, of: channel, subscriptions: { savedSubscriptions }, backlog: backlog.tokens(among: edge.settings.shardCount)) {
+    persistence.fill(&save, of: channel, subscriptions: { savedSubscriptions }, backlog: pending.backlog.tokens(among: edge.settings.shardCount)) {
       persistence.savedCursors(currentCursors(connection), of: self)
     }
   }

@@ -119,13 +119,13 @@ extension MQTTSession {
       return rejectConnect(connection, channel.version == .v5 ? reason : .notAuthorized, "Will message: \(text)")
     }
     let isAssigned = connect.clientIdentifier.isEmpty
-    clientIdentifier = isAssigned ? Bytes("tidings-\(edge.generator.next().hexadecimal)") : connect.clientIdentifier
+    let clientIdentifier = isAssigned ? Bytes("tidings-\(edge.generator.next().hexadecimal)") : connect.clientIdentifier
     let client = Self.sessionName(of: clientIdentifier, connection.access.identity)
     guard client.count <= SessionChange.maximumClientLength else {
       return rejectConnect(connection, .clientIdentifierNotValid, "The client identifier and the user name are too long together.")
     }
     willTopic = connect.will?.topic
-    // An existing connection must close its self before this one opens it.
+    // An existing connection must close its session before this one opens it.
     edge.mqtt.sessions.takeOver(client)
     sessionName = client
     edge.mqtt.sessions.clients[client] = connection.key

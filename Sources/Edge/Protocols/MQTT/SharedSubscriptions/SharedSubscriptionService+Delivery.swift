@@ -33,7 +33,7 @@ extension SharedSubscriptionService {
           let membership = session.sharedSubscriptions[group]
         else { continue }
         // No messages may precede the SUBACK.
-        let isWaiting = session.pendingSubscribes.contains { $0.filters.contains(membership.filter) }
+        let isWaiting = session.pending.subscribes.contains { $0.filters.contains(membership.filter) }
         guard !isWaiting, !connection.isBlocked, connection.output.pendingBytes < settings.reading.window else {
           session.sharedSubscriptions.wasSkipped = true
           continue

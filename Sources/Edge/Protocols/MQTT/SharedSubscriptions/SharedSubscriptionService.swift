@@ -75,7 +75,7 @@ final class SharedSubscriptionService: EdgeService {
   func completeSubscribes(in group: SharedGroup) {
     for key in group.members {
       guard let connection = connections[key], let session = connection.mqttSession else { continue }
-      for index in session.pendingSubscribes.indices { session.pendingSubscribes[index].groups.removeAll { $0 === group } }
+      for index in session.pending.subscribes.indices { session.pending.subscribes[index].groups.removeAll { $0 === group } }
       session.sendReadySubacks(connection)
     }
   }
@@ -87,10 +87,10 @@ final class SharedSubscriptionService: EdgeService {
         continue
       }
       var isWaiting = false
-      for index in session.pendingSubscribes.indices where session.pendingSubscribes[index].groups.contains(where: { $0 === group }) {
+      for index in session.pending.subscribes.indices where session.pending.subscribes[index].groups.contains(where: { $0 === group }) {
         isWaiting = true
-        session.pendingSubscribes[index].groups.removeAll { $0 === group }
-        session.pendingSubscribes[index].reject(membership.filter)
+        session.pending.subscribes[index].groups.removeAll { $0 === group }
+        session.pending.subscribes[index].reject(membership.filter)
       }
       guard isWaiting else { continue }
       session.sharedSubscriptions.remove(group)
@@ -179,7 +179,7 @@ extension MQTTSession {
     edge.mqtt.groups.leave(group, connection, isPermanent: isPermanent)
     subscriptionsChanged(connection)
     // A pending SUBSCRIBE may have waited for this group only.
-    for index in pendingSubscribes.indices { pendingSubscribes[index].groups.removeAll { $0 === group } }
+    for index in pending.subscribes.indices { pending.subscribes[index].groups.removeAll { $0 === group } }
     sendReadySubacks(connection)
     return true
   }
@@ -210,6 +210,7 @@ extension MQTTSession {
 
   /// The client has received the message, so no other member needs it.
   func acknowledgeSharedMessage(_ token: UInt64) {
+    guard !sharedSubscriptions.isEmpty else { return }
     if let delivery = sharedSubscriptions.complete(token) { edge.mqtt.groups.acknowledge(delivery) }
     resumeSharedDelivery()
   }
