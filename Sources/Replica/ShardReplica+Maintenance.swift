@@ -32,6 +32,7 @@ extension ShardReplica {
       if isServing {
         allowErasing(wall: wall, into: &output)
         purgeExpiredStreams(wall: wall, into: &output)
+        deleteExpiredTopics(wall: wall, into: &output)
         forgetTopics(wall: wall, into: &output)
         appendNothingIfIdle(wall: wall, into: &output)
         maintainGroups(wall: wall)

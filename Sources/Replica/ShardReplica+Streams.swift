@@ -17,11 +17,23 @@ extension ShardReplica {
 
   /// Deletes the messages of streams that have expired. Until then, nobody can read the streams, but subscribers of the topics see the messages.
   mutating func purgeExpiredStreams(wall: WallTime, into output: inout ReplicaOutput) {
-    let expired = state.expiredStreams(at: wall, examining: ShardReplica.examinedStreams)
+    append(.purge, for: state.expiredStreams(at: wall, examining: ShardReplica.examinedStreams), wall: wall, into: &output)
+  }
+
+  /// Deletes the topics that were not used for as long as their `TopicRetention`, so that their disk space is released.
+  mutating func deleteExpiredTopics(wall: WallTime, into output: inout ReplicaOutput) {
+    guard !settings.topicRetention.isEmpty else { return }
+    let expired = state.expiredTopics(examining: ShardReplica.examinedStreams) { [rules = settings.topicRetention, gate] topic, time in
+      rules.isExpired(topic, lastUsed: time, at: wall) && !gate.hasRecords(of: topic)
+    }
+    append(.delete, for: expired, wall: wall, into: &output)
+  }
+
+  private mutating func append(_ action: StreamChange.Action, for expired: [Bytes], wall: WallTime, into output: inout ReplicaOutput) {
     guard !expired.isEmpty else { return }
     let batch = PublishBatch()
     var change = ByteBuffer()
-    StreamChange(.purge).encode(into: &change)
+    StreamChange(action).encode(into: &change)
     let nothing = UnsafeRawBufferPointer(start: nil, count: 0)
     var draft = RecordDraft()
     draft.flags = .noMessage

@@ -13,6 +13,11 @@ public struct TopicRetention: Hashable, Sendable {
 }
 
 extension [TopicRetention] {
+  /// Whether a topic whose newest record is from `time` has reached the end of its retention.
+  func isExpired(_ topic: UnsafeRawBufferPointer, lastUsed time: WallTime, at now: WallTime) -> Bool {
+    first { $0.filter.matches(topic) }.map { now.milliseconds - time.milliseconds >= $0.milliseconds } ?? false
+  }
+
   /// Shortens the time to live of a record that has no stamp yet. The first filter that matches decides.
   ///
   /// Current values are kept. So are records of durable streams, which have a life span of their own, and must be complete until then.

@@ -144,6 +144,11 @@ public struct PublishGate {
     return nil
   }
 
+  /// Whether the state may not contain all records of the topic yet.
+  public func hasRecords(of topic: UnsafeRawBufferPointer) -> Bool {
+    [newer, older].contains { $0.heads.index(of: topic) != nil || $0.streams.index(of: topic) != nil }
+  }
+
   /// Removes everything up to `offset`, which is now part of the state.
   public mutating func discardApplied(upTo offset: Offset) {
     // The newest key remains, so that the memory of its edge is used again.

@@ -28,6 +28,8 @@ public struct ShardState {
   var sweepAt = 0
   /// No removed topic had a message after this offset.
   var forgottenUpTo = Offset.zero
+  /// The topic that `expiredTopics` examined last. Not part of snapshots.
+  private var searchIndex = 0
   private var keyName: [UInt8] = []
 
   public init() {}
@@ -97,6 +99,21 @@ public struct ShardState {
 
   /// Streams that have expired at `time`, among the next `limit` ones.
   public mutating func expiredStreams(at time: WallTime, examining limit: Int) -> [Bytes] { streams.findExpired(at: time, examining: limit) }
+
+  /// Topics with neither a current value nor a durable stream, for whose name and time of the newest record `isExpired` is true. Each call examines
+  /// up to `limit` topics, and continues where the last one stopped.
+  public mutating func expiredTopics(examining limit: Int, _ isExpired: (UnsafeRawBufferPointer, WallTime) -> Bool) -> [Bytes] {
+    var found: [Bytes] = []
+    for _ in 0..<min(limit, topics.count) {
+      searchIndex = (searchIndex + 1) % topics.count
+      let head = topics.head(at: searchIndex)
+      guard head.retained == 0 else { continue }
+      topics.withTopic(at: searchIndex) { topic in
+        if isExpired(topic, head.time), streams[topic]?.properties == nil { found.append(Bytes(copying: topic)) }
+      }
+    }
+    return found
+  }
 
   /// The durable stream of a topic; nil if it does not exist.
   public func stream(_ topic: UnsafeRawBufferPointer, at time: WallTime) -> StreamStatus? {

@@ -81,8 +81,8 @@ public struct SnapshotDecoder: ~Copyable {
         throw ShardStateError.malformedSnapshot("runs of non-message entries out of order")
       }
       state.nonMessages = plain
-    case .topic, .topicWithoutSize:
-      try readTopic(&reader, hasSize: tag == .topic)
+    case .topic, .oldTopic:
+      try readTopic(&reader, isOld: tag == .oldTopic)
     case .closed:
       let topic = try reader.copiedField()
       guard topic.withUnsafeBytes({ state.topics.restoreClosed($0) }) else { throw ShardStateError.malformedSnapshot("invalid closed topic") }
@@ -135,11 +135,11 @@ public struct SnapshotDecoder: ~Copyable {
     }
   }
 
-  private mutating func readTopic(_ reader: inout FieldReader<FormatError>, hasSize: Bool) throws {
+  private mutating func readTopic(_ reader: inout FieldReader<FormatError>, isOld: Bool) throws {
     let topic = try reader.field()
     let newest = Offset(try reader.u64())
     let count = try reader.u32()
-    let bytes = hasSize ? try reader.u64() : UInt64(count) * UInt64(RecordLayout.headerSize)
+    let (bytes, time) = isOld ? (UInt64(count) * UInt64(RecordLayout.headerSize), state.time) : (try reader.u64(), try reader.time())
     var retained: Bytes?
     if !reader.isAtEnd {
       let record = Bytes(copying: reader.bytes.extracting(try reader.skip(reader.remaining)))
@@ -150,7 +150,7 @@ public struct SnapshotDecoder: ~Copyable {
       retained = record
     }
     let isNew = reader.bytes.extracting(topic).withUnsafeBytes { name in
-      state.topics.restore(name, TopicHeads.Head(newest: newest, count: count, bytes: bytes), retained: retained)
+      state.topics.restore(name, TopicHeads.Head(newest: newest, time: time, count: count, bytes: bytes), retained: retained)
     }
     guard isNew else { throw ShardStateError.malformedSnapshot("duplicate topic") }
   }

@@ -142,6 +142,7 @@ public struct SnapshotEncoder {
       buffer.append(littleEndian: head.newest.value)
       buffer.append(littleEndian: head.count)
       buffer.append(littleEndian: head.bytes)
+      buffer.append(littleEndian: head.time.milliseconds)
       if let retained = state.topics.retainedValue(at: index) { buffer.append(retained) }
     }
     guard head.isClosed else { return }

@@ -4,7 +4,7 @@ internal import Core
 ///
 /// ```
 /// header       u16 version, u64 applied, i64 time, u64 messages, u64 sweep, u64 forgotten
-/// topic        name, u64 newest, u32 count, u64 bytes, the record of the current value if there is one; old snapshots lack the bytes
+/// topic        name, u64 newest, u32 count, u64 bytes, i64 time, the record of the current value if any; old topics lack bytes and time
 /// closed       the name of a closed topic; after the topic
 /// stream       topic, see DurableStream+Coding
 /// key          name, u64 offset, i64 time; oldest first
@@ -25,7 +25,7 @@ enum SnapshotFormat {
 
   enum Tag: UInt8 {
     case header = 1
-    case topicWithoutSize = 2
+    case oldTopic = 2
     case key = 3
     case consumer = 4
     case end = 5

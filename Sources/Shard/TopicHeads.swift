@@ -1,11 +1,12 @@
 public import Core
 
-/// What a shard stores for each topic: the newest offset, the number and size of its messages, the current value, and whether it is closed.
+/// What a shard stores for each topic: the newest offset and its time, the number and size of its messages, the current value, and whether it is closed.
 ///
-/// Each topic uses about 70 bytes and its name.
+/// Each topic uses about 80 bytes and its name.
 public struct TopicHeads {
   public struct Head {
     public internal(set) var newest: Offset
+    var time: WallTime
     /// The size of all its records, including those that retention has deleted.
     var bytes: UInt64
     /// The number of messages, and in the highest bit whether the topic is closed.
@@ -16,8 +17,9 @@ public struct TopicHeads {
     private static let closedBit: UInt32 = 1 << 31
     static let maximumCount = closedBit - 1
 
-    init(newest: Offset, count: UInt32, bytes: UInt64) {
+    init(newest: Offset, time: WallTime, count: UInt32, bytes: UInt64) {
       self.newest = newest
+      self.time = time
       self.bytes = bytes
       bits = min(count, Head.maximumCount)
     }
@@ -28,6 +30,7 @@ public struct TopicHeads {
 
     mutating func add(_ record: RecordView) {
       newest = record.offset
+      time = record.time
       bytes &+= UInt64(record.length)
       if count < Head.maximumCount { bits += 1 }
     }
@@ -78,7 +81,7 @@ public struct TopicHeads {
   public func areClosed(_ filters: [Filter]) -> Bool { closedCount > 0 && filters.allSatisfy { isClosed($0) } }
 
   mutating func apply(_ record: RecordView) {
-    let index = table.insert(record.topic, default: Head(newest: .zero, count: 0, bytes: 0)).index
+    let index = table.insert(record.topic, default: Head(newest: .zero, time: record.time, count: 0, bytes: 0)).index
     table[at: index].add(record)
     let flags = record.flags
     if flags.isDisjoint(with: [.retain, .clear, .close]) { return }

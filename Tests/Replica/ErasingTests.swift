@@ -1,6 +1,7 @@
 import Core
 import Feeds
 import Journal
+import Shard
 import Testing
 
 @testable import Replica
@@ -82,5 +83,30 @@ import Testing
       }
       #expect(harness.replica.status.bytes < before - 19_000, "\(topic)")
     }
+  }
+
+  @Test("A topic leaves the disk when its own retention has passed since its last message, unless it has a current value")
+  func topicRetention() throws {
+    let rule = TopicRetention(try Filter("runs/#"), milliseconds: 10_000)
+    let harness = try Harness { ($0.topicRetention, $0.smallestErasure) = ([rule], 15_000) }
+    var value = Draft("runs/value", "kept")
+    value.flags = .retain
+    harness.publish([Draft("runs/old", String(repeating: ".", count: 20_000)), Draft("runs/late", "1"), value, Draft("other", "kept")])
+    harness.settle()
+    let before = harness.replica.status.bytes
+    // This message is not committed yet when its topic would expire.
+    harness.tick(after: 9000)
+    harness.publish([Draft("runs/late", "2")])
+    harness.tick(after: 2000)
+    harness.settle()
+    func topics() -> [String] {
+      ["runs/old", "runs/late", "runs/value", "other"].filter { Bytes($0).withUnsafeBytes { harness.replica.state.topics.head($0) != nil } }
+    }
+    #expect(topics() == ["runs/late", "runs/value", "other"])
+    for _ in 0..<60 {
+      harness.tick(after: 1000)
+      harness.settle()
+    }
+    #expect(topics() == ["runs/value", "other"] && harness.replica.status.bytes < before - 19_000)
   }
 }
