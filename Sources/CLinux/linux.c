@@ -9,6 +9,7 @@
 #include <sys/eventfd.h>
 #include <sys/signalfd.h>
 #include <sys/socket.h>
+#include <sys/syscall.h>
 #include <sys/uio.h>
 #include <unistd.h>
 
@@ -89,12 +90,13 @@ int tidings_accept(int listener, struct sockaddr *peer, uint32_t *length) {
   return OR_ERRNO(accept4(listener, peer, length, SOCK_NONBLOCK | SOCK_CLOEXEC));
 }
 
+// In `recv` and `send`, the C library spends two atomic operations on the cancellation of threads, which is never used here.
 long tidings_receive(int descriptor, void *bytes, unsigned long count) {
-  return OR_ERRNO(recv(descriptor, bytes, count, 0));
+  return OR_ERRNO(syscall(SYS_recvfrom, descriptor, bytes, count, 0, NULL, NULL));
 }
 
 long tidings_send(int descriptor, const void *bytes, unsigned long count) {
-  return OR_ERRNO(send(descriptor, bytes, count, MSG_NOSIGNAL));
+  return OR_ERRNO(syscall(SYS_sendto, descriptor, bytes, count, MSG_NOSIGNAL, NULL, 0));
 }
 
 // Uses `sendmsg`, because `writev` does not support MSG_NOSIGNAL.

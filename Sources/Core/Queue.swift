@@ -28,7 +28,7 @@ public struct Queue<Element> {
     @inline(__always) _modify { yield &slots[slot(index)]! }
   }
 
-  @inlinable public mutating func append(_ element: consuming Element) {
+  @inlinable @inline(__always) public mutating func append(_ element: consuming Element) {
     if used == slots.count { grow() }
     used += 1
     slots[slot(used - 1)] = element

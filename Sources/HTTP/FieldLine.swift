@@ -6,7 +6,7 @@ enum FieldLine {
   @inline(__always)
   static func read(_ input: RawSpan, at: inout Int, end: Int) throws(HTTPDecodeError) -> HTTPField {
     let start = at
-    let colon = input.first(notIn: .token, from: start, to: end)
+    let colon = input.endOfToken(from: start, to: end)
     guard input.byte(at: colon) == UInt8(ascii: ":"), colon > start else {
       throw parseError(input, start: start, stop: colon)
     }

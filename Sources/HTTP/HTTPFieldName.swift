@@ -199,7 +199,7 @@ public enum HTTPFieldName: UInt8, CaseIterable, Sendable {
     return .other
   }
 
-  @inline(__always) var bit: UInt64 { 1 << UInt64(rawValue) }
+  @inlinable var bit: UInt64 { 1 << UInt64(rawValue) }
 }
 
 /// A header name that is compared without regard to case, eight bytes at a time.

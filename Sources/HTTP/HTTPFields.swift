@@ -25,20 +25,20 @@ public struct HTTPField: Equatable, Sendable {
 public struct HTTPFields: Sendable {
   public private(set) var lines: [HTTPField] = []
   /// One bit for each known name that occurs, for fast lookups.
-  private var presentNames: UInt64 = 0
+  @usableFromInline var presentNames: UInt64 = 0
 
   public init() {}
 
   public var count: Int { lines.count }
 
-  public func contains(_ name: HTTPFieldName) -> Bool { presentNames & name.bit != 0 }
+  @inlinable public func contains(_ name: HTTPFieldName) -> Bool { presentNames & name.bit != 0 }
 
   /// The value of the first line with this name.
-  @inline(__always) public func first(_ name: HTTPFieldName) -> Range<Int>? {
+  @inlinable @inline(__always) public func first(_ name: HTTPFieldName) -> Range<Int>? {
     contains(name) ? find(name) : nil
   }
 
-  private func find(_ name: HTTPFieldName) -> Range<Int>? {
+  @usableFromInline func find(_ name: HTTPFieldName) -> Range<Int>? {
     for line in lines where line.known == name { return line.value }
     return nil
   }
@@ -60,7 +60,7 @@ public struct HTTPFields: Sendable {
   }
 
   mutating func removeAll() {
-    lines.removeAll(keepingCapacity: true)
+    lines.clear()
     presentNames = 0
   }
 

@@ -35,7 +35,7 @@ public struct HTTPRequestHead: Sendable {
   public var hasBody: Bool { isChunked || (contentLength ?? 0) > 0 }
 
   /// The value of the first header line with this name.
-  @inline(__always) public func first(_ name: HTTPFieldName) -> Range<Int>? { fields.first(name) }
+  @inlinable @inline(__always) public func first(_ name: HTTPFieldName) -> Range<Int>? { fields.first(name) }
 
   mutating func reset() {
     query = nil

@@ -36,6 +36,25 @@ extension RawSpan {
     return at
   }
 
+  /// Returns the end of the token that begins at `start`. Letters and hyphens, of which nearly all names consist, are checked eight at a time.
+  @inline(__always) func endOfToken(from start: Int, to end: Int) -> Int {
+    let high: UInt64 = 0x8080_8080_8080_8080
+    /// The answer for each byte is in its high bit, which must be clear before, so that no sum carries into the next byte.
+    func isAtLeast(_ byte: UInt8, _ word: UInt64) -> UInt64 { word &+ UInt64(0x80 - byte) &* 0x0101_0101_0101_0101 }
+    var at = start
+    while at <= end &- 8 {
+      let word = word(at: at)
+      let low = word & ~high
+      let lowerCase = low | 0x2020_2020_2020_2020
+      let letters = isAtLeast(UInt8(ascii: "a"), lowerCase) & ~isAtLeast(UInt8(ascii: "z") + 1, lowerCase)
+      let hyphens = isAtLeast(UInt8(ascii: "-"), low) & ~isAtLeast(UInt8(ascii: "-") + 1, low)
+      let others = (~(letters | hyphens) | word) & high
+      at &+= others.trailingZeroBitCount &>> 3
+      if others != 0 { break }
+    }
+    return first(notIn: .token, from: at, to: end)
+  }
+
   /// Returns `range` without spaces and tabs at both ends.
   @inline(__always) func trimmed(_ range: Range<Int>) -> Range<Int> {
     var lower = range.lowerBound

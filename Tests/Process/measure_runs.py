@@ -2,89 +2,91 @@
 """Measures what it costs to publish many texts at the same time, word by word, each with one request.
 usage: Tests/Process/measure_runs.py [TEXTS] [WORDS PER SECOND] [SECONDS]
 
-The node runs on one core, this program on another. This is not a test; docs/performance.md contains the results.
+Like the servers of an application, this program sends 100 requests over each HTTP/2 connection. It runs on one core, the node on another.
+This is not a test; docs/performance.md contains the results.
 """
 
+import json
 import os
-import pathlib
-import re
-import resource
-import socket
+import struct
 import sys
 import time
 
+from harness.http2 import Connection
 from harness.node import Node, until
 
-TICKS = os.sysconf("SC_CLK_TCK")
-WORD = b"6\r\ntoken \r\n"
+WORD = b"token\n"
+TEXTS_PER_CONNECTION = 100
+RETENTION = 30
 
 
-def processor_time(node):
-    """Returns the CPU time of the node so far, in seconds."""
-    fields = pathlib.Path(f"/proc/{node.process.pid}/stat").read_text().rsplit(")", 1)[1].split()
-    return (int(fields[11]) + int(fields[12])) / TICKS
+class Producer(Connection):
+    def __init__(self, node, topics):
+        super().__init__(node.port)
+        self.streams = range(1, 2 * len(topics), 2)
+        for stream, topic in zip(self.streams, topics):
+            head = {":method": "POST", ":scheme": "http", ":authority": "localhost", ":path": f"/v1/topics/{topic}"}
+            # With lines, each word is a message, even if several arrive together.
+            self.state.send_headers(stream, [*head.items(), ("tidings-split", "lines"), ("content-type", "text/plain")])
+        self.socket.sendall(self.state.data_to_send())
+        # The library is too slow to encode each DATA frame.
+        self.frames = b"".join(struct.pack(">xHxxI", len(WORD), stream) + WORD for stream in self.streams)
+
+    def send_words(self):
+        self.socket.sendall(self.frames)
+
+    def finish(self, words):
+        for stream in self.streams:
+            self.state.end_stream(stream)
+        self.socket.sendall(self.state.data_to_send())
+        while len(self.ended) < len(self.streams):
+            assert not self.is_closed, "the node has closed the connection"
+            self.receive()
+        assert all(json.loads(self.bodies[stream])["messages"] == words for stream in self.streams), self.bodies
+        self.socket.close()
 
 
-def memory(node):
-    """Returns the memory of the node in bytes."""
-    status = pathlib.Path(f"/proc/{node.process.pid}/status").read_text()
-    return int(re.search(r"VmRSS:\s+(\d+)", status)[1]) * 1024
+def start(node, name, texts):
+    topics = [f"{name}/{number}" for number in range(texts)]
+    producers = [Producer(node, topics[first:first + TEXTS_PER_CONNECTION]) for first in range(0, texts, TEXTS_PER_CONNECTION)]
+    for producer in producers:
+        producer.send_words()
+    return producers
 
 
-def start(node, number, name="runs"):
-    connection = socket.create_connection(("127.0.0.1", node.port))
-    connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-    connection.sendall(
-        f"POST /v1/topics/{name}/{number} HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\nTidings-Split: chunks\r\n"
-        "Content-Type: text/plain\r\n\r\n".encode())
-    return connection
-
-
-def finish(node, connections):
-    for connection in connections:
-        connection.sendall(b"0\r\n\r\n")
-    for connection in connections:
-        answer = connection.recv(4096)
-        assert answer.startswith(b"HTTP/1.1 200"), answer
-        connection.close()
-    until(lambda: node.json("/v1/cluster")["nodes"][0]["connections"]["total"] <= 1, 30, "the connections to end")
+def log_size(node):
+    return node.metric("tidings_journal_bytes")
 
 
 def main(texts=10_000, rate=20, seconds=10):
-    limit = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
-    resource.setrlimit(resource.RLIMIT_NOFILE, (limit, limit))
     os.sched_setaffinity(0, {0})
-    with Node("--reactors", "1", "--mqtt", "off") as node:
-        os.sched_setaffinity(node.process.pid, {0})
-        for thread in pathlib.Path(f"/proc/{node.process.pid}/task").iterdir():
-            os.sched_setaffinity(int(thread.name), {0})
+    with Node("--reactors", "1", "--topic-retention", f"runs/#={RETENTION}s") as node:
         os.sched_setaffinity(0, {1})
-        empty = memory(node)
-        connections = [start(node, number) for number in range(texts)]
-        for connection in connections:
-            connection.sendall(WORD)
+        empty = node.memory()
+        producers = start(node, "runs", texts)
         until(lambda: node.json("/v1/cluster")["totals"]["topics"] >= texts, 60, "all topics")
-        began, used = time.monotonic(), processor_time(node)
-        words = 0
-        while time.monotonic() - began < seconds:
-            # A word for each text, and then a pause until the next one is due.
-            for connection in connections:
-                connection.sendall(WORD)
-            words += texts
-            time.sleep(max(0, began + words / texts / rate - time.monotonic()))
-        elapsed = time.monotonic() - began
-        busy = processor_time(node) - used
+        began, used = time.monotonic(), node.processor_time()
+        for step in range(rate * seconds * len(producers)):
+            time.sleep(max(0, began + step / rate / len(producers) - time.monotonic()))
+            producers[step % len(producers)].send_words()
+        words = texts * rate * seconds
+        until(lambda: node.metric("tidings_journal_committed_offset") >= words + texts, 60, "all words to be stored")
+        elapsed, busy = time.monotonic() - began, node.processor_time() - used
         print(f"{texts} texts: {words / elapsed:,.0f} words per second, {busy / words * 1e6:.1f} µs of CPU time each, {busy / elapsed:.0%} of a core")
-        print(f"memory of a text that is being written: {(memory(node) - empty) / texts:,.0f} bytes")
-        finish(node, connections)
-        # The caches of recent messages are full now. What still grows belongs to the finished texts.
-        before = memory(node)
-        for round in range(10):
-            connections = [start(node, number, f"later/{round}") for number in range(texts)]
-            for connection in connections:
-                connection.sendall(WORD)
-            finish(node, connections)
-        print(f"memory of a finished text: {(memory(node) - before) / texts / 10:,.0f} bytes")
+        print(f"memory of a text that is being written: {(node.memory() - empty) / texts:,.0f} bytes")
+        for producer in producers:
+            producer.finish(rate * seconds + 1)
+        full, ended = log_size(node), time.monotonic()
+        until(lambda: log_size(node) < full / 100, RETENTION + 120, "the disk space to be free")
+        print(f"logs: {full / 1e6:.0f} MB, and {log_size(node) / 1e6:.1f} MB {time.monotonic() - ended - RETENTION:.0f} s after the end of the retention")
+    with Node("--reactors", "1") as node:
+        # The first texts fill the caches of recent messages. What still grows then belongs to the finished texts.
+        for number in range(10):
+            if number == 5:
+                before = node.memory()
+            for producer in start(node, f"runs/{number}", texts):
+                producer.finish(1)
+        print(f"memory of a finished text: {(node.memory() - before) / texts / 5:,.0f} bytes")
 
 
 if __name__ == "__main__":

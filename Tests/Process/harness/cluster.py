@@ -52,14 +52,6 @@ class ClusterNode(Node):
     def status(self):
         return self.json("/v1/cluster")
 
-    def metric(self, name):
-        """Returns the sum of a metric over all its labels."""
-        total = 0.0
-        for line in self.get("/metrics")[2].decode().splitlines():
-            if line.startswith((name + " ", name + "{")):
-                total += float(line.rsplit(" ", 1)[1])
-        return total
-
     def committed_offset(self, shard):
         """Returns the shard's highest offset that this broker knows to be committed."""
         found = re.search(rf'^tidings_journal_committed_offset{{shard="{shard}"}} (\d+)', self.get("/metrics")[2].decode(), re.MULTILINE)

@@ -130,6 +130,15 @@ class Node:
             print(f"-- end of the node's log:\n{self.log()}")
         self.stop()
 
+    def processor_time(self):
+        """Returns the CPU time of the node so far, in seconds."""
+        fields = pathlib.Path(f"/proc/{self.process.pid}/stat").read_text().rsplit(")", 1)[1].split()
+        return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+
+    def memory(self):
+        """Returns the resident memory of the node in bytes."""
+        return int(pathlib.Path(f"/proc/{self.process.pid}/statm").read_text().split()[1]) * os.sysconf("SC_PAGE_SIZE")
+
     # -- Requests
 
     def request(self, method, path, body=None, headers=None, timeout=10):
@@ -152,6 +161,14 @@ class Node:
         status, _, body = self.get(path, headers)
         assert status == 200, f"{path}: {status} {body[:500]}"
         return json.loads(body)
+
+    def metric(self, name):
+        """Returns the sum of a metric over all its labels."""
+        total = 0.0
+        for line in self.get("/metrics")[2].decode().splitlines():
+            if line.startswith((name + " ", name + "{")):
+                total += float(line.rsplit(" ", 1)[1])
+        return total
 
     def publish(self, topic, body, headers=None, method="POST"):
         path = "/v1/topics/" + urllib.parse.quote(topic)

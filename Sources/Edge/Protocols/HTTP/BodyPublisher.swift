@@ -42,7 +42,7 @@ final class BodyPublisher {
   /// The message that is published next. One message is kept, because only the last one of a turn needs an answer.
   private var next: (type: Bytes, payload: Bytes)?
   /// The numbers of the messages that wait for an answer.
-  private var waiting: [UInt32] = []
+  private var waiting = Queue<UInt32>()
   private(set) var messages = 0
   private(set) var problem: Problem?
   private(set) var hasEnded = false
@@ -197,7 +197,7 @@ final class BodyPublisher {
 
   /// Handles the result of a message. Returns false if it belongs to another request.
   func receive(_ outcome: PublishResult.Outcome, _ number: UInt32, _ shard: ShardID) -> Bool {
-    guard let index = waiting.firstIndex(of: number) else { return false }
+    guard let index = waiting.index(ofRequest: number, { $0 }) else { return false }
     waiting.remove(at: index)
     switch outcome {
     case .accepted(let offset, let time), .duplicate(let offset, let time): newest = (shard, offset, time)

@@ -8,6 +8,9 @@ final class HTTPService: EdgeService {
   private var dateCache = DateCache()
   /// The last valid content type. Most publishers always send the same one.
   private var lastContentType = (text: Bytes("application/json"), isJSON: true)
+  /// The head of the last response to a publish, with its second and the length of the body.
+  private var lastPublishHead = ByteBuffer()
+  private var lastPublish = (second: Int64.min, length: 0)
   var sharedValues = SharedValues()
   /// Subscribers of the cluster status.
   var statusSubscribers: [SlotKey] = []
@@ -42,6 +45,20 @@ final class HTTPService: EdgeService {
     fields(&buffer)
     HTTPResponseEncoder.end(into: &buffer)
     if !options.isHead, !status.hasNoBody { buffer.append(body) }
+  }
+
+  /// Appends the response to a publish. Most have the same head as the previous one, which is then only copied.
+  func appendPublishResponse(_ body: UnsafeRawBufferPointer, _ options: ResponseOptions, now time: WallTime, into buffer: inout ByteBuffer) {
+    guard options.connection == .persistent, options.origin == nil else {
+      return appendResponse(.ok, "application/json", body, options, into: &buffer) { _ in }
+    }
+    if lastPublish != (time.milliseconds / 1000, body.count) {
+      lastPublish = (time.milliseconds / 1000, body.count)
+      lastPublishHead.removeAll()
+      appendResponse(.ok, "application/json", body, ResponseOptions(connection: .persistent, isHead: true), into: &lastPublishHead) { _ in }
+    }
+    lastPublishHead.withUnsafeBytes { buffer.append($0) }
+    buffer.append(body)
   }
 
   /// The current `Date` header. It is formatted once per second.

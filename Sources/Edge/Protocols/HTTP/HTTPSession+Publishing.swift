@@ -67,7 +67,7 @@ extension HTTPSession {
           edge.fanout.renderer.appendPublished(
             UnsafeRawBufferPointer(rebasing: $0[topic]), shard, offset, time, isDuplicate: isDuplicate, into: &edge.scratch)
         }
-        edge.scratch.withUnsafeBytes { edge.http.appendResponse(.ok, "application/json", $0, options, into: &buffer) { _ in } }
+        edge.scratch.withUnsafeBytes { edge.http.appendPublishResponse($0, options, now: edge.host.wallTime, into: &buffer) }
       }
     case .refused(let refusal):
       respondWithProblem(connection, number, Problem(ofPublish: refusal))

@@ -60,7 +60,7 @@ extension HTTPSession {
     route = Route.match(&head, headSpan, diagnostics: edge.settings.diagnostics)
     if connection.budgetPool == .reserve, route?.isHealthCheck != true { return edge.rejectWhenFull(connection) }
     if edge.access.isEnforced { signIn(connection) }
-    if head.hasBody { bodyStarted = edge.now }
+    if head.hasBody { bodyStarted = edge.host.instant }
     mustSendContinue = head.expectsContinue
     if pendingResponses.isEmpty { sendContinueIfDue(connection) }
   }
@@ -195,14 +195,14 @@ extension HTTPSession {
   ) {
     guard let index = pendingIndex(sequence), case .waiting = pendingResponses[index].state else { return }
     let options = pendingResponses[index].options
-    if index > 0 {
-      var early = ByteBuffer(capacity: 512)
-      render(options, &early)
-      if let body { early.append(body.bytes) }
-      pendingResponses[index].state = .done(early.freeze())
-      return
-    }
+    let start = connection.output.own.count
     render(options, &connection.output.own)
+    if index > 0 {
+      // The end of the output only served as memory.
+      if let body { connection.output.own.append(body.bytes) }
+      pendingResponses[index].state = .done(connection.output.own.withUnsafeBytes { Bytes(copying: UnsafeRawBufferPointer(rebasing: $0[start...])) })
+      return connection.output.own.truncate(to: start)
+    }
     if let body { connection.output.append(body) }
     pendingResponses.removeFirst()
     var closes = options.closes
@@ -213,7 +213,7 @@ extension HTTPSession {
     discardAnsweredTopics()
     isLongPolling = false
     // A draining node closes connections that have no pending requests.
-    if closes || (edge.isDraining && pendingResponses.isEmpty && deferredRequest == nil && connection.input.isEmpty) {
+    if closes || (pendingResponses.isEmpty && edge.isDraining && deferredRequest == nil && connection.input.isEmpty) {
       edge.closeWhenSent(connection)
       return
     }
@@ -221,7 +221,7 @@ extension HTTPSession {
       topics.removeAll()
       sendContinueIfDue(connection)
     }
-    edge.scheduleWrite(connection)
+    if !connection.isWriteScheduled { edge.scheduleWrite(connection) }
     resumeRequests(connection)
   }
 

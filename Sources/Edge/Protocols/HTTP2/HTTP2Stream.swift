@@ -80,8 +80,7 @@ final class HTTP2Stream {
     unreadBytes += data.count
     if isWebSocket, !isUpgraded { earlyBytes += data.count }
     if isChunked {
-      input.append(text: String(data.count, radix: 16))
-      input.append("\r\n")
+      HTTPChunkEncoder.chunkStart(count: data.count, into: &input)
       input.append(data)
       input.append("\r\n")
     } else {
