@@ -83,6 +83,12 @@ extension JournalLog {
     return nil
   }
 
+  /// Whether the segments up to the one with `offset` are closed for good. A closed segment with entries after `committed` can still be truncated, and
+  /// is then the active one again. So it must not be replaced.
+  public func isFinal(upTo offset: Offset, committed: Offset) -> Bool {
+    segments.first { $0.first > offset }.map { $0.isCreated && $0.first <= committed.next } ?? false
+  }
+
   public var isReplacingSegment: Bool { replacement != nil }
 
   /// Replaces a segment by its new version. Only one can be written at a time.

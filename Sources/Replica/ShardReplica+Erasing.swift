@@ -73,11 +73,11 @@ extension ShardReplica {
       return
     }
     if erasure.replacement == nil {
-      guard mayErase else { return }
+      guard mayErase, log.isFinal(upTo: range.upperBound, committed: committed) else { return }
       erasure.replacement = log.replacement(forEntriesIn: range)
     }
     guard let next = erasure.replacement?.next else {
-      if log.startOfActiveSegment > range.upperBound, !log.isReplacingSegment { erasure.range = nil }
+      if !log.isReplacingSegment { erasure.range = nil }
       return
     }
     guard let plan = log.plan(from: next, maximumBytes: settings.examinedBytesPerErasure) else {

@@ -50,6 +50,19 @@ import Testing
     #expect(remaining == bench.appended)
   }
 
+  @Test("A segment is final when it is closed, its successor exists, and a new leader cannot truncate it")
+  func finalSegments() throws {
+    var bench = try log()
+    let (first, last) = (bench.log.startOfActiveSegment, bench.log.durable)
+    var answers = [bench.log.isFinal(upTo: first, committed: last)]
+    bench.log.closeActiveSegment(ifStartsBy: first, into: &bench.output)
+    answers.append(bench.log.isFinal(upTo: first, committed: last))
+    bench.collect()
+    bench.runUntilIdle()
+    answers += [bench.log.isFinal(upTo: first, committed: Offset(last.value - 1)), bench.log.isFinal(upTo: first, committed: last)]
+    #expect(answers == [false, false, false, true])
+  }
+
   @Test("After a crash at any step, the journal uses one complete version of the segment", arguments: [false, true])
   func crashes(isDiskFull: Bool) throws {
     var bench = try log()
