@@ -32,6 +32,9 @@ struct LogScan {
   /// The offset of the previous message in the topic of the first match. It shows whether a gap contained any messages.
   private(set) var previousOfFirst: Offset?
 
+  /// Whether so little space is left that another read from the disk would be mostly wasted.
+  var isNearlyFull: Bool { isFull || bytes > maximumBytes - maximumBytes / 4 }
+
   init(_ request: ReadRequest, for requester: Requester, position start: Offset) {
     edge = requester.edge
     ticket = requester.ticket

@@ -23,6 +23,15 @@ struct PendingReads {
   private var byPlan: [ReadPlan: UInt64] = [:]
   private var lastTicket: UInt64 = 0
   private(set) var waitingCount = 0
+  /// Where recent full pages ended. A subscriber that continues there has many messages, so following its topics back would be wasted.
+  private(set) var fullPageEnds: Set<Offset> = []
+  /// At this number, all are forgotten.
+  private static let maximumFullPageEnds = 256
+
+  mutating func fullPageEnded(at offset: Offset) {
+    if fullPageEnds.count == PendingReads.maximumFullPageEnds { fullPageEnds.removeAll(keepingCapacity: true) }
+    fullPageEnds.insert(offset)
+  }
 
   /// Adds an operation that needs a read. Returns a ticket if the read must be made, or nil if an equal one is in progress.
   mutating func add(_ waiting: Operation, for plan: ReadPlan, cuts: UInt64) -> ReadTicket? {

@@ -197,6 +197,7 @@ extension ShardReplica {
   }
 
   private mutating func answer(_ scan: LogScan, into output: inout ReplicaOutput) {
+    if scan.isNearlyFull { pendingReads.fullPageEnded(at: scan.position) }
     let page = ReadReply.Page(
       pieces: scan.pieces, upTo: scan.position, committed: committed, gap: gap(of: scan), isBehind: isNonLeader,
       isLast: scan.position >= committed && state.topics.areClosed(scan.filters.filters))

@@ -79,6 +79,15 @@ import Testing
     #expect(harness.replica.counters.diskReads - before <= 4)
   }
 
+  @Test("A subscriber that replays a busy topic needs about one read from the disk for each page")
+  func replay() throws {
+    let (harness, _) = try filled(1500, seed: 9, perRecord: 10)
+    var page = try harness.page(.after(.zero), ["busy"], maximumBytes: 600)
+    let before = harness.replica.counters.diskReads
+    for _ in 0..<50 { page = try harness.page(.after(page.upTo), ["busy"], maximumBytes: 600) }
+    #expect(page.upTo > Offset(200) && harness.replica.counters.diskReads - before < 75)
+  }
+
   @Test("If retention has deleted messages, the gap is reported as usual")
   func gap() throws {
     let (harness, _) = try filled(1500, seed: 11, perRecord: 10)

@@ -16,10 +16,7 @@ extension Connection {
   func writeMessage(_ record: RecordView, _ aligned: Reader.AlignedCursors, _ reader: Reader, as format: EventFormat) {
     if format.carriesCursor { reader.move(aligned, to: record.offset) }
     write(as: format) { buffer in
-      if format.carriesCursor {
-        let shards = reader.shards
-        edge.fanout.renderer.appendID(shards, reader.offsets(of: shards), into: &buffer)
-      }
+      if format.carriesCursor { edge.fanout.renderer.appendID(of: reader, into: &buffer) }
       edge.fanout.renderer.appendBody(record, aligned.shard, as: format, wall: edge.time(of: record, aligned.shard), into: &buffer)
     }
     edge.counters.catchUpEvents[format.transport.rawValue] += 1

@@ -56,6 +56,16 @@ final class EventRenderer {
     buffer.append(UInt8(ascii: "\n"))
   }
 
+  /// Appends the position of a reader. For a single subscription, this allocates nothing.
+  func appendID(of reader: Reader, into buffer: inout ByteBuffer) {
+    guard reader.cursors.count == 1, !isCursorTooFar else { return appendID(reader.shards, reader.offsets(of: reader.shards), into: &buffer) }
+    buffer.append("id: ")
+    buffer.append(cursorPrefix)
+    let cursors = reader.cursors[0].shardCursors
+    for index in cursors.indices where cursors[index].offset > .zero { Cursor.write(cursors[index].shard, cursors[index].offset, into: &buffer) }
+    buffer.append(UInt8(ascii: "\n"))
+  }
+
   /// Appends an event that contains only an ID, so that the client can resume before it has received a message.
   func appendIDOnly(_ shards: [ShardID], _ offsets: [Offset], into buffer: inout ByteBuffer) {
     appendID(shards, offsets, into: &buffer)
