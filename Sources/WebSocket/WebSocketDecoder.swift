@@ -57,6 +57,8 @@ public struct WebSocketDecoder: Sendable {
     self.maximumMessageSize = maximumMessageSize
   }
 
+  var isBetweenMessages: Bool { phase == .header && message == nil }
+
   /// Decodes input from `offset` and advances `offset` past the consumed bytes. The decoder does not need them again.
   public mutating func next(_ input: UnsafeMutableRawBufferPointer, _ offset: inout Int) -> WebSocketStep {
     do {

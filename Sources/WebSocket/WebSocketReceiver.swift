@@ -33,6 +33,9 @@ public struct WebSocketReceiver: ~Copyable {
   /// The memory that an incomplete message uses.
   public var heldBytes: Int { assembler.heldBytes }
 
+  /// Whether a new receiver could continue in place of this one.
+  public var isBetweenMessages: Bool { !hasFailed && decoder.isBetweenMessages }
+
   /// Decodes input from `offset` and advances `offset` past the consumed bytes.
   ///
   /// `inflater` is required if compression is allowed. All connections of a thread can share one.

@@ -33,9 +33,11 @@ extension WebSocketSession: NotifyingProtocol {
   }
 
   func receive(_ bytes: UnsafeMutableRawBufferPointer, from connection: Connection) -> Int {
+    let input = self.input ?? beginInput()
+    defer { self.input = input.receiver.isBetweenMessages ? nil : input }
     var offset = 0
     while true {
-      switch receiver.next(bytes, &offset, inflater: edge.inflater) {
+      switch input.receiver.next(bytes, &offset, inflater: edge.inflater) {
       case .needMore:
         return offset
       case .message(let message):

@@ -24,7 +24,15 @@ final class WebSocketSession {
     var isUnused: Bool { publishes.isEmpty && acknowledgements.isEmpty && deferredOperations.isEmpty && signInReference == nil }
   }
 
-  var receiver: WebSocketReceiver
+  final class Input {
+    var receiver: WebSocketReceiver
+
+    init(_ receiver: consuming WebSocketReceiver) { self.receiver = receiver }
+  }
+
+  /// Nil between messages, so that an idle client needs no memory for it.
+  var input: Input?
+  private let allowsCompression: Bool
   let isCompressed: Bool
   let isEcho: Bool
   var isClosing = false
@@ -40,10 +48,14 @@ final class WebSocketSession {
 
   init(_ edge: EdgeReactor, isCompressed: Bool, allowsCompression: Bool, isEcho: Bool) {
     self.edge = edge
-    let maximumMessage = isEcho ? WebSocketLimits.echoMessage : edge.settings.maximumMessage
-    receiver = WebSocketReceiver(role: .server, allowsCompression: allowsCompression, maximumMessageSize: maximumMessage)
+    self.allowsCompression = allowsCompression
     self.isCompressed = isCompressed
     self.isEcho = isEcho
+  }
+
+  func beginInput() -> Input {
+    let maximumMessage = isEcho ? WebSocketLimits.echoMessage : edge.settings.maximumMessage
+    return Input(WebSocketReceiver(role: .server, allowsCompression: allowsCompression, maximumMessageSize: maximumMessage))
   }
 
   var subscriptionCursors: [Reader.SubscriptionCursor]? {
