@@ -162,7 +162,9 @@ let testTargets: [Target] =
     tests("Reactor", ["Reactor", "Clocks"]),
     tests("Links", ["Links", "Clocks", "Wire", "Feeds", "Placement", "Gossip", "Sealing", "Reactor"]),
     tests("Disks", ["Disks", "GroupLogs", "Journal"]),
-    tests("Edge", ["Edge", "Access", "Clocks", "HTTP", "JSON", "MQTT", "WebSocket", "SSE", "Feeds", "Reading", "Presence", "Security", "Reactor"]),
+    tests(
+      "Edge",
+      ["Edge", "Access", "Clocks", "HTTP", "JSON", "MQTT", "WebSocket", "SSE", "Feeds", "Reading", "Presence", "Security", "Sessions", "Reactor"]),
     tests("Node", ["Node", "Edge", "JSON", "MQTT", "Placement", "Reactor", "Security"]),
     tests("Client", ["Client", "HTTP", "JSON"]),
     tests("Bench", ["Bench", "JSON"]),

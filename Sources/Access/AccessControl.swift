@@ -117,6 +117,9 @@ public struct CredentialDigest: Hashable, Sendable {
 
   private struct InlineWords: Hashable { var a, b, c, d: UInt64 }
 
+  /// A part of the digest.
+  public var number: UInt64 { words.a }
+
   /// `key` is secret and random.
   public init(_ credentials: Credentials, key: Bytes) {
     var message = ByteBuffer()

@@ -111,8 +111,8 @@ public final class EdgeReactor {
   /// The result of `NodeServices.check`.
   public func credentialsChecked(_ number: UInt32, _ result: CredentialResult) { access.credentialsChecked(number, result) }
 
-  /// A client has shown both tokens. Its event streams with the old one continue with the new one.
-  public func replaceToken(_ old: Bytes, by new: Bytes) { access.replaceToken(old, by: new) }
+  /// A client has sent a new token for an event stream, which may belong to another event loop.
+  public func replaceToken(ofStream number: UInt64, by token: Bytes) { access.replaceToken(ofStream: number, by: token) }
 
   // MARK: Events
 

@@ -16,7 +16,7 @@ public protocol NodeServices: AnyObject {
   /// Checks credentials on another thread. Returned through `EdgeReactor.credentialsChecked`.
   func check(_ credentials: CredentialCheck, number: UInt32, for edge: EdgeReactorID)
   /// Calls `EdgeReactor.replaceToken` on all event loops of the node.
-  func replaceToken(_ old: Bytes, by new: Bytes)
+  func replaceToken(ofStream number: UInt64, by token: Bytes)
   /// Counts what the user does on all event loops of the node; nil: users have no limits.
   func usage(of user: String) -> (any SharedUserUsage)?
   /// Logs an error that the protocol cannot report to the MQTT client.

@@ -1,4 +1,5 @@
 import Core
+import Sessions
 import Testing
 
 @testable import Edge
@@ -69,6 +70,20 @@ struct PartialRevocationTests {
     #expect(client.messages().last?.contains("\"subscribed\"") == true)
   }
 
+  @Test("An MQTT client that resumes its session can change its subscriptions without waiting for the CONNACK")
+  func beforeConnack() throws {
+    func connect() throws -> RawMQTTClient {
+      try RawMQTTClient(harness, "r", user: "", password: try fixture.token("reader"), isClean: false, expiry: 100)
+    }
+    _ = try connect().subscribe([("orders/#", 0)])
+    harness.advance(by: .seconds(2))
+    let client = try connect()
+    client.client.send(RawMQTTClient.packet(0xa2, [0, 9, 0] + RawMQTTClient.text("orders/#")))
+    #expect(client.subscribe([("news/1", 0)]).map { $0[0] } == [0x20, 0xb0, 0x90])
+    try revokeOrders()
+    expectOnlyNews(in: text(client.packets().joined()), notice: "after")
+  }
+
   @Test("An MQTT client keeps its other subscriptions, and is disconnected when it has lost all", arguments: [0, 1] as [UInt8])
   func mqtt(qos: UInt8) throws {
     let client = try RawMQTTClient(harness, "r", user: "", password: try fixture.token("reader"))
@@ -99,17 +114,18 @@ struct TokenRenewalTests {
     harness.publish("orders/1", "a coffee")
   }
 
-  @Test("An event stream is told before its token expires, and continues if its user replaces the cookie", arguments: tokens)
+  @Test("An event stream is told before its token expires, and continues if its user sends a new one", arguments: tokens)
   func eventStreams(user: String, seconds: Int64, isAccepted: Bool) throws {
     let cookie = "Cookie: tidings-token=\(old)"
     let client = try harness.connect(sending: request("/v1/events?topic=orders/1", eventStream, cookie))
-    let other = try harness.connect(sending: request("/v1/events?topic=orders/1", eventStream, try fixture.bearer("ann", expiresIn: 91)))
+    let other = try harness.connect(sending: request("/v1/events?topic=orders/1", eventStream, cookie))
     harness.advance(by: .seconds(40))
     #expect(text(client.received).ranges(of: "event: tidings.auth-expires\ndata: {\"at\":\"").count == 1)
-    _ = try fixture.status(post("/v1/session", "", cookie, try fixture.bearer(user, expiresIn: seconds)))
+    let stream = try #require(text(client.received).firstMatch(of: /"stream":"(\d+)"/)).1
+    _ = try fixture.status(post("/v1/session?stream=\(stream)", "", cookie, try fixture.bearer(user, expiresIn: seconds)))
     publishAfterExpiry()
     #expect(text(client.received).contains("a coffee") == isAccepted && client.hasEnded != isAccepted)
-    #expect(other.hasEnded, "a stream with another token of the same user")
+    #expect(other.hasEnded, "the stream of somebody who has stolen the old token")
   }
 
   @Test("An MQTT client is told before its token expires, and publishes a new one, which is not stored", arguments: tokens)
@@ -136,5 +152,27 @@ struct TokenRenewalTests {
     harness.advance(by: .seconds(40))
     publishAfterExpiry()
     #expect(text(client.packets().joined()).contains("a coffee") == isAccepted)
+  }
+
+  @Test("Packets that follow a refused AUTH create no subscription")
+  func afterRefusal() throws {
+    let client = try RawMQTTClient(harness, "c", user: nil, password: nil, properties: method + [0x16] + RawMQTTClient.text(old))
+    _ = client.packets()
+    client.client.send(RawMQTTClient.packet(0xf0, [0x19] + RawMQTTClient.withLength(method + [0x16] + RawMQTTClient.text("a.b.c"))))
+    #expect(client.subscribe([("$share/g/orders/1", 1)]).map { $0[0] } == [0xe0])
+    #expect(harness.edge.mqtt.groups.registry.all.isEmpty)
+  }
+
+  @Test("A weaker token also applies to a consumer that is just being created", arguments: 0...8)
+  func whileCreatingConsumer(turns: Int) throws {
+    try fixture.setRules("user ann subscribe orders/#")
+    let client = try harness.connect(sending: TestClient.upgrade)
+    client.sendFrame(#"{"op":"auth","token":"\#(old)"}"#)
+    client.sendFrame(#"{"op":"subscribe","id":"a","topics":["orders/1"],"consumer":"new"}"#)
+    for _ in 0..<turns { harness.turn() }
+    client.sendFrame(#"{"op":"auth","token":"\#(try fixture.token("eve"))"}"#)
+    harness.settle()
+    harness.publish("orders/1", "a coffee")
+    #expect(!text(client.received).contains("a coffee"))
   }
 }

@@ -178,7 +178,7 @@ final class FakeNodeServices: NodeServices {
 
   func status(for page: ResponseTicket) { requests.append(page) }
   func metrics(for page: ResponseTicket) { requests.append(page) }
-  func replaceToken(_ old: Bytes, by new: Bytes) { edge?.replaceToken(old, by: new) }
+  func replaceToken(ofStream number: UInt64, by token: Bytes) { edge?.replaceToken(ofStream: number, by: token) }
 
   private(set) var maintenanceWaits: [TimeSpan] = []
   func maintenanceReadiness(for page: ResponseTicket, within wait: TimeSpan) {

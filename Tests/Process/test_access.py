@@ -2,6 +2,7 @@
 
 import http.server
 import pathlib
+import re
 import secrets
 import select
 import shutil
@@ -13,15 +14,25 @@ import threading
 import time
 import unittest
 
+from harness.access import MQTTPackets
 from harness.cluster import Cluster
+from harness.mqtt import wire
 from harness.node import BINARY, Node, free_port, until
 
 # The harness reads the status of all nodes without signing in.
 RULES = "anyone status, subscribe news/#\nusers subscribe orders/#\nuser writer publish #\n"
 
 
+def has_input(stream):
+    # select() cannot handle descriptors above 1023.
+    poll = select.poll()
+    poll.register(stream, select.POLLIN)
+    return bool(poll.poll(0))
+
+
 class AccessTests(unittest.TestCase):
     def setUp(self):
+        self.beginnings = {}
         self.folder = pathlib.Path(tempfile.mkdtemp(prefix="tidings-access-"))
         self.addCleanup(shutil.rmtree, self.folder)
         (self.folder / "rules").write_text(RULES)
@@ -51,6 +62,7 @@ class AccessTests(unittest.TestCase):
             while b"\nid: " not in received:
                 received += stream.recv(4096)
                 self.assertTrue(received.startswith(b"HTTP/1.1 200"), received)
+            self.beginnings[stream] = received
             stream.setblocking(False)
         return streams
 
@@ -58,7 +70,7 @@ class AccessTests(unittest.TestCase):
         """Returns the streams that have ended, after reading what has arrived."""
         ended = []
         for stream in streams:
-            while select.select([stream], [], [], 0)[0]:
+            while has_input(stream):
                 if not stream.recv(65536):
                     ended.append(stream)
                     break
@@ -85,7 +97,51 @@ class AccessTests(unittest.TestCase):
             self.assertEqual(self.ended(others), [])
             cluster.edges[0].publish("news/1", "still there", headers=writer)
             for stream in others:
-                until(lambda: select.select([stream], [], [], 0.1)[0] and b"still there" in stream.recv(65536), 20, "the message")
+                until(lambda: has_input(stream) and b"still there" in stream.recv(65536), 20, "the message")
+
+    def read_until(self, stream, mark):
+        received = self.beginnings.pop(stream, b"")
+        stream.settimeout(20)
+        while mark not in received:
+            part = stream.recv(65536)
+            self.assertTrue(part, f"the stream has ended after {received}")
+            received += part
+        return received
+
+    def test_remaining_topics(self):
+        """A stream that loses one topic is told so, and continues with the other"""
+        with Node(*self.options) as node:
+            [stream] = self.open_streams(node, "orders/%7B1%7D&topic=news/%7B1%7D", self.header("ann"), 1)
+            self.set_rules(RULES.replace("users subscribe", "user bob subscribe"))
+            self.read_until(stream, b'event: tidings.revoked\ndata: {"topics":["orders/{1}"]}')
+            # The tag puts both topics into one shard, so the first message would arrive before the second.
+            node.publish("orders/{1}", "secret", self.header("writer"))
+            node.publish("news/{1}", "public", self.header("writer"))
+            self.assertNotIn(b"secret", self.read_until(stream, b"public"))
+
+    def test_new_token(self):
+        """Streams on all event loops and an MQTT 3.1.1 client replace their token, and continue after the old one has expired"""
+        port = free_port()
+        with Node(*self.options, "--reactors", "2", "--mqtt", f"127.0.0.1:{port}") as node:
+            old, new = self.header("ann", "--expires", "8s"), self.header("ann")
+            streams = self.open_streams(node, "orders/1", old, 16)
+            unchanged = self.open_streams(node, "orders/1", self.header("bob", "--expires", "10s"), 1)
+            device = MQTTPackets(port, wire.V311, 20)
+            self.addCleanup(device.socket.close)
+            self.assertEqual(device.answer(wire.connect("device", wire.V311, user="", password=old["Authorization"].split()[1])).code, 0)
+            device.answer(wire.subscribe(1, ("orders/1", 0), version=wire.V311))
+            while b'"at"' not in device.data:
+                self.assertTrue(device.receive())
+
+            device.answer(wire.publish("$tidings/auth", new["Authorization"].split()[1], 1, 2, version=wire.V311))
+            for stream in streams:
+                number = re.search(rb'"stream":"(\d+)"', self.read_until(stream, b'"}\n'))[1].decode()
+                self.assertEqual(node.request("POST", f"/v1/session?stream={number}", headers=new)[0], 204)
+            until(lambda: self.ended(unchanged), 20, "the end of the stream whose token was not replaced")
+            node.publish("orders/1", "later", self.header("writer"))
+            for stream in streams:
+                self.read_until(stream, b"later")
+            self.assertEqual(device.receive().payload, b"later")
 
     def test_mistake(self):
         """A mistake in a changed file is reported with its line, and the earlier rules remain"""

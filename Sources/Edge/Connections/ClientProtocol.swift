@@ -104,8 +104,6 @@ protocol ClientProtocol: AnyObject {
   func accessEnded(_ end: AccessEnd, _ connection: Connection)
   /// The client's credentials expire soon.
   func accessExpires(at time: WallTime, _ connection: Connection)
-  /// The client has replaced its token with another request. Only clients that cannot send anything on this connection need that.
-  func tokenReplaced(by token: Bytes, _ connection: Connection)
   /// A second has passed in which the client had to wait because it had published too much.
   func mayPublishAgain(_ connection: Connection)
 
@@ -165,7 +163,6 @@ extension ClientProtocol {
   func accessEnded(_ end: AccessEnd, _ connection: Connection) { connection.edge.closeWhenSent(connection) }
   func accessExpires(at time: WallTime, _ connection: Connection) {}
   func continueWithAllowedTopics(_ connection: Connection) -> Bool { false }
-  func tokenReplaced(by token: Bytes, _ connection: Connection) {}
   func mayPublishAgain(_ connection: Connection) {}
 
   var confirmsPresence: Bool { false }

@@ -650,10 +650,10 @@ class Client {
     return session;
   }
 
-  async #exchange() {
+  async #exchange(query = "") {
     const headers = { Authorization: `Bearer ${await this.#token()}` };
     const signal = AbortSignal.timeout(OPENING);
-    await checked(await fetch(new URL("v1/session", this.base), { method: "POST", headers, signal, credentials: "include" }));
+    await checked(await fetch(new URL(`v1/session${query}`, this.base), { method: "POST", headers, signal, credentials: "include" }));
   }
 
   async #token() {
@@ -737,14 +737,14 @@ class Client {
   }
 
   /** Sends a new token before the current one expires, so the connection can stay. */
-  async #renew({ at }, stream) {
+  async #renew({ at, stream: number }, stream) {
     if (this.options.token === undefined) return;
     // The application may issue tokens that expire within a minute. Each of them is announced at once.
     await new Promise((resolve) => setTimeout(resolve, Math.min(30_000, (Date.parse(at) - Date.now()) / 2)));
     if (stream.signal.aborted) return;
-    if (!this.#socket) return void this.signIn();
-    const token = await this.#token().catch(() => null);
     // Without a new token, the server closes the connection, and the client signs in again.
+    if (number) return this.#exchange(`?stream=${number}`).catch(() => null);
+    const token = await this.#token().catch(() => null);
     if (token && this.#socket) this.#send({ op: "auth", token });
   }
 

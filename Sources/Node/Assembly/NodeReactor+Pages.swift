@@ -59,7 +59,9 @@ extension NodeReactor: NodeServices {
     plan.access?.check(credentials) { mailbox.post(.credentialsChecked(number, $0)) }
   }
 
-  func replaceToken(_ old: Bytes, by new: Bytes) { for reactor in 0..<plan.reactors { send(.replaceToken(old, by: new), to: reactor) } }
+  func replaceToken(ofStream number: UInt64, by token: Bytes) {
+    for reactor in 0..<plan.reactors { send(.replaceToken(ofStream: number, by: token), to: reactor) }
+  }
 
   func usage(of user: String) -> (any SharedUserUsage)? { plan.access?.usages.usage(of: user, at: loop.now) }
 

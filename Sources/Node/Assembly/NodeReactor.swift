@@ -276,7 +276,7 @@ final class NodeReactor: ReactorApplication {
     case .resume: edge.resume()
     case .setAccess(let control): edge.setAccess(control)
     case .credentialsChecked(let number, let result): edge.credentialsChecked(number, result)
-    case .replaceToken(let old, let new): edge.replaceToken(old, by: new)
+    case .replaceToken(let number, let token): edge.replaceToken(ofStream: number, by: token)
     case .adminCommand(let command, let name, let page): clusterService?.runAdminCommand(command, on: name, for: page)
     case .adminResult(let page, let answer): edge.respond(to: page.ticket, answer)
     case .close: close()

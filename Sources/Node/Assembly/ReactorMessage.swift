@@ -42,7 +42,7 @@ enum ReactorMessage: Sendable {
   case credentialsChecked(UInt32, CredentialResult)
   /// For the first reactor: this node has become the leader of a shard.
   case announceLeadership(ShardID)
-  case replaceToken(Bytes, by: Bytes)
+  case replaceToken(ofStream: UInt64, by: Bytes)
   /// Stop: disconnect the clients and close the shards.
   case close
 }

@@ -310,7 +310,7 @@ final class SimulatedNodeServices: NodeServices {
   func sysTopicValues(for edge: EdgeReactorID) {}
   func report(_ refusal: MQTTRejection) {}
   func report(_ refusals: Refusals) {}
-  func replaceToken(_ old: Bytes, by new: Bytes) {}
+  func replaceToken(ofStream number: UInt64, by token: Bytes) {}
   func usage(of user: String) -> (any SharedUserUsage)? { nil }
   func check(_ credentials: CredentialCheck, number: UInt32, for edge: EdgeReactorID) { preconditionFailure("simulated clients have no passwords") }
 }

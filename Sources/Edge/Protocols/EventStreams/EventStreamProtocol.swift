@@ -1,4 +1,3 @@
-internal import Access
 internal import Core
 internal import Feeds
 internal import HTTP
@@ -99,14 +98,11 @@ final class EventStreamProtocol: NotifyingProtocol {
 
   // MARK: Access
 
-  /// While the operator's application has not answered, this is called again every second. A refused token changes nothing.
-  func tokenReplaced(by token: Bytes, _ connection: Connection) {
-    let access: AccessService = connection.edge.access
-    guard let result = access.signIn(connection, with: .token(token)) else { return }
-    if access.renew(connection, with: result) == nil { access.enforce(on: connection) } else { connection.access.nextToken = nil }
+  func accessExpires(at time: WallTime, _ connection: Connection) {
+    send(.expires(at: time, stream: connection.edge.access.expectToken(for: connection)), connection)
   }
 
   func signedIn(_ result: SignInResult, _ connection: Connection) {
-    if case .refused = result { connection.access.nextToken = nil }
+    if case .refused = result { _ = connection.edge.access.expectToken(for: connection) }
   }
 }

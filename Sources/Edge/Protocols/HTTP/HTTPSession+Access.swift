@@ -99,8 +99,8 @@ extension HTTPSession {
     }
   }
 
-  /// `POST /v1/session`: stores the client's token in a cookie, for `EventSource` and WebSockets of browsers, which cannot send headers. Event streams
-  /// with the token of the old cookie continue with the new one.
+  /// `POST /v1/session`: stores the client's token in a cookie, for `EventSource` and WebSockets of browsers, which cannot send headers. With
+  /// `?stream=`, that event stream continues with this token.
   func startSession(_ connection: Connection, _ options: ResponseOptions) {
     let sequence = reserveResponse(options)
     // Without access control, a page that signs in works as well.
@@ -112,7 +112,13 @@ extension HTTPSession {
       let detail = "The token has \(token.count) bytes. Browsers store cookies of up to \(Self.maximumCookieBytes) bytes."
       return respondWithProblem(connection, sequence, Problem(.badRequest, detail))
     }
-    if let old = cookieToken, old != token { edge.nodeServices.replaceToken(old, by: token) }
+    var stream: UInt64?
+    let problem = ReadParameters.pairs(of: head.query, in: headSpan) { name, value in
+      stream = name == "stream" ? UInt64(value) : nil
+      return stream == nil ? Problem(.badRequest, "The only parameter is 'stream', with the value from the event 'auth-expires'.") : nil
+    }
+    if let problem { return respondWithProblem(connection, sequence, problem) }
+    if let stream { edge.nodeServices.replaceToken(ofStream: stream, by: token) }
     let expiry = connection.access.identity.expiresAt.map { max(0, ($0.milliseconds - edge.host.wallTime.milliseconds) / 1000) }
     sendCookie(token.text, maximumAge: expiry, connection, sequence)
   }

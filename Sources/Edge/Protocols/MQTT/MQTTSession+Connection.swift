@@ -168,8 +168,9 @@ extension MQTTSession {
     case .connect(let connect): accept(connect, connection)
     case .reauthenticate(let token): renew(token, .authentication, connection)
     case .publish(let request): publish(request, connection)
-    case .subscribe(let request): subscribe(request, connection)
-    case .unsubscribe(let request): unsubscribe(request, connection)
+    // An earlier packet of the same read may have ended the connection.
+    case .subscribe(let request): if connection.isMQTT { subscribe(request, connection) }
+    case .unsubscribe(let request): if connection.isMQTT { unsubscribe(request, connection) }
     case .acknowledged(let token):
       persistence?.confirmDelivery(token)
       progressChanged(connection)

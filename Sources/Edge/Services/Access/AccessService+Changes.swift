@@ -71,12 +71,12 @@ extension AccessService {
   }
 
   func checkExpiry() {
+    renewStreams()
     let time = host.wallTime
     let watched = expiring
     expiring.removeAll(keepingCapacity: true)
     for (key, announcedEnd) in watched {
       guard let connection = connections[key], !connection.isClosed else { continue }
-      if let token = connection.access.nextToken { connection.client.tokenReplaced(by: token, connection) }
       guard let end = connection.access.identity.expiresAt else {
         connection.isExpiryWatched = false
         continue

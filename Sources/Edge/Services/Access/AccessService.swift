@@ -27,6 +27,8 @@ final class AccessService: EdgeService {
   var nextReportAt = Instant.zero
   /// Connections whose credentials expire, with the end of which their clients were told.
   var expiring: [(connection: SlotKey, announcedEnd: WallTime?)] = []
+  /// Event streams that were told that their token expires, by their number, and the new token if it has not been checked yet.
+  private var renewals: [UInt64: (connection: SlotKey, token: Bytes?)] = [:]
   /// MQTT clients that publish more than they may. Their input waits.
   var throttled: [SlotKey] = []
 
@@ -167,11 +169,29 @@ final class AccessService: EdgeService {
     }
   }
 
-  /// The connections with the old token learn of the new one when their expiry is checked next.
-  func replaceToken(_ old: Bytes, by new: Bytes) {
-    known[CredentialDigest(.token(old), key: digestKey)]?.nextToken = new
-    // Otherwise two tokens could replace each other forever.
-    known[CredentialDigest(.token(new), key: digestKey)]?.nextToken = nil
+  /// Returns the secret number with which another request can replace the token of an event stream. The old token cannot identify the stream: if
+  /// it was stolen, the stream of the thief would continue too.
+  func expectToken(for connection: Connection) -> UInt64 {
+    let number = CredentialDigest(.token(Bytes("stream \(connection.key.index) \(connection.key.generation)")), key: digestKey).number
+    renewals[number] = (connection.key, nil)
+    return number
+  }
+
+  func replaceToken(ofStream number: UInt64, by token: Bytes) { renewals[number]?.token = token }
+
+  /// Runs once a second. A token is tried until the operator's application has answered. A refused token changes nothing.
+  func renewStreams() {
+    for (number, renewal) in renewals {
+      guard let connection = connections[renewal.connection], !connection.isClosed else {
+        renewals[number] = nil
+        continue
+      }
+      guard let token = renewal.token, let result = signIn(connection, with: .token(token)) else { continue }
+      renewals[number]?.token = nil
+      guard renew(connection, with: result) == nil else { continue }
+      renewals[number] = nil
+      enforce(on: connection)
+    }
   }
 
   func watchExpiry(of connection: Connection) {

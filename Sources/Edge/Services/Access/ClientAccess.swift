@@ -18,8 +18,6 @@ final class ClientAccess {
   let password: PasswordCheck?
   /// Only for answers of the operator's application: it is asked again with these credentials at this time.
   var renewal: (credentials: Credentials, at: Instant)?
-  /// The token with which the client has replaced this one.
-  var nextToken: Bytes?
 
   init(
     _ identity: Identity, _ permissions: Permissions, _ limits: UserLimits = UserLimits(), usage: (any SharedUserUsage)? = nil,

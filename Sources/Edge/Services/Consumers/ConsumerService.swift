@@ -116,6 +116,8 @@ final class ConsumerService: EdgeService {
           switch result {
           case .success(let consumers):
             guard let consumer = consumers.first else { return then(edge, connection, .failure(.rejected(.noSuchConsumer))) }
+            // The rules or the client's token may have changed since its request.
+            if let problem = edge.reading.refusal(of: consumer.filters, connection) { return then(edge, connection, .failure(.forbidden(problem))) }
             then(edge, connection, .success((consumer, true)))
           case .failure(let refusal): then(edge, connection, .failure(.rejected(refusal)))
           }

@@ -14,14 +14,14 @@ extension NotifyingProtocol {
 
   // MARK: Access
 
-  private func send(_ notice: AccessNotice, _ connection: Connection) { sendNotice(notice.name, notice.members, connection) }
+  func send(_ notice: AccessNotice, _ connection: Connection) { sendNotice(notice.name, notice.members, connection) }
 
   func accessExpires(at time: WallTime, _ connection: Connection) { send(.expires(at: time), connection) }
 
   func continueWithAllowedTopics(_ connection: Connection) -> Bool {
     let edge = connection.edge
     edge.reading.readIndividually(connection)
-    guard let old = connection.reader else { return false }
+    guard let old = connection.reader, case .subscribe = old.goal else { return false }
     old.dropPages()
     let lost = old.filters.filter { !connection.allows(.subscribe, $0.bytes) }
     for cursor in old.cursors where cursor.filters.contains(where: lost.contains) {

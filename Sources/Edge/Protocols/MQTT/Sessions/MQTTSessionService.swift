@@ -157,14 +157,16 @@ extension MQTTSession {
     return name.freeze()
   }
 
-  func acceptConnect(_ acceptance: MQTTConnectAcceptance, _ connection: Connection) {
+  /// `restore` runs after the CONNACK, and before the packets that the client has sent without waiting for it.
+  func acceptConnect(_ acceptance: MQTTConnectAcceptance, _ connection: Connection, restore: () -> Void = {}) {
     withChannel(connection) { $0.accept(acceptance, at: edge.host.instant, into: &$1) }
     guard connection.isMQTT else { return }
     isCounted = true
     _ = edge.host.changeClientCount(.mqttClients, by: 1)
     edge.mqtt.traffic.connects += 1
     scheduleMQTTTimer(connection)
-    resumeChannel(connection)
+    restore()
+    if connection.isMQTT { resumeChannel(connection) }
   }
 
   func rejectConnect(_ connection: Connection, _ reason: MQTTReasonCode, _ text: String) {
@@ -192,13 +194,13 @@ extension MQTTSession {
       self.subscriptions.append(MQTTSession.Subscription(filter: filter, options: held.subscription, identifier: identifier))
     }
     confirm(subscriptions.map(\.subscription.filter))
-    acceptConnect(acceptance, connection)
-    guard connection.isMQTT else { return }
-    for (shard, gap) in persistence.gaps(of: progress) { sendMQTTGap(gap, of: shard, connection) }
-    persistence.redeliveries += progress.backlog.map { MQTTRedelivery(token: $0, wasSent: false) }
-    resumeSubscriptions(restoreCursors(progress, subscriptions, connection), connection)
-    if self.subscriptions.contains(where: \.filter.isSysFilter) { subscribeToSysTopics([], connection) }
-    continueRedelivery(connection)
+    acceptConnect(acceptance, connection) {
+      for (shard, gap) in persistence.gaps(of: progress) { sendMQTTGap(gap, of: shard, connection) }
+      persistence.redeliveries += progress.backlog.map { MQTTRedelivery(token: $0, wasSent: false) }
+      resumeSubscriptions(restoreCursors(progress, subscriptions, connection), connection)
+      if self.subscriptions.contains(where: \.filter.isSysFilter) { subscribeToSysTopics([], connection) }
+      continueRedelivery(connection)
+    }
   }
 
   func restoreCursors(
