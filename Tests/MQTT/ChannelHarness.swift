@@ -189,6 +189,8 @@ final class ChannelHarness {
     var said = ChannelResponse(output.bytes.withUnsafeBytes { [UInt8]($0) })
     said.actions = output.actions.map(describe)
     output.removeAll()
+    // This must never change what the channel does next.
+    channel.releaseIdleMemory()
     return said
   }
 

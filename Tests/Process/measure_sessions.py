@@ -9,7 +9,6 @@ the results.
 
 import asyncio
 import json
-import os
 import re
 import subprocess
 import sys
@@ -26,12 +25,6 @@ COMPARISONS = 6  # measurements with the sessions, alternating with as many with
 def allocated(node):
     """Returns the bytes allocated by the node."""
     return float(re.search(rb"^tidings_allocated_bytes (\S+)", node.get("/metrics")[2], re.MULTILINE)[1])
-
-
-def processor_time(node):
-    with open(f"/proc/{node.process.pid}/stat") as stat:
-        fields = stat.read().rsplit(")", 1)[1].split()
-    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
 
 def log(*words):
@@ -139,9 +132,9 @@ def main():
         # Restart the node before each measurement, so that the result does not depend on how the sessions were created.
         restart(node)
         before = allocated(node)
-        began, used = time.monotonic(), processor_time(node)
+        began, used = time.monotonic(), node.processor_time()
         asyncio.run(create_sessions(mqtt, count))
-        took, used = time.monotonic() - began, processor_time(node) - used
+        took, used = time.monotonic() - began, node.processor_time() - used
         log(f"{count} sessions created in {took:.0f} s, {used / count * 1e6:.0f} µs of CPU time each")
         restart(node)
         log(f"{(allocated(node) - before) / count:.0f} bytes of memory each")
@@ -154,9 +147,9 @@ def main():
         for site in range(100):
             for each in range(ALARMS // 10):
                 node.publish(f"sites/{site}/gate/alarm", f"alarm {each}")
-        began, used = time.monotonic(), processor_time(node)
+        began, used = time.monotonic(), node.processor_time()
         failures = asyncio.run(reconnect_sessions(mqtt, returning))
-        took, used = time.monotonic() - began, processor_time(node) - used
+        took, used = time.monotonic() - began, node.processor_time() - used
         log(f"{returning} clients reconnected in {took:.0f} s, {used / returning * 1e6:.0f} µs of CPU time each; {len(failures)} did not receive each message once")
         for each in failures[:5]:
             log("  ", each)

@@ -17,13 +17,6 @@ SIZE = 100_000  # 40 MB in total, more than all buffers can hold
 STOPPED = 20  # subscribers that stop reading
 
 
-def resident(node):
-    for line in open(f"/proc/{node.process.pid}/status"):
-        if line.startswith("VmRSS"):
-            return int(line.split()[1]) * 1024
-    raise AssertionError("no memory figure")
-
-
 class SlowReaderTests(unittest.TestCase):
     def test_stopped(self):
         """Subscribers that stop reading use a bounded amount of memory, delay no one else, and receive everything in order when they continue"""
@@ -44,12 +37,12 @@ class SlowReaderTests(unittest.TestCase):
             subscriber = threading.Thread(target=receive_live, daemon=True)
             subscriber.start()
             sent = []
-            before = resident(node)
+            before = node.memory()
             peak = before
             for number in range(MESSAGES):
                 sent.append(time.monotonic())
                 node.publish("slow/a", f"{number} " + "x" * SIZE)
-                peak = max(peak, resident(node))
+                peak = max(peak, node.memory())
             subscriber.join(20)
             self.assertEqual(len(delays), MESSAGES, "the live subscriber was delayed")
             self.assertLess(sorted(delays)[int(MESSAGES * 0.99)], 1.0)
@@ -69,7 +62,7 @@ class SlowReaderTests(unittest.TestCase):
         """Hundreds of clients that request a large value and do not read it share one copy, and are disconnected after the write timeout"""
         with Node("--write-timeout", "3s") as node:
             node.request("PUT", "/v1/topics/large", b"v" * (1 << 20))
-            before = resident(node)
+            before = node.memory()
             clients = []
             for _ in range(300):
                 client = socket.socket()
@@ -78,7 +71,7 @@ class SlowReaderTests(unittest.TestCase):
                 client.sendall(b"GET /v1/topics/large HTTP/1.1\r\nHost: a\r\n\r\n")
                 clients.append(client)
             until(lambda: all(select.select([client], [], [], 0)[0] for client in clients), 20, "a response for every client")
-            self.assertLess(resident(node) - before, 30 << 20)
+            self.assertLess(node.memory() - before, 30 << 20)
             cut = re.compile(r"^tidings_write_timeouts_total (\d+)$", re.MULTILINE)
             until(lambda: int(cut.search(node.get("/metrics")[2].decode())[1]) == len(clients), 20, "the node to disconnect all clients")
             for client in clients:

@@ -1,5 +1,6 @@
 """Encrypted connections: HTTPS and MQTT with TLS, certificates that change, and sessions that continue on another node."""
 
+import itertools
 import json
 import os
 import pathlib
@@ -231,6 +232,47 @@ class TLSTest(unittest.TestCase):
                 while data := stream.recv(65536):
                     received.write(data)
                 self.assertIn(b"200 OK", client.read(65536))
+
+    def test_idle_memory(self):
+        """An idle subscriber with TLS takes less than 4 KiB"""
+        with SecureNode(self.folder, "--reactors", "1") as node:
+            context = node.context()
+
+            def subscribe(count):
+                for _ in range(count):
+                    connection = node.connect(context)
+                    self.addCleanup(connection.close)
+                    connection.sendall(b"GET /v1/events?topic=news HTTP/1.1\r\nHost: localhost\r\nAccept: text/event-stream\r\n\r\n")
+                    self.assertIn(b"200 OK", connection.recv(65536))
+                return node.memory()
+            # The first connections also load code and create tables.
+            before = subscribe(100)
+            each = (subscribe(800) - before) // 800
+            print(f"{each} bytes per connection", flush=True)
+            self.assertLess(each, 4096)
+
+    def test_rating(self):
+        """testssl.sh finds no weak version or cipher, and no known vulnerability"""
+        report = pathlib.Path(self.copy(), "report.json")
+        with SecureNode(self.folder) as node:
+            options = "--quiet --warnings off --nodns none --protocols --standard --vulnerable --jsonfile".split()
+            run = subprocess.run(["testssl", *options, report, f"127.0.0.1:{node.https}"], capture_output=True, text=True, timeout=280)
+        findings = {each["id"]: each for each in json.loads(report.read_text())}
+        self.assertLessEqual({"TLS1_3", "heartbleed", "RC4"}, set(findings), run.stdout + run.stderr)
+        self.assertEqual([each for each in findings.values() if each["severity"] not in ("OK", "INFO")], [])
+
+    def test_gnutls(self):
+        """A client with another TLS library can use every cipher, and change its keys"""
+        with SecureNode(self.folder) as node:
+            node.publish("large", "x" * 100_000, method="PUT")
+            for version, cipher in itertools.product(("1.2", "1.3"), ("AES-128-GCM", "AES-256-GCM", "CHACHA20-POLY1305")):
+                request = "GET /v1/topics/large HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n"
+                client = subprocess.run([
+                    "gnutls-cli", "--x509cafile", f"{self.folder}/ca.pem", "--port", str(node.https), "--inline-commands", "localhost",
+                    "--priority", f"NORMAL:-VERS-ALL:+VERS-TLS{version}:-CIPHER-ALL:+{cipher}",
+                ], input=("^rekey^\n" if version == "1.3" else "") + request, capture_output=True, text=True, timeout=20)
+                self.assertTrue("x" * 100_000 in client.stdout, f"{version} {cipher}: {client.stderr} {client.stdout[-500:]}")
+                self.assertEqual("Rekey was completed" in client.stdout, version == "1.3")
 
     def test_long_validity(self):
         """A certificate can be valid for centuries"""

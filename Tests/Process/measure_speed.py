@@ -1,0 +1,126 @@
+#!/usr/bin/python3 -B
+"""Measures what `tidings bench` cannot measure alone.
+usage: Tests/Process/measure_speed.py latency | silence | loops | replay
+
+This is not a test; docs/performance.md contains the results.
+"""
+
+import concurrent.futures
+import json
+import os
+import socket
+import statistics
+import subprocess
+import sys
+import tempfile
+import time
+
+from harness.cluster import Cluster
+from harness.node import BINARY, Node, until
+
+
+def bench(node, words):
+    command = [BINARY, "bench", *words.split(), "--json", "--url", node.url, "--server-pid", str(node.process.pid)]
+    return json.loads(subprocess.run(command, check=True, stdout=subprocess.PIPE).stdout)
+
+
+def print_latency(name, node, seconds=10):
+    times = bench(node, f"fanout --subs 1 --rate 1000 --duration {seconds}s")["deliveryMicroseconds"]
+    print(f"{name}: " + ", ".join(f"{key} {times[key] / 1000:.2f} ms" for key in ("p50", "p99", "p999")))
+
+
+def latency():
+    """From publish to delivery, at 1,000 messages per second."""
+    times = []
+    with tempfile.TemporaryFile(buffering=0) as file:
+        file.write(bytes(1 << 20))
+        os.fsync(file.fileno())
+        for number in range(5000):
+            time.sleep(0.001)
+            began = time.monotonic()
+            os.pwrite(file.fileno(), b"x" * 200, number * 200)
+            os.fdatasync(file.fileno())
+            times.append((time.monotonic() - began) * 1000)
+    parts = statistics.quantiles(times, n=1000)
+    print(f"one write and sync: p50 {parts[499]:.2f} ms, p99 {parts[989]:.2f} ms, p999 {parts[998]:.2f} ms")
+    for durability in ("memory", "fsync"):
+        with Node("--reactors", "1", "--durability", durability) as node:
+            print_latency(f"one node, {durability}", node)
+        with Cluster(options=("--reactors", "1"), broker_options=("--durability", durability)) as cluster:
+            print_latency(f"3 brokers and 2 edges, {durability}", cluster.edges[0])
+
+
+def silence():
+    """How long publishing stops when a leader hangs, and whether full load causes elections."""
+    with Cluster() as cluster:
+        edge = cluster.edges[0]
+
+        def terms():
+            return sum(shard["term"] for shard in cluster.brokers[0].status()["shards"])
+        until(lambda: all(len(cluster.shards_of(broker)) >= 5 for broker in cluster.brokers), 60, "balanced leaders")
+        before = terms()
+        rate = bench(edge, "publish --topics 1000 --window 64 --duration 30s")["publishesPerSecond"]
+        print(f"{terms() - before} elections in 30 s with {rate:,.0f} publishes per second")
+        pauses = []
+        for number in range(20):
+            leader = cluster.leader_of_topic(f"silence/{number}")
+            leader.pause()
+            began = time.monotonic()
+            edge.publish(f"silence/{number}", "x")
+            pauses.append(time.monotonic() - began)
+            leader.resume()
+            cluster.wait_healthy()
+        print("seconds until a publish is acknowledged: " + " ".join(f"{pause:.2f}" for pause in sorted(pauses)))
+
+
+def loops():
+    """One event loop and two. The load generator needs a core too, so on a small machine only the CPU times can be compared."""
+    for words, unit in (("publish --topics 1000 --window 64", "Publish"), ("fanout --pubs 32 --window 1024", "Delivery")):
+        for count in "1212":
+            with Node("--reactors", count) as node:
+                result = bench(node, f"{words} --duration 3s")
+                rate = result["publishesPerSecond" if unit == "Publish" else "deliveriesPerSecond"]
+                print(f"{words}, {count} event loops: {result['serverMicrosecondsPer' + unit]:.2f} µs each, {rate:,.0f} per second")
+
+
+def read_all(node):
+    """Returns the bytes per second with which a subscriber receives all stored messages of one shard."""
+    with socket.create_connection((node.host, node.port), timeout=60) as stream:
+        began, total, end, buffer = time.monotonic(), 0, b"", bytearray(1 << 20)
+        stream.sendall(b"GET /v1/events?topic=old&since=earliest HTTP/1.1\r\nHost: localhost\r\nAccept: text/event-stream\r\n\r\n")
+        while b"the last" not in end:
+            count = stream.recv_into(buffer)
+            assert count, "the node has closed the connection"
+            total, end = total + count, end[-500:] + buffer[max(0, count - 500):count]
+        return total / (time.monotonic() - began)
+
+
+def replay():
+    """The start of a node with many messages, and a subscriber that reads old ones."""
+    with Node("--retention", "1d,10GiB") as node:
+        while (count := node.metric("tidings_journal_committed_offset")) < 10_000_000:
+            bench(node, "publish --topics 10000 --window 64 --duration 3s")
+        for name, stop in (("killed", node.kill), ("stopped", node.terminate)):
+            stop()
+            began = time.monotonic()
+            node.start()
+            print(f"{count:,.0f} messages, {name}: ready after {time.monotonic() - began:.2f} s")
+    for size in (100, 1000, 16_000):
+        with Node("--reactors", "1", "--retention", "1d,10GiB") as node, concurrent.futures.ThreadPoolExecutor() as pool:
+            batch = json.dumps([{"topic": "old", "data": "x" * size}] * min(1000, 500_000 // size))
+            for _ in range(1000):
+                assert node.request("POST", "/v1/publish", batch)[0] == 200
+            node.publish("old", "the last")
+            print(f"messages of {size} bytes: {read_all(node) / 1e6:,.0f} MB per second")
+            print_latency("  live subscriber alone", node, 2)
+            live = pool.submit(print_latency, "  live subscriber during the replay", node, 2)
+            while not live.done():
+                read_all(node)
+            live.result()
+
+
+if __name__ == "__main__":
+    measurements = {each.__name__: each for each in (latency, silence, loops, replay)}
+    if len(sys.argv) != 2 or sys.argv[1] not in measurements:
+        sys.exit(__doc__)
+    measurements[sys.argv[1]]()
