@@ -39,11 +39,27 @@ public final class SharedGroup<Member: Hashable & Sendable> {
     var released: [Offset] = []
     /// Memberships that have ended and that the leader still assumes, with the messages that it has assigned to them.
     var obsolete: [(opening: UInt64, offsets: [Offset])] = []
+    /// The held messages that each unanswered request to join has named. Repeated requests can overtake each other. If the release of such a message
+    /// came first, the message would stay assigned to this edge forever.
+    var announced: [[Offset]] = []
     /// The number of unanswered requests.
     var pendingRequests = 0
 
     var hasUnsent: Bool { !acknowledged.isEmpty || !released.isEmpty || !obsolete.isEmpty }
     var isIdle: Bool { reported.members == 0 && held.isEmpty && !hasUnsent && pendingRequests == 0 }
+
+    /// Removes the releases that can be sent now.
+    mutating func takeReleases() -> [Offset] {
+      guard !released.isEmpty else { return [] }
+      let waiting = Set(announced.joined())
+      defer { released.removeAll { !waiting.contains($0) } }
+      return released.filter { !waiting.contains($0) }
+    }
+
+    mutating func joinAnswered(_ join: GroupMembership, isAccepted: Bool) {
+      if let index = announced.firstIndex(of: join.holding) { announced.remove(at: index) }
+      if isAccepted, join.opening != opening { obsolete.append((join.opening, join.holding.filter { !held.contains($0) })) }
+    }
   }
 
   /// The meaning of a shard's reply for the members.
@@ -198,16 +214,16 @@ public final class SharedGroup<Member: Hashable & Sendable> {
     if members > 0, !memberships[shardIndex].isRefused {
       if memberships[shardIndex].reported != (members, credit) {
         memberships[shardIndex].reported = (members, credit)
-        let holding = memberships[shardIndex].held.sorted().prefix(GroupLimits.offsets)
-        operations.append(.join(GroupMembership(opening: opening, members: members, credit: credit, holding: Array(holding))))
+        let holding = Array(memberships[shardIndex].held.sorted().prefix(GroupLimits.offsets))
+        memberships[shardIndex].announced.append(holding)
+        operations.append(.join(GroupMembership(opening: opening, members: members, credit: credit, holding: holding)))
       }
       if expiry > memberships[shardIndex].reportedExpiry {
         memberships[shardIndex].reportedExpiry = expiry
         operations.append(.extendExpiry(seconds: expiry))
       }
     }
-    operations += parts(of: memberships[shardIndex].released).map { .release(opening: opening, $0) }
-    memberships[shardIndex].released.removeAll()
+    operations += parts(of: memberships[shardIndex].takeReleases()).map { .release(opening: opening, $0) }
     for (opening, offsets) in memberships[shardIndex].obsolete {
       operations += parts(of: offsets).map { .release(opening: opening, $0) }
       operations.append(.leave(opening: opening, isPermanent: false))
@@ -229,11 +245,8 @@ public final class SharedGroup<Member: Hashable & Sendable> {
   public func handleReply(_ operation: GroupOperation, _ shardIndex: Int, opening: UInt64, _ refusal: ShardError?) -> Answer {
     switch operation {
     case .join(let membership):
-      guard opening == memberships[shardIndex].opening else {
-        if refusal == nil { memberships[shardIndex].obsolete.append((opening, [])) }
-        break
-      }
-      guard membership.members > 0 else { break }
+      memberships[shardIndex].joinAnswered(membership, isAccepted: refusal == nil)
+      guard opening == memberships[shardIndex].opening, membership.members > 0 else { break }
       guard refusal == nil else {
         memberships[shardIndex].isRefused = true
         return refusal == .overloaded ? .full : .nothing

@@ -247,9 +247,7 @@ class TLSTest(unittest.TestCase):
                 return node.memory()
             # The first connections also load code and create tables.
             before = subscribe(100)
-            each = (subscribe(800) - before) // 800
-            print(f"{each} bytes per connection", flush=True)
-            self.assertLess(each, 4096)
+            self.assertLess((subscribe(800) - before) / 800, 4096)
 
     def test_rating(self):
         """testssl.sh finds no weak version or cipher, and no known vulnerability"""

@@ -73,4 +73,21 @@ import Testing
     group.join(2)
     #expect(reportedCredit(group, 9) == 9)
   }
+
+  @Test("A message is released after the request to join that names it was answered, also by a later leader", arguments: [false, true])
+  func releaseAfterJoin(hasLeaderChanged: Bool) throws {
+    let group = makeGroup()
+    func releases() -> Bool { group.nextOperations(for: 0, credit: 9).contains { if case .release(1, [Offset(5)]) = $0 { true } else { false } } }
+    group.join(1)
+    group.receive(push(5), from: ShardID(0))
+    let message = group.queue.removeFirst()
+    group.memberships[0].held.insert(message.offset)
+    let join = try #require(group.nextOperations(for: 0, credit: 9).first)
+    group.leave(1, isPermanent: false)
+    group.requeue(message)
+    #expect(!releases())
+    if hasLeaderChanged { group.handleLeaderChange(0, opening: 2) }
+    _ = group.handleReply(join, 0, opening: 1, nil)
+    #expect(releases())
+  }
 }
