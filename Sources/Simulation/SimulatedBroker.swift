@@ -12,6 +12,8 @@ final class SimulatedReplica {
   var reads: [ReplicaRead] = []
   /// Disk batches in progress that reset the log.
   var logResets: [JournalTicket] = []
+  /// The broker has stopped during such a batch. Then the files may contain neither the old log nor the new one.
+  var wasResetInterrupted = false
   /// The highest committed offset that the replica has reported since it was opened.
   var committed = Offset.zero
   /// A fault has damaged the files, or the replica has reported damage.
@@ -189,6 +191,7 @@ extension SimulatedCluster {
     for host in broker.replicas {
       host.process = nil
       host.reads.removeAll()
+      if !host.logResets.isEmpty { host.wasResetInterrupted = true }
       host.logResets.removeAll()
     }
     stopWriter(broker, losesPower: losesPower, isOrderly: isOrderly)
@@ -240,6 +243,9 @@ extension SimulatedCluster {
       for edge in edges {
         try deliver([.newLeader(broker.node, of: ShardID(shard))], to: EdgeReactorID(edge.links[broker.index].number), from: broker.index)
       }
+    case .opened(let verdict, _, _):
+      if host.wasResetInterrupted, verdict == .corrupt(.unfinishedReset) { host.isDamaged = true }
+      host.wasResetInterrupted = false
     case .damaged(let reason):
       guard broker.mayBeDamaged(in: plan) || host.isDamaged else {
         throw CheckError("broker \(broker.index) reports damage to shard \(shard), but no fault has damaged its disk: \(reason)")

@@ -100,6 +100,8 @@ class AccessTests(BrowserTestCase):
                 """)
                 page.until('client.status.state === "connected"')
                 page.until("asked > 1", 20)
+                if transport == "sse":
+                    page.until('performance.getEntriesByType("resource").some((each) => each.name.includes("?stream=") && each.responseStatus === 204)')
                 page.until('client.status.state === "connected"')
                 self.node.publish("orders/2", f"renewed {transport}", headers=writer)
                 page.until("received.length === 1", 20)
