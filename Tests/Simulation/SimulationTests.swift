@@ -59,8 +59,8 @@ import Testing
   @Test(
     "The simulation detects deliberate bugs in MQTT sessions",
     arguments: [
-      (PlantedFault.savedEarly, 1), (.answeredBeforeSaved, 3), (.publishedBeforeSaved, 12), (.numbersNotSaved, 1), (.epochIgnored, 1),
-      (.willForgotten, 5), (.willKeysRenewed, 10),
+      (PlantedFault.savedEarly, 2), (.answeredBeforeSaved, 4), (.publishedBeforeSaved, 107), (.numbersNotSaved, 1), (.epochIgnored, 19),
+      (.willForgotten, 2), (.willKeysRenewed, 62),
     ] as [(PlantedFault, UInt64)])
   func detectsSessionBugs(fault: PlantedFault, first: UInt64) {
     // `first` detected the bug when this test was written. Changes to the code also change the runs, so the next 40 seeds may be needed.
