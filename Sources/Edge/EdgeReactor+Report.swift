@@ -73,11 +73,7 @@ extension EdgeReactor {
   }
 
   /// The time from the acceptance of messages until they were written to subscribers, by `Transport`, since the start.
-  public var latencies: [LatencyHistogram] {
-    var latencies = [LatencyHistogram](repeating: LatencyHistogram(), count: Transport.allCases.count)
-    for format in EventFormat.allCases { latencies[format.transport.rawValue].merge(fanout.latencies[Int(format.rawValue)]) }
-    return latencies
-  }
+  public var latencies: [LatencyHistogram] { fanout.latencies }
 
   public func report() -> EdgeReport {
     var report = EdgeReport()
@@ -92,9 +88,7 @@ extension EdgeReactor {
       }
       report.queuedBytes += connection.output.pendingBytes
     }
-    for format in EventFormat.allCases {
-      report.delivered[format.transport.rawValue] += fanout.counters.deliveries[Int(format.rawValue)]
-    }
+    report.delivered = fanout.counters.deliveries
     report.latencies = latencies
     report.mqtt = mqtt.totals
     report.mqttSubscriptions = mqtt.subscriptionCount
@@ -103,7 +97,7 @@ extension EdgeReactor {
     for transport in Transport.allCases { report.delivered[transport.rawValue] += counters.catchUpEvents[transport.rawValue] }
     report.bytesSent = fanout.counters.bytes
     report.writes = fanout.counters.writes
-    report.renderings = fanout.counters.renderings
+    report.renderings = fanout.renderings
     for case let audience? in fanout.audiences {
       report.audiences += 1
       report.streamBytes += audience.stream.byteCount

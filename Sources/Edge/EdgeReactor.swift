@@ -2,8 +2,6 @@ public import Access
 public import Clocks
 public import Core
 public import Feeds
-internal import HTTP
-internal import WebSocket
 
 /// The clients of one event loop. It passes on what happens to their sockets, the replies of the shards, and the timers, and ends each turn.
 ///
@@ -31,10 +29,11 @@ public final class EdgeReactor {
   /// Provides what only the whole node can answer, such as status and metrics.
   let nodeServices: any NodeServices
 
+  let publishing: PublishingService
   let fanout: Fanout
+  let webSockets = WebSocketService()
   // Set at the end of `init`. They are not `lazy`, which would cost a call for each use.
   private(set) var access: AccessService!
-  private(set) var publishing: PublishingService!
   private(set) var reading: ReadingService!
   private(set) var consumers: ConsumerService!
   private(set) var presence: PresenceService!
@@ -45,8 +44,6 @@ public final class EdgeReactor {
   let connectionBudget: ConnectionBudget
   var connections = SlotTable<Connection>()
   let closingProtocol = ClosingProtocol()
-  /// One object for each format, shared by all its clients.
-  private let streamProtocols = EventFormat.allCases.map(EventStreamProtocol.init)
   /// Connections to write to at the end of this turn.
   var connectionsToWrite: [Connection] = []
   /// Connections to read again in the next turn.
@@ -60,7 +57,6 @@ public final class EdgeReactor {
   var requestNumbers = RequestNumbers()
   var counters = EdgeCounters()
   var generator: SeededGenerator
-  let inflater = Inflater()
   /// For building output whose length is needed first. Never used across calls.
   var scratch = ByteBuffer(capacity: 4096)
   let readBuffer = UnsafeMutableRawBufferPointer.allocate(byteCount: EdgeReactor.readBufferSize, alignment: 64)
@@ -79,16 +75,17 @@ public final class EdgeReactor {
     connectionBudget = ConnectionBudget(limit: settings.maximumConnections, host: host)
     self.shards = shards
     self.nodeServices = nodeServices
-    fanout = Fanout(host: sockets, edge: edge, cluster: settings.cluster, shardCount: settings.shardCount, limits: settings.fanout)
+    fanout = Fanout(host: sockets, cluster: settings.cluster, shardCount: settings.shardCount, limits: settings.fanout)
     fanout.renderer.isCursorTooFar = settings.faults.contains(.cursorTooFar)
     generator = SeededGenerator(seed: seed)
+    let key = EdgeKey(edge: generator.next(), for: settings.retriesPublishes ? .retryAndOrder : .order)
+    publishing = PublishingService(shardCount: settings.shardCount, key: key)
     access = AccessService(self, seed: ~seed)
     reading = ReadingService(self)
     consumers = ConsumerService(self)
     http = HTTPService(self)
     http2 = HTTP2Service(self)
     mqtt = MQTTService(self)
-    publishing = PublishingService(self, keySource: generator.next())
     presence = PresenceService(self, source: generator.next())
     sockets.http2 = http2
     scheduleMaintenance()
@@ -100,8 +97,6 @@ public final class EdgeReactor {
 
   /// The current time by the clock of the record's shard.
   func time(of record: RecordView, _ shard: ShardID) -> WallTime { fanout.time(of: record, shard, now: now, wallTime: host.wallTime) }
-
-  func streamProtocol(of format: EventFormat) -> EventStreamProtocol { streamProtocols[Int(format.rawValue)] }
 
   // MARK: Access
 
@@ -150,19 +145,31 @@ public final class EdgeReactor {
   public func receive(_ reply: ShardReply) {
     switch reply {
     case .push(let push): reading.receive(push)
-    case .published(let shard, let results): publishing.handle(results, of: shard)
+    case .published(let shard, let results): for result in results { route(result, of: shard) }
     case .read(let reply): if !reading.handleFeedCatchUp(reply) { reading.handle(reply) }
     case .interest(let reply): reading.receive(reply)
     case .feedEnded(let shard, _): reading.feedEnded(shard)
     case .history(let reply): http.handle(reply)
     case .consumer(let reply): consumers.handle(reply)
-    case .presence(let reply): presence.receive(reply)
+    case .presence(let reply): if reply.ticket.owner == .presence { presence.receive(reply) } else { http.handle(reply) }
     case .presencePush(let push): presence.receive(push)
     case .session(let reply): mqtt.sessions.receive(reply)
     case .sessionNotice(let notice): mqtt.sessions.receive(notice)
     case .group(let reply): mqtt.groups.receive(reply)
     case .stream(let reply): if let connection = connection(of: reply.ticket) { connection.client.receive(reply, connection) }
     }
+  }
+
+  @inline(__always) private func route(_ result: PublishResult, of shard: ShardID) {
+    publishing.finish(result.ticket)
+    switch result.outcome {
+    case .accepted: counters.published += 1
+    case .duplicate: break
+    case .refused: counters.publishErrors += 1
+    }
+    if result.ticket.owner == .sessions { return mqtt.sessions.willPublished(result) }
+    guard let connection = connection(of: result.ticket) else { return }
+    connection.client.publishFinished(result.ticket.number, shard, result.outcome, connection)
   }
 
   /// Delivers the messages that shards have pushed, in the order in which they were published.
@@ -176,7 +183,7 @@ public final class EdgeReactor {
     reading.advanceReaders()
     mqtt.groups.flush()
     mqtt.sessions.saveUrgent()
-    publishing.flush()
+    publishing.flush { shards.send(.publish($1, from: id), to: $0) }
     reading.flushFeeds()
     presence.flush()
   }

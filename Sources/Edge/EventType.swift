@@ -4,6 +4,8 @@ internal import Core
 enum EventType {
   /// The prefix of the event types that Tidings uses itself, for example in server-sent events.
   static let reserved: StaticString = "tidings."
+  static let cleared: StaticString = "tidings.cleared"
+  static let closed: StaticString = "tidings.closed"
 
   /// Returns what is wrong with an event type, or nil. It must be a single line, because server-sent events send it as
   /// one.

@@ -15,7 +15,7 @@ final class LineProtocol: StreamingProtocol {
 
   /// JSON objects, one per line. All clients with the same filter share one rendered stream.
   let format = EventFormat.ndjsonUntilClose
-  var transport: Transport { format.transport }
+  let transport = Transport.ndjson
 
   func receive(_ input: UnsafeMutableRawBufferPointer, from connection: Connection) -> Int {
     var start = 0
@@ -52,8 +52,8 @@ final class LineProtocol: StreamingProtocol {
     var event = EventDraft()
     event.topic = topic
     event.payload = Bytes(text)
-    if let problem = connection.edge.publishing.refusal(of: event, connection) { return answer("ERR \(problem.detail)", connection) }
-    _ = connection.edge.publishing.publish(event, for: connection)
+    if let problem = connection.refusal(of: event) { return answer("ERR \(problem.detail)", connection) }
+    _ = connection.publish(event)
   }
 
   /// The message is stored, or it was refused.

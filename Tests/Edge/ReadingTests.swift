@@ -334,7 +334,7 @@ struct ReadingTests {
       harness.publish("a", payload)
       #expect(client.responses().count == 1)
     }
-    #expect(harness.edge.fanout.arenas[Int(EventFormat.json.rawValue)].allocatedBytes <= 2 * RenderArena.chunkSize)
+    #expect(harness.edge.fanout[.json].arena.allocatedBytes <= 2 * RenderArena.chunkSize)
   }
 
   @Test("History is returned newest first, and continues before a cursor")

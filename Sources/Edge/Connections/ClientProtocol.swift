@@ -22,6 +22,8 @@ protocol ClientProtocol: AnyObject {
 
   // MARK: Events
 
+  /// The node has reached its connection limit, and closes the socket after this call.
+  func connectionRefused(_ socket: ClientSocket)
   func connectionStarted(_ connection: Connection)
   /// Handles input, and returns how many bytes it has consumed. The rest is passed again, with newer input after it.
   func receive(_ input: UnsafeMutableRawBufferPointer, from connection: Connection) -> Int
@@ -121,6 +123,7 @@ protocol ClientProtocol: AnyObject {
 extension ClientProtocol {
   var servesHealthChecks: Bool { false }
 
+  func connectionRefused(_ socket: ClientSocket) {}
   func connectionStarted(_ connection: Connection) {}
   func outputSent(_ connection: Connection) {}
   func timerFired(_ connection: Connection) {}

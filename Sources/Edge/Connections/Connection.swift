@@ -100,15 +100,15 @@ struct OutputQueue: ~Copyable {
 
     /// What keeps the bytes in memory.
     enum Owner {
-      case arena(Int, chunk: Int)
+      case arena(EventFormat, chunk: Int)
       case body(SharedBody)
     }
 
     /// The part of `piece` from `sent` on. The caller has retained `piece`.
-    init(_ piece: RenderArena.Piece, of arena: Int, from sent: Int = 0) {
+    init(_ piece: RenderArena.Piece, of format: EventFormat, from sent: Int = 0) {
       start = piece.start + sent
       count = piece.count - sent
-      owner = .arena(arena, chunk: piece.chunk)
+      owner = .arena(format, chunk: piece.chunk)
     }
 
     init(_ body: SharedBody) {

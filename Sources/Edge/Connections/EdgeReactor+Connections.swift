@@ -1,6 +1,5 @@
 internal import Clocks
 internal import Core
-internal import HTTP
 
 extension EdgeReactor {
   // MARK: Accepting
@@ -15,7 +14,7 @@ extension EdgeReactor {
     counters.accepted += 1
     guard let pool = connectionBudget.acquire(mayUseReserve: client.servesHealthChecks) else {
       counters.refused += 1
-      if client.servesHealthChecks { sendNodeFull(socket) }
+      client.connectionRefused(socket)
       host.close(socket, discardsOutput: false)
       return
     }
@@ -33,34 +32,6 @@ extension EdgeReactor {
     client.connectionStarted(connection)
     // Most clients send something immediately after connecting.
     read(connection)
-  }
-
-  /// The time in which a connection from the reserve must receive its response.
-  static let reserveTimeout = TimeSpan.seconds(2)
-
-  /// Rejects a connection from the reserve that is not a health check, or that sent nothing in time.
-  func rejectWhenFull(_ connection: Connection) {
-    counters.refused += 1
-    sendNodeFull(connection.socket)
-    close(connection)
-  }
-
-  func sendNodeFull(_ socket: ClientSocket) {
-    var problem = Problem(.unavailable, "This node has reached its connection limit. Try again later, or connect to another node.")
-    problem.retryAfterSeconds = 5
-    var body = ByteBuffer(capacity: 256)
-    problem.append(into: &body)
-    var response = ByteBuffer(capacity: 512)
-    body.withUnsafeBytes { bytes in
-      http.appendResponse(.unavailable, "application/problem+json", bytes, ResponseOptions(connection: .close), into: &response) {
-        HTTPFieldEncoder.field("Retry-After", decimal: problem.retryAfterSeconds ?? 1, into: &$0)
-      }
-    }
-    // This fits into the kernel's buffer of a new socket. If the client has already gone, the result does not matter.
-    _ = response.withUnsafeBytes { host.send($0.baseAddress.unsafelyUnwrapped, count: $0.count, to: socket) }
-    host.finishSending(socket)
-    // Unread input would turn the close into a reset, and the client might lose the response.
-    _ = host.receive(from: socket, into: readBuffer)
   }
 
   // MARK: Reading
@@ -230,7 +201,7 @@ extension EdgeReactor {
   }
 
   func release(_ segment: OutputQueue.SharedSegment) {
-    if case .arena(let arena, let chunk) = segment.owner { fanout.arenas[arena].release(chunk) }
+    if case .arena(let format, let chunk) = segment.owner { fanout[format].arena.release(chunk) }
   }
 
   /// Closes the connection after everything queued has been sent. No more input is read.

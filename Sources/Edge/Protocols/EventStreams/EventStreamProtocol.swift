@@ -3,6 +3,7 @@ internal import Feeds
 internal import HTTP
 internal import SSE
 internal import Reading
+internal import Security
 
 /// An endless response: server-sent events or NDJSON. It keeps no state, so all clients with the same format share one object.
 ///
@@ -12,10 +13,12 @@ final class EventStreamProtocol: NotifyingProtocol {
   let format: EventFormat
   /// Anything that the client still sends is discarded.
   let acceptsInput = false
+  let transport: Transport
 
-  init(_ format: EventFormat) { self.format = format }
-
-  var transport: Transport { format.transport }
+  init(_ format: EventFormat, _ transport: Transport) {
+    self.format = format
+    self.transport = transport
+  }
 
   func receive(_ input: UnsafeMutableRawBufferPointer, from connection: Connection) -> Int { input.count }
   func isInputPaused(_ connection: Connection) -> Bool { false }
@@ -23,8 +26,9 @@ final class EventStreamProtocol: NotifyingProtocol {
   /// Sends the response head and turns the connection into a stream. The connection is not reused afterwards.
   static func begin(_ format: EventFormat, _ options: ResponseOptions, _ connection: Connection) {
     let edge = connection.edge
+    let stream = edge.http.streamProtocols[Int(format.rawValue)]
     HTTPResponseEncoder.start(.ok, date: edge.http.date(), into: &connection.output.own)
-    HTTPResponseEncoder.contentType(format.transport == .ndjson ? "application/x-ndjson" : "text/event-stream", into: &connection.output.own)
+    HTTPResponseEncoder.contentType(stream.transport == .ndjson ? "application/x-ndjson" : "text/event-stream", into: &connection.output.own)
     HTTPFieldEncoder.field("Cache-Control", "no-store", into: &connection.output.own)
     // Buffering proxies would delay events.
     HTTPFieldEncoder.field("X-Accel-Buffering", "no", into: &connection.output.own)
@@ -34,7 +38,6 @@ final class EventStreamProtocol: NotifyingProtocol {
     HTTPResponseEncoder.end(into: &connection.output.own)
     edge.scheduleWrite(connection)
     guard !options.isHead else { return }
-    let stream = edge.streamProtocol(of: format)
     connection.client = stream
     stream.sendRetryDelay(connection)
   }
@@ -78,9 +81,11 @@ final class EventStreamProtocol: NotifyingProtocol {
   func announceStart(_ reader: Reader, _ connection: Connection) -> Bool {
     guard !reader.hasAnnouncedStart, reader.isResolved else { return false }
     reader.hasAnnouncedStart = true
-    if format.carriesCursor {
-      let (edge, shards) = (connection.edge, reader.shards)
-      connection.write(as: format) { edge.fanout.renderer.appendIDOnly(shards, reader.offsets(of: shards), into: &$0) }
+    guard transport == .sse else { return true }
+    // With an event that contains only an ID, the client can resume before it has received a message.
+    connection.write(as: format) { [renderer = connection.edge.fanout.renderer] buffer in
+      ServerSentEventEncoder.appendID(renderer.cursor(reader.positions), into: &buffer)
+      buffer.append(UInt8(ascii: "\n"))
     }
     return true
   }
@@ -98,11 +103,16 @@ final class EventStreamProtocol: NotifyingProtocol {
 
   // MARK: Access
 
+  func mayContinue(_ connection: Connection) -> Bool {
+    guard connection.access.permissions.allows(.status) || !connection.edge.http.statusSubscribers.contains(connection.key) else { return false }
+    return connection.usesOnlyAllowedTopics
+  }
+
   func accessExpires(at time: WallTime, _ connection: Connection) {
     send(.expires(at: time, stream: connection.edge.access.expectToken(for: connection)), connection)
   }
 
   func signedIn(_ result: SignInResult, _ connection: Connection) {
-    if case .refused = result { _ = connection.edge.access.expectToken(for: connection) }
+    if case .refused = result { connection.edge.access.discardToken(of: connection) }
   }
 }

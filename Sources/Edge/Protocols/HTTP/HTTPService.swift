@@ -5,6 +5,8 @@ internal import HTTP
 final class HTTPService: EdgeService {
   unowned(unsafe) let edge: EdgeReactor
   let limits: HTTPLimits
+  /// One object for each format, shared by all its clients.
+  let streamProtocols: [EventStreamProtocol]
   private var dateCache = DateCache()
   /// The last valid content type. Most publishers always send the same one.
   private var lastContentType = (text: Bytes("application/json"), isJSON: true)
@@ -19,6 +21,7 @@ final class HTTPService: EdgeService {
 
   init(_ edge: EdgeReactor) {
     self.edge = edge
+    streamProtocols = EventFormat.allCases.map { EventStreamProtocol($0, edge.fanout[$0].transport) }
     limits = HTTPLimits(body: edge.settings.maximumMessage)
   }
 
@@ -26,7 +29,7 @@ final class HTTPService: EdgeService {
   func examine(contentType text: RawSpan) -> Bool? {
     if !text.withUnsafeBytes({ new in lastContentType.text.withUnsafeBytes { new.isEqual(to: $0) } }) {
       let all = 0..<text.byteCount
-      guard MediaType.isWellFormed(all, in: text), edge.publishing.isText(text, all) else { return nil }
+      guard MediaType.isWellFormed(all, in: text), text.withUnsafeBytes(UTF8Validator.isValid) else { return nil }
       lastContentType = (Bytes(copying: text), MediaType.isJSON(all, in: text))
     }
     return lastContentType.isJSON

@@ -76,7 +76,7 @@ extension HTTPSession {
         edge.counters.publishErrors += 1
         batch.items.append(.failed(problem))
       case .success(let event):
-        if let problem = edge.publishing.refusal(of: event, connection) {
+        if let problem = connection.refusal(of: event) {
           edge.counters.publishErrors += 1
           batch.items.append(.failed(problem))
         } else {

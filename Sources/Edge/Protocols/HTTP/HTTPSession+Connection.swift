@@ -8,6 +8,8 @@ extension HTTPSession: ClientProtocol {
   var transport: Transport { isLongPolling ? .longPoll : .http }
   var servesHealthChecks: Bool { true }
 
+  func connectionRefused(_ socket: ClientSocket) { edge.sendNodeFull(socket) }
+
   // MARK: Input
 
   func connectionStarted(_ connection: Connection) {

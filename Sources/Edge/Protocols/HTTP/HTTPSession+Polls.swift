@@ -46,7 +46,7 @@ extension HTTPSession {
   }
 
   private func append(_ record: RecordView, _ shard: ShardID, isCurrent: Bool, _ reader: Reader) {
-    edge.fanout.renderer.appendBody(record, shard, as: .json, wall: edge.time(of: record, shard), retained: isCurrent, into: &reader.events)
+    edge.fanout[.json].encoder.appendMessage(record, shard, at: edge.time(of: record, shard), isCurrent: isCurrent, into: &reader.events)
     reader.eventCount += 1
   }
 
@@ -111,7 +111,7 @@ extension HTTPSession {
     body.append(UInt8(ascii: "\""))
     if let gap = reader.gap {
       body.append(",\"gap\":")
-      edge.fanout.renderer.appendGap(gap, operation: false, into: &body)
+      edge.fanout.renderer.appendGap(gap, into: &body)
     }
     body.append(reader.hasEnded ? ",\"closed\":true}" : "}")
     let status: HTTPStatus = isUnchanged ? .notModified : waits && isEmpty ? .noContent : .ok
@@ -195,9 +195,8 @@ extension HTTPSession {
         buffer.append("\r\nCache-Control: no-store\r\n")
       }
     }
-    let slot = Int(EventFormat.json.rawValue)
-    let piece = answer.withUnsafeBytes { edge.fanout.arenas[slot].store($0) }
-    edge.fanout.arenas[slot].retain(piece.chunk)
+    let piece = answer.withUnsafeBytes { edge.fanout[.json].arena.store($0) }
+    edge.fanout[.json].arena.retain(piece.chunk)
     return piece
   }
 
@@ -210,7 +209,7 @@ extension HTTPSession {
     body.truncate(to: body.count - 1)
     body.append("],\"cursor\":\"")
     edge.fanout.renderer.appendCursor(audience.shards, edge.fanout.cursor(of: audience), into: &body)
-    body.append(edge.fanout.areClosed(audience.key.filters) ? "\",\"closed\":true}" : "\"}")
+    body.append(edge.fanout.areClosed(audience.filters) ? "\",\"closed\":true}" : "\"}")
   }
 
   /// Returns false if the connection continues as a reader instead.
@@ -259,11 +258,10 @@ extension HTTPService {
       let end = audience.stream.end
       let told = audience.waiters.filter { $0.position < end }
       audience.waiters.removeAll { $0.position < end }
-      if let oldest = audience.oldestUnsent {
-        fanout.latencies[Int(EventFormat.json.rawValue)].record(
+      if let oldest = audience.stream.oldestUnsent {
+        fanout.latencies[Transport.longPoll.rawValue].record(
           milliseconds: host.wallTime.milliseconds - oldest.milliseconds, times: told.count)
       }
-      let slot = Int(EventFormat.json.rawValue)
       var sharedFrom = UInt64.max
       var shared: RenderArena.Piece?
       var sharedMessages = 0
@@ -274,31 +272,31 @@ extension HTTPService {
         }
         let isPlain = session.canShareResponse(reader, audience, waiter.position)
         if isPlain, sharedFrom != waiter.position || shared == nil {
-          if let shared { fanout.arenas[slot].release(shared.chunk) }
+          if let shared { fanout[.json].arena.release(shared.chunk) }
           shared = session.renderSharedResponse(audience, from: waiter.position)
           sharedMessages = audience.stream.messages(from: waiter.position)
           sharedFrom = waiter.position
           if settings.faults.contains(.longPollsConfused), let piece = shared { shared = confusedResponse(piece) }
         }
-        if session.respondToLongPoll(connection, reader, audience, isPlain ? shared : nil) { fanout.counters.deliveries[slot] += sharedMessages }
+        if session.respondToLongPoll(connection, reader, audience, isPlain ? shared : nil) {
+          fanout.counters.deliveries[Transport.longPoll.rawValue] += sharedMessages
+        }
       }
-      if let shared { fanout.arenas[slot].release(shared.chunk) }
+      if let shared { fanout[.json].arena.release(shared.chunk) }
     }
   }
 
   /// Returns the first response that any long-poll received, for the fault `longPollsConfused`.
   func confusedResponse(_ piece: RenderArena.Piece) -> RenderArena.Piece {
-    let slot = Int(EventFormat.json.rawValue)
-    if firstLongPollResponse == nil { firstLongPollResponse = piece } else { fanout.arenas[slot].release(piece.chunk) }
+    if firstLongPollResponse == nil { firstLongPollResponse = piece } else { fanout[.json].arena.release(piece.chunk) }
     let first = firstLongPollResponse ?? piece
-    fanout.arenas[slot].retain(first.chunk)
+    fanout[.json].arena.retain(first.chunk)
     return first
   }
 
   func queueRest(_ piece: RenderArena.Piece, from sent: Int, for connection: Connection) {
-    let slot = Int(EventFormat.json.rawValue)
-    fanout.arenas[slot].retain(piece.chunk)
-    connection.output.sharedSegments.append(OutputQueue.SharedSegment(piece, of: slot, from: sent))
+    fanout[.json].arena.retain(piece.chunk)
+    connection.output.sharedSegments.append(OutputQueue.SharedSegment(piece, of: .json, from: sent))
     edge.markBlocked(connection)
   }
 

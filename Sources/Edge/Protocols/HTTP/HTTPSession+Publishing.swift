@@ -174,7 +174,7 @@ extension HTTPSession {
       (facts.contentType, facts.isJSON) = (contentType, isJSON)
     }
     if let type = head.first(.tidingsEvent) {
-      guard edge.publishing.isText(span, type) else { return Problem(.badRequest, "Tidings-Event must be UTF-8 text.") }
+      guard span.extracting(type).withUnsafeBytes(UTF8Validator.isValid) else { return Problem(.badRequest, "Tidings-Event must be UTF-8 text.") }
       let problem = span.extracting(type).withUnsafeBytes(EventType.problem)
       if let problem { return Problem(.badRequest, "Tidings-Event: \(problem)") }
       facts.type = type

@@ -21,7 +21,7 @@ extension HTTPService {
       for record in records {
         record.withUnsafeBytes { bytes in
           let view = RecordView(trusting: bytes.baseAddress.unsafelyUnwrapped)
-          fanout.renderer.appendBody(view, shard, as: .json, wall: edge.time(of: view, shard), into: &body)
+          fanout[.json].encoder.appendMessage(view, shard, at: edge.time(of: view, shard), isCurrent: false, into: &body)
           oldest = view
         }
       }

@@ -33,9 +33,7 @@ final class MQTTService: EdgeService {
     var total = traffic
     total.packetsReceived = output.counters.packetsReceived
     total.publishesSent += counters.catchUpEvents[Transport.mqtt.rawValue]
-    for format in EventFormat.allCases where format.transport == .mqtt {
-      total.publishesSent += fanout.counters.deliveries[Int(format.rawValue)]
-    }
+    total.publishesSent += fanout.counters.deliveries[Transport.mqtt.rawValue]
     total.publishesDropped = output.counters.deliveriesTooLarge
     total.payloadBytesSent += fanout.counters.payloadBytes[Transport.mqtt.rawValue]
     total.packetsSent = output.counters.responsesSent + total.publishesSent

@@ -12,7 +12,7 @@ extension MQTTService {
     let wall = edge.time(of: record, shard)
     if let known = rendered[slot].source, known == (shard, record.offset, wall.milliseconds) { return }
     rendered[slot].bytes.removeAll()
-    rendered[slot].rendering = fanout.renderer.appendMQTT(record, slot == 1 ? .v5 : .v311, wall: wall, into: &rendered[slot].bytes)
+    rendered[slot].rendering = rendered[slot].encoder.appendPacket(record, wall: wall, into: &rendered[slot].bytes)
     rendered[slot].source = (shard, record.offset, wall.milliseconds)
   }
 }
@@ -20,10 +20,12 @@ extension MQTTService {
 /// The message that was last rendered for individual clients.
 final class MQTTRenderedMessage {
   var source: (shard: ShardID, offset: Offset, milliseconds: Int64)?
+  let encoder: MQTTEventEncoder
   var bytes: ByteBuffer
   var rendering: MQTTPublishRendering
 
   init(_ version: MQTTVersion) {
+    encoder = MQTTEventEncoder(version)
     let nothing = Bytes()
     var bytes = ByteBuffer()
     rendering = MQTTPublishRendering.append(version, topic: nothing.bytes, properties: nothing.bytes, payload: nothing.bytes, into: &bytes)
@@ -74,7 +76,7 @@ extension MQTTSession {
       edge.mqtt.traffic.payloadBytesSent += record.payload.count
       // Once the client has caught up, its latency counts like that of any other subscriber.
       if let reader = connection.reader, reader.isInParkedList {
-        edge.fanout.latencies[Int(EventFormat.individual.rawValue)].record(
+        edge.fanout.latencies[Transport.mqtt.rawValue].record(
           milliseconds: edge.host.wallTime.milliseconds - record.time.milliseconds, times: 1)
       }
     }
@@ -136,10 +138,10 @@ extension MQTTSession {
   /// Reports a gap as a message to `$tidings/gap`.
   func sendMQTTGap(_ gap: SubscriptionGap, _ connection: Connection) {
     var whole = ByteBuffer()
-    edge.fanout.renderer.appendGap(gap, operation: false, into: &whole)
+    edge.fanout.renderer.appendGap(gap, into: &whole)
     // If the client accepts only short packets, the notification contains only the reason, or nothing.
     for payload in [whole.freeze(), Bytes("{\"reason\":\"\(gap.reason.rawValue)\"}"), Bytes()] {
-      if sendNotice(payload, to: Bytes(static: EventRenderer.gapTopic), connection) { return }
+      if sendNotice(payload, to: Bytes("$tidings/gap"), connection) { return }
     }
     edge.mqtt.output.counters.deliveriesTooLarge += 1
   }

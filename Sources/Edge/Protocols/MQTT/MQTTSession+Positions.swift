@@ -25,7 +25,7 @@ extension MQTTService {
     let position = scratch.withUnsafeBytes { Bytes(copying: $0) }
     let rendered = rendered[2]
     rendered.bytes.removeAll()
-    rendered.rendering = fanout.renderer.appendMQTT(record, .v5, wall: edge.time(of: record, shard), position: position, into: &rendered.bytes)
+    rendered.rendering = rendered.encoder.appendPacket(record, wall: edge.time(of: record, shard), position: position, into: &rendered.bytes)
   }
 }
 

@@ -11,7 +11,7 @@ extension MQTTSession {
     guard processUnframedInput(connection) else { return bytes.count }
     // Input that the channel has not accepted yet pauses everything after it.
     while !isInputPaused(connection) {
-      switch framing!.receiver.next(bytes, &offset, inflater: edge.inflater) {
+      switch framing!.receiver.next(bytes, &offset, inflater: edge.webSockets.inflater) {
       case .needMore:
         return offset
       case .message(let message):

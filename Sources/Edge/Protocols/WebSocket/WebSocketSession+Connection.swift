@@ -34,10 +34,10 @@ extension WebSocketSession: NotifyingProtocol {
 
   func receive(_ bytes: UnsafeMutableRawBufferPointer, from connection: Connection) -> Int {
     let input = self.input ?? beginInput()
-    defer { self.input = input.receiver.isBetweenMessages ? nil : input }
+    defer { endInput(input) }
     var offset = 0
     while true {
-      switch input.receiver.next(bytes, &offset, inflater: edge.inflater) {
+      switch input.receiver.next(bytes, &offset, inflater: edge.webSockets.inflater) {
       case .needMore:
         return offset
       case .message(let message):
@@ -65,7 +65,7 @@ extension WebSocketSession: NotifyingProtocol {
   private func echo(_ message: WebSocketMessage, _ connection: Connection) {
     if isCompressed {
       edge.scratch.removeAll()
-      edge.fanout.renderer.deflate(message.bytes, into: &edge.scratch)
+      edge.webSockets.echoDeflater.compress(message.bytes, into: &edge.scratch)
       edge.scratch.withUnsafeBytes { WebSocketEncoder.append(message.kind.opcode, $0, isCompressed: true, into: &connection.output.own) }
     } else {
       WebSocketEncoder.append(message.kind.opcode, message.bytes, into: &connection.output.own)
@@ -141,13 +141,8 @@ extension WebSocketSession: NotifyingProtocol {
           buffer.append(",\"ref\":")
           buffer.append(reference)
         }
-        buffer.append(",\"position\":\"")
-        buffer.append(decimal: UInt64(shard.value))
-        buffer.append(UInt8(ascii: "."))
-        buffer.append(decimal: offset.value)
-        buffer.append("\",\"time\":\"")
-        buffer.append(timestamp: time)
-        buffer.append(isDuplicate ? "\",\"duplicate\":true}" : "\",\"duplicate\":false}")
+        edge.fanout.renderer.appendPosition(shard, offset, time, into: &buffer)
+        buffer.append(isDuplicate ? ",\"duplicate\":true}" : ",\"duplicate\":false}")
       }
     case .refused(let error):
       let problem = Problem(error)

@@ -84,7 +84,7 @@ extension WebSocketSession {
   }
 
   func publish(_ event: EventDraft, _ reference: Bytes?, _ connection: Connection) {
-    if let problem = edge.publishing.refusal(of: event, connection) {
+    if let problem = connection.refusal(of: event) {
       edge.counters.publishErrors += 1
       return sendError(connection, OperationError(code: "forbidden", detail: problem.detail), reference: reference)
     }
@@ -94,7 +94,7 @@ extension WebSocketSession {
     if let problem = connection.rateProblem() {
       return sendError(connection, OperationError(code: "overloaded", detail: problem.detail), reference: reference)
     }
-    let number = edge.publishing.publish(event, for: connection)
+    let number = connection.publish(event)
     pending.publishes.append(WebSocketSession.PendingPublish(sequence: number, reference: reference ?? Bytes()))
   }
 

@@ -35,7 +35,6 @@ final class WebSocketSession {
   private let allowsCompression: Bool
   let isCompressed: Bool
   let isEcho: Bool
-  var isClosing = false
   /// Whether an `auth` waits for its result. Further input waits too, so that operations run with the new rights.
   var isSigningIn = false
   /// Whether a consumer is being found or created for a subscription. Meanwhile nothing is delivered.
@@ -53,7 +52,16 @@ final class WebSocketSession {
     self.isEcho = isEcho
   }
 
+  /// Sessions with the same number can use the same `Input`.
+  private var inputKind: Int { (isEcho ? 2 : 0) + (allowsCompression ? 1 : 0) }
+
+  func endInput(_ input: Input) {
+    self.input = input.receiver.isBetweenMessages ? nil : input
+    if self.input == nil, input.receiver.heldBytes == 0 { edge.webSockets.spareInputs[inputKind] = input }
+  }
+
   func beginInput() -> Input {
+    if let spare = edge.webSockets.spareInputs[inputKind].take() { return spare }
     let maximumMessage = isEcho ? WebSocketLimits.echoMessage : edge.settings.maximumMessage
     return Input(WebSocketReceiver(role: .server, allowsCompression: allowsCompression, maximumMessageSize: maximumMessage))
   }

@@ -172,10 +172,17 @@ final class AccessService: EdgeService {
   /// Returns the secret number with which another request can replace the token of an event stream. The old token cannot identify the stream: if
   /// it was stolen, the stream of the thief would continue too.
   func expectToken(for connection: Connection) -> UInt64 {
-    let number = CredentialDigest(.token(Bytes("stream \(connection.key.index) \(connection.key.generation)")), key: digestKey).number
+    let number = streamNumber(of: connection)
     renewals[number] = (connection.key, nil)
     return number
   }
+
+  private func streamNumber(of connection: Connection) -> UInt64 {
+    CredentialDigest(.token(Bytes("stream \(connection.key.index) \(connection.key.generation)")), key: digestKey).number
+  }
+
+  /// The new token of an event stream was refused. The client can send another one.
+  func discardToken(of connection: Connection) { renewals[streamNumber(of: connection)]?.token = nil }
 
   func replaceToken(ofStream number: UInt64, by token: Bytes) { renewals[number]?.token = token }
 

@@ -66,8 +66,7 @@ extension Connection {
 
   /// Whether the client may still receive everything that it has subscribed to.
   var usesOnlyAllowedTopics: Bool {
-    let filters = audience?.key.filters ?? reader?.filters ?? []
-    guard access.permissions.allows(.status) || !edge.http.statusSubscribers.contains(key) else { return false }
+    let filters = audience?.filters ?? reader?.filters ?? []
     return filters.allSatisfy { allows(.subscribe, $0.bytes) } && presenceTopics.allSatisfy { allows(.subscribe, $0.bytes) }
   }
 

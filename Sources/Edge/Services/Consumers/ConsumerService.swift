@@ -123,7 +123,7 @@ final class ConsumerService: EdgeService {
           }
         }
       }, cursors: [edge.reading.makeCursor(for: ReadQuery(filters: parameters.filters, start: parameters.start))])
-    edge.reading.start(reader, on: connection, format: .json)
+    edge.reading.start(reader, on: connection, format: .individual)
   }
 
   func bind(_ consumer: ConsumerBinding, to connection: Connection) {

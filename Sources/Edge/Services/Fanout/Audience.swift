@@ -6,13 +6,9 @@ internal import Reading
 /// The audience has a single stream of rendered messages. A member is a subscriber that keeps up: a socket and a
 /// position in this stream. A member that falls too far behind becomes a `Reader` with its own cursor, and joins again
 /// when it has caught up. Waiters are long-polls; the next turn that brings a message answers them.
-final class Audience {
-  struct Key: Hashable {
-    var format: EventFormat
-    /// Sorted and without duplicates.
-    var filters: [Filter]
-  }
-
+///
+/// Many clients have an audience of their own, so it is small: 120 bytes, without padding.
+final class Audience: Hashable {
   /// 24 bytes, stored contiguously. A flush touches nothing else of a connection that keeps up.
   struct Member {
     var position: UInt64
@@ -36,68 +32,75 @@ final class Audience {
     }
   }
 
-  let key: Key
-  let index: Int
-  private let shardList: ShardList
-  var shards: [ShardID] { shardList.shards }
-  var shardIndices: [Int32] { shardList.indices }
+  /// The subscribers that are not members. Most audiences have none.
+  private final class Others {
+    var waiters: [(connection: SlotKey, position: UInt64)] = []
+    var readers: [SlotKey] = []
+    var parkedReaders: [SlotKey] = []
+    var parkedOffsets: [Offset]?
+    var emptySince: Instant?
+    var hasResponsesDue = false
 
+    var isEmpty: Bool { waiters.isEmpty && readers.isEmpty && parkedReaders.isEmpty }
+  }
+
+  /// Sorted and without duplicates.
+  let filters: [Filter]
+  private let shardList: ShardList
   var members: [Member] = []
-  /// Long-polls, with the position in the stream after which they want messages.
-  var waiters: [(connection: SlotKey, position: UInt64)] = []
-  /// Readers that wait until every filter is live on every shard, or until new messages arrive.
-  var readers: [SlotKey] = []
-  /// Readers that have everything and are served individually. Only a matching message wakes them.
-  var parkedReaders: [SlotKey] = []
-  /// The offsets of the parked readers once a matching message has arrived. Until then they are those of the feeds.
-  var parkedOffsets: [Offset]?
+  private var others: Others?
   var stream = AudienceStream()
 
   /// The last record that was rendered for this audience, so that overlapping filters deliver it once.
   var lastRecord: UInt64 = 0
-  /// Whether the waiters receive their responses at the end of this turn.
-  var hasResponsesDue = false
+  var lastSent: Instant
+  /// The sum of the offsets in the cursor that members received last, and when. A heartbeat contains the cursor only if it has changed.
+  var announcedProgress = UInt64.max
+  var announcedAt: Instant
+
+  /// The lowest position seen since the round began. Everything before it can be freed when the round ends.
+  var roundMinimum = UInt64.max
+  /// The member to visit next. Flushing goes around in a circle; messages that arrive meanwhile are sent from this
+  /// member on.
+  var flushIndex: Int32 = 0
+  /// The number of members to visit until all have been visited since the last message.
+  var passRemaining: Int32 = 0
+
+  private let number: Int32
+  let format: EventFormat
+  var isDirty = false
   /// Whether the audience is in `audiencesWithReaders`.
   var isListedWithReaders = false
   /// Whether the audience is in `audiencesToWake`.
   var isWakeScheduled = false
 
-  var isDirty = false
-  /// The member to visit next. Flushing goes around in a circle; messages that arrive meanwhile are sent from this
-  /// member on.
-  var flushIndex = 0
-  /// The number of members to visit until all have been visited since the last message.
-  var passRemaining = 0
-  /// The lowest position seen since the round began. Everything before it can be freed when the round ends.
-  var roundMinimum = UInt64.max
-
-  /// When the shard's leader accepted the oldest message of this pass.
-  var oldestUnsent: WallTime?
-  var lastSent: Instant
-  /// The sum of the offsets in the cursor that members received last, and when. A heartbeat contains the cursor only if it has changed.
-  var announcedProgress = UInt64.max
-  var announcedAt: Instant
-  /// Since when the audience has no subscribers; nil while it has some.
-  var emptySince: Instant?
-
-  init(key: Key, index: Int, shards: ShardList, now: Instant) {
-    self.key = key
-    self.index = index
+  init(_ format: EventFormat, _ filters: [Filter], index: Int, shards: ShardList, now: Instant) {
+    self.format = format
+    self.filters = filters
+    number = Int32(index)
     shardList = shards
     lastSent = now
     announcedAt = now
-    emptySince = now
   }
 
-  var isEmpty: Bool { members.isEmpty && waiters.isEmpty && readers.isEmpty && parkedReaders.isEmpty }
+  static func == (a: Audience, b: Audience) -> Bool { a.format == b.format && a.filters == b.filters }
+  func hash(into hasher: inout Hasher) { hasher.combine(filters) }
+
+  var index: Int { Int(number) }
+  var shards: [ShardID] { shardList.shards }
+  var shardIndices: [Int32] { shardList.indices }
+  var isEmpty: Bool { members.isEmpty && others?.isEmpty != false }
+
+  // MARK: Members
 
   /// The stream has new bytes: all members must be visited again.
   func startPass() {
-    passRemaining = members.count
+    passRemaining = Int32(members.count)
     if flushIndex >= members.count { flushIndex = 0 }
   }
 
   func join(_ connection: SlotKey, socket: ClientSocket, stalled: Bool) -> Int {
+    if others?.isEmpty == true { others = nil }
     members.append(Member(position: stream.end, connection: connection, socket: socket, isStalled: stalled))
     return members.count - 1
   }
@@ -116,14 +119,60 @@ final class Audience {
     if isDirty { startPass() }
   }
 
-  /// Whether the stream contains messages that the waiter has not received.
-  func hasMessages(for waiter: SlotKey) -> Bool {
-    waiters.contains { $0.connection == waiter && $0.position < stream.end }
-  }
-
   /// Whether the member at `index` is still this connection, is not stalled, and has unsent bytes.
   func hasUnsentBytes(_ index: Int, _ connection: SlotKey, to end: UInt64) -> Bool {
     index < members.count && members[index].connection == connection && !members[index].isStalled && members[index].position < end
+  }
+
+  // MARK: Other subscribers
+
+  private func makeOthers() -> Others {
+    if others == nil { others = Others() }
+    return others.unsafelyUnwrapped
+  }
+
+  /// Long-polls, with the position in the stream after which they want messages.
+  var waiters: [(connection: SlotKey, position: UInt64)] {
+    get { others?.waiters ?? [] }
+    _modify { yield &makeOthers().waiters }
+  }
+
+  /// Whether the waiters receive their responses at the end of this turn.
+  var hasResponsesDue: Bool {
+    get { others?.hasResponsesDue ?? false }
+    _modify { yield &makeOthers().hasResponsesDue }
+  }
+
+  /// Readers that wait until every filter is live on every shard, or until new messages arrive.
+  var readers: [SlotKey] {
+    get { others?.readers ?? [] }
+    _modify { yield &makeOthers().readers }
+  }
+
+  /// Readers that have everything and are served individually. Only a matching message wakes them.
+  var parkedReaders: [SlotKey] {
+    get { others?.parkedReaders ?? [] }
+    _modify { yield &makeOthers().parkedReaders }
+  }
+
+  /// The offsets of the parked readers once a matching message has arrived. Until then they are those of the feeds.
+  var parkedOffsets: [Offset]? {
+    get { others?.parkedOffsets }
+    _modify { yield &makeOthers().parkedOffsets }
+  }
+
+  /// Since when the audience has no subscribers; nil while it has some.
+  var emptySince: Instant? {
+    get { others?.emptySince }
+    _modify { yield &makeOthers().emptySince }
+  }
+
+  var hasWaiters: Bool { others?.waiters.isEmpty == false }
+  var hasParkedReaders: Bool { others?.parkedReaders.isEmpty == false }
+
+  /// Whether the stream contains messages that the waiter has not received.
+  func hasMessages(for waiter: SlotKey) -> Bool {
+    waiters.contains { $0.connection == waiter && $0.position < stream.end }
   }
 
   func remove(waiter: SlotKey) {

@@ -22,6 +22,8 @@ struct AudienceStream {
 
   /// What a stream needs only while it is not empty. The arena passes it on to the next stream, so it is usually in the processor's cache.
   final class Contents {
+    fileprivate var start: UInt64 = 0
+    fileprivate var oldestUnsent: WallTime?
     fileprivate var parts: [Part] = []
     fileprivate var marks: [Mark] = []
     /// The audience's cursor at `start`, in the order of its shards.
@@ -31,21 +33,28 @@ struct AudienceStream {
   /// The memory of a stream that had more messages is freed instead of used again.
   private static let keptMarks = 2048
 
-  private(set) var start: UInt64 = 0
   private(set) var end: UInt64 = 0
   private var contents: Contents?
   private var parts: [Part] { contents?.parts ?? [] }
   private var marks: [Mark] { contents?.marks ?? [] }
 
+  /// When the shard's leader accepted the oldest message that some members have not been sent.
+  var oldestUnsent: WallTime? {
+    get { contents?.oldestUnsent }
+    set { contents?.oldestUnsent = newValue }
+  }
+
+  private var start: UInt64 { contents?.start ?? end }
   var isEmpty: Bool { start == end }
   var byteCount: Int { Int(end - start) }
 
   /// Stores the audience's cursor before the first bytes are appended to an empty stream.
-  mutating func begin(at cursor: [Offset], arena: inout RenderArena) {
+  @inline(__always) mutating func begin(shards count: Int, arena: inout RenderArena, _ offset: (Int) -> Offset) {
     let contents = contents ?? arena.spareContents.popLast() ?? Contents()
     self.contents = contents
     contents.base.clear()
-    for offset in cursor { contents.base.append(offset) }
+    for index in 0..<count { contents.base.append(offset(index)) }
+    (contents.start, contents.oldestUnsent) = (end, nil)
   }
 
   mutating func append(_ piece: RenderArena.Piece, arena: inout RenderArena) {
@@ -121,7 +130,6 @@ struct AudienceStream {
       contents.marks.clear()
       if contents.marks.capacity <= Self.keptMarks, arena.spareContents.count < RenderArena.keptContents { arena.spareContents.append(contents) }
       self.contents = nil
-      start = end
       return
     }
     var keptFrom = 0
@@ -136,6 +144,6 @@ struct AudienceStream {
       passed += 1
     }
     if passed > 0 { contents.marks.removeFirst(passed) }
-    start = position
+    contents.start = position
   }
 }

@@ -26,13 +26,13 @@ extension Fanout {
   private func flush(_ audience: Audience, budget: inout Int, _ outcome: (MemberEvent) -> Void) {
     let end = audience.stream.end
     let bytesBefore = counters.bytes
-    defer { counters.sharedBytes[audience.key.format.transport.rawValue] += counters.bytes - bytesBefore }
+    defer { counters.sharedBytes[self[audience.format].transport.rawValue] += counters.bytes - bytesBefore }
     var gatheredAt = UInt64.max
     var gathered = (count: 0, bytes: 0)
     while audience.passRemaining > 0, budget > 0 {
       if audience.flushIndex >= audience.members.count { endRound(audience) }
-      let index = audience.flushIndex
-      audience.flushIndex = index + 1
+      let index = Int(audience.flushIndex)
+      audience.flushIndex += 1
       audience.passRemaining -= 1
       let member = audience.members[index]
       if member.position == end {
@@ -91,16 +91,16 @@ extension Fanout {
 
   private func finishPass(_ audience: Audience, _ wallTime: WallTime) {
     audience.isDirty = false
-    if let oldest = audience.oldestUnsent {
-      audience.oldestUnsent = nil
-      latencies[Int(audience.key.format.rawValue)].record(
+    if let oldest = audience.stream.oldestUnsent {
+      audience.stream.oldestUnsent = nil
+      latencies[self[audience.format].transport.rawValue].record(
         milliseconds: wallTime.milliseconds - oldest.milliseconds, times: audience.members.count)
     }
     // All members have been visited since the last bytes were appended, so every member that is not stalled has
     // everything.
     var least = audience.stream.end
     for member in audience.members where member.isStalled { least = min(least, member.position) }
-    audience.stream.trim(to: least, arena: &arenas[Int(audience.key.format.rawValue)])
+    audience.stream.trim(to: least, arena: &self[audience.format].arena)
     audience.flushIndex = 0
     audience.roundMinimum = .max
   }
@@ -108,7 +108,7 @@ extension Fanout {
   /// All members have been visited once: everything before the lowest position is freed.
   private func endRound(_ audience: Audience) {
     audience.flushIndex = 0
-    audience.stream.trim(to: min(audience.roundMinimum, audience.stream.end), arena: &arenas[Int(audience.key.format.rawValue)])
+    audience.stream.trim(to: min(audience.roundMinimum, audience.stream.end), arena: &self[audience.format].arena)
     audience.roundMinimum = .max
   }
 

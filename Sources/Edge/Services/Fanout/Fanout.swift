@@ -1,7 +1,6 @@
 internal import Clocks
 internal import Core
 internal import Feeds
-internal import HTTP
 internal import Reading
 
 /// Delivers the messages that shards push to all subscribers on this reactor.
@@ -16,7 +15,6 @@ internal import Reading
 /// allocated. It is confined to its reactor.
 final class Fanout {
   let host: EdgeSockets
-  let edge: EdgeReactorID
   let shardCount: Int
   let limits: FanoutLimits
   let renderer: EventRenderer
@@ -25,19 +23,15 @@ final class Fanout {
   private var clocks: [ShardClock]
   var audiences: [Audience?] = []
   private var vacantAudiences: [Int] = []
-  private var audienceByKey: [Audience.Key: Int] = [:]
+  /// Finds an audience by its format and filters.
+  private var distinctAudiences: Set<Audience> = []
   private var audiencesOfSeveralShards = 0
   private var trie = FilterTrie()
   private var matched: [UInt32] = []
-  /// One arena per format, so that consecutive messages of an audience are adjacent in memory.
-  var arenas: [RenderArena]
-  private var rendered: [RenderedRecord]
+  private let formats: [RenderedMessages]
   private let singleShards: [Audience.ShardList]
-  /// The cursor of the audience that is receiving a message.
-  private var offsets: [Offset] = []
   private var recordNumber: UInt64 = 0
   private var scratch = ByteBuffer(capacity: 4096)
-  private var id = ByteBuffer(capacity: 256)
   let vectors = UnsafeMutableBufferPointer<OutputPart>.allocate(capacity: FanoutLimits.partsPerWrite)
 
   var dirty: [Int] = []
@@ -52,54 +46,44 @@ final class Fanout {
   /// Audiences with readers that have not joined yet.
   private var audiencesWithReaders: [Int] = []
   var counters = FanoutCounters()
-  /// The time from the acceptance of a message by its shard's leader until it was written, by format.
+  /// The time from the acceptance of a message by its shard's leader until it was written, by transport.
   var latencies: [LatencyHistogram]
 
-  /// A record that was rendered in one format. It is valid while the record is being delivered.
-  private struct RenderedRecord {
-    var number: UInt64 = 0
-    var body = RenderArena.Piece(start: UnsafeRawPointer(bitPattern: 1)!, count: 0, chunk: 0)
-    /// The body with the ID for an audience of a single shard in front. Only for formats that contain cursors.
-    var whole: RenderArena.Piece?
-  }
-
-  init(host: EdgeSockets, edge: EdgeReactorID, cluster: ClusterID, shardCount: Int, limits: FanoutLimits) {
+  init(host: EdgeSockets, cluster: ClusterID, shardCount: Int, limits: FanoutLimits) {
     self.host = host
-    self.edge = edge
     self.shardCount = shardCount
     self.limits = limits
     renderer = EventRenderer(cluster: cluster)
     feedClients = FeedClients(shardCount: shardCount, cacheBytes: limits.recentCacheBytes)
     clocks = (0..<shardCount).map { _ in ShardClock(at: .zero) }
     singleShards = (0..<shardCount).map { Audience.ShardList([ShardID($0)], among: shardCount) }
-    arenas = EventFormat.allCases.map { _ in RenderArena() }
-    rendered = EventFormat.allCases.map { _ in RenderedRecord() }
-    latencies = EventFormat.allCases.map { _ in LatencyHistogram() }
+    formats = EventFormat.allCases.map { [renderer] in RenderedMessages($0.makeEncoder(renderer)) }
+    latencies = Transport.allCases.map { _ in LatencyHistogram() }
   }
+
+  subscript(format: EventFormat) -> RenderedMessages { formats[Int(format.rawValue)] }
+
+  var renderings: Int { formats.reduce(0) { $0 + $1.count } }
 
   var feeds: [FeedClient] {
     _read { yield feedClients.feeds }
     _modify { yield &feedClients.feeds }
   }
 
-  deinit {
-    vectors.deallocate()
-    for index in arenas.indices { arenas[index].freeAll() }
-  }
+  deinit { vectors.deallocate() }
 
   // MARK: Audiences
 
-  /// Returns the audience for `key`. If it does not exist, it is created and its filters are registered.
-  func audience(_ key: Audience.Key, now: Instant) -> Audience {
-    if let index = audienceByKey[key], let audience = audiences[index] { return audience }
-    let index = vacantAudiences.popLast() ?? audiences.count
-    let shards = ShardID.shards(of: key.filters, among: shardCount)
+  /// Returns the audience for filters that are sorted and distinct. If it does not exist, it is created and its filters are registered.
+  func audience(_ format: EventFormat, _ filters: [Filter], now: Instant) -> Audience {
+    let index = vacantAudiences.last ?? audiences.count
+    let shards = ShardID.shards(of: filters, among: shardCount)
     let list = shards.count == 1 ? singleShards[shards[0].index] : Audience.ShardList(shards, among: shardCount)
-    let audience = Audience(key: key, index: index, shards: list, now: now)
-    if index == audiences.count { audiences.append(audience) } else { audiences[index] = audience }
-    audienceByKey[key] = index
+    let (isNew, audience) = distinctAudiences.insert(Audience(format, filters, index: index, shards: list, now: now))
+    guard isNew else { return audience }
+    if vacantAudiences.popLast() == nil { audiences.append(audience) } else { audiences[index] = audience }
     if shards.count > 1 { audiencesOfSeveralShards += 1 }
-    for filter in key.filters {
+    for filter in filters {
       trie.insert(filter, UInt32(index))
       forEachShard(of: filter) { feeds[$0].hold(filter) }
     }
@@ -137,12 +121,12 @@ final class Fanout {
   /// Removes an audience without subscribers, and its filters.
   func removeAudience(_ audience: Audience) {
     precondition(audience.isEmpty, "the audience still has subscribers")
-    audience.stream.trim(to: audience.stream.end, arena: &arenas[Int(audience.key.format.rawValue)])
-    for filter in audience.key.filters {
+    audience.stream.trim(to: audience.stream.end, arena: &self[audience.format].arena)
+    for filter in audience.filters {
       trie.remove(filter, UInt32(audience.index))
       forEachShard(of: filter) { feeds[$0].release(filter) }
     }
-    audienceByKey[audience.key] = nil
+    distinctAudiences.remove(audience)
     if audience.shards.count > 1 { audiencesOfSeveralShards -= 1 }
     audiences[audience.index] = nil
     dirty.removeAll { $0 == audience.index }
@@ -192,37 +176,34 @@ final class Fanout {
       guard let audience = audiences[Int(index)], audience.lastRecord != recordNumber else { continue }
       audience.lastRecord = recordNumber
       let shardIndex = Int(audience.shardIndices[shard.index])
-      if !audience.parkedReaders.isEmpty { wakeParkedReaders(audience, shardIndex, before) }
-      if audience.members.isEmpty, audience.waiters.isEmpty { continue }
-      if audience.stream.isEmpty || audience.key.format.carriesCursor {
-        offsets.clear()
-        for shard in audience.shards { offsets.append(feeds[shard.index].upTo) }
-      }
+      if audience.hasParkedReaders { wakeParkedReaders(audience, shardIndex, before) }
+      if audience.members.isEmpty, !audience.hasWaiters { continue }
+      let (rendered, shards) = (self[audience.format], audience.shards)
       if audience.stream.isEmpty {
-        let current = exchange(&offsets[shardIndex], with: before)
-        audience.stream.begin(at: offsets, arena: &arenas[Int(audience.key.format.rawValue)])
-        offsets[shardIndex] = current
+        audience.stream.begin(shards: shards.count, arena: &rendered.arena) { $0 == shardIndex ? before : feeds[shards[$0].index].upTo }
       }
-      append(record, shard, to: audience, wallTime)
+      rendered.append(
+        record, shard, number: recordNumber, at: wallTime,
+        cursor: { renderer.cursor(shards: shards.count) { Position(shards[$0], feeds[shards[$0].index].upTo) } }, to: audience)
       audience.stream.mark(shard: shardIndex, offset: record.offset)
-      if !audience.waiters.isEmpty, !audience.hasResponsesDue {
+      if audience.hasWaiters, !audience.hasResponsesDue {
         audience.hasResponsesDue = true
         audiencesToAnswer.append(audience.index)
       }
-      counters.deliveries[Int(audience.key.format.rawValue)] += audience.members.count
-      counters.payloadBytes[audience.key.format.transport.rawValue] += record.payload.count * audience.members.count
-      if audience.oldestUnsent == nil { audience.oldestUnsent = record.time }
+      counters.deliveries[rendered.transport.rawValue] += audience.members.count
+      counters.payloadBytes[rendered.transport.rawValue] += record.payload.count * audience.members.count
+      if audience.stream.oldestUnsent == nil { audience.stream.oldestUnsent = record.time }
       audience.lastSent = now
-      if audience.key.format.carriesCursor { recordAnnouncedCursor(of: audience, now: now) }
+      if rendered.carriesCursor { recordAnnouncedCursor(of: audience, now: now) }
       markDirty(audience)
-      if let closed, audience.key.format.endsWithTopics, audience.key.filters.contains(closed) { audiencesToRecheck.append(audience) }
+      if let closed, rendered.encoder.endsWithTopics, audience.filters.contains(closed) { audiencesToRecheck.append(audience) }
     }
   }
 
   /// The topic is closed, but its last message cannot be delivered, because it has expired.
   func recheckMembers(of topic: Filter) {
     for case let audience? in audiences
-    where !audience.members.isEmpty && audience.key.format.endsWithTopics && audience.key.filters.contains(topic) {
+    where !audience.members.isEmpty && self[audience.format].encoder.endsWithTopics && audience.filters.contains(topic) {
       audiencesToRecheck.append(audience)
     }
   }
@@ -253,63 +234,18 @@ final class Fanout {
     }
   }
 
-  private func append(_ record: RecordView, _ shard: ShardID, to audience: Audience, _ wallTime: WallTime) {
-    let format = audience.key.format
-    let slot = Int(format.rawValue)
-    if rendered[slot].number != recordNumber {
-      rendered[slot] = RenderedRecord(number: recordNumber, body: rendered[slot].body, whole: nil)
-    } else if !format.carriesCursor {
-      audience.stream.append(rendered[slot].body, arena: &arenas[slot])
-      return
-    } else if audience.shards.count == 1, let whole = rendered[slot].whole {
-      audience.stream.append(whole, arena: &arenas[slot])
-      return
-    } else if audience.shards.count > 1 {
-      // The ID differs for each audience; the rest is shared. Both are in one chunk, so the chunk size differs as well.
-      id.removeAll()
-      renderer.appendID(audience.shards, offsets, into: &id)
-      scratch.removeAll()
-      if format.isChunked {
-        HTTPChunkEncoder.chunkStart(count: id.count + rendered[slot].body.count - HTTPChunkEncoder.chunkEnd.utf8CodeUnitCount, into: &scratch)
-      }
-      scratch.append(id.bytes)
-      let head = scratch.withUnsafeBytes { arenas[slot].store($0) }
-      audience.stream.append(head, arena: &arenas[slot])
-      audience.stream.append(rendered[slot].body, arena: &arenas[slot])
-      return
-    }
-    scratch.removeAll()
-    if format.carriesCursor { renderer.appendID(audience.shards, offsets, into: &scratch) }
-    var own = scratch.count
-    renderer.appendBody(record, shard, as: format, wall: wallTime, into: &scratch)
-    if format.isChunked {
-      let line = HTTPChunkEncoder.chunk(from: 0, in: &scratch)
-      // Without a cursor the whole chunk is identical for all audiences.
-      if format.carriesCursor { own += line }
-    }
-    counters.renderings += 1
-    let whole = scratch.withUnsafeBytes { arenas[slot].store($0) }
-    rendered[slot].body = RenderArena.Piece(start: whole.start + own, count: whole.count - own, chunk: whole.chunk)
-    rendered[slot].whole = audience.shards.count == 1 ? whole : nil
-    audience.stream.append(whole, arena: &arenas[slot])
-  }
-
   /// Appends a heartbeat to the audience's stream.
   func appendHeartbeat(to audience: Audience, now: Instant) {
-    let cursor = cursor(of: audience)
-    if audience.stream.isEmpty { audience.stream.begin(at: cursor, arena: &arenas[Int(audience.key.format.rawValue)]) }
-    let isDue = !audience.key.format.carriesCursor || now - audience.announcedAt >= limits.cursorRefresh
-    let moved = isDue && progress(of: audience) != audience.announcedProgress
+    let (rendered, cursor) = (self[audience.format], cursor(of: audience))
+    if audience.stream.isEmpty { audience.stream.begin(shards: cursor.count, arena: &rendered.arena) { cursor[$0] } }
+    let isDue = !rendered.carriesCursor || now - audience.announcedAt >= limits.cursorRefresh
+    let hasMoved = isDue && progress(of: audience) != audience.announcedProgress
     scratch.removeAll()
-    renderer.appendHeartbeat(audience.key.format, shards: audience.shards, offsets: cursor, moved: moved, into: &scratch)
-    if audience.key.format.isChunked { HTTPChunkEncoder.chunk(from: 0, in: &scratch) }
-    if moved { recordAnnouncedCursor(of: audience, now: now) }
-    let slot = Int(audience.key.format.rawValue)
-    let piece = scratch.withUnsafeBytes { arenas[slot].store($0) }
-    audience.stream.append(piece, arena: &arenas[slot])
+    rendered.encoder.appendHeartbeat(hasMoved ? zip(audience.shards, cursor).map { Position($0, $1) } : nil, into: &scratch)
+    if hasMoved { recordAnnouncedCursor(of: audience, now: now) }
+    audience.stream.append(scratch.withUnsafeBytes { rendered.arena.store($0) }, arena: &rendered.arena)
     audience.stream.mark(shard: -1, offset: .zero)
     audience.lastSent = now
     markDirty(audience)
   }
-
 }

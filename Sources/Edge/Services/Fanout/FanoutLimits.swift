@@ -22,9 +22,8 @@ public struct FanoutLimits: Sendable {
 }
 
 struct FanoutCounters {
-  /// Messages appended to streams, multiplied by the number of members, by format.
-  var deliveries = [Int](repeating: 0, count: EventFormat.allCases.count)
-  var renderings = 0
+  /// Messages appended to streams, multiplied by the number of members, by transport.
+  var deliveries = [Int](repeating: 0, count: Transport.allCases.count)
   var writes = 0
   var bytes = 0
   /// The part of `bytes` that several clients share, and the payloads in it, by transport.

@@ -132,7 +132,6 @@ final class PresenceService: EdgeService {
   // MARK: Messages of the shards
 
   func receive(_ reply: PresenceReply) {
-    guard reply.ticket.owner == .presence else { return edge.http.handle(reply) }
     guard let settled = registry.receive(reply.shard, { $0.announcer.handleReply(reply, at: now) }) else { return }
     for (topic, id) in settled.entered { confirmMember(PresenceMemberKey(topic: topic, id: id)) }
     for rejection in settled.rejected { rejectMember(rejection) }

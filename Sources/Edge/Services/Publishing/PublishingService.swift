@@ -1,12 +1,9 @@
 internal import Core
 internal import Feeds
-internal import HTTP
 internal import JSON
-internal import Security
 
-/// Collects the messages that clients publish in one turn, one batch for each shard, and returns the results to them.
-final class PublishingService: EdgeService {
-  unowned(unsafe) let edge: EdgeReactor
+/// Collects the messages that clients publish in one turn, one batch for each shard.
+final class PublishingService {
   /// Creates the keys of messages that have none.
   private var edgeKey: EdgeKey
   /// The messages of this turn, by shard.
@@ -21,37 +18,23 @@ final class PublishingService: EdgeService {
   /// The connection whose input is being processed, and when the input arrived.
   var receiving: (connection: SlotKey, at: Instant)?
 
-  init(_ edge: EdgeReactor, keySource: UInt64) {
-    self.edge = edge
-    edgeKey = EdgeKey(edge: keySource, for: edge.settings.retriesPublishes ? .retryAndOrder : .order)
-    batches = [PublishBatch?](repeating: nil, count: edge.settings.shardCount)
+  init(shardCount: Int, key: EdgeKey) {
+    edgeKey = key
+    batches = [PublishBatch?](repeating: nil, count: shardCount)
     lastSizes = batches.map { _ in (0, 0) }
   }
 
   /// Sends the messages of this turn.
-  func flush() {
+  func flush(_ send: (ShardID, PublishBatch) -> Void) {
     guard hasMessages else { return }
     hasMessages = false
     for index in batches.indices {
       if let batch = batches[index] {
         batches[index] = nil
         lastSizes[index] = (min(batch.records.count, Self.largestReservation), batch.entries.count)
-        ask(ShardID(index), .publish(batch, from: id))
+        send(ShardID(index), batch)
       }
     }
-  }
-
-  /// Publishes a message of a client. The client's protocol receives the result in `publishFinished`, with the returned number.
-  func publish(_ event: EventDraft, for connection: Connection) -> UInt32 {
-    let number = edge.requestNumbers.next()
-    enqueue(event, edge.ticket(number, of: connection))
-    return number
-  }
-
-  /// Returns why the client may not publish this message, or nil.
-  func refusal(of event: EventDraft, _ connection: Connection) -> Problem? {
-    if event.topic.hasPrefix("$") { return Problem(.forbidden, "Topics that begin with '$' are reserved for the system. Publish to another topic.") }
-    return connection.access.permissions.allows(.publish, event.topic) ? nil : connection.accessProblem("You may not publish to this topic.")
   }
 
   /// Adds an event that was received as JSON to its shard's batch.
@@ -143,28 +126,8 @@ final class PublishingService: EdgeService {
     return batch
   }
 
-  /// Passes the results of a shard to the publishers.
-  func handle(_ results: [PublishResult], of shard: ShardID) {
-    let edge = edge
-    for result in results { handle(result, of: shard, edge) }
-  }
-
-  @inline(__always) private func handle(_ result: PublishResult, of shard: ShardID, _ edge: EdgeReactor) {
-    if lastPublish?.ticket == result.ticket { lastPublish = nil }
-    switch result.outcome {
-    case .accepted: edge.counters.published += 1
-    case .duplicate: break
-    case .refused: edge.counters.publishErrors += 1
-    }
-    if result.ticket.owner == .sessions { return edge.mqtt.sessions.willPublished(result) }
-    guard let connection = edge.connection(of: result.ticket) else { return }
-    connection.client.publishFinished(result.ticket.number, shard, result.outcome, connection)
-  }
-
-  func isText(_ span: RawSpan, _ range: Range<Int>) -> Bool {
-    span.withUnsafeBytes { UTF8Validator.isValid(UnsafeRawBufferPointer(rebasing: $0[range])) }
-  }
-
+  /// The shard has answered, so the publisher's next message cannot overtake this one.
+  func finish(_ ticket: Ticket) { if lastPublish?.ticket == ticket { lastPublish = nil } }
 }
 
 extension RecordFlags {

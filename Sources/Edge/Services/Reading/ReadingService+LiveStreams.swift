@@ -12,7 +12,7 @@ extension ReadingService {
     audience.remove(reader: connection.key)
     connection.reader = nil
     connection.audience = audience
-    if audience.members.isEmpty, audience.key.format.carriesCursor { fanout.recordAnnouncedCursor(of: audience, now: now) }
+    if audience.members.isEmpty, fanout[audience.format].carriesCursor { fanout.recordAnnouncedCursor(of: audience, now: now) }
     let isHeld = !connection.output.isEmpty
     connection.memberIndex = audience.join(connection.key, socket: connection.socket, stalled: isHeld)
     if let consumer = reader.consumer { edge.consumers.bind(consumer, to: connection) }
@@ -35,11 +35,10 @@ extension ReadingService {
     audience.members[index].isStalled = true
     let position = audience.members[index].position
     let end = audience.stream.messageEnd(at: position)
-    let slot = Int(audience.key.format.rawValue)
     if end > position {
       audience.stream.forEachPiece(in: position..<end) { piece in
-        fanout.arenas[slot].retain(piece.chunk)
-        connection.output.sharedSegments.append(OutputQueue.SharedSegment(piece, of: slot))
+        fanout[audience.format].arena.retain(piece.chunk)
+        connection.output.sharedSegments.append(OutputQueue.SharedSegment(piece, of: audience.format))
       }
       audience.members[index].position = end
     }
@@ -83,16 +82,16 @@ extension ReadingService {
     } else {
       let shardCursors = audience.shards.indices.map { index in
         let shard = audience.shards[index]
-        return Reader.ShardCursor(shard: shard, filters: audience.key.filters.matching(shard, among: settings.shardCount), offset: cursor[index])
+        return Reader.ShardCursor(shard: shard, filters: audience.filters.matching(shard, among: settings.shardCount), offset: cursor[index])
       }
-      cursors = [Reader.SubscriptionCursor(filters: audience.key.filters, subscriptionID: "", shardCursors: shardCursors)]
+      cursors = [Reader.SubscriptionCursor(filters: audience.filters, subscriptionID: "", shardCursors: shardCursors)]
     }
     for index in cursors.indices { cursors[index].isAnnounced = true }
-    let reader = Reader(goal: .subscribe(audience.key.format), cursors: cursors)
+    let reader = Reader(goal: .subscribe(audience.format), cursors: cursors)
     reader.hasAnnouncedStart = true
     leaveAudience(connection)
     reader.consumer = edge.consumers.unbind(from: connection)
-    start(reader, on: connection, format: audience.key.format)
+    start(reader, on: connection, format: audience.format)
   }
 
   /// Returns the cursors of a connection, advanced to what it has received from its audience's stream.
@@ -114,14 +113,14 @@ extension ReadingService {
     for case let audience? in fanout.audiences {
       if audience.isEmpty {
         if let since = audience.emptySince {
-          if now - since >= settings.audienceLinger || fanout.areClosed(audience.key.filters) { fanout.removeAudience(audience) }
+          if now - since >= settings.audienceLinger || fanout.areClosed(audience.filters) { fanout.removeAudience(audience) }
         } else {
           audience.emptySince = now
         }
         continue
       }
-      audience.emptySince = nil
-      if !audience.members.isEmpty, audience.key.format.hasHeartbeats, now - audience.lastSent >= settings.heartbeat {
+      if audience.emptySince != nil { audience.emptySince = nil }
+      if !audience.members.isEmpty, now - audience.lastSent >= settings.heartbeat, fanout[audience.format].encoder.hasHeartbeats {
         fanout.appendHeartbeat(to: audience, now: now)
       }
     }
@@ -137,7 +136,7 @@ extension LogReader.SubscriptionCursor {
     var cursor = self
     cursor.shardCursors = []
     // Equal filters share their memory.
-    if filters == audience.key.filters { cursor.filters = audience.key.filters }
+    if filters == audience.filters { cursor.filters = audience.filters }
     return cursor
   }
 

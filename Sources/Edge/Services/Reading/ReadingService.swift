@@ -53,10 +53,10 @@ extension ReadingService {
   /// Attaches the reader to the connection and starts it.
   func start(_ reader: Reader, on connection: Connection, format: EventFormat) {
     connection.reader = reader
-    let filters = Set(reader.filters).sorted { $0.description < $1.description }
+    let filters = Set(reader.filters).sorted { $0.bytes.precedes($1.bytes) }
     switch reader.goal {
     case .subscribe, .poll(_, waits: true):
-      let audience = fanout.audience(Audience.Key(format: format, filters: filters), now: now)
+      let audience = fanout.audience(format, filters, now: now)
       audience.emptySince = nil
       fanout.addReader(to: audience, connection.key)
       reader.isInReaderList = true

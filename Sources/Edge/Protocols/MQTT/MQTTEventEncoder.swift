@@ -2,27 +2,39 @@ internal import Core
 internal import MQTT
 internal import WebSocket
 
-/// Renders messages as MQTT PUBLISH packets.
-extension EventRenderer {
-  /// The topic on which MQTT clients are notified of gaps.
-  static let gapTopic: StaticString = "$tidings/gap"
+/// Encodes messages as MQTT PUBLISH packets with QoS 0.
+final class MQTTEventEncoder: EventEncoder {
+  let transport = Transport.mqtt
+  /// Clients are told that a topic is closed, but their subscriptions remain.
+  let endsWithTopics = false
+  private let version: MQTTVersion
+  /// Whether each packet is in a WebSocket message.
+  private let isFramed: Bool
+  private var properties = ByteBuffer()
+  private var packet = ByteBuffer()
 
-  /// Appends a complete PUBLISH packet with QoS 0.
+  init(_ version: MQTTVersion, isFramed: Bool = false) {
+    self.version = version
+    self.isFramed = isFramed
+  }
+
+  func appendMessage(_ record: RecordView, _ shard: ShardID, at time: WallTime, isCurrent: Bool, into buffer: inout ByteBuffer) {
+    if isFramed {
+      packet.removeAll()
+      appendPacket(record, wall: time, into: &packet)
+      packet.withUnsafeBytes { WebSocketEncoder.append(.binary, $0, into: &buffer) }
+    } else {
+      appendPacket(record, wall: time, into: &buffer)
+    }
+  }
+
   @discardableResult
-  func appendMQTT(
-    _ record: RecordView, _ version: MQTTVersion, wall: WallTime, position: Bytes? = nil, into buffer: inout ByteBuffer
-  ) -> MQTTPublishRendering {
+  func appendPacket(_ record: RecordView, wall: WallTime, position: Bytes? = nil, into buffer: inout ByteBuffer) -> MQTTPublishRendering {
     properties.removeAll()
     if version == .v5 { appendProperties(record, wall, position) }
     return properties.withUnsafeBytes { properties in
       MQTTPublishRendering.append(version, topic: record.topic.bytes, properties: properties.bytes, payload: record.payload.bytes, into: &buffer)
     }
-  }
-
-  func appendFramedMQTT(_ record: RecordView, _ version: MQTTVersion, wall: WallTime, into buffer: inout ByteBuffer) {
-    packet.removeAll()
-    appendMQTT(record, version, wall: wall, into: &packet)
-    packet.withUnsafeBytes { WebSocketEncoder.append(.binary, $0, into: &buffer) }
   }
 
   /// Appends the publisher's properties, and those that have their own fields in a record.
@@ -34,7 +46,7 @@ extension EventRenderer {
       own.messageExpiry = UInt32(clamping: max(0, (left + 999) / 1000))
     }
     if record.flags.contains(.clear), MQTTRecordProperties.isForeign(record) {
-      own.appendUserProperty(Bytes(static: MQTTRecordProperties.typeName), Bytes(static: Self.clearedType))
+      own.appendUserProperty(Bytes(static: MQTTRecordProperties.typeName), Bytes(static: EventType.cleared))
     } else if !record.type.isEmpty {
       own.appendUserProperty(Bytes(static: MQTTRecordProperties.typeName), Bytes(copying: record.type.bytes))
     }

@@ -1,0 +1,48 @@
+internal import Core
+
+/// The messages of one format, each rendered once for all audiences of an event loop.
+final class RenderedMessages {
+  let encoder: any EventEncoder
+  // The encoder's answers, which each message needs.
+  let transport: Transport
+  let carriesCursor: Bool
+  /// Each format has its own, so that consecutive messages of an audience are adjacent in memory.
+  var arena = RenderArena()
+  private(set) var count = 0
+
+  private var head = ByteBuffer()
+  private var body = ByteBuffer()
+  /// The message that is being delivered. `whole` includes the head for audiences of a single shard.
+  private var last: (number: UInt64, body: RenderArena.Piece, whole: RenderArena.Piece?)?
+
+  init(_ encoder: any EventEncoder) {
+    self.encoder = encoder
+    transport = encoder.transport
+    carriesCursor = encoder.carriesCursor
+  }
+
+  deinit { arena.freeAll() }
+
+  /// Appends a message to the stream of an audience. `number` is the same for all audiences that receive it.
+  @inline(__always) func append(
+    _ record: RecordView, _ shard: ShardID, number: UInt64, at time: WallTime, cursor: () -> UnsafeRawBufferPointer, to audience: Audience
+  ) {
+    let hasOwnHead = carriesCursor && audience.shards.count > 1
+    let known = last?.number == number ? last : nil
+    if !hasOwnHead, let whole = known?.whole { return audience.stream.append(whole, arena: &arena) }
+    if known == nil {
+      count += 1
+      body.removeAll()
+      encoder.appendMessage(record, shard, at: time, isCurrent: false, into: &body)
+    }
+    head.removeAll()
+    if carriesCursor { encoder.appendHead(cursor: cursor(), before: body.count, into: &head) }
+    if let known {
+      audience.stream.append(head.withUnsafeBytes { arena.store($0) }, arena: &arena)
+      return audience.stream.append(known.body, arena: &arena)
+    }
+    let whole = head.withUnsafeBytes { head in body.withUnsafeBytes { arena.store(head, $0) } }
+    last = (number, RenderArena.Piece(start: whole.start + head.count, count: body.count, chunk: whole.chunk), hasOwnHead ? nil : whole)
+    audience.stream.append(whole, arena: &arena)
+  }
+}

@@ -1,0 +1,18 @@
+internal import Core
+internal import HTTP
+internal import Security
+
+extension Connection {
+  /// Publishes a message of the client. The client's protocol receives the result in `publishFinished`, with the returned number.
+  func publish(_ event: EventDraft) -> UInt32 {
+    let number = edge.requestNumbers.next()
+    edge.publishing.enqueue(event, edge.ticket(number, of: self))
+    return number
+  }
+
+  /// Returns why the client may not publish this message, or nil.
+  func refusal(of event: EventDraft) -> Problem? {
+    if event.topic.hasPrefix("$") { return Problem(.forbidden, "Topics that begin with '$' are reserved for the system. Publish to another topic.") }
+    return access.permissions.allows(.publish, event.topic) ? nil : accessProblem("You may not publish to this topic.")
+  }
+}

@@ -1,0 +1,69 @@
+import Core
+import Testing
+
+@testable import Edge
+@testable import Feeds
+
+@Suite("Publishing, without an edge")
+struct PublishingServiceTests {
+  private let service = PublishingService(shardCount: 4, key: EdgeKey(edge: 7))
+
+  private func topic(in shard: Int) -> String {
+    (0...).lazy.map { "t\($0)" }.first { Bytes($0).withUnsafeBytes { Topic.shard(of: $0, among: 4) }.index == shard }!
+  }
+
+  private func ticket(_ number: UInt32) -> Ticket { Ticket(.connection(0), number) }
+
+  private func publish(_ number: UInt32, in shard: Int, from client: UInt32 = 0, at time: Instant = .zero, key: String = "") {
+    service.receiving = (SlotKey(index: client, generation: 0), time)
+    service.enqueue(EventDraft(topic: topic(in: shard), key: key, payload: Bytes("\(number)")), ticket(number))
+  }
+
+  /// What `read` finds in each record that is sent, by shard.
+  private func flush<Value>(_ read: (RecordView) -> Value) -> [Int: [Value]] {
+    var sent: [Int: [Value]] = [:]
+    service.flush { shard, batch in
+      #expect(sent[shard.index] == nil, "one batch for each shard")
+      batch.records.withUnsafeBytes { records in
+        #expect(RecordSequence(trusting: records).map(\.length) == batch.entries.map(\.length))
+        sent[shard.index] = RecordSequence(trusting: records).map(read)
+      }
+    }
+    return sent
+  }
+
+  @Test("The messages of a turn are sent once, in order, as one batch for each shard")
+  func batches() {
+    for number in 0..<5 { publish(UInt32(number), in: number % 2 * 3) }
+    #expect(service.hasMessages)
+    #expect(flush { Bytes(copying: $0.payload).text } == [0: ["0", "2", "4"], 3: ["1", "3"]])
+    #expect(!service.hasMessages)
+    #expect(flush(\.length).isEmpty)
+  }
+
+  @Test("A message keeps its publisher's key, and all others get distinct keys for retries")
+  func keys() {
+    for key in ["", "mine", ""] { publish(1, in: 0, key: key) }
+    #expect(flush { EdgeKey.parts(ofRetryKey: $0.key).map { "\($0.number)" } ?? Bytes(copying: $0.key).text } == [0: ["1", "mine", "2"]])
+  }
+
+  @Test(
+    "A message waits for the previous one only if it could overtake it",
+    arguments: ["could overtake", "same shard", "other publisher", "acknowledged", "much later"])
+  func order(_ situation: String) {
+    publish(1, in: 0)
+    #expect(flush { PublishOrder($0).followsOtherShard } == [0: [false]])
+    if situation == "acknowledged" { service.finish(ticket(1)) }
+    let shard = situation == "same shard" ? 0 : 1
+    publish(2, in: shard, from: situation == "other publisher" ? 1 : 0, at: .zero + .seconds(situation == "much later" ? 1 : 0))
+    #expect(flush { PublishOrder($0).followsOtherShard } == [shard: [situation == "could overtake"]])
+  }
+
+  @Test("A payload counts as text or JSON only if it is")
+  func payloads() {
+    for payload in [Bytes("{}"), Bytes("{"), Bytes([0xff])] {
+      service.enqueue(EventDraft(topic: topic(in: 0), payload: payload, isJSON: true), .none)
+    }
+    #expect(flush(\.flags) == [0: [[.text, .json], .text, []]])
+  }
+}
