@@ -71,10 +71,7 @@ extension LogReader {
     let end = merge.forEach { shard, record in
       guard !client.isFull, let index = readable.first(where: { cursors[0].shardCursors[$0].shard == shard }) else { return false }
       let aligned = aligned(index)
-      // Recent pushes also contain messages for other subscribers.
-      let topic = record.topic
-      let isWanted = cursors[0].shardCursors[index].filters.contains { $0.matches(topic) }
-      if isWanted, !record.isExpired(at: client.time(of: record, shard)), !deliver(record, aligned, client) { return false }
+      if isWanted(record, shard, cursors[0].shardCursors[index].filters, client), !deliver(record, aligned, client) { return false }
       move(aligned, to: record.offset)
       return true
     }

@@ -289,10 +289,7 @@ open class LogReader {
         isAtEnd = false
         return false
       }
-      let topic = record.topic
-      if filters.contains(where: { $0.matches(topic) }), !record.isSilent, !feeds[aligned.shard].isDeleted(record),
-        !record.isExpired(at: client.time(of: record, aligned.shard))
-      {
+      if isWanted(record, aligned.shard, filters, client) {
         guard deliver(record, aligned, client) else {
           isAtEnd = false
           return false
@@ -303,6 +300,12 @@ open class LogReader {
     }
     if isAtEnd, offset(of: aligned) < end { move(aligned, to: end) }
     return isAtEnd
+  }
+
+  /// Recent pushes also contain messages for other subscribers, and records that nobody may see.
+  final func isWanted(_ record: RecordView, _ shard: ShardID, _ filters: [Filter], _ client: any ReaderClient) -> Bool {
+    filters.contains { $0.matches(record.topic) } && !record.isSilent && !client.feeds[shard].isDeleted(record)
+      && !record.isExpired(at: client.time(of: record, shard))
   }
 
   /// Returns false, and writes nothing, if the client accepts no more now.

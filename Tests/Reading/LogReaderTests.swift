@@ -54,6 +54,17 @@ struct LogReaderTests {
     #expect(world.delivered == published)
   }
 
+  @Test("A client that resumes in several shards does not receive a deleted topic from the recent messages")
+  func deletedTopic() throws {
+    let world = ReadingWorld(shards: 2)
+    let reader = try reader(world, ["#"], from: .cursor(Cursor(cluster: world.cluster, positions: [])), shards: 2)
+    let deleted = world.publish("deleted", in: 0)
+    let kept = [world.publish("a", in: 0), world.publish("b", in: 1)]
+    Bytes("deleted").withUnsafeBytes { world.feeds.feeds[0].deleteMessages(of: $0, upTo: deleted.offset) }
+    #expect(world.run(reader))
+    #expect(world.delivered == kept)
+  }
+
   @Test("Deleted messages are reported before later ones are delivered")
   func gap() throws {
     let world = ReadingWorld(shards: 1, cacheBytes: 0)
