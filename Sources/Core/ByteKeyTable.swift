@@ -5,14 +5,12 @@
 /// first removal. A removal moves the last entry to the index of the removed one, so the order stays deterministic.
 public struct ByteKeyTable<Value> {
   @usableFromInline struct Entry {
-    @usableFromInline var hash: UInt64
     @usableFromInline var scope: UInt32
     @usableFromInline var length: UInt32
     @usableFromInline var start: Int
     @usableFromInline var value: Value
 
-    @usableFromInline init(hash: UInt64, scope: UInt32, length: UInt32, start: Int, value: Value) {
-      self.hash = hash
+    @usableFromInline init(scope: UInt32, length: UInt32, start: Int, value: Value) {
       self.scope = scope
       self.length = length
       self.start = start
@@ -58,16 +56,15 @@ public struct ByteKeyTable<Value> {
     while true {
       let candidate = slots[slotIndex]
       if candidate.isEmpty { return nil }
-      if candidate.hash == low, isEntry(candidate.number - 1, key, scope: scope, hash: hash) { return slotIndex }
+      if candidate.hash == low, isEntry(candidate.number - 1, key, scope: scope) { return slotIndex }
       slotIndex = (slotIndex + 1) & mask
     }
   }
 
-  @inlinable func isEntry(_ index: Int, _ key: UnsafeRawBufferPointer, scope: UInt32, hash: UInt64) -> Bool {
+  @inlinable func isEntry(_ index: Int, _ key: UnsafeRawBufferPointer, scope: UInt32) -> Bool {
     entries.withUnsafeBufferPointer { entries in
       // Compare the fields one by one: a copy of the whole entry would retain the objects that its value refers to.
-      entries[index].hash == hash && entries[index].scope == scope && Int(entries[index].length) == key.count
-        && matches(entries[index].start, key)
+      entries[index].scope == scope && Int(entries[index].length) == key.count && matches(entries[index].start, key)
     }
   }
 
@@ -108,14 +105,12 @@ public struct ByteKeyTable<Value> {
     if (entries.count + 1) * 4 > slots.count * 3 { rehash(slotCount: Swift.max(16, slots.count * 2)) }
     let start = keys.count
     keys.append(contentsOf: key.assumingMemoryBound(to: UInt8.self))
-    entries.append(Entry(hash: hash, scope: scope, length: UInt32(key.count), start: start, value: value()))
-    addSlot(entries.count)
+    entries.append(Entry(scope: scope, length: UInt32(key.count), start: start, value: value()))
+    addSlot(Slot(hash: hash, number: entries.count))
     return (entries.count - 1, true)
   }
 
-  @usableFromInline mutating func addSlot(_ number: Int) { addSlot(Slot(hash: entries[number - 1].hash, number: number)) }
-
-  private mutating func addSlot(_ settling: Slot) {
+  @usableFromInline mutating func addSlot(_ settling: Slot) {
     let mask = slots.count - 1
     var slotIndex = Int(truncatingIfNeeded: settling.hash) & mask
     while !slots[slotIndex].isEmpty { slotIndex = (slotIndex + 1) & mask }
@@ -141,10 +136,11 @@ public struct ByteKeyTable<Value> {
     let last = entries.count - 1
     if index != last {
       let moved = entries[last]
+      let hash = withKey(at: last) { Self.hash($0, moved.scope) }
       let mask = slots.count - 1
-      var movedIndex = Int(truncatingIfNeeded: moved.hash) & mask
+      var movedIndex = Int(truncatingIfNeeded: hash) & mask
       while slots[movedIndex].number != last + 1 { movedIndex = (movedIndex + 1) & mask }
-      slots[movedIndex] = Slot(hash: moved.hash, number: index + 1)
+      slots[movedIndex] = Slot(hash: hash, number: index + 1)
       entries[index] = moved
     }
     entries.removeLast()

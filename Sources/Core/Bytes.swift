@@ -94,10 +94,10 @@ extension Bytes: Equatable, Hashable {
 
   static func adopting(_ base: UnsafeMutableRawPointer?) -> ByteStorage { unsafeDowncast(create(minimumCapacity: 0) { _ in base }, to: self) }
 
-  /// Needs only one allocation.
-  static func copying(_ bytes: UnsafeRawBufferPointer) -> ByteStorage {
-    let storage = unsafeDowncast(create(minimumCapacity: bytes.count) { _ in nil }, to: self)
-    UnsafeMutableRawBufferPointer(start: storage.ownMemory, count: bytes.count).copyMemory(from: bytes)
+  /// Needs only one allocation. The caller fills the first `offset` bytes.
+  static func copying(_ bytes: UnsafeRawBufferPointer, after offset: Int = 0) -> ByteStorage {
+    let storage = unsafeDowncast(create(minimumCapacity: offset + bytes.count) { _ in nil }, to: self)
+    UnsafeMutableRawBufferPointer(start: storage.ownMemory + offset, count: bytes.count).copyMemory(from: bytes)
     storage.header = storage.ownMemory
     return storage
   }

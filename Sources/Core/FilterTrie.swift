@@ -15,11 +15,13 @@ public struct FilterTrie {
 
   /// The values of a filter without wildcards. Most have one, which needs no memory of its own.
   private struct Values {
-    var others: [UInt32] = []
     var first: UInt32
+    var hasOthers = false
   }
 
   private var exactFilters = ByteKeyTable<Values>()
+  /// The further values of those filters.
+  private var otherValues = ByteKeyTable<[UInt32]>()
   private var nodes: [Node] = [Node()]
   private var freeNodes: [UInt32] = []
   private var children = ByteKeyTable<UInt32>()
@@ -32,8 +34,9 @@ public struct FilterTrie {
     filter.bytes.withUnsafeBytes { bytes in
       if !filter.hasWildcard {
         let (index, isNew) = exactFilters.insert(bytes, default: Values(first: value))
-        if !isNew { exactFilters[at: index].others.append(value) }
-        return
+        if isNew { return }
+        exactFilters[at: index].hasOthers = true
+        return otherValues[at: otherValues.insert(bytes, default: []).index].append(value)
       }
       wildcardCount += 1
       var node: UInt32 = 0
@@ -75,22 +78,27 @@ public struct FilterTrie {
 
   private mutating func remove(_ value: UInt32, fromExact filter: UnsafeRawBufferPointer) -> Bool {
     guard let index = exactFilters.index(of: filter) else { return false }
-    if let at = exactFilters[at: index].others.firstIndex(of: value) {
-      exactFilters[at: index].others.remove(at: at)
-      return true
+    let isFirst = exactFilters[at: index].first == value
+    guard let others = otherValues.index(of: filter) else { return isFirst && exactFilters.remove(filter) != nil }
+    if let at = otherValues[at: others].firstIndex(of: value) {
+      otherValues[at: others].remove(at: at)
+    } else {
+      guard isFirst else { return false }
+      exactFilters[at: index].first = otherValues[at: others].removeLast()
     }
-    guard exactFilters[at: index].first == value else { return false }
-    if let other = exactFilters[at: index].others.popLast() { exactFilters[at: index].first = other } else { exactFilters.remove(filter) }
+    if otherValues[at: others].isEmpty {
+      otherValues.remove(filter)
+      exactFilters[at: index].hasOthers = false
+    }
     return true
   }
 
   /// Removes `value` from every filter. O(filters).
   public mutating func removeAll(_ value: UInt32) {
     for index in stride(from: exactFilters.count - 1, through: 0, by: -1) {
-      exactFilters[at: index].others.removeAll { $0 == value }
-      guard exactFilters[at: index].first == value else { continue }
+      guard exactFilters[at: index].first == value || exactFilters[at: index].hasOthers else { continue }
       let key = exactFilters.withKey(at: index) { Array($0) }
-      key.withUnsafeBytes { _ = remove(value, fromExact: $0) }
+      key.withUnsafeBytes { while remove(value, fromExact: $0) {} }
     }
     for node in nodes.indices {
       let before = nodes[node].values.count + nodes[node].multiLevelValues.count
@@ -112,7 +120,7 @@ public struct FilterTrie {
   public mutating func match(_ topic: UnsafeRawBufferPointer, into found: inout [UInt32]) {
     if let index = exactFilters.index(of: topic) {
       found.append(exactFilters[at: index].first)
-      if !exactFilters[at: index].others.isEmpty { found += exactFilters[at: index].others }
+      if exactFilters[at: index].hasOthers, let others = otherValues[topic] { found += others }
     }
     if wildcardCount > 0 { matchWildcards(topic, into: &found) }
   }

@@ -72,8 +72,10 @@ public struct Topic: Hashable, Sendable, CustomStringConvertible {
 
 /// A subscription filter: a topic name in which `+` matches one level, and `#` at the end matches all remaining levels.
 public struct Filter: Hashable, Sendable, CustomStringConvertible {
-  public let bytes: Bytes
-  public let hasWildcard: Bool
+  @usableFromInline let text: CompactBytes
+
+  @inlinable public var bytes: Bytes { text.bytes }
+  @inlinable public var hasWildcard: Bool { text.flag }
 
   public init(_ text: String) throws(TopicError) {
     self = try Filter(Bytes(text))
@@ -81,15 +83,11 @@ public struct Filter: Hashable, Sendable, CustomStringConvertible {
 
   public init(_ bytes: Bytes) throws(TopicError) {
     if let error = bytes.withUnsafeBytes(Filter.validationError) { throw error }
-    self.bytes = bytes
-    hasWildcard = bytes.withUnsafeBytes { $0.contains { $0 == UInt8(ascii: "+") || $0 == UInt8(ascii: "#") } }
+    text = CompactBytes(bytes, flag: bytes.withUnsafeBytes { $0.contains { $0 == UInt8(ascii: "+") || $0 == UInt8(ascii: "#") } })
   }
 
   /// The filter that matches only this topic.
-  public init(_ topic: Topic) {
-    bytes = topic.bytes
-    hasWildcard = false
-  }
+  public init(_ topic: Topic) { text = CompactBytes(topic.bytes) }
 
   public var description: String { bytes.text }
 
@@ -113,7 +111,7 @@ public struct Filter: Hashable, Sendable, CustomStringConvertible {
 
   /// Returns whether the filter matches `topic`. O(length), no allocation.
   public func matches(_ topic: UnsafeRawBufferPointer) -> Bool {
-    bytes.withUnsafeBytes { filter in Filter.matches(filter, topic) }
+    bytes.withUnsafeBytes { filter in hasWildcard ? Filter.matches(filter, topic) : filter.isEqual(to: topic) }
   }
 
   static func matches(_ filter: UnsafeRawBufferPointer, _ topic: UnsafeRawBufferPointer) -> Bool {

@@ -30,7 +30,7 @@ extension FeedClient {
 
   /// Whether filters were live before the interruption, so that the feed must continue at `upTo`.
   func canResume(at liveFrom: Offset) -> Bool {
-    liveFrom >= upTo && filterStates.values.contains { $0.resumesFrom != nil }
+    wasInterrupted && liveFrom >= upTo && filterStates.values.contains { $0.resumesFrom != nil }
   }
 
   mutating func beginCatchUp(_ filters: [Filter], liveFrom: Offset) {
@@ -97,7 +97,7 @@ extension FeedClient {
     guard let missed = catchUp else { return }
     cache.restart(at: missed.target)
     upTo = missed.target
-    for filter in filterStates.keys { filterStates[filter]!.resumesFrom = nil }
+    for filter in filterStates.keys { filterStates[filter]!.abandonResuming() }
   }
 
   /// Ends the catch-up and returns the held pushes, or nil while earlier messages are missing. All filters are live afterwards.
@@ -106,8 +106,8 @@ extension FeedClient {
     catchUp = nil
     for (filter, liveFrom) in done.pendingFilters where filterStates[filter] != nil && filterStates[filter]!.liveFrom == nil {
       // The reads included only the filters that were live before. A new filter is live from here.
-      filterStates[filter]!.liveFrom = filterStates[filter]!.resumesFrom ?? max(liveFrom, upTo)
-      filterStates[filter]!.resumesFrom = nil
+      let start = filterStates[filter]!.resumesFrom ?? max(liveFrom, upTo)
+      filterStates[filter]!.becomeLive(from: start)
       liveFilterCount += 1
     }
     return done.heldPushes.compactMap { push in

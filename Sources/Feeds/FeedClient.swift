@@ -14,12 +14,23 @@ public import Core
 /// still in the cache.
 public struct FeedClient {
   struct FilterState {
+    private enum Phase { case requested, live, interrupted }
+
+    private var offset: Offset
     /// The number of subscribers.
-    var holders: Int
+    var holders: Int32 = 1
+    private var phase: Phase
+
+    init(liveFrom: Offset?) { (offset, phase) = (liveFrom ?? .zero, liveFrom == nil ? .requested : .live) }
+
     /// The shard pushes all matching messages after this offset. Nil until the shard has confirmed the filter.
-    var liveFrom: Offset?
+    var liveFrom: Offset? { phase == .live ? offset : nil }
     /// The value of `liveFrom` before the interruption. Everything after it and up to `upTo` was pushed.
-    var resumesFrom: Offset?
+    var resumesFrom: Offset? { phase == .interrupted ? offset : nil }
+
+    mutating func becomeLive(from start: Offset) { (offset, phase) = (start, .live) }
+    mutating func interrupt() { if phase == .live { phase = .interrupted } }
+    mutating func abandonResuming() { if phase == .interrupted { phase = .requested } }
   }
 
   public let shard: ShardID
@@ -39,6 +50,8 @@ public struct FeedClient {
   var pendingChanges: [(ticket: Ticket, filters: [Filter])] = []
   private var lastRequest: UInt32 = 0
   var catchUp: FeedCatchUp?
+  /// Whether some filters may wait to continue after an interruption.
+  var wasInterrupted = false
   /// Whether the next change opens the feed again. The shard then discards the edge's earlier filters.
   private var restarts = false
 
@@ -61,11 +74,11 @@ public struct FeedClient {
     if let index = removals.firstIndex(where: { $0.filter == filter }) {
       // The shard still has the filter. If it were added twice, one removal would not be enough.
       let liveFrom = removals.remove(at: index).liveFrom
-      filterStates[filter] = FilterState(holders: 1, liveFrom: liveFrom)
+      filterStates[filter] = FilterState(liveFrom: liveFrom)
       if liveFrom != nil { liveFilterCount += 1 }
       return
     }
-    filterStates[filter] = FilterState(holders: 1, liveFrom: nil)
+    filterStates[filter] = FilterState(liveFrom: nil)
     additions.append(filter)
   }
 
@@ -127,17 +140,18 @@ public struct FeedClient {
       beginCatchUp(filters, liveFrom: reply.liveFrom)
       return false
     }
+    wasInterrupted = false
     // No filter was live, so the shard has pushed nothing before `liveFrom`. The cache starts there.
     if liveFilterCount == 0 {
       cache.restart(at: reply.liveFrom)
       // This is lower than before only if the shard has lost data.
       upTo = reply.liveFrom
-      for filter in filterStates.keys { filterStates[filter]!.resumesFrom = nil }
+      for filter in filterStates.keys { filterStates[filter]!.abandonResuming() }
     }
     for filter in filters where filterStates[filter] != nil && filterStates[filter]!.liveFrom == nil {
       // A filter that was released and held again in the meantime waits for the reply to its own, later change.
       if additions.contains(filter) || pendingChanges.contains(where: { $0.filters.contains(filter) }) { continue }
-      filterStates[filter]!.liveFrom = reply.liveFrom
+      filterStates[filter]!.becomeLive(from: reply.liveFrom)
       liveFilterCount += 1
     }
     if upTo < reply.liveFrom { upTo = reply.liveFrom }
@@ -199,13 +213,11 @@ public struct FeedClient {
     pendingChanges.removeAll()
     removals.removeAll()
     restarts = true
+    wasInterrupted = true
     liveFilterCount = 0
     catchUp = nil
     let held = filterStates.keys.sorted { $0.description < $1.description }
-    for filter in held {
-      if let live = filterStates[filter]!.liveFrom { filterStates[filter]!.resumesFrom = live }
-      filterStates[filter]!.liveFrom = nil
-    }
+    for filter in held { filterStates[filter]!.interrupt() }
     additions = held
   }
 }

@@ -28,8 +28,8 @@ struct EntryCache {
   }
 
   /// Removes the oldest durable chunks while the cache exceeds its limit.
-  mutating func evict(durable: Offset) {
-    while byteCount > limit, let oldest = chunks.first, oldest.last <= durable {
+  mutating func evict(durable: Offset, downTo bytes: Int? = nil) {
+    while byteCount > bytes ?? limit, let oldest = chunks.first, oldest.last <= durable {
       byteCount -= chunks.removeFirst().bytes.count
     }
   }

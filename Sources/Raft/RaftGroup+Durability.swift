@@ -19,6 +19,11 @@ extension RaftGroup {
     }
   }
 
+  /// Reports that the entries up to `offset` can be read from the disk. A leader without followers then does not keep them in memory.
+  public mutating func readable(upTo offset: Offset) {
+    if role == .leader, followers.isEmpty { entryCache.evict(durable: offset, downTo: 0) }
+  }
+
   /// Reports that the term and vote are durable.
   public mutating func hardStateSaved(_ state: HardState, at now: Instant, into output: inout RaftOutput) {
     clock = now

@@ -29,6 +29,14 @@ struct RecentTail {
     shrink(durable: durable)
   }
 
+  /// Adds a durable entry that is not a message, such as the session of a client. Subscribers only need to know that they can skip it.
+  mutating func skip(_ offset: Offset, durable: Offset) {
+    guard let newest = batches.last, newest.bytes.isEmpty, newest.last.next == offset else {
+      return append(Bytes(), first: offset, last: offset, cost: 0, durable: durable)
+    }
+    batches[batches.count - 1].last = offset
+  }
+
   mutating func shrink(durable: Offset) {
     while bytes > limit, let oldest = batches.first, oldest.last <= durable {
       bytes -= batches.removeFirst().cost
@@ -36,9 +44,14 @@ struct RecentTail {
   }
 
   /// The batch that contains `offset`. O(log batches).
-  func batch(holding offset: Offset) -> Bytes? {
+  func batch(holding offset: Offset) -> Bytes? { find(offset).flatMap { $0.bytes.isEmpty ? nil : $0.bytes } }
+
+  /// The last of the skipped entries to which `offset` belongs.
+  func lastSkipped(from offset: Offset) -> Offset? { find(offset).flatMap { $0.bytes.isEmpty ? $0.last : nil } }
+
+  private func find(_ offset: Offset) -> Batch? {
     guard let oldest = batches.first, oldest.first <= offset else { return nil }
     let batch = batches[batches.lowerBound { $0.first <= offset } - 1]
-    return batch.last >= offset ? batch.bytes : nil
+    return batch.last >= offset ? batch : nil
   }
 }

@@ -29,6 +29,10 @@ extension ShardReplica {
         scan.examine(batch, upTo: committed, state.streams, wall: wall)
         continue
       }
+      if let last = tail.lastSkipped(from: scan.position.next) {
+        scan.position = last
+        continue
+      }
       if scan.isNearlyFull { return .done }
       // A small page usually needs only a small part of the log. If it does not, few messages match, and larger parts follow.
       let size = scan.examined == 0 ? min(settings.readChunkBytes, 2 * scan.maximumBytes) : settings.readChunkBytes

@@ -43,7 +43,12 @@ extension ShardReplica {
     let count = committed.value - before.value
     counters.committed += count
     snapshots.note(bytes: appended.bytes.count, entries: Int(count))
-    tail.append(appended.bytes, first: appended.first, last: appended.last, cost: appended.cost, durable: log.durable)
+    let isOneCommand = appended.first == appended.last && !outcomes.isEmpty
+    if isOneCommand, appended.last <= log.durable {
+      tail.skip(appended.last, durable: log.durable)
+    } else {
+      tail.append(appended.bytes, first: appended.first, last: appended.last, cost: appended.cost, durable: log.durable)
+    }
     return true
   }
 

@@ -233,6 +233,7 @@ public struct ShardReplica: ~Copyable {
       switch output.disk.facts.removeFirst() {
       case .durable(let offset):
         if repair == nil { group.persisted(upTo: offset, generation: group.generation, at: clock, into: &consensus) }
+        group.readable(upTo: offset)
         tail.shrink(durable: offset)
       case .full: output.facts.append(.full)
       case .spaceAvailable: output.facts.append(.spaceAvailable)

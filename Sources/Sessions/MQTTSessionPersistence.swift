@@ -23,7 +23,7 @@ public final class MQTTSessionPersistence {
   }
 
   /// Output and messages that wait for a save.
-  private struct Held: UsuallyUnused {
+  struct Held: UsuallyUnused {
     var bytes: [UInt8] = []
     var publishes: [HeldPublish] = []
     /// How much of each waits for the save in progress.
@@ -33,7 +33,7 @@ public final class MQTTSessionPersistence {
     var isUnused: Bool { bytes.isEmpty && publishes.isEmpty }
   }
 
-  public let client: Bytes
+  let client: CompactBytes
   /// A random number for this connection's opening of the session.
   public let nonce: UInt64
   /// 0 until the shard has replied.
@@ -60,33 +60,15 @@ public final class MQTTSessionPersistence {
   public var hasUnsavedProgress = false
   /// The session is in the registry's list of deferred saves.
   var isQueued = false
-  public var savedAt = Instant.zero
-  private var lastSave: UInt64 = 0
-  /// The numbers that the last save gave to the filters. The cursors refer to their subscriptions by these numbers.
-  public private(set) var filterNumbers: [Bytes: Int] = [:]
-  @OnDemand private var held: Held
+  var details: MQTTSessionDetails?
 
-  /// The numbers of the QoS 2 messages that the client has not released, by packet identifier.
-  public var numbers: [UInt16: UInt64] = [:]
-  public var lastNumber: UInt64 = 0
-  /// Those that an earlier connection may have published. They may be stored even if the shard refuses them now.
-  var possiblyPublished: Set<UInt16> = []
-
-  /// Messages of an earlier connection that must be sent first, in this order. The client may have received some of them.
-  public var redeliveries: [MQTTRedelivery] = []
-  public var redeliveryRequest: UInt32?
-  /// Gap notices that the client may not have received, each with the first delivery after it.
-  var pendingGaps: [(gap: MQTTSessionProgress.Gap, behind: UInt64?)] = []
-  /// QoS 0 messages up to this time may already have been delivered.
-  public var possibleDuplicatesUntil = WallTime(milliseconds: 0)
-
-  public init(client: Bytes, shard: ShardID, nonce: UInt64) {
+  public init(client: CompactBytes, shard: ShardID, nonce: UInt64) {
     self.client = client
     self.shard = shard
     self.nonce = nonce
   }
 
-  public var claim: SessionClaim { SessionClaim(client: client, epoch: epoch) }
+  public var claim: SessionClaim { SessionClaim(client: client.bytes, epoch: epoch) }
 
   public func setSavedFilters(_ filters: [Bytes]) {
     hasUnsavedSubscriptions = false
@@ -117,8 +99,8 @@ public final class MQTTSessionPersistence {
   }
 
   public func nextSaveNumber() -> UInt64 {
-    lastSave += 1
-    return lastSave
+    makeDetails().lastSave += 1
+    return makeDetails().lastSave
   }
 
   /// Ends the save in progress. Appends the output that can be sent now, and returns the messages that can be published now: everything that was

@@ -10,7 +10,7 @@ import Testing
   /// The channel of a connected client, and the stored state of its session.
   private final class Fixture {
     var channel: MQTTChannel
-    let persistence = MQTTSessionPersistence(client: Bytes("c"), shard: ShardID(0), nonce: 7)
+    let persistence = MQTTSessionPersistence(client: CompactBytes(Bytes("c")), shard: ShardID(0), nonce: 7)
     let version: MQTTVersion
 
     init(_ version: MQTTVersion = .v5) {

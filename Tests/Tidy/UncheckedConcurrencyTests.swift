@@ -7,6 +7,7 @@ struct UncheckedConcurrencyTests {
   static let allowedFiles: [String: String] = [
     "Sources/Core/ByteBuffer.swift": "the memory has one owner, the value itself, which cannot be copied",
     "Sources/Core/Bytes.swift": "nothing writes to the memory once it is shared",
+    "Sources/Core/CompactBytes.swift": "nothing writes to the memory once it is shared",
     "Sources/Reactor/Mailbox.swift": "the messages are protected by the mutex, the flag is atomic, and the event descriptor never changes",
     "Sources/Reactor/ReactorThread.swift": "one thread creates the value and passes it to exactly one other thread",
     "Sources/Feeds/ShardRequest.swift": "a batch is passed on, never shared",

@@ -91,6 +91,7 @@ protocol ClientProtocol: AnyObject {
   func readFailed(_ error: ShardError, _ reader: Reader, _ connection: Connection)
   /// The client now receives the live stream of its subscriptions.
   func joinedStream(_ reader: Reader, _ connection: Connection)
+  func leftStream(_ connection: Connection)
   /// The live stream was interrupted, so messages may be missing in it.
   func streamInterrupted(_ connection: Connection)
 
@@ -159,6 +160,7 @@ extension ClientProtocol {
   func responseFilled(_ reader: Reader, _ connection: Connection) {}
   func readFailed(_ error: ShardError, _ reader: Reader, _ connection: Connection) { connection.edge.closeWhenSent(connection) }
   func joinedStream(_ reader: Reader, _ connection: Connection) {}
+  func leftStream(_ connection: Connection) {}
   func streamInterrupted(_ connection: Connection) {}
 
   func signedIn(_ result: SignInResult, _ connection: Connection) {}

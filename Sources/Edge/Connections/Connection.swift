@@ -10,16 +10,10 @@ internal import Reading
 final class Connection {
   let key: SlotKey
   let socket: ClientSocket
-  /// Whether the client connected through the loopback interface.
-  let isFromLoopback: Bool
-  /// The part of the budget that this connection uses. A connection from the reserve may send one health check and
-  /// nothing else.
-  var budgetPool = ConnectionBudget.Pool.regular
+  private var memberNumber: Int32 = 0
   unowned(unsafe) let edge: EdgeReactor
   /// The protocol that the client speaks. It can change, for example to a WebSocket.
   var client: any ClientProtocol
-  /// Received bytes that cannot be decoded yet.
-  var input = ByteBuffer()
   var output = OutputQueue()
 
   /// Who the client is, and what it may do. `AccessService.apply` counts the connection for its user.
@@ -29,21 +23,26 @@ final class Connection {
 
   /// The audience that the connection is a member of.
   var audience: Audience?
-  var memberIndex = 0
+  var memberIndex: Int {
+    get { Int(memberNumber) }
+    set { memberNumber = Int32(newValue) }
+  }
   /// Reads for the client until the client can join its audience.
   var reader: Reader?
 
-  /// The durable consumer whose cursor this connection advances.
-  @OnDemand var consumer: ConsumerBinding?
-  /// The consumer request that the client waits for.
-  var pendingConsumerRequest: PendingConsumerRequest?
-  /// The topics that the client has entered or watches; nil for most connections.
-  var presence: ConnectionPresence?
+  var extras: ConnectionExtras?
+  var lastActive: Instant
+  /// How many requests the event loop had sent to the shards before this connection.
+  let earlierRequests: UInt64
+  var timer: TimerID?
 
+  /// Whether the client connected through the loopback interface.
+  let isFromLoopback: Bool
+  /// The part of the budget that this connection uses. A connection from the reserve may send one health check and
+  /// nothing else.
+  var budgetPool = ConnectionBudget.Pool.regular
   /// The socket accepted less than it was given. The poller reports when it is writable again.
   var isBlocked = false
-  /// Whether the connection is in `blockedConnections`.
-  var isProgressWatched = false
   /// Whether the access service waits for the end of the client's credentials.
   var isExpiryWatched = false
   /// Whether the connection is written to at the end of this turn.
@@ -59,14 +58,6 @@ final class Connection {
   /// The peer has closed its sending side. Its last bytes may still be in the socket.
   var peerHasShutDown = false
 
-  var timer: TimerID?
-  var lastActive: Instant
-  /// When the client last read something, and how many sent bytes it had not yet received at the last check.
-  var lastProgress: Instant
-  var unacknowledgedBytes = 0
-  /// How many requests the event loop had sent to the shards before this connection.
-  let earlierRequests: UInt64
-
   init(_ edge: EdgeReactor, key: SlotKey, socket: ClientSocket, client: any ClientProtocol, now: Instant, isFromLoopback: Bool) {
     self.edge = edge
     self.key = key
@@ -75,7 +66,6 @@ final class Connection {
     access = edge.access.everybody
     earlierRequests = edge.requestNumbers.last
     lastActive = now
-    lastProgress = now
     self.isFromLoopback = isFromLoopback
   }
 }

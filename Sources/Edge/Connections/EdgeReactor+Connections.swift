@@ -72,7 +72,7 @@ extension EdgeReactor {
   /// Resumes reading after the protocol has paused it.
   func resumeReading(_ connection: Connection) {
     guard !connection.isClosed, !connection.isInputPaused else { return }
-    if connection.input.count > 0 { receive(UnsafeMutableRawBufferPointer(start: nil, count: 0), on: connection) }
+    if connection.undecodedBytes > 0 { receive(UnsafeMutableRawBufferPointer(start: nil, count: 0), on: connection) }
     if connection.mayReadMore, !connection.isClosed, !connection.isInputPaused {
       connection.mayReadMore = false
       connectionsToRead.append(connection.key)
@@ -82,20 +82,20 @@ extension EdgeReactor {
 
   /// Passes the remaining and the new input to `consume`, which returns how many bytes it consumed. The rest is kept.
   func consumeInput(_ bytes: UnsafeMutableRawBufferPointer, of connection: Connection, _ consume: (UnsafeMutableRawBufferPointer) -> Int) {
-    if connection.input.isEmpty {
+    if connection.undecodedBytes == 0 {
       let consumed = consume(bytes)
       guard connection.acceptsInput else { return }
-      if consumed < bytes.count { connection.input.append(UnsafeRawBufferPointer(rebasing: bytes[consumed...])) }
+      if consumed < bytes.count { connection.changeExtras { $0.input.append(UnsafeRawBufferPointer(rebasing: bytes[consumed...])) } }
     } else {
       // The input is removed while it is processed, because a handler may close the connection or change its protocol.
       var input = ByteBuffer()
-      swap(&input, &connection.input)
+      connection.changeExtras { swap(&input, &$0.input) }
       input.append(UnsafeRawBufferPointer(bytes))
       let consumed = input.withUnsafeMutableBytes { consume($0) }
       guard connection.acceptsInput else { return }
       if consumed < input.count {
         input.removeFirst(consumed)
-        swap(&input, &connection.input)
+        connection.changeExtras { swap(&input, &$0.input) }
       }
     }
   }

@@ -8,10 +8,8 @@ extension EdgeReactor {
   /// The socket is full. The poller reports when it is writable again.
   func markBlocked(_ connection: Connection) {
     connection.isBlocked = true
-    connection.lastProgress = now
-    guard !connection.isProgressWatched else { return }
-    connection.isProgressWatched = true
-    blockedConnections.append(connection.key)
+    if connection.progress == nil { blockedConnections.append(connection.key) }
+    connection.progress = (now, connection.progress?.unacknowledgedBytes ?? 0)
   }
 
   /// Runs once a second.
@@ -21,15 +19,14 @@ extension EdgeReactor {
     blockedConnections.removeAll(keepingCapacity: true)
     for key in watched {
       guard let connection = connections[key] else { continue }
-      guard connection.isBlocked else {
-        connection.isProgressWatched = false
+      guard connection.isBlocked, let progress = connection.progress else {
+        connection.progress = nil
         continue
       }
       let unacknowledgedBytes = host.unacknowledgedBytes(of: connection.socket)
-      if unacknowledgedBytes != connection.unacknowledgedBytes {
-        connection.unacknowledgedBytes = unacknowledgedBytes
-        connection.lastProgress = now
-      } else if now - connection.lastProgress >= settings.writeTimeout {
+      if unacknowledgedBytes != progress.unacknowledgedBytes {
+        connection.progress = (now, unacknowledgedBytes)
+      } else if now - progress.at >= settings.writeTimeout {
         counters.writeTimeouts += 1
         connection.discardsOutput = true
         close(connection)
@@ -41,6 +38,6 @@ extension EdgeReactor {
 
   /// Whether a client that is being disconnected still receives its queued output.
   func isMakingProgress(_ connection: Connection) -> Bool {
-    !connection.output.isEmpty && now - connection.lastProgress < settings.closeTimeout
+    !connection.output.isEmpty && connection.progress.map { now - $0.at < settings.closeTimeout } ?? false
   }
 }

@@ -3,7 +3,7 @@ public import Core
 extension MQTTChannel {
   mutating func handle(_ connect: MQTTConnect, into output: inout MQTTChannelOutput) {
     // From here on, responses must not exceed the client's maximum packet size.
-    clientMaximumPacketSize = connect.properties.maximumPacketSize.map { Int($0) } ?? Int.max
+    clientPacketLimit = connect.properties.maximumPacketSize ?? .max
     sendsReasons = connect.properties.requestProblemInformation ?? true
     if let (reason, text) = problem(connect) {
       return refuse(reason, Bytes(sentence: text), serverReference: nil, into: &output)

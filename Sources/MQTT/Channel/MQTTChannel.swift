@@ -38,7 +38,8 @@ public struct MQTTChannel: ~Copyable {
 
   // Values from CONNECT.
   var will = Will.none
-  var clientMaximumPacketSize = Int.max
+  var clientPacketLimit = UInt32.max
+  var clientMaximumPacketSize: Int { Int(clientPacketLimit) }
   /// The number of seconds without a packet after which the client counts as disconnected, or 0 for no limit.
   var keepAlive: UInt16 = 0
   /// How many QoS 1 and 2 messages to the client can be unacknowledged.

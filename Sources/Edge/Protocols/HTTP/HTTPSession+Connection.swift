@@ -42,7 +42,7 @@ extension HTTPSession: ClientProtocol {
 
   func inputHandled(_ connection: Connection) {
     bodyPublisher?.flush(connection)
-    if connection.input.isEmpty, bodyStarted == nil {
+    if connection.undecodedBytes == 0, bodyStarted == nil {
       unfinishedSince = nil
     } else if !isInputPaused(connection), connection.budgetPool == .regular {
       startRequestTimer(connection)
@@ -60,8 +60,10 @@ extension HTTPSession: ClientProtocol {
 
   /// Whether the input ended within a request. A single empty line after a request is allowed.
   private func isRequestTruncated(_ connection: Connection) -> Bool {
-    let count = connection.input.count
-    if bodyStarted == nil, count > 0, count <= 2, connection.input.withUnsafeBytes({ $0[0] == UInt8(ascii: "\r") }) { return false }
+    let count = connection.undecodedBytes
+    if bodyStarted == nil, count > 0, count <= 2, let extras = connection.extras, extras.input.withUnsafeBytes({ $0[0] == UInt8(ascii: "\r") }) {
+      return false
+    }
     return decoder.isInsideMessage(pending: count)
   }
 
@@ -97,7 +99,7 @@ extension HTTPSession: ClientProtocol {
 
   /// Whether the connection is between two requests.
   func isIdle(_ connection: Connection) -> Bool {
-    pendingResponses.isEmpty && connection.output.isEmpty && !decoder.isInsideMessage(pending: connection.input.count)
+    pendingResponses.isEmpty && connection.output.isEmpty && !decoder.isInsideMessage(pending: connection.undecodedBytes)
   }
 
   var keepsOutputMemory: Bool { true }
@@ -123,7 +125,7 @@ extension HTTPSession: ClientProtocol {
       let rest = TimeSpan(nanoseconds: BodyPublisher.longestPause.nanoseconds - (edge.host.instant - connection.lastActive).nanoseconds)
       return publisher.hasEnded || rest > .zero ? edge.setTimer(connection, after: max(.seconds(1), rest)) : edge.close(connection)
     }
-    let isUnfinished = (bodyStarted != nil || !connection.input.isEmpty) && !isInputPaused(connection)
+    let isUnfinished = (bodyStarted != nil || connection.undecodedBytes > 0) && !isInputPaused(connection)
     if isUnfinished {
       let since = bodyStarted ?? unfinishedSince ?? edge.host.instant
       let hasStopped = edge.host.instant - connection.lastActive >= edge.settings.bodyPauseTimeout

@@ -213,7 +213,7 @@ extension HTTPSession {
     discardAnsweredTopics()
     isLongPolling = false
     // A draining node closes connections that have no pending requests.
-    if closes || (pendingResponses.isEmpty && edge.isDraining && deferredRequest == nil && connection.input.isEmpty) {
+    if closes || (pendingResponses.isEmpty && edge.isDraining && deferredRequest == nil && connection.undecodedBytes == 0) {
       edge.closeWhenSent(connection)
       return
     }
@@ -241,7 +241,7 @@ extension HTTPSession {
       isPaused = false
     }
     // Input that is already buffered is decoded after the responses have been written.
-    if inputHasEnded, pendingResponses.isEmpty, connection.input.isEmpty { connection.closesWhenSent = true }
+    if inputHasEnded, pendingResponses.isEmpty, connection.undecodedBytes == 0 { connection.closesWhenSent = true }
   }
 
   /// Sends JSON that no cache may store.

@@ -22,7 +22,7 @@ extension HTTPSession {
     startingStream = nil
     EventStreamProtocol.begin(stream.format, stream.options, connection)
     edge.clearTimer(connection)
-    connection.input.removeAll(keepingCapacity: false)
+    connection.changeExtras { $0.input.removeAll(keepingCapacity: false) }
     edge.presence.apply(stream.presence, connection)
     return connection.client
   }

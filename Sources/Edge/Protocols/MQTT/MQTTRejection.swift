@@ -29,9 +29,9 @@ public struct MQTTRejection: Sendable {
 
 extension MQTTSession {
   func reportDropped(_ reason: MQTTReasonCode, _ text: Bytes?) {
-    let count = (dropped?.count ?? 0) + 1
-    if let next = dropped?.nextReportAt, edge.host.instant < next { return dropped = (count, next) }
-    dropped = (0, edge.host.instant + MQTTRejection.reportInterval)
+    let count = (pending.dropped?.count ?? 0) + 1
+    if let next = pending.dropped?.nextReportAt, edge.host.instant < next { return pending.dropped = (count, next) }
+    pending.dropped = (0, edge.host.instant + MQTTRejection.reportInterval)
     edge.nodeServices.report(MQTTRejection(.messages(count), of: clientIdentifier, reason, text))
   }
 }

@@ -23,9 +23,9 @@ extension MQTTSession: ClientProtocol {
   }
 
   func receive(_ input: UnsafeMutableRawBufferPointer, from connection: Connection) -> Int {
-    edge.mqtt.traffic.bytesReceived += input.count - unconsumedBytes
+    edge.mqtt.traffic.bytesReceived += input.count - Int(unconsumedBytes)
     let consumed = framing == nil ? processInput(UnsafeRawBufferPointer(input).bytes, connection) : decodeFrames(input, connection)
-    unconsumedBytes = input.count - consumed
+    unconsumedBytes = UInt32(input.count - consumed)
     return consumed
   }
 
@@ -43,7 +43,7 @@ extension MQTTSession: ClientProtocol {
   func connectionEnded(_ connection: Connection) {
     if isCounted { _ = edge.host.changeClientCount(.mqttClients, by: -1) }
     isCounted = false
-    if edge.mqtt.sessions.clients[sessionName] == connection.key { edge.mqtt.sessions.clients[sessionName] = nil }
+    if let sessionName, edge.mqtt.sessions.clients[sessionName] == connection.key { edge.mqtt.sessions.clients[sessionName] = nil }
     channel.connectionLost(at: edge.host.instant, into: &edge.mqtt.output)
     let last = edge.mqtt.output.actions
     edge.mqtt.output.removeAll()
@@ -184,8 +184,8 @@ extension MQTTSession {
     case .resend(let token, _, _): persistence?.redeliveries.append(MQTTRedelivery(token: token, wasSent: true))
     case .dropped(let reason, let text): reportDropped(reason, text)
     case .refusedConnect(let client, let reason, let text): edge.nodeServices.report(MQTTRejection(.connect, of: client, reason, text))
-    // The will is sent to the shard when the session is closed.
-    case .will: isWillDue = true
+    // The will is sent to the shard when the session is closed. The client may have lost the permission since it has connected.
+    case .will(let will, _): isWillDue = connection.allows(.publish, will.topic)
     case .close: closeMQTT(connection)
     }
   }

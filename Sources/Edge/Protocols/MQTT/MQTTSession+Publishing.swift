@@ -157,7 +157,8 @@ extension MQTTSession {
 
   @inline(__always) private func awaitResult(_ ticket: MQTTTicket, packetIdentifier: UInt16, _ connection: Connection) -> PublishEntry {
     let sequence = edge.requestNumbers.next()
-    pendingPublishes.append(PendingPublish(sequence: sequence, ticket: ticket, packetIdentifier: packetIdentifier))
+    if publishes == nil { publishes = Publishes() }
+    publishes?.pending.append(PendingPublish(sequence: sequence, ticket: ticket, packetIdentifier: packetIdentifier))
     return PublishEntry(ticket: edge.ticket(sequence, of: connection), length: 0)
   }
 
@@ -216,8 +217,8 @@ extension MQTTSession {
 
   /// Handles the result of one of the client's publishes.
   func publishFinished(_ number: UInt32, _ shard: ShardID, _ outcome: PublishResult.Outcome, _ connection: Connection) {
-    guard let index = pendingPublishes.index(ofRequest: number, { $0.sequence }) else { return }
-    let pending = pendingPublishes.remove(at: index)
+    guard let publishes, let index = publishes.pending.index(ofRequest: number, { $0.sequence }) else { return }
+    let pending = publishes.pending.remove(at: index)
     if pending.packetIdentifier != 0, case .refused(let refusal) = outcome, let persistence = self.persistence {
       guard persistence.forgetNumber(pending.packetIdentifier, refused: refusal, in: channel.version) else {
         return withChannel(connection) {

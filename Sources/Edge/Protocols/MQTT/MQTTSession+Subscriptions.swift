@@ -142,9 +142,10 @@ extension MQTTSession {
 
   /// Stops reading, and returns the cursors of all subscriptions.
   func pauseSubscriptions(_ connection: Connection) -> [Reader.SubscriptionCursor] {
-    cursors = currentCursors(connection)
+    var cursors = currentCursors(connection)
     // With another subscription, a page could contain messages that belong to both.
     for index in cursors.indices { cursors[index].dropPages() }
+    self.cursors = cursors
     if connection.audience != nil {
       edge.reading.leaveAudience(connection)
     } else if let reader = connection.reader {
@@ -220,6 +221,11 @@ extension MQTTSession {
 
   func joinedStream(_ reader: Reader, _ connection: Connection) {
     cursors = [Reader.SubscriptionCursor(merging: reader.cursors).reduced(for: connection.audience)]
+    // Equal filters share their memory.
+    let filters = Set(connection.audience?.filters ?? [])
+    for index in subscriptions.indices {
+      if let equal = filters.firstIndex(of: subscriptions[index].filter) { subscriptions[index].filter = filters[equal] }
+    }
   }
 
   func readFailed(_ error: ShardError, _ reader: Reader, _ connection: Connection) { retryRead(connection, error) }

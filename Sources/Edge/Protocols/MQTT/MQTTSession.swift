@@ -9,13 +9,30 @@ internal import Reading
 final class MQTTSession {
   struct Subscription {
     var filter: Filter
-    var options: MQTTSubscription
     /// The subscription identifier; nil if there is none.
-    var identifier: UInt32?
+    let identifier: UInt32?
+    let qos: MQTTQoS
+    let noLocal: Bool
+    let retainAsPublished: Bool
+    private let retainHandling: MQTTRetainHandling
     /// Whether each message contains its position.
-    var wantsPositions = false
+    let wantsPositions: Bool
     /// Whether the client has received a SUBACK for this filter.
-    var isConfirmed = false
+    var isConfirmed: Bool
+
+    init(filter: Filter, options: MQTTSubscription, identifier: UInt32?, wantsPositions: Bool = false, isConfirmed: Bool = false) {
+      self.filter = filter
+      self.identifier = identifier
+      (qos, noLocal, retainAsPublished, retainHandling) = (options.qos, options.noLocal, options.retainAsPublished, options.retainHandling)
+      self.wantsPositions = wantsPositions
+      self.isConfirmed = isConfirmed
+    }
+
+    var options: MQTTSubscription {
+      var options = MQTTSubscription(filter.bytes, qos)
+      (options.noLocal, options.retainAsPublished, options.retainHandling) = (noLocal, retainAsPublished, retainHandling)
+      return options
+    }
   }
 
   struct PendingPublish {
@@ -23,6 +40,10 @@ final class MQTTSession {
     var ticket: MQTTTicket
     /// For QoS 2 in a stored session; otherwise 0.
     var packetIdentifier: UInt16
+  }
+
+  final class Publishes {
+    var pending = Queue<PendingPublish>()
   }
 
   /// A SUBSCRIBE that is answered when all its subscriptions are live. Messages that are published after the SUBACK are
@@ -57,30 +78,30 @@ final class MQTTSession {
     var readRetryAt: Instant?
     /// Current values that wait for the receive window.
     var backlog = MQTTBacklog()
+    /// Messages that were acknowledged but not published since the last report, and the earliest time of the next report.
+    var dropped: (count: Int, nextReportAt: Instant)?
 
-    var isUnused: Bool { signIn == nil && subscribes.isEmpty && readRetryAt == nil && backlog.isEmpty }
+    var isUnused: Bool { signIn == nil && subscribes.isEmpty && readRetryAt == nil && backlog.isEmpty && dropped == nil }
   }
 
   var channel: MQTTChannel
   /// Decodes the WebSocket frames around the MQTT packets; nil over TCP.
   let framing: MQTTFraming?
   /// Identifies the session in the cluster. It begins with the user, so that nobody can take over the session of another user.
-  var sessionName = Bytes()
-  @OnDemand var willTopic: Bytes?
+  var sessionName: CompactBytes?
   /// The stored state of the session; nil for a client without identifier, will and session.
   var persistence: MQTTSessionPersistence?
   var subscriptions: [Subscription] = []
   /// Shared subscriptions. They are not in `subscriptions`.
   @OnDemand var sharedSubscriptions: MQTTSharedSubscriptions
   /// The cursors of the subscriptions while no reader is active.
-  var cursors: [Reader.SubscriptionCursor] = []
-  var pendingPublishes = Queue<PendingPublish>()
+  @CompactCursors var cursors: [Reader.SubscriptionCursor] = []
+  var publishes: Publishes?
   @OnDemand var pending: Pending
-  /// Messages that were acknowledged but not published since the last report, and the earliest time of the next report.
-  @OnDemand var dropped: (count: Int, nextReportAt: Instant)?
-  /// How many bytes of the last input remained.
-  var unconsumedBytes = 0
   private var lastToken: UInt64 = 0
+  unowned(unsafe) let edge: EdgeReactor
+  /// How many bytes of the last input remained.
+  var unconsumedBytes: UInt32 = 0
   /// Identifies the client's own messages in the log, for the option No Local.
   var publisher: UInt32
   /// The user has published more messages than it may, so the client's input waits.
@@ -91,8 +112,6 @@ final class MQTTSession {
   var isCounted = false
   /// Whether the connection ended without DISCONNECT, so that the will must be published.
   var isWillDue = false
-
-  unowned(unsafe) let edge: EdgeReactor
 
   init(_ edge: EdgeReactor, framing: MQTTFraming? = nil) {
     self.edge = edge
@@ -107,12 +126,15 @@ final class MQTTSession {
   }
 
   /// The session's name without the user. Empty until CONNECT has been accepted.
-  var clientIdentifier: Bytes { sessionName.slice((sessionName.withUnsafeBytes { $0.lastIndex(of: 0) } ?? -1) + 1..<sessionName.count) }
+  var clientIdentifier: Bytes {
+    let name = sessionName?.bytes ?? Bytes()
+    return name.slice((name.withUnsafeBytes { $0.lastIndex(of: 0) } ?? -1) + 1..<name.count)
+  }
 
   /// Frees what only a busy client needs.
   func releaseIdleMemory() {
     channel.releaseIdleMemory()
-    if pendingPublishes.isEmpty { pendingPublishes.removeAll() }
+    if publishes?.pending.isEmpty == true { publishes = nil }
   }
 
   /// The client is about to receive a SUBACK for these filters.
@@ -140,7 +162,7 @@ final class MQTTSession {
     let isPlain = subscriptions.allSatisfy { subscription in
       // `$SYS` messages are always sent individually.
       if subscription.filter.isSysFilter { return true }
-      return subscription.options.qos == .atMostOnce && !subscription.options.noLocal && !subscription.options.retainAsPublished
+      return subscription.qos == .atMostOnce && !subscription.noLocal && !subscription.retainAsPublished
         && subscription.identifier == nil
         && !subscription.wantsPositions
     }
@@ -159,10 +181,10 @@ final class MQTTSession {
     let isOwn = record.publisher == publisher
     var found: MQTTDelivery?
     for subscription in subscriptions where subscription.filter.matches(topic) {
-      if isOwn, subscription.options.noLocal { continue }
+      if isOwn, subscription.noLocal { continue }
       var delivery = found ?? MQTTDelivery(.atMostOnce)
-      delivery.qos = max(delivery.qos, subscription.options.qos)
-      if subscription.options.retainAsPublished, record.flags.contains(.retain) || record.flags.contains(.clear) { delivery.isRetained = true }
+      delivery.qos = max(delivery.qos, subscription.qos)
+      if subscription.retainAsPublished, record.flags.contains(.retain) || record.flags.contains(.clear) { delivery.isRetained = true }
       if let identifier = subscription.identifier { delivery.subscriptionIdentifiers.append(identifier) }
       found = delivery
     }

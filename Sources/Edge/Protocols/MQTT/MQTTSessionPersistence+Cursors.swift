@@ -9,7 +9,7 @@ extension MQTTSessionPersistence {
   /// the client.
   func savedCursors(_ cursors: [Reader.SubscriptionCursor], of session: MQTTSession) -> [MQTTSessionProgress.SubscriptionCursor] {
     var wanted = Set<Filter>()
-    for subscription in session.subscriptions where subscription.options.qos != .atMostOnce { wanted.insert(subscription.filter) }
+    for subscription in session.subscriptions where subscription.qos != .atMostOnce { wanted.insert(subscription.filter) }
     return cursors.compactMap { $0.isAnnounced ? savedCursor($0, wanted) : nil }
   }
 

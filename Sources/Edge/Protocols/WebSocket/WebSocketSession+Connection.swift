@@ -75,7 +75,7 @@ extension WebSocketSession: NotifyingProtocol {
 
   /// Sends a ping if the connection is idle and has no subscriptions. For subscribers, their `Audience` does this.
   func timerFired(_ connection: Connection) {
-    if connection.audience == nil, connection.output.isEmpty, edge.host.instant - connection.lastActive >= edge.settings.heartbeat {
+    if connection.output.isEmpty, edge.host.instant - connection.lastActive >= edge.settings.heartbeat {
       WebSocketEncoder.append(header: .ping, payloadCount: 0, into: &connection.output.own)
       edge.scheduleWrite(connection)
     }

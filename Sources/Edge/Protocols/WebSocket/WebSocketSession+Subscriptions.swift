@@ -164,7 +164,11 @@ extension WebSocketSession {
     edge.reading.joinAudience(reader, connection)
   }
 
+  func leftStream(_ connection: Connection) { edge.setTimer(connection, after: edge.settings.heartbeat) }
+
   func joinedStream(_ reader: Reader, _ connection: Connection) {
+    // The audience sends the heartbeats.
+    edge.clearTimer(connection)
     cursors = reader.cursors.map { $0.reduced(for: connection.audience) }
     if cursors.contains(where: { $0.consumer?.acknowledgesAutomatically == true }) { edge.consumers.scheduleAcknowledgements(for: connection) }
     if !endClosedSubscriptions(connection) { runDeferred(connection) }

@@ -40,7 +40,7 @@ final class WebSocketSession {
   /// Whether a consumer is being found or created for a subscription. Meanwhile nothing is delivered.
   var isOpeningConsumer = false
   /// The subscriptions, with the start of each.
-  var cursors: [Reader.SubscriptionCursor] = []
+  @CompactCursors var cursors: [Reader.SubscriptionCursor] = []
   @OnDemand var pending: Pending
 
   unowned(unsafe) let edge: EdgeReactor

@@ -29,7 +29,7 @@ extension MQTTSessionService {
     case .failure(.sessionLost):
       session.releaseUnsavedHoldings()
       markLost(persistence)
-      takeOver(persistence.client, upTo: persistence.epoch)
+      takeOver(persistence.claim.client, upTo: persistence.epoch)
     case .failure:
       // Output that depends on the save keeps waiting. If the client disconnects, its session resumes from the last
       // successful save.

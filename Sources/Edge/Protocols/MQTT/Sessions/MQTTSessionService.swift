@@ -16,7 +16,7 @@ final class MQTTSessionService: EdgeService {
   unowned(unsafe) let edge: EdgeReactor
   var registry: MQTTSessionRegistry<SlotKey>
   /// Connected clients by client identifier.
-  var clients: [Bytes: SlotKey] = [:]
+  var clients: [CompactBytes: SlotKey] = [:]
 
   init(_ edge: EdgeReactor) {
     self.edge = edge
@@ -46,7 +46,7 @@ final class MQTTSessionService: EdgeService {
       persistence.identity = opened.identity
       persistence.isDurable = opening.expiry > 0
       persistence.expiry = opening.expiry
-      persistence.savedAt = now
+      if persistence.isDurable { persistence.savedAt = now }
       registry.shardEntries[shard.index].sessions += 1
       scheduleTimer()
       // The same publisher ID for all connections of a session identifies the client's own messages.
@@ -83,6 +83,7 @@ final class MQTTSessionService: EdgeService {
   /// Disconnects a client because another connection uses its client identifier ([MQTT-3.1.4-3]), or has done so since
   /// `epoch`.
   func takeOver(_ client: Bytes, upTo epoch: UInt64? = nil) {
+    let client = CompactBytes(client)
     guard let key = clients[client], let connection = connections[key], let session = connection.mqttSession else { return }
     if let epoch {
       guard let persistence = session.persistence, persistence.epoch > 0, persistence.epoch <= epoch else { return }
@@ -124,11 +125,11 @@ extension MQTTSession {
     guard client.count <= SessionChange.maximumClientLength else {
       return rejectConnect(connection, .clientIdentifierNotValid, "The client identifier and the user name are too long together.")
     }
-    willTopic = connect.will?.topic
     // An existing connection must close its session before this one opens it.
     edge.mqtt.sessions.takeOver(client)
-    sessionName = client
-    edge.mqtt.sessions.clients[client] = connection.key
+    let name = CompactBytes(client)
+    sessionName = name
+    edge.mqtt.sessions.clients[name] = connection.key
     let expiry = edge.settings.mqtt.sessionExpiry(for: connect)
     let will = connect.will.flatMap { encodeWill($0) }
     guard !isAssigned || expiry > 0 || will != nil else {
@@ -137,7 +138,7 @@ extension MQTTSession {
       return acceptConnect(acceptance, connection)
     }
     let persistence = MQTTSessionPersistence(
-      client: client, shard: client.withUnsafeBytes(edge.mqtt.sessions.shard(ofClient:)), nonce: edge.generator.next())
+      client: name, shard: client.withUnsafeBytes(edge.mqtt.sessions.shard(ofClient:)), nonce: edge.generator.next())
     persistence.hasAssignedIdentifier = isAssigned
     persistence.faults = edge.settings.sessionFaults
     self.persistence = persistence
@@ -243,10 +244,8 @@ extension MQTTSession {
     if channel.hasReceivedDisconnect { persistence.discardPendingGaps() }
     let isKept = persistence.isDurable && expiry > 0
     if isKept { fill(&save, connection, persistence) }
-    // The client may have lost the permission since it has connected.
-    let isWillPublished = isWillDue && willTopic.map { connection.allows(.publish, $0) } != false
     let willAction: SessionClosing.WillAction =
-      !isWillPublished ? .discard : edge.isDraining ? .delay(seconds: edge.settings.mqttDrainWillDelay) : .publish
+      !isWillDue ? .discard : edge.isDraining ? .delay(seconds: edge.settings.mqttDrainWillDelay) : .publish
     edge.mqtt.sessions.markLost(persistence)
     let closing = SessionClosing(save, expiry: expiry, will: willAction)
     if isKept { transferHoldings(closing) }

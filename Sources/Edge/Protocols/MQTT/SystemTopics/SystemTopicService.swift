@@ -97,7 +97,7 @@ extension MQTTSession {
     for subscription in subscriptions where subscription.filter.isSysFilter {
       guard topic.name.withUnsafeBytes({ subscription.filter.matches($0) }) else { continue }
       isWanted = true
-      if subscription.options.retainAsPublished { delivery.isRetained = true }
+      if subscription.retainAsPublished { delivery.isRetained = true }
       if let identifier = subscription.identifier { delivery.subscriptionIdentifiers.append(identifier) }
     }
     guard isWanted, let version = self.channel.version else { return }
