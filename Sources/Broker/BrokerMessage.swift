@@ -9,14 +9,14 @@ public import Replica
 public enum BrokerMessage: Sendable {
   case request(ShardID, ShardRequest)
   /// A message from another replica of the shard.
-  case message(ShardID, from: NodeID, ReplicaMessage)
+  indirect case message(ShardID, from: NodeID, ReplicaMessage)
   /// A placement order for a shard on this node.
-  case order(ShardID, PlacementOrder)
+  indirect case order(ShardID, PlacementOrder)
   /// A deleted replica was removed from the disk, or the removal failed.
-  case removed(ShardID, DataDirectoryError?)
+  indirect case removed(ShardID, DataDirectoryError?)
   /// These edges are gone. Nothing more is sent to them.
   case edgesRemoved([EdgeReactorID])
   /// The results of a journal thread, in order for each journal. The number of a journal is that of its shard.
   case written([JournalBatchResults])
-  case readCompleted(ShardID, ReadTicket, Result<Bytes, DiskError>)
+  indirect case readCompleted(ShardID, ReadTicket, Result<Bytes, DiskError>)
 }

@@ -29,6 +29,8 @@ public final class BrokerReactor {
   var shardsByNumber: [HostedShard?] = []
   /// The shards with work in this turn.
   var changedShards: [HostedShard] = []
+  /// The replies of this turn, for the edge on this reactor and for the others.
+  private var ownReplies: [ShardReply] = []
   private var outbox: [(edge: EdgeReactorID, replies: [ShardReply])] = []
   var output = ReplicaOutput()
   let journals: JournalGroup
@@ -161,6 +163,8 @@ public final class BrokerReactor {
     changedShards.clear()
     journals.submit(journalBatches)
     journalBatches.clear()
+    if !ownReplies.isEmpty { postToEdge(settings.ownEdge, ownReplies) }
+    ownReplies.clear()
     for (edge, replies) in outbox { postToEdge(edge, replies) }
     outbox.clear()
   }
@@ -207,7 +211,8 @@ public final class BrokerReactor {
       shard.isDirty = true
       changedShards.append(shard)
     }
-    if !output.disk.batches.isEmpty { shard.batches += output.disk.batches }
+    if output.isEmpty { return }
+    for batch in output.disk.batches { shard.batches.append(batch) }
     if !output.reads.isEmpty { shard.reads += output.reads }
     for addressed in output.replies { add(addressed.reply, for: addressed.edge) }
     for notice in output.notices { add(.sessionNotice(notice), for: settings.ownEdge) }
@@ -225,7 +230,9 @@ public final class BrokerReactor {
   }
 
   private func add(_ reply: ShardReply, for edge: EdgeReactorID) {
-    if let index = outbox.firstIndex(where: { $0.edge == edge }) {
+    if edge == settings.ownEdge {
+      ownReplies.append(reply)
+    } else if let index = outbox.firstIndex(where: { $0.edge == edge }) {
       outbox[index].replies.append(reply)
     } else {
       outbox.append((edge, [reply]))

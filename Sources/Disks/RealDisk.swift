@@ -18,6 +18,8 @@ public final class RealDisk: Disk {
   public let durability: Durability
   /// Descriptors of files that are written repeatedly.
   private var descriptors: [JournalFileName: Int32] = [:]
+  /// Nearly always the active segment.
+  private var lastUsed: (name: JournalFileName, descriptor: Int32)?
 
   public init(directory: DirectoryHandle, durability: Durability = .fsync) {
     self.directory = directory
@@ -87,6 +89,7 @@ public final class RealDisk: Disk {
   private func create(_ name: JournalFileName, reserve: Int) throws(DiskError) {
     let file = try directory.open(name.text, O_RDWR | O_CREAT | O_EXCL)
     descriptors[name] = file
+    lastUsed = nil
     do throws(DiskError) {
       try grow(name, to: reserve)
       guard durability == .fsync else { return }
@@ -117,14 +120,16 @@ public final class RealDisk: Disk {
   }
 
   private func descriptor(of name: JournalFileName) throws(DiskError) -> Int32 {
-    if let known = descriptors[name] { return known }
-    let opened = try directory.open(name.text, O_RDWR)
+    if let lastUsed, lastUsed.name == name { return lastUsed.descriptor }
+    let opened = if let known = descriptors[name] { known } else { try directory.open(name.text, O_RDWR) }
     descriptors[name] = opened
+    lastUsed = (name, opened)
     return opened
   }
 
   private func closeFile(_ name: JournalFileName) {
     guard let descriptor = descriptors.removeValue(forKey: name) else { return }
+    lastUsed = nil
     close(descriptor)
   }
 

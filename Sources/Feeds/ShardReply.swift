@@ -2,21 +2,23 @@ public import Core
 
 /// Everything that a shard sends to an edge. The replies and pushes of one shard arrive in the order in which they were sent, so
 /// "live from offset N" arrives before the first push after N.
+///
+/// Only the replies that each publish causes are stored inline, so that a copy is cheap.
 public enum ShardReply: Sendable {
   case published(ShardID, [PublishResult])
-  case read(ReadReply)
-  case history(HistoryReply)
-  case interest(InterestReply)
-  case consumer(ConsumerReply)
-  case presence(PresenceReply)
+  indirect case read(ReadReply)
+  indirect case history(HistoryReply)
+  indirect case interest(InterestReply)
+  indirect case consumer(ConsumerReply)
+  indirect case presence(PresenceReply)
   case push(FeedPush)
-  case presencePush(PresencePush)
-  case session(SessionReply)
-  case sessionNotice(SessionNotice)
+  indirect case presencePush(PresencePush)
+  indirect case session(SessionReply)
+  indirect case sessionNotice(SessionNotice)
   /// The feed and all its filters have ended. The edge must open it again, at the leader that the error names.
-  case feedEnded(ShardID, ShardError)
-  case group(GroupReply)
-  case stream(StreamReply)
+  indirect case feedEnded(ShardID, ShardError)
+  indirect case group(GroupReply)
+  indirect case stream(StreamReply)
 
   /// A new leader tells all edges about itself, so that they do not wait for an old one that hangs. The notice has the form of a feed's end,
   /// which edges of release 0.1.0 ignore.
@@ -54,7 +56,7 @@ public struct PublishResult: Sendable {
     case accepted(Offset, WallTime)
     /// The key was used before. This is the position of the first message.
     case duplicate(Offset, WallTime)
-    case refused(ShardError)
+    indirect case refused(ShardError)
   }
 
   public init(ticket: Ticket, outcome: Outcome) {

@@ -14,18 +14,19 @@ public struct ShardRequest: Sendable {
   public var ticket: Ticket
   public var operation: Operation
 
+  /// All cases are one reference, so that a copy is cheap.
   public enum Operation: Sendable {
     case publish(PublishBatch)
-    case read(ReadRequest)
-    case history(HistoryRequest)
+    indirect case read(ReadRequest)
+    indirect case history(HistoryRequest)
     /// Also opens the feed.
-    case interest(InterestChange)
-    case consumer(ConsumerOperation)
-    case presence(PresenceOperation)
-    case session(SessionOperation)
-    case group(GroupName, GroupOperation)
+    indirect case interest(InterestChange)
+    indirect case consumer(ConsumerOperation)
+    indirect case presence(PresenceOperation)
+    indirect case session(SessionOperation)
+    indirect case group(GroupName, GroupOperation)
     /// The status of a topic's durable stream.
-    case stream(Topic)
+    indirect case stream(Topic)
   }
 
   public init(edge: EdgeReactorID, ticket: Ticket, _ operation: Operation) {

@@ -4,13 +4,13 @@ package import Journal
 /// Carries out the disk operations of all journals of one writer thread, in rounds.
 ///
 /// ```
-/// execute … ─▶ finishRound ─┬─ one clean file, or a large round: write, sync each file ─────────▶ results
+/// execute … ─▶ finishRound ─┬─ a rare write to one file, or a large round: sync each file ──────▶ results
 ///                            └─ else: all writes to the group log, one sync; write files, unsynced ─▶ results
 /// checkpoint: sync the unsynced files, reset the log ─ when it is full, before a file in it is truncated or removed,
 ///             when it has not been useful for a while, and when the node stops
 /// ```
 package struct GroupCommit<Files: GroupLogFiles> {
-  package typealias Shard = ShardWriter<Files.ShardDisk>
+  package typealias Shard = ShardWriter
 
   let settings: GroupLogSettings
   let files: Files?
@@ -27,10 +27,11 @@ package struct GroupCommit<Files: GroupLogFiles> {
   var loggedShards: [Shard] = []
   /// Journals whose log failed. The next start replays that log, so nothing may be written to them before.
   var failedShards: Set<ShardID> = []
-  /// When the log last reduced the number of syncs in a round.
+  /// When the log last made a round faster.
   private var lastUsefulAt = Instant.zero
-  /// When the current round started.
+  /// When the current round started, and how many rounds in a row have followed each other quickly.
   private var roundStartedAt = Instant.zero
+  private var quickRounds = 0
   /// Why there is no log although there should be one.
   package internal(set) var logFailure: DiskError?
 
@@ -109,6 +110,7 @@ package struct GroupCommit<Files: GroupLogFiles> {
 
   /// Makes the round durable. Afterwards its results can be fetched.
   package mutating func finishRound(at now: Instant) {
+    quickRounds = now - roundStartedAt < settings.markAfter ? quickRounds + 1 : 0
     roundStartedAt = now
     commit(roundShards)
     for shard in roundShards { collectResults(of: shard) }
@@ -171,15 +173,18 @@ package struct GroupCommit<Files: GroupLogFiles> {
     }
   }
 
-  /// Writes the round to the log if that saves syncs or is required.
+  /// Writes the round to the log if that saves time or is required.
   private mutating func commitThroughLog(_ group: [Shard]) {
     let round = RoundSize(group)
-    guard round.files > 1 || round.isLogged else { return }
+    // A sync of the log takes half as long as that of a segment, in which the file system must also record which blocks are now in use.
+    let isFaster = round.files == 1 && quickRounds >= settings.quickRounds && round.sectors * GroupLogFormat.sector <= settings.smallRoundBytes
+    let isUseful = round.files > 1 || isFaster
+    guard isUseful || round.isLogged else { return }
     if round.sectors * GroupLogFormat.sector > min(settings.maximumRoundBytes, settings.length / 4) {
       if round.isLogged { checkpoint() }
       return
     }
-    if round.files > 1 { lastUsefulAt = roundStartedAt }
+    if isUseful { lastUsefulAt = roundStartedAt }
     if let log, !log.fits(sectors: round.sectors) { checkpoint() }
     guard let log else { return }
     log.begin(sectors: round.sectors, shards: round.shards)
@@ -208,7 +213,7 @@ private struct RoundSize {
   private var writes = 0
   private var bytes = 0
 
-  init<Disk: WritableDisk>(_ group: [ShardWriter<Disk>]) {
+  init(_ group: [ShardWriter]) {
     for shard in group {
       guard let id = shard.shard, !shard.pending.isEmpty else { continue }
       shards.insert(id)
@@ -236,6 +241,8 @@ package struct JournalGroupResults: Sendable {
 package struct JournalKey: Hashable, Sendable {
   package var group: Int
   package var journal: Int
+
+  package func hash(into hasher: inout Hasher) { hasher.combine(UInt32(truncatingIfNeeded: group << 16 ^ journal)) }
 
   package init(group: Int, journal: Int) {
     self.group = group

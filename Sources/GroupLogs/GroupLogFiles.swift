@@ -68,6 +68,10 @@ package struct GroupLogSettings: Sendable {
   package var length = 16 << 20
   /// Larger rounds go directly to the files, because writing them twice would take longer than syncing the files.
   package var maximumRoundBytes = 1 << 20
+  /// Rounds with a single file are logged if they are this small, after this many rounds without a pause of `markAfter`. For rare writes, the mark
+  /// and the checkpoint would cost more than the log saves.
+  package var smallRoundBytes = 16 << 10
+  package var quickRounds = 8
   /// The mark is updated after this time without work.
   package var markAfter = TimeSpan.milliseconds(100)
   /// A checkpoint is made after this time without a round that benefited from the log.

@@ -2,8 +2,8 @@ package import Core
 internal import Journal
 
 /// The files of one journal, as its writer thread uses them. It collects the writes of a round and their results.
-package final class ShardWriter<ShardDisk: WritableDisk> {
-  var disk: ShardDisk
+package final class ShardWriter {
+  var disk: any WritableDisk
   /// The shard's number in the group log. A journal without one is never logged.
   let shard: ShardID?
   /// Identifies the journal within the thread.
@@ -29,7 +29,7 @@ package final class ShardWriter<ShardDisk: WritableDisk> {
   /// After a failure nothing more is carried out, because the content of the disk is unknown.
   private(set) var failure: DiskError?
 
-  package init(disk: ShardDisk, shard: ShardID?, key: JournalKey) {
+  package init(disk: any WritableDisk, shard: ShardID?, key: JournalKey) {
     self.disk = disk
     self.shard = shard
     self.key = key

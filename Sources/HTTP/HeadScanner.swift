@@ -12,6 +12,8 @@ struct HeadScanner {
   /// Creates a scanner. A trailer section has no start line: it begins directly after a line break.
   init(hasStartLine: Bool = false) { self.hasStartLine = hasStartLine }
 
+  var isAtStart: Bool { scanned == 0 }
+
   enum Outcome {
     case needMore
     /// `end` is the offset after the empty line.

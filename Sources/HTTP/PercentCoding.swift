@@ -8,6 +8,11 @@ public enum PercentCoding {
   public static func decode(
     _ range: Range<Int>, in input: RawSpan, plusIsSpace: Bool = false, into buffer: inout ByteBuffer
   ) -> Bool {
+    let text = input.extracting(range)
+    if !plusIsSpace, !text.withUnsafeBytes({ $0.contains(UInt8(ascii: "%")) }) {
+      buffer.append(text)
+      return true
+    }
     let before = buffer.count
     var cursor = Cursor(range, plusIsSpace: plusIsSpace)
     while let byte = cursor.next(in: input) { buffer.append(byte) }

@@ -148,7 +148,6 @@ public final class ReactorLoop<Application: ReactorApplication> {
     awakeSince = now
     timers.advance(to: now)
     counters.idleTime.nanoseconds += (now - began).nanoseconds
-    timers.advance(to: now)
     return events
   }
 

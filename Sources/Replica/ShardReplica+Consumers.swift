@@ -9,7 +9,7 @@ extension ShardReplica {
   mutating func handleConsumer(_ operation: ConsumerOperation, _ sender: Requester, wall: WallTime, into output: inout ReplicaOutput) {
     let requester = CommandRequester(sender, .consumer)
     // A replica that is not the leader may not have the newest change.
-    guard knowsNewestOffset || isOnlyReplica else { return answer(requester, .failure(consensusRefusal ?? .electing), into: &output) }
+    guard knowsNewestOffset || isOnlyReplica else { return answer(requester, .failure(consensusRefusal() ?? .electing), into: &output) }
     switch operation {
     case .list:
       answer(requester, .success(.consumers(state.consumers.all)), into: &output)

@@ -9,7 +9,7 @@ extension ShardReplica {
     _ name: GroupName, _ operation: GroupOperation, _ sender: Requester, wall: WallTime, into output: inout ReplicaOutput
   ) {
     var requester = CommandRequester(sender, .group)
-    guard isServing else { return answer(requester, consensusRefusal ?? .electing, into: &output) }
+    guard isServing else { return answer(requester, consensusRefusal() ?? .electing, into: &output) }
     switch operation {
     case .join(let membership):
       let index = groups.entry(name)

@@ -7,7 +7,7 @@ extension ShardReplica {
   mutating func handlePresence(_ operation: PresenceOperation, _ requester: Requester, into output: inout ReplicaOutput) {
     let answer: Result<PresenceReply.Answer, ShardError>
     if !isServing {
-      answer = .failure(consensusRefusal ?? .electing)
+      answer = .failure(consensusRefusal() ?? .electing)
     } else {
       switch operation {
       case .announce(let announcement): answer = .success(.receipt(presence.apply(announcement, from: requester.edge, at: clock)))

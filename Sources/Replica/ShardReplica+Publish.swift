@@ -98,7 +98,7 @@ extension ShardReplica {
       if isClosing { return .journalFailed("the node is shutting down") }
       if repair != nil { return readRefusal }
       switch log.admission {
-      case .accepting: return consensusRefusal
+      case .accepting: return consensusRefusal()
       case .full: return .diskFull
       case .failed(let error): return .journalFailed("\(error)")
       case .damaged(let damage): return .journalFailed("\(damage)")

@@ -63,7 +63,7 @@ extension ShardReplica {
   }
 
   /// Why consensus would refuse an entry now, or nil.
-  var consensusRefusal: ShardError? {
+  mutating func consensusRefusal() -> ShardError? {
     guard isServing else { return group.role == .leader ? .electing : .notLeader(group.leader) }
     switch group.rejectionReason(at: clock) {
     case nil, .accepted: return nil

@@ -7,7 +7,7 @@ internal import Shard
 extension ShardReplica {
   mutating func handleSession(_ operation: SessionOperation, _ sender: Requester, wall: WallTime, into output: inout ReplicaOutput) {
     let requester = CommandRequester(sender, .session)
-    guard isServing else { return answer(requester, .failure(consensusRefusal ?? .electing), into: &output) }
+    guard isServing else { return answer(requester, .failure(consensusRefusal() ?? .electing), into: &output) }
     switch operation {
     case .change(let change):
       if case .open(let opening) = change {

@@ -10,7 +10,7 @@ extension ShardReplica {
   /// Answers a request for the status of a stream. Only the leader knows the newest one.
   mutating func answerStatus(of topic: Topic, _ requester: Requester, wall: WallTime, into output: inout ReplicaOutput) {
     let result: Result<StreamStatus?, ShardError> =
-      knowsNewestOffset ? .success(topic.bytes.withUnsafeBytes { state.stream($0, at: wall) }) : .failure(consensusRefusal ?? .electing)
+      knowsNewestOffset ? .success(topic.bytes.withUnsafeBytes { state.stream($0, at: wall) }) : .failure(consensusRefusal() ?? .electing)
     let reply = StreamReply(shard: settings.shard, ticket: requester.ticket, result: result)
     output.replies.append(AddressedReply(edge: requester.edge, reply: .stream(reply)))
   }

@@ -8,6 +8,13 @@ enum LineBreaks {
     guard let start = bytes.baseAddress else { return 0 }
     let end = bytes.count
     var at = from
+    // Skips blocks in which no byte is as low as a line break.
+    while end &- at >= 32 {
+      let words = start.loadUnaligned(fromByteOffset: at, as: SIMD4<UInt64>.self)
+      let low = (words &- 0x0e0e_0e0e_0e0e_0e0e) & ~words
+      if (low[0] | low[1] | low[2] | low[3]) & 0x8080_8080_8080_8080 != 0 { break }
+      at &+= 32
+    }
     while end - at >= 8 {
       let word = UInt64(littleEndian: start.loadUnaligned(fromByteOffset: at, as: UInt64.self))
       let found = zeroBytes(word ^ 0x0a0a_0a0a_0a0a_0a0a) | zeroBytes(word ^ 0x0d0d_0d0d_0d0d_0d0d)

@@ -17,6 +17,13 @@ struct RetryKeys {
     let edge: UInt64
     /// Sorted by number, and never empty.
     var entries = Queue<Entry>()
+    /// The number of the last entry.
+    var highest: UInt64 = 0
+
+    @inline(__always) mutating func append(_ entry: Entry) {
+      highest = entry.number
+      entries.append(entry)
+    }
   }
 
   /// Sorted by edge.
@@ -38,24 +45,29 @@ struct RetryKeys {
   }
 
   /// Where the number is, or belongs, among the entries of a source.
-  @inline(__always) private func position(of number: UInt64, in index: Int) -> (position: Int, isFound: Bool) {
-    guard let highest = sources[index].entries.last, number <= highest.number else { return (sources[index].entries.count, false) }
+  private func position(of number: UInt64, in index: Int) -> (position: Int, isFound: Bool) {
     let position = sources[index].entries.lowerBound { $0.number < number }
-    return (position, sources[index].entries[position].number == number)
+    return (position, position < sources[index].entries.count && sources[index].entries[position].number == number)
   }
 
   @inline(__always) func use(_ key: Key) -> Use? {
     let index = index(of: key.edge)
-    guard index < sources.count, sources[index].edge == key.edge, case (let position, true) = position(of: key.number, in: index) else { return nil }
+    guard index < sources.count, sources[index].edge == key.edge, key.number <= sources[index].highest,
+      case (let position, true) = position(of: key.number, in: index)
+    else { return nil }
     return sources[index].entries[position].use
   }
 
   mutating func insert(_ key: Key, _ use: Use) {
     let index = index(of: key.edge)
     if index == sources.count || sources[index].edge != key.edge { sources.insert(Source(edge: key.edge), at: index) }
-    let (position, isFound) = position(of: key.number, in: index)
-    if isFound { return sources[index].entries[position].use = use }
-    sources[index].entries.insert(Entry(number: key.number, use: use), at: position)
+    if key.number > sources[index].highest {
+      sources[index].append(Entry(number: key.number, use: use))
+    } else {
+      let (position, isFound) = position(of: key.number, in: index)
+      if isFound { return sources[index].entries[position].use = use }
+      sources[index].entries.insert(Entry(number: key.number, use: use), at: position)
+    }
     order.append(key.edge)
   }
 

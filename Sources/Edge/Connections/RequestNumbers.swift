@@ -29,7 +29,9 @@ extension Queue {
   @inline(__always) func index(ofRequest number: UInt32, _ numberOf: (Element) -> UInt32) -> Int? {
     guard !isEmpty else { return nil }
     let first = numberOf(self[0])
-    if first == number { return 0 }
+    // Requests that arrived together have consecutive numbers.
+    let distance = Int(number &- first)
+    if distance < count, numberOf(self[distance]) == number { return distance }
     let index = lowerBound { numberOf($0) &- first < number &- first }
     return index < count && numberOf(self[index]) == number ? index : nil
   }

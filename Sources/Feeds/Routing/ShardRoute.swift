@@ -79,6 +79,18 @@ struct ShardRoute {
     return nil
   }
 
+  /// Handles the usual results without a search: those that accept the oldest batches completely. Returns their number.
+  mutating func dropAccepted(by results: [PublishResult]) -> Int {
+    var (batches, count) = (0, 0)
+    while batches < publishes.count, publishes[batches].isAccepted(by: results, from: count) {
+      count += publishes[batches].unansweredCount
+      heldBytes -= publishes[batches].bytes
+      batches += 1
+    }
+    if batches == publishes.count { publishes.clear() } else { publishes.removeFirst(batches) }
+    return count
+  }
+
   mutating func dropAnswered() {
     publishes.removeAll { batch in
       if batch.isAnswered { heldBytes -= batch.bytes }
@@ -154,7 +166,7 @@ final class RoutedBatch {
   }
 
   var isAnswered: Bool { firstOpen == batch.entries.count }
-  private var unansweredCount: Int { batch.entries.count - firstOpen - answeredEarly.count }
+  var unansweredCount: Int { batch.entries.count - firstOpen - answeredEarly.count }
 
   func send(to broker: NodeID, at now: Instant) -> ShardRequest {
     // The shard changes the records that it receives.
@@ -209,16 +221,16 @@ final class RoutedBatch {
     return PublishResult(ticket: result.ticket, outcome: .accepted(offset, time))
   }
 
-  /// Handles the usual results without a search: those that accept the next entries, in their order.
-  func completeAccepted(_ results: inout ArraySlice<PublishResult>, into answers: inout [PublishResult]) {
-    var count = 0
-    for result in results {
-      guard !isAnswered, case .accepted = result.outcome, result.ticket == batch.entries[firstOpen].ticket else { break }
-      markAnswered(firstOpen)
-      if result.ticket.owner != .router { answers.append(result) }
-      count += 1
+  /// Whether `results`, from `start` on, accept all entries in their order, and none was answered before.
+  func isAccepted(by results: [PublishResult], from start: Int) -> Bool {
+    let entries = batch.entries
+    guard unansweredCount == entries.count, results.count - start >= entries.count else { return false }
+    for index in entries.indices {
+      guard case .accepted = results[start + index].outcome, results[start + index].ticket == entries[index].ticket,
+        entries[index].ticket.owner != .router
+      else { return false }
     }
-    results = results.dropFirst(count)
+    return true
   }
 
   private func markAnswered(_ entry: Int) {

@@ -55,12 +55,15 @@ extension ShardRouter {
   private mutating func handlePublishResults(
     _ results: [PublishResult], _ index: Int, from broker: NodeID, at now: Instant, into output: inout RouterOutput
   ) {
-    var answers: [PublishResult] = []
-    answers.reserveCapacity(results.count)
+    let accepted = routes[index].dropAccepted(by: results)
+    if accepted > 0, accepted == results.count {
+      routes[index].clearLeaderless()
+      return output.replies.append(.published(ShardID(index), results))
+    }
+    var answers = Array(results[..<accepted])
     var later: ShardError?
-    var isDone = false
-    var rest = results[...]
-    while let result = rest.popFirst() {
+    var isDone = accepted > 0
+    for result in results[accepted...] {
       guard let (batch, entry) = routes[index].find(result.ticket) else { continue }
       if case .refused(let refusal) = result.outcome, refusal.isRetryable {
         // This is the reply to an earlier attempt, and does not apply to the last one.
@@ -70,7 +73,6 @@ extension ShardRouter {
         continue
       }
       if let answer = batch.complete(entry, result) { answers.append(answer) }
-      batch.completeAccepted(&rest, into: &answers)
       isDone = true
     }
     if let later {

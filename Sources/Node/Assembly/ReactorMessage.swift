@@ -25,8 +25,8 @@ enum ReactorMessage: Sendable {
   /// Every shard of every reactor is open: start to accept clients.
   case startServing
   /// Another reactor requests this reactor's report.
-  case requestReport(ReportRequest)
-  case report(ReactorReport, ReportRequest)
+  indirect case requestReport(ReportRequest)
+  indirect case report(ReactorReport, ReportRequest)
   /// Refuse new connections, ask clients to reconnect elsewhere, spread over this time, and transfer leaderships.
   case drain(over: TimeSpan)
   /// Ask clients to reconnect elsewhere, spread over this time, and transfer leaderships. Keep accepting connections, and keep
@@ -34,15 +34,15 @@ enum ReactorMessage: Sendable {
   case handOff(over: TimeSpan)
   case resume
   /// An operator's command for a node, sent to the first reactor, and the result.
-  case adminCommand(AdminCommand, String, ResponseTicket)
-  case adminResult(ResponseTicket, AdminCommandResult)
+  indirect case adminCommand(AdminCommand, String, ResponseTicket)
+  indirect case adminResult(ResponseTicket, AdminCommandResult)
   /// The operator has changed who may do what.
-  case setAccess(AccessControl)
+  indirect case setAccess(AccessControl)
   /// The result of a check with this number.
-  case credentialsChecked(UInt32, CredentialResult)
+  indirect case credentialsChecked(UInt32, CredentialResult)
   /// For the first reactor: this node has become the leader of a shard.
   case announceLeadership(ShardID)
-  case replaceToken(ofStream: UInt64, by: Bytes)
+  indirect case replaceToken(ofStream: UInt64, by: Bytes)
   /// Stop: disconnect the clients and close the shards.
   case close
 }

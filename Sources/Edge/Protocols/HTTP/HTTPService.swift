@@ -13,6 +13,10 @@ final class HTTPService: EdgeService {
   /// The head of the last response to a publish, with its second and the length of the body.
   private var lastPublishHead = ByteBuffer()
   private var lastPublish = (second: Int64.min, length: 0)
+  private var publishBody = ByteBuffer()
+  // Reaching these through the edge would cost two reference counts for each publish.
+  private let renderer: EventRenderer
+  private let sockets: EdgeSockets
   var sharedValues = SharedValues()
   /// Subscribers of the cluster status.
   var statusSubscribers: [SlotKey] = []
@@ -22,6 +26,7 @@ final class HTTPService: EdgeService {
   init(_ edge: EdgeReactor) {
     self.edge = edge
     streamProtocols = EventFormat.allCases.map { EventStreamProtocol($0, edge.fanout[$0].transport) }
+    (renderer, sockets) = (edge.fanout.renderer, edge.host)
     limits = HTTPLimits(body: edge.settings.maximumMessage)
   }
 
@@ -51,12 +56,18 @@ final class HTTPService: EdgeService {
   }
 
   /// Appends the response to a publish. Most have the same head as the previous one, which is then only copied.
-  func appendPublishResponse(_ body: UnsafeRawBufferPointer, _ options: ResponseOptions, now time: WallTime, into buffer: inout ByteBuffer) {
+  func appendPublishResponse(
+    _ topic: UnsafeRawBufferPointer, _ position: Position, _ time: WallTime, isDuplicate: Bool, _ options: ResponseOptions,
+    into buffer: inout ByteBuffer
+  ) {
+    publishBody.removeAll()
+    renderer.appendPublished(topic, position.shard, position.offset, time, isDuplicate: isDuplicate, into: &publishBody)
+    let (body, second) = (UnsafeRawBufferPointer(start: publishBody.readPointer, count: publishBody.count), sockets.wallTime.milliseconds / 1000)
     guard options.connection == .persistent, options.origin == nil else {
       return appendResponse(.ok, "application/json", body, options, into: &buffer) { _ in }
     }
-    if lastPublish != (time.milliseconds / 1000, body.count) {
-      lastPublish = (time.milliseconds / 1000, body.count)
+    if lastPublish != (second, body.count) {
+      lastPublish = (second, body.count)
       lastPublishHead.removeAll()
       appendResponse(.ok, "application/json", body, ResponseOptions(connection: .persistent, isHead: true), into: &lastPublishHead) { _ in }
     }

@@ -176,7 +176,7 @@ extension HTTPSession {
   /// Whether the connection can receive the shared response: no other response precedes it, and it needs no headers of
   /// its own.
   func canShareResponse(_ reader: Reader, _ audience: Audience, _ position: UInt64) -> Bool {
-    guard case .poll(let limit, _) = reader.goal, pendingResponses.count == 1, let options = pendingResponses.first?.options else {
+    guard case .poll(let limit, _) = reader.goal, pendingResponses.count == 1, let options = pendingResponses.first.map(options) else {
       return false
     }
     guard case .persistent = options.connection, options.origin == nil, !options.isHead, ifNoneMatch == nil else { return false }

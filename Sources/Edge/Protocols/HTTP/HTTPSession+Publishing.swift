@@ -16,6 +16,14 @@ struct PublishHeaders {
   var wantsCommit = true
   var closesTopic = false
   var isJSON = false
+  var isRetained = false
+}
+
+/// What the headers of a publish have resulted in. It also applies to later requests with the same headers.
+struct RepeatablePublish {
+  let pattern: HTTPRequestPattern
+  let headers: PublishHeaders
+  let options: ResponseOptions
 }
 
 /// Parses values that appear in headers, parameters and JSON members.
@@ -56,43 +64,68 @@ extension HTTPSession {
       if streamRequest?.receive(outcome, number) != true { finishItem(number, shard, outcome, connection) }
       return
     }
-    let (edge, topic) = (edge, pendingResponses[index].topic)
     switch outcome {
-    case .accepted(let offset, let time), .duplicate(let offset, let time):
-      var isDuplicate = false
-      if case .duplicate = outcome { isDuplicate = true }
-      sendResponse(connection, number) { options, buffer in
-        edge.scratch.removeAll()
-        topics.withUnsafeBytes {
-          edge.fanout.renderer.appendPublished(
-            UnsafeRawBufferPointer(rebasing: $0[topic]), shard, offset, time, isDuplicate: isDuplicate, into: &edge.scratch)
-        }
-        edge.scratch.withUnsafeBytes { edge.http.appendPublishResponse($0, options, now: edge.host.wallTime, into: &buffer) }
-      }
-    case .refused(let refusal):
-      respondWithProblem(connection, number, Problem(ofPublish: refusal))
+    case .accepted(let offset, let time): pendingResponses[index].state = .published(shard, offset, time, isDuplicate: false)
+    case .duplicate(let offset, let time): pendingResponses[index].state = .published(shard, offset, time, isDuplicate: true)
+    case .refused(let refusal): return respondWithProblem(connection, number, Problem(ofPublish: refusal))
     }
+    if index == 0 { sendReadyResponses(connection) }
   }
 
-  /// `POST` and `PUT /v1/topics/{topic}`. Nearly all messages take this path, so it allocates no objects.
+  private static var topicsPath: StaticString { "/v1/topics/" }
+
+  /// `POST` and `PUT /v1/topics/{topic}`. It allocates no objects.
   func publish(_ connection: Connection, _ options: ResponseOptions, retain: Bool, body: RawSpan) {
+    let topicStart = topics.count
+    var headers = PublishHeaders(isRetained: retain)
+    if let problem = decodeTopic() ?? permissionProblem(from: topicStart, connection) ?? parsePublishHeaders(&headers) {
+      return refusePublish(problem, options, connection)
+    }
+    lastPublish = HTTPRequestPattern(head, fixedPathBytes: Self.topicsPath.utf8CodeUnitCount).map {
+      RepeatablePublish(pattern: $0, headers: headers, options: options)
+    }
+    enqueue(body, topic: topicStart..<topics.count, headers, options, connection, edge)
+  }
+
+  /// Publishes the requests at the start of `input` that have the same headers as the last one. Returns the number of consumed bytes.
+  func publishRepeated(_ input: RawSpan, _ connection: Connection) -> Int {
     let edge = edge
-    let sequence = reserveResponse(options)
-    let topicStart = self.topics.count
-    if let problem = decodeTopic() ?? permissionProblem(from: topicStart, connection) {
-      edge.counters.publishErrors += 1
-      return respondWithProblem(connection, sequence, problem)
+    guard let last = lastPublish, !edge.isDraining, wasAccessEnforced == edge.access.isEnforced,
+      !wasAccessEnforced || edge.access.isCurrent(connection.access)
+    else { return 0 }
+    var offset = 0
+    while !isPaused {
+      let rest = input.extracting(offset..<input.byteCount)
+      guard let (path, body) = decoder.match(last.pattern, of: headSpan, in: rest) else { break }
+      offset += body.upperBound
+      edge.counters.requests += 1
+      let topicStart = topics.count
+      let problem = decodeTopic(path, in: rest) ?? permissionProblem(from: topicStart, connection)
+      if let problem {
+        refusePublish(problem, last.options, connection)
+      } else {
+        enqueue(rest.extracting(body), topic: topicStart..<topics.count, last.headers, last.options, connection, edge)
+      }
+      if pendingResponses.count >= RequestLimits.pipelined { isPaused = true }
+      // After an immediate response, the caller checks whether the client accepts more.
+      if problem != nil || !last.headers.wantsCommit { break }
     }
-    let topic = topicStart..<self.topics.count
-    var facts = PublishHeaders()
-    if let problem = parsePublishHeaders(&facts) {
-      edge.counters.publishErrors += 1
-      return respondWithProblem(connection, sequence, problem)
-    }
+    return offset
+  }
+
+  private func refusePublish(_ problem: Problem, _ options: ResponseOptions, _ connection: Connection) {
+    edge.counters.publishErrors += 1
+    respondWithProblem(connection, reserveResponse(options), problem)
+  }
+
+  private func enqueue(
+    _ body: RawSpan, topic: Range<Int>, _ facts: PublishHeaders, _ options: ResponseOptions, _ connection: Connection, _ edge: EdgeReactor
+  ) {
+    let sequence = reserveResponse(options, topic: topic)
     var draft = RecordDraft()
-    if retain { draft.flags.insert(.retain) }
+    if facts.isRetained { draft.flags.insert(.retain) }
     draft.timeToLiveMilliseconds = facts.timeToLive
-    if facts.closesTopic { draft.close(hasMessage: retain || body.byteCount > 0 || !facts.type.isEmpty) }
+    if facts.closesTopic { draft.close(hasMessage: facts.isRetained || body.byteCount > 0 || !facts.type.isEmpty) }
     draft.flags.formUnion(RecordFlags(payload: body, isJSON: facts.isJSON))
     let ticket = facts.wantsCommit ? edge.ticket(sequence, of: connection) : Ticket.none
     self.topics.withUnsafeBytes { topics in
@@ -106,7 +139,6 @@ extension HTTPSession {
         }
       }
     }
-    pendingResponses[pendingResponses.count - 1].topic = topic
     if !facts.wantsCommit {
       sendResponse(connection, sequence) { options, buffer in
         let text: StaticString = "{\"accepted\":true}"
@@ -143,12 +175,13 @@ extension HTTPSession {
   }
 
   /// Decodes the topic in the path, and appends it to the session's `topics`.
-  func decodeTopic() -> Problem? {
+  func decodeTopic() -> Problem? { decodeTopic(head.path.dropFirst(Self.topicsPath.utf8CodeUnitCount), in: headSpan) }
+
+  private func decodeTopic(_ range: Range<Int>, in span: RawSpan) -> Problem? {
     let start = topics.count
-    let span = headSpan
-    guard let range = HTTPPath.rest(of: head.path, in: span, after: "/v1/topics/"),
-      PercentCoding.decode(range, in: span, into: &topics)
-    else { return Problem(.badRequest, "The topic in the path has invalid percent-encoding.") }
+    guard PercentCoding.decode(range, in: span, into: &topics) else {
+      return Problem(.badRequest, "The topic in the path has invalid percent-encoding.")
+    }
     let problem = topics.withUnsafeBytes { Topic.validationError(UnsafeRawBufferPointer(rebasing: $0[start...])) }
     if let problem { return Problem(.badRequest, "Invalid topic: \(problem.description).") }
     return nil

@@ -8,11 +8,17 @@ extension HTTPSession {
     var offset = 0
     while !isInputPaused(connection) {
       let rest = input.extracting(offset..<input.byteCount)
+      if lastPublish != nil, rest.byteCount > 0, case let consumed = publishRepeated(rest, connection), consumed > 0 {
+        offset += consumed
+        guard !connection.isClosed, connection.client === self else { return offset }
+        continue
+      }
       switch decoder.next(rest, head: &head) {
       case .needMore:
         return offset
       case .head(let consumed):
         unfinishedSince = nil
+        lastPublish = nil
         headBytes.removeAll()
         headBytes.append(rest.extracting(0..<consumed))
         body.removeAll()
@@ -59,7 +65,8 @@ extension HTTPSession {
     let edge = edge
     route = Route.match(&head, headSpan, diagnostics: edge.settings.diagnostics)
     if connection.budgetPool == .reserve, route?.isHealthCheck != true { return edge.rejectWhenFull(connection) }
-    if edge.access.isEnforced { signIn(connection) }
+    wasAccessEnforced = edge.access.isEnforced
+    if wasAccessEnforced { signIn(connection) }
     if head.hasBody { bodyStarted = edge.host.instant }
     mustSendContinue = head.expectsContinue
     if pendingResponses.isEmpty { sendContinueIfDue(connection) }
@@ -181,9 +188,10 @@ extension HTTPSession {
   }
 
   /// Reserves the next response in order, and returns its number. Every reserved response must be sent.
-  func reserveResponse(_ options: ResponseOptions) -> UInt32 {
+  func reserveResponse(_ options: ResponseOptions, topic: Range<Int> = 0..<0) -> UInt32 {
     let sequence = edge.requestNumbers.next()
-    pendingResponses.append(PendingResponse(number: sequence, options: options))
+    pendingResponses.append(PendingResponse(number: sequence, connection: options.connection, isHead: options.isHead, topic: topic))
+    if let origin = options.origin { pendingOrigins[sequence] = origin }
     if options.closes { hasFinalRequest = true }
     return sequence
   }
@@ -194,21 +202,42 @@ extension HTTPSession {
     _ render: (ResponseOptions, inout ByteBuffer) -> Void
   ) {
     guard let index = pendingIndex(sequence), case .waiting = pendingResponses[index].state else { return }
-    let options = pendingResponses[index].options
+    let options = options(of: pendingResponses[index])
     let start = connection.output.own.count
     render(options, &connection.output.own)
     if index > 0 {
       // The end of the output only served as memory.
       if let body { connection.output.own.append(body.bytes) }
-      pendingResponses[index].state = .done(connection.output.own.withUnsafeBytes { Bytes(copying: UnsafeRawBufferPointer(rebasing: $0[start...])) })
+      pendingResponses[index].state = .rendered
+      renderedResponses[sequence] = connection.output.own.withUnsafeBytes { Bytes(copying: UnsafeRawBufferPointer(rebasing: $0[start...])) }
       return connection.output.own.truncate(to: start)
     }
     if let body { connection.output.append(body) }
-    pendingResponses.removeFirst()
-    var closes = options.closes
-    while !pendingResponses.isEmpty, case .done(let bytes) = pendingResponses[0].state {
-      connection.output.own.append(bytes)
-      if pendingResponses.removeFirst().options.closes { closes = true }
+    removeFirstResponse()
+    sendReadyResponses(connection, closes: options.closes)
+  }
+
+  @inline(__always) private func removeFirstResponse() {
+    let number = pendingResponses.removeFirst().number
+    if !pendingOrigins.isEmpty { pendingOrigins[number] = nil }
+  }
+
+  /// Sends the responses that waited only for earlier ones.
+  func sendReadyResponses(_ connection: Connection, closes: Bool = false) {
+    var closes = closes
+    sending: while let response = pendingResponses.first {
+      switch response.state {
+      case .waiting: break sending
+      case .rendered: if let bytes = renderedResponses.removeValue(forKey: response.number) { connection.output.own.append(bytes) }
+      case .published(let shard, let offset, let time, let isDuplicate):
+        topics.withUnsafeBytes {
+          edge.http.appendPublishResponse(
+            UnsafeRawBufferPointer(rebasing: $0[response.topic]), Position(shard, offset), time, isDuplicate: isDuplicate, options(of: response),
+            into: &connection.output.own)
+        }
+      }
+      if response.connection == .close { closes = true }
+      removeFirstResponse()
     }
     discardAnsweredTopics()
     isLongPolling = false

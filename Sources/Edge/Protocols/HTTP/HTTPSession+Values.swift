@@ -83,7 +83,7 @@ extension HTTPSession {
       let record = RecordView(trusting: bytes.baseAddress.unsafelyUnwrapped)
       let tag = Position(shard, record.offset).description
       let isUnchanged = ifNoneMatch.map { HTTPService.containsTag($0, tag) } ?? false
-      let hasBody = !isUnchanged && pendingIndex(responseSequence).map { !pendingResponses[$0].options.isHead } ?? false
+      let hasBody = !isUnchanged && pendingIndex(responseSequence).map { !pendingResponses[$0].isHead } ?? false
       let payload = record.payload
       var body: SharedBody?
       if hasBody, payload.count >= SharedValues.minimumBytes, let payloadStart = payload.baseAddress, let start = bytes.baseAddress {

@@ -19,6 +19,8 @@ final class HTTPSession {
   var route: Route?
   /// Whether the first bytes of the connection have been examined.
   var hasReceivedInput = false
+  /// Whether the credentials in `head` were checked.
+  var wasAccessEnforced = false
   /// Why the sender's credentials are refused.
   var signInProblem: Problem?
   /// Whether the request waits until its sender's password has been checked.
@@ -31,6 +33,11 @@ final class HTTPSession {
 
   /// Requests without a response yet, in order.
   var pendingResponses = Queue<PendingResponse>()
+  /// The parts of pending responses that have memory of their own, by number. Most responses to publishes have none.
+  var pendingOrigins: [UInt32: Bytes] = [:]
+  var renderedResponses: [UInt32: Bytes] = [:]
+  /// Set if the request in `head` has published a message.
+  var lastPublish: RepeatablePublish?
   /// Batches whose messages have not all been published yet.
   var pendingBatches: [PendingBatchPublish] = []
   /// The topics of pending publishes, which their responses contain.
@@ -94,6 +101,10 @@ final class HTTPSession {
   /// Bytes for topics that a connection keeps between responses.
   static let keptTopicBytes = 4096
 
+  @inline(__always) func options(of response: PendingResponse) -> ResponseOptions {
+    ResponseOptions(connection: response.connection, isHead: response.isHead, origin: pendingOrigins.isEmpty ? nil : pendingOrigins[response.number])
+  }
+
   /// Returns nil if the response has been sent.
   func pendingIndex(_ number: UInt32) -> Int? { pendingResponses.index(ofRequest: number) { $0.number } }
 }
@@ -102,14 +113,16 @@ final class HTTPSession {
 struct PendingResponse {
   enum State {
     case waiting
-    /// Ready, but earlier responses are still pending.
-    case done(Bytes)
+    /// Ready in `renderedResponses`, but earlier responses are still pending.
+    case rendered
+    case published(ShardID, Offset, WallTime, isDuplicate: Bool)
   }
 
   /// The number of the request to the shard or to the node, if one was necessary.
   let number: UInt32
   var state: State = .waiting
-  var options: ResponseOptions
+  let connection: HTTPResponseEncoder.Connection
+  let isHead: Bool
   /// The published topic, as a range of the session's `topics`.
   var topic: Range<Int> = 0..<0
 }

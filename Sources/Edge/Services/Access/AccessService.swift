@@ -76,6 +76,9 @@ final class AccessService: EdgeService {
     return nil
   }
 
+  /// Whether `signIn` would immediately give the same result for the same credentials.
+  func isCurrent(_ access: ClientAccess) -> Bool { access.digest.map { known[$0] === access } == true && !access.isExpired(at: host.wallTime) }
+
   private func startChecks() {
     while let (check, number) = pendingChecks.next(
       numbered: { edge.requestNumbers.next() }, isConnected: { connections[$0].map { !$0.isClosed } ?? false })
@@ -102,6 +105,7 @@ final class AccessService: EdgeService {
       maximumKnown = max(Self.usualKnown, 2 * known.count)
     }
     known[digest] = access
+    access.digest = digest
     return access
   }
 

@@ -16,6 +16,8 @@ final class ClientAccess {
   let usage: (any SharedUserUsage)?
   /// The password that the client has signed in with, if the node has checked it.
   let password: PasswordCheck?
+  /// Identifies the credentials; nil for clients without any.
+  var digest: CredentialDigest?
   /// Only for answers of the operator's application: it is asked again with these credentials at this time.
   var renewal: (credentials: Credentials, at: Instant)?
 
