@@ -138,7 +138,8 @@ final class LoadGenerator {
       if let at = publish(at: now) { timeout = at > now ? min(timeout, at - now) : 0 }
     }
     openQueuedConnections()
-    // The poller waits in whole milliseconds. Shorter waits are busy waits.
+    // The poller waits in whole milliseconds. A busy wait instead would keep a server on the same core waiting for a whole time slice.
+    if timeout > 0, timeout < 1_000_000 { tidings_poll_pause(poller, Int(timeout)) }
     let count = tidings_poll_wait(poller, tokens, events, Int32(timeout / 1_000_000))
     guard count > 0 else { return }
     for index in 0..<Int(count) {

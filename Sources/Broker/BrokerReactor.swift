@@ -154,14 +154,17 @@ public final class BrokerReactor {
 
   /// Ends a turn: submits all writes to the journal thread together, and sends each edge its replies in one message.
   public func finishTurn(at now: Instant, wall: WallTime) {
+    var entries = 0
     for shard in changedShards {
       shard.replica.endTurn(at: now, wall: wall, into: &output)
       collectOutput(of: shard)
       submit(shard)
+      let appended = shard.replica.appendedCount
+      entries += Int(appended - exchange(&shard.submittedEntries, with: appended))
       shard.isDirty = false
     }
     changedShards.clear()
-    journals.submit(journalBatches)
+    journals.submit(journalBatches, entries: entries)
     journalBatches.clear()
     if !ownReplies.isEmpty { postToEdge(settings.ownEdge, ownReplies) }
     ownReplies.clear()

@@ -13,6 +13,8 @@ final class HostedShard {
   var reads: [ReplicaRead] = []
   /// The number of batches that the journal thread has not completed yet.
   var batchesInProgress = 0
+  /// The replica's `appendedCount` when batches were last submitted.
+  var submittedEntries: UInt64 = 0
   var isDirty = false
   var hasClosed = false
 

@@ -6,6 +6,11 @@
 
 static uint32_t table[8][256];
 
+// The instruction takes three cycles, but one can start in each cycle. So three blocks are processed at the same time. `moved` says what
+// becomes of each byte of a checksum when a block of zeroes follows, which is needed to join the results.
+enum { BLOCK = 160 };
+static uint32_t moved[4][256];
+
 __attribute__((constructor)) static void fill(void) {
     for (uint32_t i = 0; i < 256; i++) {
         uint32_t c = i;
@@ -14,6 +19,11 @@ __attribute__((constructor)) static void fill(void) {
     }
     for (uint32_t i = 0; i < 256; i++)
         for (int t = 1; t < 8; t++) table[t][i] = (table[t - 1][i] >> 8) ^ table[0][table[t - 1][i] & 0xff];
+    for (uint32_t i = 0; i < 4 * 256; i++) {
+        uint32_t c = (i % 256) << (i / 256 * 8);
+        for (int byte = 0; byte < BLOCK; byte++) c = (c >> 8) ^ table[0][c & 0xff];
+        moved[i / 256][i % 256] = c;
+    }
 }
 
 static uint32_t by_table(uint32_t crc, const uint8_t *p, size_t n) {
@@ -31,15 +41,28 @@ static uint32_t by_table(uint32_t crc, const uint8_t *p, size_t n) {
 }
 
 #if defined(__x86_64__)
+static inline uint64_t word(const uint8_t *p) {
+    uint64_t w;
+    memcpy(&w, p, 8);
+    return w;
+}
+
+static inline uint32_t after_block(uint64_t c) {
+    return moved[0][c & 0xff] ^ moved[1][(c >> 8) & 0xff] ^ moved[2][(c >> 16) & 0xff] ^ moved[3][c >> 24];
+}
+
 __attribute__((target("sse4.2"))) static uint32_t by_instruction(uint32_t crc, const uint8_t *p, size_t n) {
     uint64_t c = crc;
-    while (n >= 8) {
-        uint64_t w;
-        memcpy(&w, p, 8);
-        c = __builtin_ia32_crc32di(c, w);
-        p += 8;
-        n -= 8;
+    for (; n >= 3 * BLOCK; p += 3 * BLOCK, n -= 3 * BLOCK) {
+        uint64_t second = 0, third = 0;
+        for (int i = 0; i < BLOCK; i += 8) {
+            c = __builtin_ia32_crc32di(c, word(p + i));
+            second = __builtin_ia32_crc32di(second, word(p + BLOCK + i));
+            third = __builtin_ia32_crc32di(third, word(p + 2 * BLOCK + i));
+        }
+        c = after_block(after_block(c) ^ second) ^ third;
     }
+    for (; n >= 8; p += 8, n -= 8) c = __builtin_ia32_crc32di(c, word(p));
     while (n--) c = __builtin_ia32_crc32qi((uint32_t)c, *p++);
     return (uint32_t)c;
 }

@@ -90,11 +90,12 @@ int tidings_disk_bell_ring(int bell) {
   return 0;
 }
 
-int tidings_disk_bell_wait(int bell, int milliseconds) {
+int tidings_disk_bell_wait(int bell, int64_t nanoseconds) {
   struct pollfd rung = {.fd = bell, .events = POLLIN};
+  struct timespec timeout = {.tv_sec = nanoseconds / 1000000000, .tv_nsec = nanoseconds % 1000000000};
   /* After a signal, the wait starts again with the full timeout. Callers accept a longer wait. */
-  while (milliseconds >= 0) {
-    int ready = poll(&rung, 1, milliseconds);
+  while (nanoseconds >= 0) {
+    int ready = ppoll(&rung, 1, &timeout, NULL);
     if (ready == 0) return -ETIMEDOUT;
     if (ready > 0) break;
     if (errno != EINTR) return -errno;

@@ -2,6 +2,7 @@
 
 #include <errno.h>
 #include <malloc.h>
+#include <poll.h>
 #include <pthread.h>
 #include <sched.h>
 #include <signal.h>
@@ -54,6 +55,10 @@ int tidings_poll_wait(int poller, uint64_t *tokens, uint32_t *events, int timeou
     events[i] = raw[i].events;
   }
   return count;
+}
+
+void tidings_poll_pause(int poller, long nanoseconds) {
+  ppoll(&(struct pollfd){.fd = poller, .events = POLLIN}, 1, &(struct timespec){.tv_nsec = nanoseconds}, NULL);
 }
 
 // Waking

@@ -109,17 +109,22 @@ public struct ByteBuffer: ~Copyable, @unchecked Sendable {
   }
 
   public mutating func append(decimal value: UInt64) {
-    var (length, limit) = (1, UInt64(10))
-    while length < 20, value >= limit { (length, limit) = (length &+ 1, limit &* 10) }
-    var rest = value
-    var start = reserve(length) + length
-    repeat {
-      let (quotient, digit) = rest.quotientAndRemainder(dividingBy: 10)
-      start -= 1
-      start.storeBytes(of: UInt8(ascii: "0") &+ UInt8(truncatingIfNeeded: digit), as: UInt8.self)
-      rest = quotient
-    } while rest != 0
-    used &+= length
+    if value < 10 { return append(UInt8(ascii: "0") + UInt8(value)) }
+    let isLong = value >= 100_000_000
+    if isLong { append(decimal: value / 100_000_000) }
+    let digits = ByteBuffer.eightDigits(isLong ? value % 100_000_000 : value)
+    let zeroes = isLong ? 0 : digits.trailingZeroBitCount &>> 3
+    reserve(8).storeBytes(of: ((digits | 0x3030_3030_3030_3030) &>> (zeroes &* 8)).littleEndian, as: UInt64.self)
+    used &+= 8 &- zeroes
+  }
+
+  /// One digit in each byte, the first in the lowest. Each step divides all parts of the word at once, by a multiplication and a shift.
+  @inline(__always) private static func eightDigits(_ value: UInt64) -> UInt64 {
+    let halves = value / 10_000 | (value % 10_000) << 32
+    let hundreds = (halves &* 10_486) >> 20 & 0x7f_0000_007f
+    let pairs = hundreds | (halves &- hundreds &* 100) << 16
+    let tens = (pairs &* 103) >> 10 & 0x000f_000f_000f_000f
+    return tens | (pairs &- tens &* 10) << 8
   }
 
   @inlinable public mutating func append<T: FixedWidthInteger & BitwiseCopyable>(littleEndian value: T) {
@@ -136,6 +141,16 @@ public struct ByteBuffer: ~Copyable, @unchecked Sendable {
   @inlinable public mutating func store<T: FixedWidthInteger & BitwiseCopyable>(littleEndian value: T, at offset: Int) {
     precondition(offset >= 0 && offset + MemoryLayout<T>.size <= count, "store outside the buffer")
     (base.unsafelyUnwrapped + offset).storeBytes(of: value.littleEndian, as: T.self)
+  }
+
+  /// Replaces a part of the buffer. The bytes after it move only if the length differs.
+  public mutating func replace(_ range: Range<Int>, with bytes: UnsafeRawBufferPointer) {
+    precondition(range.lowerBound >= 0 && range.upperBound <= count, "replace outside the buffer")
+    let growth = bytes.count - range.count
+    let start = reserve(growth) - count + range.lowerBound
+    if growth != 0 { (start + bytes.count).copyMemory(from: start + range.count, byteCount: count - range.upperBound) }
+    if let source = bytes.baseAddress { start.copyMemory(from: source, byteCount: bytes.count) }
+    used += growth
   }
 
   public mutating func removeAll(keepingCapacity: Bool = true) {

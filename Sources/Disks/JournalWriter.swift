@@ -12,7 +12,7 @@ struct JournalWriter {
   private var listeners: [Int: JournalListener] = [:]
 
   /// The maximum delay before the next round.
-  static let maximumPause = TimeSpan(nanoseconds: 300_000)
+  static let maximumPause = TimeSpan(nanoseconds: 500_000)
   /// Without syncs, no publisher waits for a round. Under load, this pause saves most changes between the threads.
   static let pauseWithoutSync = TimeSpan.milliseconds(1)
 
@@ -57,22 +57,16 @@ struct JournalWriter {
       }
     }
     commits.finishRound(at: start)
+    let expected = queue.recentSize
     deliverResults()
-    // Work that arrived during the round is not from the clients that just got their results. Wait a moment, so that those
-    // can join the next round; otherwise two half-full rounds would alternate. A single publisher never causes this
-    // wait.
-    if durability == .fsync, queue.hasWork { Self.pause(min(Self.now - start, Self.maximumPause)) }
-    if durability == .memory { Self.pause(Self.pauseWithoutSync) }
+    if durability == .memory { return queue.wait(forSize: .max, atMost: Self.pauseWithoutSync) }
+    // Publishers that have just got their results usually send their next messages at once. Without waiting for them, the first one would get a sync
+    // of its own, and all others would wait for that. A single publisher never waits.
+    if expected > 1 { queue.wait(forSize: expected, atMost: min(TimeSpan(nanoseconds: 2 * (Self.now - start).nanoseconds), Self.maximumPause)) }
   }
 
   private mutating func deliverResults() {
     commits.drainResults { group in listeners[group.group]?.onResults(group.results) }
-  }
-
-  private static func pause(_ span: TimeSpan) {
-    var left = timespec(tv_sec: 0, tv_nsec: Int(span.nanoseconds))
-    // If a signal interrupts the pause, that is long enough.
-    nanosleep(&left, nil)
   }
 
   private static var now: Instant {

@@ -8,6 +8,10 @@ internal import Synchronization
 package final class WorkQueue<Work: Sendable>: Sendable {
   private struct State {
     var waiting: [Work] = []
+    /// The total size of the waiting work, and the size at which the thread wants to be woken.
+    var size = 0
+    var wantedSize = 0
+    var dequeuedSize = 0
     var isAsleep = false
     var isClosed = false
   }
@@ -24,10 +28,12 @@ package final class WorkQueue<Work: Sendable>: Sendable {
 
   /// Adds work. Returns false if the queue is closed; the work is then dropped.
   @discardableResult
-  package func add(_ work: some Sequence<Work> & Sendable) -> Bool {
+  package func add(_ work: some Sequence<Work> & Sendable, size: Int = 0) -> Bool {
     let (isAccepted, mustWake) = state.withLock { state in
       guard !state.isClosed else { return (false, false) }
       state.waiting.append(contentsOf: work)
+      state.size += size
+      guard state.size >= state.wantedSize else { return (true, false) }
       defer { state.isAsleep = false }
       return (true, state.isAsleep)
     }
@@ -63,6 +69,7 @@ package final class WorkQueue<Work: Sendable>: Sendable {
       let taking: WaitResult? = state.withLock { state in
         if !state.waiting.isEmpty {
           swap(&state.waiting, &emptied)
+          (state.dequeuedSize, state.size) = (state.size, 0)
           return .work
         }
         if state.isClosed { return .closed }
@@ -70,15 +77,31 @@ package final class WorkQueue<Work: Sendable>: Sendable {
         return isLate ? .timeout : nil
       }
       if let taking { return taking }
-      // A signal that arrives after the timeout stays pending and ends the next sleep early, which does no harm.
-      let result = tidings_disk_bell_wait(eventDescriptor, patience.map { Int32(clamping: $0.milliseconds) } ?? -1)
-      isLate = result == -ETIMEDOUT
-      precondition(result == 0 || isLate, "waiting for disk work failed (error \(-result))")
+      isLate = !sleep(atMost: patience)
     }
   }
 
-  /// Whether work is waiting.
-  var hasWork: Bool { state.withLock { !$0.waiting.isEmpty } }
+  /// The size of the work that waits now, and of the work that was dequeued last.
+  package var recentSize: Int { state.withLock { $0.size + $0.dequeuedSize } }
+
+  /// Sleeps until work of this size is waiting, or the queue is closed.
+  package func wait(forSize size: Int, atMost patience: TimeSpan) {
+    let mustSleep = state.withLock { state in
+      guard state.size < size, !state.isClosed else { return false }
+      (state.wantedSize, state.isAsleep) = (size, true)
+      return true
+    }
+    guard mustSleep else { return }
+    _ = sleep(atMost: patience)
+    state.withLock { ($0.wantedSize, $0.isAsleep) = (0, false) }
+  }
+
+  /// Returns whether the thread was woken. A signal that arrives after the timeout stays pending and ends the next sleep early, which does no harm.
+  private func sleep(atMost patience: TimeSpan?) -> Bool {
+    let result = tidings_disk_bell_wait(eventDescriptor, patience?.nanoseconds ?? -1)
+    precondition(result == 0 || result == -ETIMEDOUT, "waiting for disk work failed (error \(-result))")
+    return result == 0
+  }
 
   private func wake() {
     let result = tidings_disk_bell_ring(eventDescriptor)

@@ -59,6 +59,8 @@ public final class EdgeReactor {
   var generator: SeededGenerator
   /// For building output whose length is needed first. Never used across calls.
   var scratch = ByteBuffer(capacity: 4096)
+  /// Memory for the output of the next client that receives a page of old messages. New memory of this size would come from the kernel each time.
+  var spareOutput = ByteBuffer()
   let readBuffer = UnsafeMutableRawBufferPointer.allocate(byteCount: EdgeReactor.readBufferSize, alignment: 64)
   static let readBufferSize = 128 << 10
   /// The maximum number of reads per connection and turn, so that a fast sender does not delay others.
@@ -145,7 +147,7 @@ public final class EdgeReactor {
   public func receive(_ reply: ShardReply) {
     switch reply {
     case .push(let push): reading.receive(push)
-    case .published(let shard, let results): for result in results { route(result, of: shard) }
+    case .published(let shard, let results): route(results, of: shard)
     case .read(let reply): if !reading.handleFeedCatchUp(reply) { reading.handle(reply) }
     case .interest(let reply): reading.receive(reply)
     case .feedEnded(let shard, _): reading.feedEnded(shard)
@@ -160,16 +162,20 @@ public final class EdgeReactor {
     }
   }
 
-  @inline(__always) private func route(_ result: PublishResult, of shard: ShardID) {
-    publishing.finish(result.ticket)
-    switch result.outcome {
-    case .accepted: counters.published += 1
-    case .duplicate: break
-    case .refused: counters.publishErrors += 1
+  private func route(_ results: [PublishResult], of shard: ShardID) {
+    for result in results {
+      publishing.finish(result.ticket)
+      switch result.outcome {
+      case .accepted: counters.published += 1
+      case .duplicate: break
+      case .refused: counters.publishErrors += 1
+      }
+      if let connection = connection(of: result.ticket) {
+        connection.client.publishFinished(result.ticket.number, shard, result.outcome, connection)
+      } else if result.ticket.owner == .sessions {
+        mqtt.sessions.willPublished(result)
+      }
     }
-    if result.ticket.owner == .sessions { return mqtt.sessions.willPublished(result) }
-    guard let connection = connection(of: result.ticket) else { return }
-    connection.client.publishFinished(result.ticket.number, shard, result.outcome, connection)
   }
 
   /// Delivers the messages that shards have pushed, in the order in which they were published.

@@ -95,6 +95,7 @@ extension LogReader {
   private func deliverRecords(of page: ReadReply.Page, _ aligned: AlignedCursors, _ client: any ReaderClient) -> Bool {
     for piece in page.pieces {
       let goesOn = piece.withUnsafeBytes { bytes in
+        if !page.isCurrentValues, cursors.count == 1, client.deliverAll(bytes, aligned) { return true }
         for record in RecordSequence(trusting: bytes) {
           if page.isCurrentValues {
             client.deliverCurrent(record, aligned.shard)

@@ -19,6 +19,9 @@ public protocol ReaderClient: AnyObject {
   func send(_ read: LogReader.Read) -> UInt32
   /// Delivers a message. Returns false, and writes nothing, if the client accepts no more now.
   func deliver(_ record: RecordView, _ cursors: LogReader.AlignedCursors) -> Bool
+  /// Delivers several complete records in one step, for the only subscription, and moves its cursor. Returns false, and writes nothing, if the client
+  /// needs them one at a time.
+  func deliverAll(_ records: UnsafeRawBufferPointer, _ cursors: LogReader.AlignedCursors) -> Bool
   /// Delivers a current value to a new subscription.
   func deliverCurrent(_ record: RecordView, _ shard: ShardID)
   func report(_ gap: SubscriptionGap)

@@ -21,6 +21,8 @@ struct LogScan {
   var notBefore = WallTime(milliseconds: .min)
   let maximumBytes: Int
   let includesDeleted: Bool
+  /// Whether the scan starts where a full page has ended.
+  var followsFullPage = false
   var gap: ReadGap?
   /// The matches, and their size in bytes.
   private(set) var pieces: [Bytes] = []
@@ -52,13 +54,16 @@ struct LogScan {
     let bytesBefore = bytes
     entries.withUnsafeBytes { memory in
       var end = 0
+      // Consecutive messages often have the same topic.
+      var last = (topic: UnsafeRawBufferPointer(start: nil, count: 0), isWanted: false)
       for entry in RecordSequence(trusting: memory) {
         let start = end
         end += entry.length
         let offset = entry.lastOffset
         if offset <= position { continue }
         if offset > committed { break }
-        if matches(entry, streams, wall) {
+        if entry.kind == .record, !entry.topic.isEqual(to: last.topic) { last = (entry.topic, filters.matches(entry.topic)) }
+        if entry.kind == .record, last.isWanted, isVisible(entry, streams, wall) {
           if bytes > 0, bytes + entry.length > maximumBytes {
             isFull = true
             break
@@ -78,8 +83,8 @@ struct LogScan {
     if bytes > bytesBefore, (bytes - bytesBefore) * LogScan.sparseDivisor < entries.count { compact(from: piecesBefore, bytes - bytesBefore) }
   }
 
-  private mutating func matches(_ entry: RecordView, _ streams: StreamTable, _ wall: WallTime) -> Bool {
-    guard entry.kind == .record, entry.time >= notBefore, filters.matches(entry.topic), !entry.isSilent else { return false }
+  @inline(__always) private mutating func isVisible(_ entry: RecordView, _ streams: StreamTable, _ wall: WallTime) -> Bool {
+    guard entry.time >= notBefore, !entry.isSilent else { return false }
     if streams.hasDeletions, !includesDeleted, entry.offset <= streams.start(of: entry.topic) { return false }
     if previousOfFirst == nil { previousOfFirst = entry.previous }
     return !entry.isExpired(at: wall)

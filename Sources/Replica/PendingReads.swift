@@ -33,16 +33,17 @@ struct PendingReads {
     fullPageEnds.insert(offset)
   }
 
-  /// Adds an operation that needs a read. Returns a ticket if the read must be made, or nil if an equal one is in progress.
-  mutating func add(_ waiting: Operation, for plan: ReadPlan, cuts: UInt64) -> ReadTicket? {
-    waitingCount += 1
+  /// Adds a read, and the operation that waits for it. Returns a ticket if the read must be made, or nil if an equal one is in progress.
+  mutating func add(_ waiting: Operation?, for plan: ReadPlan, cuts: UInt64) -> ReadTicket? {
+    let operations = waiting.map { [$0] } ?? []
+    waitingCount += operations.count
     if let ticket = byPlan[plan], diskReads[ticket]!.cuts == cuts {
-      diskReads[ticket]!.operations.append(waiting)
+      diskReads[ticket]!.operations += operations
       return nil
     }
     let ticket = nextTicket()
     byPlan[plan] = ticket.value
-    diskReads[ticket.value] = DiskRead(plan: plan, cuts: cuts, operations: [waiting])
+    diskReads[ticket.value] = DiskRead(plan: plan, cuts: cuts, operations: operations)
     return ticket
   }
 

@@ -34,6 +34,12 @@ extension ShardReplica {
         continue
       }
       if scan.isNearlyFull { return .done }
+      if let ahead = takeReadAhead(from: scan.position.next) {
+        guard let entries = ahead.entries else { return .read(ahead.plan) }
+        scan.examine(entries.bytes, upTo: committed, state.streams, wall: wall)
+        scan.readPosition = entries.next
+        continue
+      }
       // A small page usually needs only a small part of the log. If it does not, few messages match, and larger parts follow.
       let size = scan.examined == 0 ? min(settings.readChunkBytes, 2 * scan.maximumBytes) : settings.readChunkBytes
       let plan: ReadPlan?
@@ -94,7 +100,7 @@ extension ShardReplica {
   /// away from a busy log for a day then costs only as much as its few messages.
   mutating func sparseRead(_ scan: LogScan, _ request: ReadRequest, for requester: Requester) -> TopicChainRead? {
     guard scan.gap == nil, !scan.includesDeleted, scan.position >= beforeFirst, committed > scan.position else { return nil }
-    guard !pendingReads.fullPageEnds.contains(scan.position) else { return nil }
+    guard !scan.followsFullPage else { return nil }
     let span = committed.value - scan.position.value
     let limit = min(Int(clamping: span / settings.scannedEntriesPerRecord), settings.maximumSparseRecords)
     guard limit > 0, scan.filters.isExact || UInt64(state.topics.count) * 16 <= span,

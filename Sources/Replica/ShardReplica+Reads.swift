@@ -20,6 +20,7 @@ extension ShardReplica {
         scan.gap = ReadGap(reason: .future, from: offset, to: committed)
         scan.position = committed
       }
+      scan.followsFullPage = pendingReads.fullPageEnds.contains(scan.position)
       if let chain = sparseRead(scan, request, for: requester) {
         continueRead(.chain(chain), wall: wall, into: &output)
       } else {
@@ -98,6 +99,7 @@ extension ShardReplica {
     if completeConsensusRead(ticket, result, into: &output) { return processEvents(into: &output) }
     guard let flight = pendingReads.complete(ticket) else { return }
     defer { processEvents(into: &output) }
+    finishReadAhead(flight, result)
     var entries: Result<ReadEntries, ShardError>?
     for waiting in flight.operations {
       guard flight.cuts == log.counters.cuts else {
@@ -197,7 +199,10 @@ extension ShardReplica {
   }
 
   private mutating func answer(_ scan: LogScan, into output: inout ReplicaOutput) {
-    if scan.isNearlyFull { pendingReads.fullPageEnded(at: scan.position) }
+    if scan.isNearlyFull {
+      pendingReads.fullPageEnded(at: scan.position)
+      beginReadAhead(after: scan, into: &output)
+    }
     let page = ReadReply.Page(
       pieces: scan.pieces, upTo: scan.position, committed: committed, gap: gap(of: scan), isBehind: isNonLeader,
       isLast: scan.position >= committed && state.topics.areClosed(scan.filters.filters))

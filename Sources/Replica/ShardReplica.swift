@@ -39,6 +39,7 @@ public struct ShardReplica: ~Copyable {
   var feeds = FeedTable()
   var tail: RecentTail
   var pendingReads = PendingReads()
+  var readAhead: ReadAhead?
   var commandBatch = CommandBatch()
   var presence: PresenceTable
   var sessionOwnership = SessionOwnership()
@@ -122,6 +123,8 @@ public struct ShardReplica: ~Copyable {
   /// The newest offset that subscribers may see.
   public var committed: Offset { state.applied }
   public var first: Offset { log.first }
+  /// How many entries were appended since the log was opened.
+  public var appendedCount: UInt64 { mutating get { log.counters.entries } }
 
   /// Handles a request from an edge.
   public mutating func receive(_ request: ShardRequest, at now: Instant, wall: WallTime, into output: inout ReplicaOutput) {
@@ -183,6 +186,7 @@ public struct ShardReplica: ~Copyable {
     }
     processEvents(into: &output)
     feeds.pushProgress(settings.shard, upTo: committed, into: &output)
+    discardUnusedReadAhead()
     tickPresence(into: &output)
     tickSessions(wall: wall, into: &output)
     tickGroups(into: &output)

@@ -8,7 +8,10 @@ public struct StoredSession: Hashable, Sendable {
   public var identity: UInt64
   var nonce: UInt64
   /// The number of the last save.
-  var lastSave: UInt64 = 0
+  var lastSave: UInt64 {
+    get { saved.number }
+    set { saved.number = newValue }
+  }
   /// Nil while the client is disconnected.
   public internal(set) var owner: SessionOwner?
   /// Whether the last opening resumed an existing session, and whether the stored state of that session was exact.
@@ -19,16 +22,21 @@ public struct StoredSession: Hashable, Sendable {
   /// Seconds between the disconnect and the end of the session; `.max` for no end.
   public internal(set) var expiry: UInt32
   /// When the client disconnected. Has no meaning while there is an owner.
-  var disconnectedAt = WallTime(milliseconds: 0)
+  var disconnectedAt: WallTime {
+    get { saved.disconnectedAt }
+    set { saved.disconnectedAt = newValue }
+  }
   private var willState = WillState.none
   @OnDemand private var saved: Saved
 
   /// A session that ends with its connection saves nothing.
   private struct Saved: UsuallyUnused, Hashable {
+    var number: UInt64 = 0
     var subscriptions = Bytes()
     var progress = Bytes()
+    var disconnectedAt = WallTime(milliseconds: 0)
 
-    var isUnused: Bool { subscriptions.isEmpty && progress.isEmpty }
+    var isUnused: Bool { number == 0 && subscriptions.isEmpty && progress.isEmpty && disconnectedAt.milliseconds == 0 }
   }
 
   public internal(set) var subscriptions: Bytes {

@@ -35,6 +35,25 @@ struct ByteBufferTests {
     #expect(bytes == [7] + Array("é".utf8) + Array("雪".utf8) + [1, 2, 3, 4, 5, 6])
   }
 
+  @Test("Every group of four digits is written correctly, at every place")
+  func digitGroups() {
+    let values = [1, 9999, 100_000_001, 100_000_000_000_000].flatMap { (factor: Int) in (0..<10_000).map { $0 * factor } }
+    var buffer = ByteBuffer()
+    for value in values { buffer.append(decimal: value) }
+    let isCorrect = buffer.freeze().text == values.map(String.init).joined()
+    #expect(isCorrect)
+  }
+
+  @Test("A part can be replaced by a shorter or a longer one", arguments: [0, 1, 2, 3, 500])
+  func replacing(length: Int) {
+    let part = String(repeating: "x", count: length)
+    var buffer = ByteBuffer()
+    buffer.append("abcde")
+    Bytes(part).withUnsafeBytes { buffer.replace(1..<3, with: $0) }
+    let text = buffer.freeze().text
+    #expect(text == "a\(part)de")
+  }
+
   @Test("Numbers are written in decimal", arguments: [0, 1, 9, 10, 99, 1042, -1, -10, Int.max, Int.min])
   func decimal(value: Int) {
     var buffer = ByteBuffer()

@@ -160,6 +160,18 @@ struct RecordTests {
     #expect(!never)
   }
 
+  @Test("The checksum of each length is the same as when it is computed byte by byte")
+  func longChecksums() {
+    var random = SeededGenerator(seed: 1)
+    (0..<2000).map { _ in UInt8(random.below(256)) }.withUnsafeBytes { bytes in
+      var expected: UInt32 = 0
+      for index in bytes.indices {
+        expected = CRC32C.of(UnsafeRawBufferPointer(rebasing: bytes[index...index]), continuing: expected)
+        #expect(CRC32C.of(UnsafeRawBufferPointer(rebasing: bytes[...index])) == expected)
+      }
+    }
+  }
+
   @Test("The checksum is CRC-32C", arguments: [("", 0), ("123456789", 0xe306_9283), ("a", 0xc1d0_4330)] as [(String, UInt32)])
   func checksum(text: String, expected: UInt32) {
     #expect(Array(text.utf8).withUnsafeBytes { CRC32C.of($0) } == expected)

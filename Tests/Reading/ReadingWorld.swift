@@ -121,6 +121,7 @@ final class ReadingWorld: ReaderClient {
     return true
   }
 
+  func deliverAll(_ records: UnsafeRawBufferPointer, _ cursors: LogReader.AlignedCursors) -> Bool { false }
   func deliverCurrent(_ record: RecordView, _ shard: ShardID) {}
   func report(_ gap: SubscriptionGap) { if let part = gap.shardGap { gaps.append(ReadGapInShard(shard: part.shard, gap: part.gap)) } }
   func announceStart() -> Bool { false }

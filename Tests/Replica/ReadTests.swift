@@ -157,6 +157,26 @@ import Testing
     #expect(try harness.page(.current, ["#"]).pieces.isEmpty)
   }
 
+  @Test("The next page of a subscriber that reads on is ready before it asks, and nothing is lost or repeated")
+  func readAhead() throws {
+    let (harness, log) = try filled()
+    harness.settings.recentTailBytes = 0
+    harness.settings.readChunkBytes = 2048
+    try harness.reopen()
+    var (seen, position, readyPages) = ([Seen](), Offset.zero, 0)
+    while position < harness.replica.committed {
+      let ticket = try harness.ask(.after(position), ["#"], maximumBytes: 2048)
+      let ready = harness.takeRead(ticket)
+      if ready != nil { readyPages += 1 }
+      harness.settle()
+      let page = try #require(ready ?? harness.takeRead(ticket)).result.get()
+      seen += Seen.all(page.pieces)
+      position = page.upTo
+    }
+    #expect(seen == log)
+    #expect(readyPages > 0)
+  }
+
   @Test("Equal reads in progress are combined")
   func joined() throws {
     let (harness, log) = try filled()

@@ -26,6 +26,8 @@ int tidings_poll_remove(int poller, int descriptor);
 /// Waits for events and writes their tokens and bits into the two arrays, which must have room for `TIDINGS_POLL_EVENTS`
 /// elements. Returns the number of events. With a negative timeout, it waits without a limit.
 int tidings_poll_wait(int poller, uint64_t *tokens, uint32_t *events, int timeout_milliseconds);
+/// Waits until there are events, or a signal, for less than a second. It does not fetch the events.
+void tidings_poll_pause(int poller, long nanoseconds);
 
 // Waking ----------------------------------------------------------------------------------------------
 

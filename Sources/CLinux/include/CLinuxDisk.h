@@ -17,10 +17,10 @@ int tidings_disk_list(int directory, void *context, void (*each)(void *context, 
 int tidings_disk_holds_files(const char *path);
 
 /* A bell wakes a sleeping thread. A wait returns 0 if the bell was rung since the last wait, otherwise -ETIMEDOUT after
-   `milliseconds`. With a negative value, it waits without a limit. */
+   `nanoseconds`. With a negative value, it waits without a limit. */
 int tidings_disk_bell_create(void);
 int tidings_disk_bell_ring(int bell);
-int tidings_disk_bell_wait(int bell, int milliseconds);
+int tidings_disk_bell_wait(int bell, int64_t nanoseconds);
 
 /* Names the calling thread, for tools such as `top`. */
 void tidings_disk_name_thread(const char *name);

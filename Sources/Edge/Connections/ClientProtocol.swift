@@ -78,6 +78,8 @@ protocol ClientProtocol: AnyObject {
   func canRead(_ connection: Connection) -> Bool
   /// Delivers a message for a reader. Returns false, and writes nothing, if the client accepts no more now.
   func deliver(_ record: RecordView, _ cursors: Reader.AlignedCursors, for reader: Reader, _ connection: Connection) -> Bool
+  /// See `ReaderClient.deliverAll`.
+  func deliverAll(_ records: UnsafeRawBufferPointer, _ cursors: Reader.AlignedCursors, for reader: Reader, _ connection: Connection) -> Bool
   /// Delivers a current value to a new subscription.
   func deliverCurrent(_ record: RecordView, _ shard: ShardID, for reader: Reader, _ connection: Connection)
   /// Reports that some messages of a subscription no longer exist. `shardGap` is nil if the whole cursor is not valid here.
@@ -154,6 +156,7 @@ extension ClientProtocol {
   func canRead(_ connection: Connection) -> Bool { true }
   func deliverCurrent(_ record: RecordView, _ shard: ShardID, for reader: Reader, _ connection: Connection) {}
   func deliver(_ record: RecordView, _ cursors: Reader.AlignedCursors, for reader: Reader, _ connection: Connection) -> Bool { true }
+  func deliverAll(_ records: UnsafeRawBufferPointer, _ cursors: Reader.AlignedCursors, for reader: Reader, _ connection: Connection) -> Bool { false }
   func report(_ gap: SubscriptionGap, _ reader: Reader, _ connection: Connection) {}
   func announceStart(_ reader: Reader, _ connection: Connection) -> Bool { false }
   func caughtUp(_ reader: Reader, _ connection: Connection) { connection.edge.reading.park(reader, connection) }

@@ -82,6 +82,8 @@ extension Connection {
 struct OutputQueue: ~Copyable {
   /// The memory that an HTTP connection keeps between responses.
   static let keptCapacity = 4096
+  /// The memory that an event loop keeps for the next large output.
+  static let largestSpare = 1 << 20
 
   struct SharedSegment {
     var start: UnsafeRawPointer
@@ -142,9 +144,13 @@ struct OutputQueue: ~Copyable {
   }
 
   /// Frees the bytes that have been sent. Idle connections keep no memory.
-  mutating func releaseSent(keepingMemory: Bool) {
+  mutating func releaseSent(keepingMemory: Bool, spare: inout ByteBuffer) {
     if own.count == sent {
       sent = 0
+      if own.capacity > max(Self.keptCapacity, spare.capacity), own.capacity <= Self.largestSpare {
+        own.removeAll()
+        swap(&own, &spare)
+      }
       own.removeAll(keepingCapacity: keepingMemory && own.capacity <= Self.keptCapacity)
     }
   }

@@ -184,7 +184,7 @@ extension EdgeReactor {
         return false
       }
     }
-    connection.output.releaseSent(keepingMemory: connection.client.keepsOutputMemory)
+    connection.output.releaseSent(keepingMemory: connection.client.keepsOutputMemory, spare: &spareOutput)
     return true
   }
 

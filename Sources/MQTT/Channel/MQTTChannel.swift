@@ -31,13 +31,22 @@ public struct MQTTChannel: ~Copyable {
 
   private let shared: MQTTSharedSettings
   var settings: MQTTChannelSettings { _read { yield shared.value } }
-  var decoder: MQTTDecoder
+  var activity: MQTTChannelActivity?
   var phase = Phase.awaitingConnect
   /// When the client last sent a complete packet, or when the channel last resumed reading.
   var lastReceived: Instant
 
-  // Values from CONNECT.
   var will = Will.none
+  // The order of the following properties avoids padding.
+  var decoder: MQTTDecoder
+  /// Whether the client has sent DISCONNECT.
+  public internal(set) var hasReceivedDisconnect = false
+
+  /// How long the session is stored after the connection ends, in seconds. Read it after the action `close`, because a
+  /// DISCONNECT can change it.
+  public internal(set) var sessionExpiry: UInt32 = 0
+
+  // Values from CONNECT.
   var clientPacketLimit = UInt32.max
   var clientMaximumPacketSize: Int { Int(clientPacketLimit) }
   /// The number of seconds without a packet after which the client counts as disconnected, or 0 for no limit.
@@ -49,16 +58,8 @@ public struct MQTTChannel: ~Copyable {
   var sendsReasons = true
   var hasAuthenticationMethod = false
 
-  /// How long the session is stored after the connection ends, in seconds. Read it after the action `close`, because a
-  /// DISCONNECT can change it.
-  public internal(set) var sessionExpiry: UInt32 = 0
-
-  /// Whether the client has sent DISCONNECT.
-  public internal(set) var hasReceivedDisconnect = false
-
   /// The next packet identifier while there is no activity.
   var idleNextIdentifier: UInt16 = 1
-  var activity: MQTTChannelActivity?
 
   /// Creates a channel for a new connection.
   public init(settings: MQTTChannelSettings, at now: Instant) { self.init(sharing: MQTTSharedSettings(settings), at: now) }

@@ -60,7 +60,8 @@ extension NodeReactor: ShardTransport {
       }
     }
     for reactor in outgoing.indices where !outgoing[reactor].isEmpty {
-      plan.sharedState.mailbox(at: reactor)?.post(contentsOf: outgoing[reactor])
+      if mailboxes[reactor] == nil { mailboxes[reactor] = plan.sharedState.mailbox(at: reactor) }
+      mailboxes[reactor]?.post(contentsOf: outgoing[reactor])
       outgoing[reactor].clear()
     }
   }

@@ -46,6 +46,8 @@ final class NodeReactor: ReactorApplication {
   var peerOutbox = PeerOutbox()
   var localReplies: [ShardReply] = []
   var outgoing: [[ReactorMessage]]
+  /// Those of all reactors, once they are known. Looking one up takes a lock of the whole node.
+  var mailboxes: [Mailbox<ReactorMessage>?]
   private var isServing = false
   var isClosing = false
   var pendingReports = PendingReports()
@@ -66,6 +68,7 @@ final class NodeReactor: ReactorApplication {
     latencyWindow = LatencyWindow(at: loop.now, transports: Transport.allCases.count)
     statusNotifier = StatusNotifier(at: loop.now)
     outgoing = [[ReactorMessage]](repeating: [], count: plan.reactors)
+    mailboxes = outgoing.map { _ in nil }
   }
 
   // MARK: Start and stop

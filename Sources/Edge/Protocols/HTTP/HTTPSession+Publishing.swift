@@ -93,22 +93,23 @@ extension HTTPSession {
     guard let last = lastPublish, !edge.isDraining, wasAccessEnforced == edge.access.isEnforced,
       !wasAccessEnforced || edge.access.isCurrent(connection.access)
     else { return 0 }
+    let (pattern, headers, options) = (last.pattern, last.headers, last.options)
     var offset = 0
     while !isPaused {
       let rest = input.extracting(offset..<input.byteCount)
-      guard let (path, body) = decoder.match(last.pattern, of: headSpan, in: rest) else { break }
+      guard let (path, body) = decoder.match(pattern, of: headSpan, in: rest) else { break }
       offset += body.upperBound
       edge.counters.requests += 1
       let topicStart = topics.count
       let problem = decodeTopic(path, in: rest) ?? permissionProblem(from: topicStart, connection)
       if let problem {
-        refusePublish(problem, last.options, connection)
+        refusePublish(problem, options, connection)
       } else {
-        enqueue(rest.extracting(body), topic: topicStart..<topics.count, last.headers, last.options, connection, edge)
+        enqueue(rest.extracting(body), topic: topicStart..<topics.count, headers, options, connection, edge)
       }
       if pendingResponses.count >= RequestLimits.pipelined { isPaused = true }
       // After an immediate response, the caller checks whether the client accepts more.
-      if problem != nil || !last.headers.wantsCommit { break }
+      if problem != nil || !headers.wantsCommit { break }
     }
     return offset
   }

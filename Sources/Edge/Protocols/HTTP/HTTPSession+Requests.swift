@@ -8,7 +8,7 @@ extension HTTPSession {
     var offset = 0
     while !isInputPaused(connection) {
       let rest = input.extracting(offset..<input.byteCount)
-      if lastPublish != nil, rest.byteCount > 0, case let consumed = publishRepeated(rest, connection), consumed > 0 {
+      if rest.byteCount > 0, bodyStarted == nil, case let consumed = publishRepeated(rest, connection), consumed > 0 {
         offset += consumed
         guard !connection.isClosed, connection.client === self else { return offset }
         continue

@@ -15,6 +15,7 @@ final class MQTTService: EdgeService {
   var rendered = [MQTTRenderedMessage(.v311), MQTTRenderedMessage(.v5), MQTTRenderedMessage(.v5)]
   /// The traffic of this reactor's clients. `totals` adds what is counted elsewhere.
   var traffic = MQTTTraffic()
+  var lastToken: UInt64 = 0
 
   init(_ edge: EdgeReactor) {
     self.edge = edge

@@ -114,8 +114,8 @@ extension MQTTSession {
 
   func mayPublishAgain(_ connection: Connection) {
     // The end of the connection is behind the input that waits.
-    if connection.peerHasShutDown { lingering += 1 }
-    guard lingering <= Self.longestLingering else { return edge.close(connection) }
+    if connection.peerHasShutDown { pending.lingering += 1 }
+    guard pending.lingering <= Self.longestLingering else { return edge.close(connection) }
     guard !mustWait(after: 0, connection) else { return edge.access.throttled.append(connection.key) }
     isThrottled = false
     resumeChannel(connection)

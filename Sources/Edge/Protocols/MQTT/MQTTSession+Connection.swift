@@ -23,9 +23,8 @@ extension MQTTSession: ClientProtocol {
   }
 
   func receive(_ input: UnsafeMutableRawBufferPointer, from connection: Connection) -> Int {
-    edge.mqtt.traffic.bytesReceived += input.count - Int(unconsumedBytes)
     let consumed = framing == nil ? processInput(UnsafeRawBufferPointer(input).bytes, connection) : decodeFrames(input, connection)
-    unconsumedBytes = UInt32(input.count - consumed)
+    edge.mqtt.traffic.bytesReceived += consumed
     return consumed
   }
 
@@ -185,7 +184,7 @@ extension MQTTSession {
     case .dropped(let reason, let text): reportDropped(reason, text)
     case .refusedConnect(let client, let reason, let text): edge.nodeServices.report(MQTTRejection(.connect, of: client, reason, text))
     // The will is sent to the shard when the session is closed. The client may have lost the permission since it has connected.
-    case .will(let will, _): isWillDue = connection.allows(.publish, will.topic)
+    case .will(let will, _): pending.isWillDue = connection.allows(.publish, will.topic)
     case .close: closeMQTT(connection)
     }
   }

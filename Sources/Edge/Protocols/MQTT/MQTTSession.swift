@@ -70,7 +70,7 @@ final class MQTTSession {
     case publish(MQTTTicket)
   }
 
-  /// What the client waits for.
+  /// What the client waits for, and what else an idle client does not have.
   struct Pending: UsuallyUnused {
     var signIn: PendingSignIn?
     var subscribes: [PendingSubscribe] = []
@@ -80,11 +80,16 @@ final class MQTTSession {
     var backlog = MQTTBacklog()
     /// Messages that were acknowledged but not published since the last report, and the earliest time of the next report.
     var dropped: (count: Int, nextReportAt: Instant)?
+    /// For how many seconds the client has been gone while its input waits.
+    var lingering: UInt8 = 0
+    /// Whether the connection ended without DISCONNECT, so that the will must be published.
+    var isWillDue = false
 
-    var isUnused: Bool { signIn == nil && subscribes.isEmpty && readRetryAt == nil && backlog.isEmpty && dropped == nil }
+    var isUnused: Bool {
+      signIn == nil && subscribes.isEmpty && readRetryAt == nil && backlog.isEmpty && dropped == nil && lingering == 0 && !isWillDue
+    }
   }
 
-  var channel: MQTTChannel
   /// Decodes the WebSocket frames around the MQTT packets; nil over TCP.
   let framing: MQTTFraming?
   /// Identifies the session in the cluster. It begins with the user, so that nobody can take over the session of another user.
@@ -98,20 +103,15 @@ final class MQTTSession {
   @CompactCursors var cursors: [Reader.SubscriptionCursor] = []
   var publishes: Publishes?
   @OnDemand var pending: Pending
-  private var lastToken: UInt64 = 0
   unowned(unsafe) let edge: EdgeReactor
-  /// How many bytes of the last input remained.
-  var unconsumedBytes: UInt32 = 0
-  /// Identifies the client's own messages in the log, for the option No Local.
-  var publisher: UInt32
+  // The small properties fill the last word of the channel.
+  var channel: MQTTChannel
   /// The user has published more messages than it may, so the client's input waits.
   var isThrottled = false
-  /// For how many seconds the client has been gone while its input waits.
-  var lingering: UInt8 = 0
   /// Whether the client is included in the node's client count.
   var isCounted = false
-  /// Whether the connection ended without DISCONNECT, so that the will must be published.
-  var isWillDue = false
+  /// Identifies the client's own messages in the log, for the option No Local.
+  var publisher: UInt32
 
   init(_ edge: EdgeReactor, framing: MQTTFraming? = nil) {
     self.edge = edge
@@ -149,8 +149,8 @@ final class MQTTSession {
   }
 
   func nextToken() -> UInt64 {
-    lastToken += 1
-    return lastToken
+    edge.mqtt.lastToken += 1
+    return edge.mqtt.lastToken
   }
 
   /// Returns a name for the cursors of one SUBSCRIBE.

@@ -45,4 +45,18 @@ final class RenderedMessages {
     last = (number, RenderArena.Piece(start: whole.start + head.count, count: body.count, chunk: whole.chunk), hasOwnHead ? nil : whole)
     audience.stream.append(whole, arena: &arena)
   }
+
+  /// Appends a message with its head to the output of one client.
+  @inline(__always) func append(
+    _ record: RecordView, _ shard: ShardID, at time: WallTime, cursor: UnsafeRawBufferPointer, to output: inout ByteBuffer
+  ) {
+    // The head depends on the length of the message. It is nearly always as long as the previous head, so the message need not move.
+    let gap = output.count..<output.count + head.count
+    _ = output.reserve(gap.count)
+    output.advance(gap.count)
+    encoder.appendMessage(record, shard, at: time, isCurrent: false, into: &output)
+    head.removeAll()
+    encoder.appendHead(cursor: cursor, before: output.count - gap.upperBound, into: &head)
+    head.withUnsafeBytes { output.replace(gap, with: $0) }
+  }
 }

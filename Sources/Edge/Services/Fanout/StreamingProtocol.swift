@@ -10,18 +10,34 @@ protocol StreamingProtocol: ClientProtocol {
 /// While a client catches up, the same messages are written to its connection alone.
 extension StreamingProtocol {
   func deliver(_ record: RecordView, _ cursors: Reader.AlignedCursors, for reader: Reader, _ connection: Connection) -> Bool {
-    let edge = connection.edge
-    let (rendered, time) = (edge.fanout[format], edge.time(of: record, cursors.shard))
-    if rendered.carriesCursor {
-      reader.move(cursors, to: record.offset)
-      edge.scratch.removeAll()
-      rendered.encoder.appendMessage(record, cursors.shard, at: time, isCurrent: false, into: &edge.scratch)
-      rendered.encoder.appendHead(cursor: reader.cursor(by: edge.fanout.renderer), before: edge.scratch.count, into: &connection.output.own)
-      edge.scratch.withUnsafeBytes { connection.output.own.append($0) }
-    } else {
-      rendered.encoder.appendMessage(record, cursors.shard, at: time, isCurrent: false, into: &connection.output.own)
+    deliverAll(record.encoded, cursors, for: reader, connection)
+  }
+
+  func deliverAll(_ records: UnsafeRawBufferPointer, _ cursors: Reader.AlignedCursors, for reader: Reader, _ connection: Connection) -> Bool {
+    guard let start = records.baseAddress, !records.isEmpty else { return true }
+    let (edge, shard) = (connection.edge, cursors.shard)
+    let (rendered, time) = (edge.fanout[format], edge.time(of: RecordView(trusting: start), shard))
+    if connection.output.own.isEmpty, records.count > edge.spareOutput.capacity / 8, connection.output.own.capacity < edge.spareOutput.capacity {
+      swap(&connection.output.own, &edge.spareOutput)
     }
-    edge.counters.catchUpEvents[rendered.transport.rawValue] += 1
+    precondition(!rendered.carriesCursor || reader.cursors.count == 1, "a cursor in each message requires a single subscription")
+    let (encoder, renderer) = (rendered.encoder, edge.fanout.renderer)
+    let shardCursors = reader.cursors[0].shardCursors
+    var (count, last) = (0, Offset.zero)
+    for record in RecordSequence(trusting: records) {
+      (count, last) = (count + 1, record.offset)
+      guard rendered.carriesCursor else {
+        encoder.appendMessage(record, shard, at: time, isCurrent: false, into: &connection.output.own)
+        continue
+      }
+      let cursor = renderer.cursor(shards: shardCursors.count) {
+        Position(shardCursors[$0].shard, shardCursors[$0].shard == shard ? last : shardCursors[$0].offset)
+      }
+      rendered.append(record, shard, at: time, cursor: cursor, to: &connection.output.own)
+    }
+    _ = consume shardCursors
+    reader.move(cursors, to: last)
+    edge.counters.catchUpEvents[rendered.transport.rawValue] += count
     edge.scheduleWrite(connection)
     return true
   }

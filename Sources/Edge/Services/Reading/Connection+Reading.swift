@@ -18,6 +18,10 @@ extension Connection: ReaderClient {
     return client.deliver(record, cursors, for: reader, self)
   }
 
+  func deliverAll(_ records: UnsafeRawBufferPointer, _ cursors: LogReader.AlignedCursors) -> Bool {
+    reader.map { client.deliverAll(records, cursors, for: $0, self) } ?? false
+  }
+
   func deliverCurrent(_ record: RecordView, _ shard: ShardID) { if let reader { client.deliverCurrent(record, shard, for: reader, self) } }
 
   func report(_ gap: SubscriptionGap) {

@@ -48,11 +48,4 @@ final class Reader: LogReader {
   var format: EventFormat? { if case .subscribe(let format) = goal { format } else { nil } }
 
   var positions: [Position] { zip(shards, offsets(of: shards)).map { Position($0, $1) } }
-
-  /// For a single subscription, this allocates nothing.
-  func cursor(by renderer: EventRenderer) -> UnsafeRawBufferPointer {
-    guard cursors.count == 1 else { return renderer.cursor(positions) }
-    let shardCursors = cursors[0].shardCursors
-    return renderer.cursor(shards: shardCursors.count) { Position(shardCursors[$0].shard, shardCursors[$0].offset) }
-  }
 }

@@ -245,7 +245,7 @@ extension MQTTSession {
     let isKept = persistence.isDurable && expiry > 0
     if isKept { fill(&save, connection, persistence) }
     let willAction: SessionClosing.WillAction =
-      !isWillDue ? .discard : edge.isDraining ? .delay(seconds: edge.settings.mqttDrainWillDelay) : .publish
+      !pending.isWillDue ? .discard : edge.isDraining ? .delay(seconds: edge.settings.mqttDrainWillDelay) : .publish
     edge.mqtt.sessions.markLost(persistence)
     let closing = SessionClosing(save, expiry: expiry, will: willAction)
     if isKept { transferHoldings(closing) }
