@@ -77,6 +77,17 @@ int tidings_disk_list(int directory, void *context, void (*each)(void *, const c
   }
 }
 
+int tidings_disk_bypass_cache(int fd, void *block, int size) {
+  int flags = fcntl(fd, F_GETFL);
+  if (flags < 0 || fcntl(fd, F_SETFL, flags | O_DIRECT) < 0) return -errno;
+  /* Some file systems accept the flag, but need larger blocks. */
+  if (pread(fd, block, (size_t)size, 0) == size && pwrite(fd, block, (size_t)size, 0) == size) {
+    (void)posix_fadvise(fd, 0, 0, POSIX_FADV_DONTNEED);
+    return 0;
+  }
+  return fcntl(fd, F_SETFL, flags) < 0 ? -errno : -EINVAL;
+}
+
 int tidings_disk_bell_create(void) {
   int bell = eventfd(0, EFD_CLOEXEC);
   return bell < 0 ? -errno : bell;

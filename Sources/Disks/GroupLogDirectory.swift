@@ -33,6 +33,7 @@ struct GroupLogDirectory: GroupLogFiles, Sendable {
       }
       try start.withUnsafeBytes { bytes throws(DiskError) in try file.write(bytes, at: 0) }
       try file.sync()
+      if case .log = name, length.isMultiple(of: DirectWriter.block) { file.bypassCache() }
       try rename(temporary, to: name.text)
     } catch {
       unlinkat(root.descriptor, temporary, 0)
@@ -87,6 +88,7 @@ struct GroupLogDirectory: GroupLogFiles, Sendable {
 final class GroupLogHandle: GroupLogFile {
   private let descriptor: Int32
   private let name: String
+  private var directWriter: DirectWriter?
 
   init(_ descriptor: Int32, _ name: String) {
     self.descriptor = descriptor
@@ -94,6 +96,9 @@ final class GroupLogHandle: GroupLogFile {
   }
 
   deinit { close(descriptor) }
+
+  /// The file can only be written afterwards.
+  func bypassCache() { directWriter = DirectWriter(descriptor) }
 
   func readAll() throws(DiskError) -> Bytes {
     var status = stat()
@@ -106,6 +111,7 @@ final class GroupLogHandle: GroupLogFile {
   }
 
   func write(_ bytes: UnsafeRawBufferPointer, at position: Int) throws(DiskError) {
+    if let directWriter { return try directWriter.write(bytes, at: position, name) }
     try FileIO.write(descriptor, bytes, at: position, name)
   }
 

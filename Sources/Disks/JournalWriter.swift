@@ -10,7 +10,11 @@ struct JournalWriter {
   private let queue: WorkQueue<WriterWork>
   /// The listener of each group.
   private var listeners: [Int: JournalListener] = [:]
+  /// The number of rounds since work last arrived in several parts.
+  private var roundsAlone = 0
 
+  /// After this many rounds with one part each, there is only one publisher.
+  static let patientRounds = 4
   /// The maximum delay before the next round.
   static let maximumPause = TimeSpan(nanoseconds: 500_000)
   /// Without syncs, no publisher waits for a round. Under load, this pause saves most changes between the threads.
@@ -57,12 +61,14 @@ struct JournalWriter {
       }
     }
     commits.finishRound(at: start)
-    let expected = queue.recentSize
+    let expected = queue.recentWork
+    roundsAlone = expected.parts > 1 ? 0 : roundsAlone + 1
     deliverResults()
     if durability == .memory { return queue.wait(forSize: .max, atMost: Self.pauseWithoutSync) }
     // Publishers that have just got their results usually send their next messages at once. Without waiting for them, the first one would get a sync
-    // of its own, and all others would wait for that. A single publisher never waits.
-    if expected > 1 { queue.wait(forSize: expected, atMost: min(TimeSpan(nanoseconds: 2 * (Self.now - start).nanoseconds), Self.maximumPause)) }
+    // of its own, and all others would wait for that. A publisher that is alone does not wait.
+    guard expected.size > 1, roundsAlone < Self.patientRounds else { return }
+    queue.wait(forSize: expected.size, atMost: min(TimeSpan(nanoseconds: 2 * (Self.now - start).nanoseconds), Self.maximumPause))
   }
 
   private mutating func deliverResults() {

@@ -11,7 +11,9 @@ package final class WorkQueue<Work: Sendable>: Sendable {
     /// The total size of the waiting work, and the size at which the thread wants to be woken.
     var size = 0
     var wantedSize = 0
-    var dequeuedSize = 0
+    /// How many calls have added to `size`.
+    var parts = 0
+    var dequeued = (size: 0, parts: 0)
     var isAsleep = false
     var isClosed = false
   }
@@ -33,6 +35,7 @@ package final class WorkQueue<Work: Sendable>: Sendable {
       guard !state.isClosed else { return (false, false) }
       state.waiting.append(contentsOf: work)
       state.size += size
+      if size > 0 { state.parts += 1 }
       guard state.size >= state.wantedSize else { return (true, false) }
       defer { state.isAsleep = false }
       return (true, state.isAsleep)
@@ -69,7 +72,7 @@ package final class WorkQueue<Work: Sendable>: Sendable {
       let taking: WaitResult? = state.withLock { state in
         if !state.waiting.isEmpty {
           swap(&state.waiting, &emptied)
-          (state.dequeuedSize, state.size) = (state.size, 0)
+          (state.dequeued, state.size, state.parts) = ((state.size, state.parts), 0, 0)
           return .work
         }
         if state.isClosed { return .closed }
@@ -81,8 +84,8 @@ package final class WorkQueue<Work: Sendable>: Sendable {
     }
   }
 
-  /// The size of the work that waits now, and of the work that was dequeued last.
-  package var recentSize: Int { state.withLock { $0.size + $0.dequeuedSize } }
+  /// The work that waits now, together with the work that was dequeued last.
+  package var recentWork: (size: Int, parts: Int) { state.withLock { ($0.size + $0.dequeued.size, $0.parts + $0.dequeued.parts) } }
 
   /// Sleeps until work of this size is waiting, or the queue is closed.
   package func wait(forSize size: Int, atMost patience: TimeSpan) {

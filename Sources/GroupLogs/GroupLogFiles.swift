@@ -70,7 +70,7 @@ package struct GroupLogSettings: Sendable {
   package var maximumRoundBytes = 1 << 20
   /// Rounds with a single file are logged if they are this small, after this many rounds without a pause of `markAfter`. For rare writes, the mark
   /// and the checkpoint would cost more than the log saves.
-  package var smallRoundBytes = 16 << 10
+  package var smallRoundBytes = 32 << 10
   package var quickRounds = 8
   /// The mark is updated after this time without work.
   package var markAfter = TimeSpan.milliseconds(100)

@@ -21,13 +21,12 @@ extension ShardReplica {
   /// The exact offset if the entries are in memory. Otherwise the start of the term in which the logs differ.
   private mutating func firstDifference(from append: AppendEntries, upTo shared: LogPosition) -> Offset {
     append.entries.withUnsafeBytes { memory in
+      // It is unknown whether the entries before the first one are equal, or those that are not in memory.
+      var isPreviousEqual = false
       for entry in RecordSequence(trusting: memory) where entry.offset <= shared.offset {
         let own = checksum(of: LogPosition(offset: entry.offset, term: entry.term))
-        // It is unknown whether the entries before the first one are equal.
-        if let own, own != entry.checksum, entry.kind != .erased {
-          return entry.offset == RecordView(trusting: memory.baseAddress.unsafelyUnwrapped).offset
-            ? group.startOfTerm(at: entry.offset) : entry.offset
-        }
+        if let own, own != entry.checksum, entry.kind != .erased { return isPreviousEqual ? entry.offset : group.startOfTerm(at: entry.offset) }
+        isPreviousEqual = own != nil
       }
       return group.startOfTerm(at: shared.offset)
     }

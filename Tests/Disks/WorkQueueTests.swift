@@ -15,7 +15,7 @@ struct WorkQueueTests {
     let waited = ContinuousClock().measure { queue.wait(forSize: closes ? .max : 2000, atMost: .seconds(120)) }
     var work: [Int] = []
     #expect(queue.dequeueAll(into: &work) == .work)
-    #expect(work == Array(0..<1000) && queue.recentSize == 2000 && waited < .seconds(120))
+    #expect(work == Array(0..<1000) && queue.recentWork == (2000, 1000) && waited < .seconds(120))
     producer.join()
   }
 

@@ -42,4 +42,15 @@ struct RepeatedPublishTests {
     harness.edge.setAccess(try AccessFixture.control("anyone subscribe #"))
     #expect(publish("a", with: "Authorization: Bearer wrong", client, harness) == [401])
   }
+
+  @Test("A publisher that sends an empty line after each body stays connected")
+  func emptyLines() throws {
+    let harness = try EdgeHarness()
+    let client = try harness.connect()
+    for _ in 0..<15 where !client.hasEnded {
+      client.send(post("/v1/topics/a", "x") + "\r\n")
+      harness.advance(by: .seconds(1))
+    }
+    #expect(client.responses().map(\.status) == [Int](repeating: 200, count: 15))
+  }
 }

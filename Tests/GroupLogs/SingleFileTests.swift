@@ -6,12 +6,12 @@ import Testing
 
 @Suite("Rounds with a single file")
 struct SingleFileTests {
-  @Test("Only frequent small writes are logged, and all survive a power cut", arguments: [(1, 300, true), (200, 300, false), (1, 20_000, false)])
+  @Test("Only frequent small writes are logged, and all survive a power cut", arguments: [(1, 300, true), (200, 300, false), (1, 40_000, false)])
   func logging(milliseconds: Int, length: Int, isLogged: Bool) throws {
     let (disk, shard, key, file) = (PowerLossDisk(seed: 1), ShardID(0), JournalKey(group: 0, journal: 0), JournalFileName.segment(Offset(1)))
     try disk.perform(.create(file, reserve: 12 * length), of: shard)
     var settings = GroupLogSettings()
-    settings.length = 128 << 10
+    settings.length = 256 << 10
     var commits = GroupCommit(syncs: true, files: disk, settings: settings)
     commits.attach(ShardWriter(disk: PowerLossDisk.ShardDisk(virtualDisk: disk, shard: shard), shard: shard, key: key))
     let bytes = Bytes([UInt8](repeating: 7, count: length))

@@ -6,6 +6,8 @@ This is not a test; docs/performance.md contains the results.
 """
 
 import concurrent.futures
+import contextlib
+import itertools
 import json
 import os
 import socket
@@ -15,6 +17,7 @@ import sys
 import tempfile
 import time
 
+from count_instructions import PAYLOAD, connect, subscribe
 from harness.cluster import Cluster
 from harness.node import BINARY, Node, until
 
@@ -74,13 +77,32 @@ def silence():
 
 
 def loops():
-    """One event loop and two. The load generator needs a core too, so on a small machine only the CPU times can be compared."""
-    for words, unit in (("publish --topics 1000 --window 64", "Publish"), ("fanout --pubs 32 --window 1024", "Delivery")):
-        for count in "1212":
-            with Node("--reactors", count) as node:
-                result = bench(node, f"{words} --duration 3s")
-                rate = result["publishesPerSecond" if unit == "Publish" else "deliveriesPerSecond"]
-                print(f"{words}, {count} event loops: {result['serverMicrosecondsPer' + unit]:.2f} µs each, {rate:,.0f} per second")
+    """One event loop and two. The clients only send prepared bytes and discard what they receive, so that the node has most of both cores."""
+    for name, topics, subscribers, burst in (("publishing", 1000, 0, 2000), ("fan-out", 1, 1000, 1)):
+        head = "POST /v1/topics/t{} HTTP/1.1\r\nHost: localhost\r\nContent-Length: 100\r\n\r\n"
+        requests = b"".join(head.format(number % topics).encode() + PAYLOAD for number in range(burst))
+        metric = "tidings_subscriber_writes_total" if subscribers else "tidings_journal_committed_offset"
+        for count in "121212":
+            with Node("--reactors", count, "--durability", "memory") as node:
+                publishers = {connect(node.port): b"" for _ in range(1 if subscribers else 32)}
+                clients = [*publishers, *(subscribe(node, "t0") for _ in range(subscribers))]
+                began, used, buffer, turn = time.monotonic(), node.processor_time(), bytearray(4 << 20), itertools.cycle(clients)
+                for client in clients:
+                    client.setblocking(False)
+                while time.monotonic() < began + 3:
+                    time.sleep(0.002)
+                    for publisher, rest in publishers.items():
+                        with contextlib.suppress(BlockingIOError):
+                            rest = rest or memoryview(requests)
+                            publishers[publisher] = rest[publisher.send(rest):]
+                    for client in itertools.islice(turn, 32):
+                        with contextlib.suppress(BlockingIOError):
+                            client.recv_into(buffer, 0, socket.MSG_TRUNC)
+                total, unit = node.metric(metric), "writes to subscribers" if subscribers else "messages"
+                print(f"{name}, {count} event loops: {total / (time.monotonic() - began):,.0f} {unit} per second, "
+                      f"{(node.processor_time() - used) / total * 1e6:.2f} µs each")
+                for client in clients:
+                    client.close()
 
 
 def read_all(node):

@@ -16,6 +16,9 @@ int tidings_disk_list(int directory, void *context, void (*each)(void *context, 
 /* Returns whether the file system of `path` can store files. Virtual file systems such as /proc cannot. */
 int tidings_disk_holds_files(const char *path);
 
+/* Makes later writes bypass the page cache, if the first block can be read and written again in that way. `block` is aligned memory for it. */
+int tidings_disk_bypass_cache(int fd, void *block, int size);
+
 /* A bell wakes a sleeping thread. A wait returns 0 if the bell was rung since the last wait, otherwise -ETIMEDOUT after
    `nanoseconds`. With a negative value, it waits without a limit. */
 int tidings_disk_bell_create(void);

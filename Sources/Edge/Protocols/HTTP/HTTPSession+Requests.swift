@@ -9,6 +9,7 @@ extension HTTPSession {
     while !isInputPaused(connection) {
       let rest = input.extracting(offset..<input.byteCount)
       if rest.byteCount > 0, bodyStarted == nil, case let consumed = publishRepeated(rest, connection), consumed > 0 {
+        unfinishedSince = nil
         offset += consumed
         guard !connection.isClosed, connection.client === self else { return offset }
         continue

@@ -42,6 +42,7 @@ extension MQTTSession: ClientProtocol {
   func connectionEnded(_ connection: Connection) {
     if isCounted { _ = edge.host.changeClientCount(.mqttClients, by: -1) }
     isCounted = false
+    edge.mqtt.traffic.bytesReceived += connection.undecodedBytes
     if let sessionName, edge.mqtt.sessions.clients[sessionName] == connection.key { edge.mqtt.sessions.clients[sessionName] = nil }
     channel.connectionLost(at: edge.host.instant, into: &edge.mqtt.output)
     let last = edge.mqtt.output.actions

@@ -37,7 +37,7 @@ final class RenderedMessages {
     }
     head.removeAll()
     if carriesCursor { encoder.appendHead(cursor: cursor(), before: body.count, into: &head) }
-    if let known {
+    if let known, hasOwnHead {
       audience.stream.append(head.withUnsafeBytes { arena.store($0) }, arena: &arena)
       return audience.stream.append(known.body, arena: &arena)
     }
