@@ -20,10 +20,11 @@ struct Module {
 let engines: [(name: String, library: String?)] = [
   ("CLinux", nil),
   ("CChecksum", nil),
+  ("CPrefetch", nil),
 ]
 
 let modules: [Module] = [
-  Module(name: "Core", kind: .pure, imports: ["CChecksum"]),
+  Module(name: "Core", kind: .pure, imports: ["CChecksum", "CPrefetch"]),
   Module(name: "Clocks", kind: .pure, imports: ["Core"]),
   Module(name: "JSON", kind: .pure, imports: ["Core"]),
   Module(name: "HTTP", kind: .pure, imports: ["Core"]),

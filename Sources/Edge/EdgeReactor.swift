@@ -185,10 +185,14 @@ public final class EdgeReactor {
 
   /// Sends the requests of this turn to the shards. Call it before the shards end their turn.
   public func flushRequests() {
-    reading.handleCachedReplies()
-    reading.advanceReaders()
-    mqtt.groups.flush()
-    mqtt.sessions.saveUrgent()
+    if reading.hasWork {
+      reading.handleCachedReplies()
+      reading.advanceReaders()
+    }
+    if mqtt.hasRequests {
+      mqtt.groups.flush()
+      mqtt.sessions.saveUrgent()
+    }
     publishing.flush { shards.send(.publish($1, from: id), to: $0) }
     reading.flushFeeds()
     presence.flush()

@@ -13,6 +13,7 @@ extension LinkPort {
 
   /// Encrypts and sends the output of this turn.
   public func flush() {
+    guard !scheduledWrites.isEmpty else { return }
     var again: [LinkConnection] = []
     var index = 0
     while index < scheduledWrites.count {

@@ -17,6 +17,7 @@ extension ShardReplica {
     let next = log.next
     var results: [PublishResult] = []
     results.reserveCapacity(batch.entries.count)
+    if batch.entries.count > 1 { records.withUnsafeBytes { prefetchTopics(of: $0) } }
     let accepted = admit(batch.entries, &records, from: next, &results)
     counters.published += UInt64(accepted)
     var bytes = Bytes()
@@ -37,6 +38,16 @@ extension ShardReplica {
         first: accepted > 0 ? next : lastAppended, last: lastAppended, bytes: bytes, cost: cost, pendingReplies: .results(edge, results)))
     if accepted > 0 { propose(bytes) }
     if settings.faults.contains(.acknowledgedEarly) { replyEarly(into: &output) }
+  }
+
+  private mutating func prefetchTopics(of records: UnsafeRawBufferPointer) {
+    guard stateStorage.state.topics.count >= Prefetch.minimumEntries else { return }
+    topicsToPrefetch.add(topicsOf: records)
+    for step in Prefetch.Step.allCases {
+      stateStorage.state.prefetch(step, of: topicsToPrefetch)
+      feeds.prefetch(step, of: topicsToPrefetch)
+    }
+    topicsToPrefetch.hashes.clear()
   }
 
   /// Decides on every record. The accepted ones are moved together and stamped. Returns their number.

@@ -31,6 +31,7 @@ public struct ShardReplica: ~Copyable {
   var spareConsensus: RaftOutput?
   let stateStorage: StateStorage
   var gate = PublishGate()
+  var topicsToPrefetch = Prefetch.Keys()
   /// Uncommitted appends, oldest first.
   var queue = Queue<PendingAppend>()
   var pendingBytes = 0

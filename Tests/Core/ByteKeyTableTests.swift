@@ -99,4 +99,19 @@ struct ByteKeyTableTests {
       #expect(table.isEmpty)
     }
   }
+
+  @Test("Prefetching finds the values of the keys that exist", arguments: [0, 1, 700])
+  func prefetching(count: Int) {
+    var table = ByteKeyTable<Int>()
+    var wanted = Prefetch.Keys()
+    for number in 0..<1000 {
+      withUnsafeBytes(of: number) { key in
+        if number < count { table.insert(key, default: number) }
+        wanted.hashes.append(StableHash.of(key, seed: 0))
+      }
+    }
+    var found: [Int] = []
+    for step in Prefetch.Step.allCases { table.prefetch(step, of: wanted) { found.append($0) } }
+    #expect(found == Array(0..<count))
+  }
 }

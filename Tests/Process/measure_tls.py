@@ -6,6 +6,7 @@ The servers run on one core, this program on another. Each value is CPU time of 
 libnginx-mod-nchan and python3-h2. This is not a test; docs/performance.md contains the results.
 """
 
+import atexit
 import glob
 import os
 
@@ -165,32 +166,30 @@ def main(subscribers):
     ports = [free_port() for _ in range(3)]
     certificate = ("--certificate", f"{folder}/node.pem", "--key", f"{folder}/node-key.pem")
     node = Node("--https", f"127.0.0.1:{ports[0]}", *certificate, "--max-connections", "4000").start()
+    atexit.register(node.stop)
     (folder / "nginx.conf").write_text(NGINX.format(folder=folder, plain=ports[1], tls=ports[2]))
     nginx = subprocess.Popen(["nginx", "-c", folder / "nginx.conf", "-p", folder])
+    atexit.register(nginx.terminate)
     until(lambda: socket.socket().connect_ex(("127.0.0.1", ports[2])) == 0, 10, "nginx")
     servers = [
         Server("Tidings", node.process, node.port, ports[0], "/v1/topics/a", "/v1/events?topic=a"),
         Server("nginx", nginx, ports[1], ports[2], "/publish", "/subscribe"),
     ]
     os.sched_setaffinity(0, {1})
-    try:
-        rows = {
-            "SSE, per delivery, without TLS": lambda server: fan_out(server, server.plain, None, subscribers, False),
-            "SSE, per delivery, TLS": lambda server: fan_out(server, server.tls, encrypted, subscribers, False),
-            "SSE, per delivery, HTTP/2 and TLS": lambda server: fan_out(server, server.tls, http2, subscribers, True),
-            "small request, without TLS": lambda server: requests(server, server.plain, None, "/healthz"),
-            "small request, TLS": lambda server: requests(server, server.tls, encrypted, "/healthz"),
-            "publish, without TLS": lambda server: requests(server, server.plain, None, server.publish, "POST", BODY),
-            "publish, TLS": lambda server: requests(server, server.tls, encrypted, server.publish, "POST", BODY),
-            "new connection with one request, TLS": lambda server: handshakes(server, encrypted, False),
-            "the same, with a resumed session": lambda server: handshakes(server, encrypted, True),
-        }
-        print(f"| | {' | '.join(server.name for server in servers)} |\n|---|---|---|")
-        for name, measure in rows.items():
-            print(f"| {name} | {' | '.join(f'{measure(server):.1f}' for server in servers)} |", flush=True)
-    finally:
-        node.stop()
-        nginx.terminate()
+    rows = {
+        "SSE, per delivery, without TLS": lambda server: fan_out(server, server.plain, None, subscribers, False),
+        "SSE, per delivery, TLS": lambda server: fan_out(server, server.tls, encrypted, subscribers, False),
+        "SSE, per delivery, HTTP/2 and TLS": lambda server: fan_out(server, server.tls, http2, subscribers, True),
+        "small request, without TLS": lambda server: requests(server, server.plain, None, "/healthz"),
+        "small request, TLS": lambda server: requests(server, server.tls, encrypted, "/healthz"),
+        "publish, without TLS": lambda server: requests(server, server.plain, None, server.publish, "POST", BODY),
+        "publish, TLS": lambda server: requests(server, server.tls, encrypted, server.publish, "POST", BODY),
+        "new connection with one request, TLS": lambda server: handshakes(server, encrypted, False),
+        "the same, with a resumed session": lambda server: handshakes(server, encrypted, True),
+    }
+    print(f"| | {' | '.join(server.name for server in servers)} |\n|---|---|---|")
+    for name, measure in rows.items():
+        print(f"| {name} | {' | '.join(f'{measure(server):.1f}' for server in servers)} |", flush=True)
 
 
 main(int(sys.argv[1]) if len(sys.argv) > 1 else 500)

@@ -34,6 +34,7 @@ extension NodeReactor: ShardTransport {
 
   /// Delivers the replies of all shards to the edge.
   func deliverReplies() {
+    guard !localReplies.isEmpty || routing?.hasReplies == true else { return edge.deliverPushes() }
     var replies: [ShardReply] = []
     swap(&replies, &localReplies)
     if let routing {

@@ -96,7 +96,7 @@ final class MQTTSession {
   var sessionName: CompactBytes?
   /// The stored state of the session; nil for a client without identifier, will and session.
   var persistence: MQTTSessionPersistence?
-  var subscriptions: [Subscription] = []
+  var subscriptions = CompactList<Subscription>()
   /// Shared subscriptions. They are not in `subscriptions`.
   @OnDemand var sharedSubscriptions: MQTTSharedSubscriptions
   /// The cursors of the subscriptions while no reader is active.

@@ -28,6 +28,7 @@ final class Fanout {
   private var audiencesOfSeveralShards = 0
   private var trie = FilterTrie()
   private var matched: [UInt32] = []
+  private var topicsToPrefetch = Prefetch.Keys()
   private let formats: [RenderedMessages]
   private let singleShards: [Audience.ShardList]
   private var recordNumber: UInt64 = 0
@@ -85,7 +86,7 @@ final class Fanout {
     if shards.count > 1 { audiencesOfSeveralShards += 1 }
     for filter in filters {
       trie.insert(filter, UInt32(index))
-      forEachShard(of: filter) { feeds[$0].hold(filter) }
+      forEachShard(of: filter) { feedClients.changeFilters(of: ShardID($0)) { $0.hold(filter) } }
     }
     return audience
   }
@@ -124,7 +125,7 @@ final class Fanout {
     audience.stream.trim(to: audience.stream.end, arena: &self[audience.format].arena)
     for filter in audience.filters {
       trie.remove(filter, UInt32(audience.index))
-      forEachShard(of: filter) { feeds[$0].release(filter) }
+      forEachShard(of: filter) { feedClients.changeFilters(of: ShardID($0)) { $0.release(filter) } }
     }
     distinctAudiences.remove(audience)
     if audience.shards.count > 1 { audiencesOfSeveralShards -= 1 }
@@ -142,6 +143,22 @@ final class Fanout {
   func time(of record: RecordView, _ shard: ShardID, now: Instant, wallTime: WallTime) -> WallTime {
     clocks[shard.index].observe(record.time, at: now)
     return clocks[shard.index].read(at: now, nodeTime: wallTime)
+  }
+
+  /// These messages are delivered soon.
+  func expect(_ push: FeedPush) {
+    guard audiences.count >= Prefetch.minimumEntries else { return }
+    for piece in push.pieces { piece.withUnsafeBytes { topicsToPrefetch.add(topicsOf: $0) } }
+  }
+
+  /// Loads the audiences of the expected messages into the processor's cache.
+  func prefetchAudiences() {
+    defer { topicsToPrefetch.hashes.clear() }
+    guard topicsToPrefetch.hashes.count > 1 else { return }
+    matched.clear()
+    for step in Prefetch.Step.allCases { trie.prefetch(step, of: topicsToPrefetch) { matched.append($0) } }
+    for index in matched { Prefetch.target(of: &audiences[Int(index)], bytes: 120) }
+    for index in matched { if let audience = audiences[Int(index)] { Prefetch.target(of: &audience.members, bytes: 56) } }
   }
 
   /// Renders the messages of one shard into the streams of the matching audiences.

@@ -9,7 +9,9 @@ extension ReadingService {
 
   func receive(_ push: FeedPush) {
     counters.pushes += 1
-    if fanout.feeds[push.shard.index].acceptOrHold(push) { pushes.add(push, at: now, wallTime: host.wallTime) }
+    guard fanout.feeds[push.shard.index].acceptOrHold(push) else { return }
+    pushes.add(push, at: now, wallTime: host.wallTime)
+    fanout.expect(push)
   }
 
   /// A shard pushes the messages that match further filters.
@@ -22,7 +24,7 @@ extension ReadingService {
 
   func feedEnded(_ shard: ShardID) {
     deliverPushes(before: shard)
-    fanout.feeds[shard.index].reopen()
+    fanout.feedClients.changeFilters(of: shard) { $0.reopen() }
   }
 
   func pushTimerFired() {
@@ -39,6 +41,7 @@ extension ReadingService {
   func deliverPushes(in order: PushSequencer.Order) {
     guard !pushes.isEmpty else { return }
     let (fanout, now, wallTime) = (fanout, now, host.wallTime)
+    fanout.prefetchAudiences()
     let delivered = pushes.deliver(at: now, in: fanout.hasSubscribersOfSeveralShards ? order : .byShard) { shard, record in
       fanout.deliver(record, shard, now: now, wallTime: wallTime)
     }

@@ -1,0 +1,3 @@
+#include "CPrefetch.h"
+
+void tidings_prefetch(const void *address) { __builtin_prefetch(address); }

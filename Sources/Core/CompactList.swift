@@ -1,0 +1,36 @@
+/// A list that needs no memory of its own while it has one element. It is for lists that are stored for each client.
+public struct CompactList<Element>: RandomAccessCollection, MutableCollection, RangeReplaceableCollection {
+  @usableFromInline enum Storage {
+    case one(Element)
+    case array([Element])
+  }
+
+  @usableFromInline var storage = Storage.array([])
+
+  public init() {}
+
+  @inlinable public var startIndex: Int { 0 }
+  @inlinable public var endIndex: Int { if case .array(let elements) = storage { elements.count } else { 1 } }
+
+  @inlinable public subscript(index: Int) -> Element {
+    get {
+      switch storage {
+      case .one(let element): CollectionOfOne(element)[index]
+      case .array(let elements): elements[index]
+      }
+    }
+    set { replaceSubrange(index..<index + 1, with: CollectionOfOne(newValue)) }
+  }
+
+  @inlinable public mutating func replaceSubrange(_ range: Range<Int>, with new: some Collection<Element>) {
+    var elements =
+      switch storage {
+      case .one(let element): [element]
+      case .array(let elements): elements
+      }
+    // A second reference would cause a copy.
+    storage = .array([])
+    elements.replaceSubrange(range, with: new)
+    if !elements.isEmpty { storage = elements.count == 1 ? .one(elements[0]) : .array(elements) }
+  }
+}

@@ -1,0 +1,72 @@
+internal import CPrefetch
+
+/// Loads memory into the processor's cache before it is needed. This never changes a result.
+///
+/// A lookup in a large table waits for memory three times, and each address depends on the previous one. If all messages of a batch take the first
+/// step before any takes the second, they wait at the same time.
+public enum Prefetch {
+  public enum Step: CaseIterable, Sendable {
+    case slot, entry, key
+
+    public static let allCases: [Step] = [.slot, .entry, .key]
+  }
+
+  /// Smaller tables are usually in the cache.
+  @inlinable public static var minimumEntries: Int { 128 }
+
+  public static func memory(at address: UnsafeRawPointer?) { tidings_prefetch(address) }
+
+  /// Loads the start of an object, or of an array, without touching its reference count.
+  @inlinable public static func target<Reference>(of reference: inout Reference, bytes: Int) {
+    guard let start = withUnsafeBytes(of: &reference, { $0.load(as: UnsafeRawPointer?.self) }) else { return }
+    for offset in stride(from: 0, to: bytes, by: 64) { memory(at: start + offset) }
+    memory(at: start + bytes - 1)
+  }
+
+  /// The keys of a batch.
+  public struct Keys {
+    /// Further keys are left out, because they would displace the first ones from the cache.
+    @inlinable static var maximumCount: Int { 512 }
+    public var hashes: [UInt64] = []
+
+    public init() {}
+
+    @inlinable public mutating func add(topicsOf records: UnsafeRawBufferPointer) {
+      for record in RecordSequence(trusting: records) {
+        guard hashes.count < Self.maximumCount else { return }
+        let hash = ByteKeyTable<Void>.hash(record.topic, 0)
+        if hash != hashes.last { hashes.append(hash) }
+      }
+    }
+  }
+}
+
+extension ByteKeyTable {
+  /// Takes one step of the lookup of each key. The last step calls `found` with the values that probably belong to the keys.
+  @inlinable @inline(__always) public func prefetch(_ step: Prefetch.Step, of wanted: Prefetch.Keys, found: (Value) -> Void = { _ in }) {
+    guard !isEmpty else { return }
+    let mask = slots.count - 1
+    slots.withUnsafeBufferPointer { slots in
+      entries.withUnsafeBufferPointer { entries in
+        keys.withUnsafeBytes { keys in
+          for hash in wanted.hashes {
+            var index = Int(truncatingIfNeeded: hash) & mask
+            if step == .slot {
+              Prefetch.memory(at: slots.baseAddress?.advanced(by: index))
+              continue
+            }
+            while !slots[index].isEmpty, slots[index].hash != hash & 0xFFFF_FFFF { index = (index + 1) & mask }
+            guard !slots[index].isEmpty, let entry = entries.baseAddress?.advanced(by: slots[index].number - 1) else { continue }
+            if step == .entry {
+              Prefetch.memory(at: entry)
+              Prefetch.memory(at: UnsafeRawPointer(entry + 1) - 1)
+            } else {
+              Prefetch.memory(at: keys.baseAddress?.advanced(by: entry.pointee.start))
+              found(entry.pointee.value)
+            }
+          }
+        }
+      }
+    }
+  }
+}
