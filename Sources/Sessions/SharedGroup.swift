@@ -20,7 +20,7 @@ public final class SharedGroup<Member: Hashable & Sendable> {
   /// This edge's membership in the group at one shard.
   public struct ShardMembership {
     public let shard: ShardID
-    /// A new number whenever the shard has another leader; 0 before the first one.
+    /// A new number whenever the shard has another leader; 0 until the edge has chosen it.
     public var opening: UInt64 = 0
     /// The leader has answered, and assigns messages to this edge.
     public var isJoined = false
@@ -246,6 +246,10 @@ public final class SharedGroup<Member: Hashable & Sendable> {
     switch operation {
     case .join(let membership):
       memberships[shardIndex].joinAnswered(membership, isAccepted: refusal == nil)
+      if refusal == nil, opening != memberships[shardIndex].opening, memberships[shardIndex].isJoined {
+        // The current request has overtaken this one, which then replaced it at the leader. The edge must join again.
+        handleLeaderChange(shardIndex, opening: 0)
+      }
       guard opening == memberships[shardIndex].opening, membership.members > 0 else { break }
       guard refusal == nil else {
         memberships[shardIndex].isRefused = true

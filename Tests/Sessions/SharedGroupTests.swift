@@ -90,4 +90,17 @@ import Testing
     _ = group.handleReply(join, 0, opening: 1, nil)
     #expect(releases())
   }
+
+  @Test("The edge joins again if a request from before an election reaches the leader last", arguments: [false, true])
+  func overtakenJoin(isOvertaken: Bool) throws {
+    let group = makeGroup()
+    group.join(1)
+    let old = try #require(group.nextOperations(for: 0, credit: 9).first)
+    group.handleLeaderChange(0, opening: 2)
+    let new = try #require(group.nextOperations(for: 0, credit: 9).first)
+    let requests: [(GroupOperation, UInt64)] = isOvertaken ? [(new, 2), (old, 1)] : [(old, 1), (new, 2)]
+    for (request, opening) in requests { _ = group.handleReply(request, 0, opening: opening, nil) }
+    #expect(group.isLive == !isOvertaken)
+    #expect(reportedCredit(group, 9) == (isOvertaken ? 9 : nil))
+  }
 }
