@@ -4,6 +4,7 @@ import ctypes
 import fcntl
 import os
 import pathlib
+import shutil
 import struct
 import subprocess
 import sys
@@ -42,6 +43,8 @@ class Network:
     """
 
     def __init__(self, cluster):
+        if not (shutil.which("ip") and shutil.which("nft")):
+            sys.exit("this scenario needs ip and nft: run it as root, with the packages iproute2 and nftables")
         enter_namespaces(network=True)
         pathlib.Path("/run/netns").mkdir(exist_ok=True)
         run("mount", "-t", "tmpfs", "none", "/run/netns")
