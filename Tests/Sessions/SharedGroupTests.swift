@@ -98,8 +98,8 @@ import Testing
     let old = try #require(group.nextOperations(for: 0, credit: 9).first)
     group.handleLeaderChange(0, opening: 2)
     let new = try #require(group.nextOperations(for: 0, credit: 9).first)
-    let requests: [(GroupOperation, UInt64)] = isOvertaken ? [(new, 2), (old, 1)] : [(old, 1), (new, 2)]
-    for (request, opening) in requests { _ = group.handleReply(request, 0, opening: opening, nil) }
+    let requests = isOvertaken ? [(new, 2), (old, 1)] : [(old, 1), (new, 2)]
+    for (request, opening) in requests { _ = group.handleReply(request, 0, opening: UInt64(opening), nil) }
     #expect(group.isLive == !isOvertaken)
     #expect(reportedCredit(group, 9) == (isOvertaken ? 9 : nil))
   }
