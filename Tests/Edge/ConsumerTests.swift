@@ -42,6 +42,19 @@ struct ConsumerTests {
     #expect(client.responses().first?.body.contains("\"events\":[]") == true)
   }
 
+  @Test("A response waits until its acknowledgement is stored, so that the next poll does not repeat it on another node")
+  func acknowledgesBeforeResponse() throws {
+    let harness = try EdgeHarness()
+    let client = try harness.connect(sending: request("/v1/events?topic=a&consumer=c&since=earliest&wait=25"))
+    for shard in harness.shards { shard.delaysConsumerReplies = true }
+    harness.publish("a", "hello")
+    harness.settle()
+    #expect(client.responses().isEmpty)
+    for shard in harness.shards { shard.releaseDelayedReplies() }
+    harness.settle()
+    #expect(client.responses().first?.body.contains("hello") == true)
+  }
+
   @Test("Messages that wait for a full socket are not acknowledged")
   func acknowledgesOnlySentMessages() throws {
     let harness = try EdgeHarness()

@@ -18,6 +18,8 @@ final class ModelShard {
   private var retained: [String: Bytes] = [:]
   private var closed: Set<String> = []
   private var consumers: [String: Consumer] = [:]
+  /// Whether replies about consumers are held until `releaseDelayedReplies`.
+  var delaysConsumerReplies = false
   var sessions = ModelSessions()
   /// Whether replies about sessions are held until `releaseDelayedReplies`.
   var delaysSessionReplies = false
@@ -233,7 +235,8 @@ final class ModelShard {
 
   private func consumer(_ operation: ConsumerOperation, _ ticket: Ticket, at wall: WallTime) {
     func answer(_ result: Result<[Consumer], ShardError>) {
-      outbox.append(.consumer(ConsumerReply(shard: id, ticket: ticket, result: result)))
+      let reply = ShardReply.consumer(ConsumerReply(shard: id, ticket: ticket, result: result))
+      if delaysConsumerReplies { delayedReplies.append(reply) } else { outbox.append(reply) }
     }
     switch operation {
     case .list: answer(.success(consumers.values.sorted { $0.name < $1.name }))

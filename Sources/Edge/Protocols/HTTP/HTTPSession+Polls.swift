@@ -89,9 +89,21 @@ extension HTTPSession {
     waitUntil = nil
     let shards = reader.cursors[0].shardCursors.map(\.shard)
     let offsets = reader.cursors[0].shardCursors.map(\.offset)
+    guard let consumer = reader.consumer, consumer.acknowledgesAutomatically, reader.eventCount > 0 || reader.gap != nil else {
+      edge.consumers.acknowledge(reader, shards, offsets)
+      return sendPollResponse(reader, shards, offsets, connection)
+    }
+    // The response waits for the acknowledgement, which the client's next poll could otherwise overtake on another event loop or node.
+    // If it fails, it may have been stored nevertheless, so the messages are sent in any case.
+    let cursor = Cursor(cluster: edge.settings.cluster, positions: zip(shards, offsets).map { Position($0, $1) })
+    edge.consumers.request(.acknowledge(name: consumer.name, cursor: cursor, reset: false), named: consumer.name, connection) { _, connection, _ in
+      (connection.client as? HTTPSession)?.sendPollResponse(reader, shards, offsets, connection)
+    }
+  }
+
+  private func sendPollResponse(_ reader: Reader, _ shards: [ShardID], _ offsets: [Offset], _ connection: Connection) {
     var cursor = ByteBuffer(capacity: 64)
     edge.fanout.renderer.appendCursor(shards, offsets, namingAll: true, into: &cursor)
-    edge.consumers.acknowledge(reader, shards, offsets)
     var waits = false
     if case .poll(_, let does) = reader.goal { waits = does }
     let isEmpty = reader.eventCount == 0 && reader.gap == nil && !reader.hasEnded
@@ -173,14 +185,14 @@ extension HTTPSession {
 
   // MARK: Shared responses
 
-  /// Whether the connection can receive the shared response: no other response precedes it, and it needs no headers of
-  /// its own.
+  /// Whether the connection can receive the shared response: no other response precedes it, and it needs neither headers of
+  /// its own nor an acknowledgement.
   func canShareResponse(_ reader: Reader, _ audience: Audience, _ position: UInt64) -> Bool {
     guard case .poll(let limit, _) = reader.goal, pendingResponses.count == 1, let options = pendingResponses.first.map(options) else {
       return false
     }
     guard case .persistent = options.connection, options.origin == nil, !options.isHead, ifNoneMatch == nil else { return false }
-    return audience.stream.messages(from: position) <= limit
+    return reader.consumer?.acknowledgesAutomatically != true && audience.stream.messages(from: position) <= limit
   }
 
   /// The returned piece is retained. The caller must release it.
@@ -227,7 +239,6 @@ extension HTTPSession {
       edge.reading.scheduleReader(of: connection)
       return false
     }
-    edge.consumers.acknowledge(reader, audience.shards, edge.fanout.cursor(of: audience))
     edge.presence.pause(connection)
     pendingResponses.removeFirst()
     topics.removeAll()
