@@ -23,7 +23,7 @@ public struct IdempotencyKeys {
 
   public static let publisherLimits = Limits(windowMilliseconds: 10 * 60 * 1000, count: 100_000, bytes: 32 << 20)
   /// An edge retries for eight seconds. The window is longer because the clock of the next leader may be ahead. The count is
-  /// sufficient for a shard with 6,000 messages per second.
+  /// sufficient for a shard with 6,000 messages per second. Up to 63 more keys can remain, see `RetryKeys`.
   public static let edgeLimits = Limits(windowMilliseconds: 10 * 60 * 1000, count: 50_000)
 
   public struct Use: Sendable, Equatable {
@@ -60,14 +60,15 @@ public struct IdempotencyKeys {
   @inline(__always) mutating func apply(_ record: RecordView, name: inout [UInt8]) {
     let (key, use) = (record.key, Use(offset: record.offset, time: record.time))
     if let key = EdgeKey.parts(ofRetryKey: key) {
-      edges.insert(key, use)
+      // The previous record had the same time, so nothing has expired since.
+      if edges.insert(key, use) { return }
     } else if !key.isEmpty, !EdgeKey.isOrderKey(key) {
       IdempotencyKeys.encodeName(topic: record.topic, key: key, into: &name)
       publishers.insert(name, use)
     }
     if publishers.count > 0 { publishers.expire(at: use.time) }
     let limits = IdempotencyKeys.edgeLimits
-    edges.removeOldest { count, oldest in count > limits.count || !limits.isValid(oldest, at: use.time) }
+    edges.removeOldest { remaining, oldest in remaining >= limits.count || !limits.isValid(oldest, at: use.time) }
   }
 
   /// Adds a key from a snapshot.

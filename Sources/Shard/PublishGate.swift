@@ -99,8 +99,11 @@ public struct PublishGate {
   /// `earlierUse` has encoded the name of a publisher's key.
   @inline(__always) private mutating func noteKey(of record: RecordView, at offset: Offset, _ time: WallTime) {
     let (key, use) = (record.key, IdempotencyKeys.Use(offset: offset, time: time))
-    if let key = EdgeKey.parts(ofRetryKey: key) { return retryKeys.insert(key, use) }
-    if !key.isEmpty, !EdgeKey.isOrderKey(key) { keyName.withUnsafeBytes { newer.keys.set($0, use) } }
+    if let key = EdgeKey.parts(ofRetryKey: key) {
+      retryKeys.insert(key, use)
+    } else if !key.isEmpty, !EdgeKey.isOrderKey(key) {
+      keyName.withUnsafeBytes { newer.keys.set($0, use) }
+    }
   }
 
   @inline(__always) private mutating func hasStreams(_ state: inout ShardState) -> Bool {
@@ -117,7 +120,7 @@ public struct PublishGate {
     newer.streams[topic] ?? older.streams[topic] ?? state.streams[topic]
   }
 
-  private mutating func isClosed(_ topic: UnsafeRawBufferPointer, over state: inout ShardState) -> Bool {
+  @inline(__always) private mutating func isClosed(_ topic: UnsafeRawBufferPointer, over state: inout ShardState) -> Bool {
     if newer.closed.count > 0, let isClosed = newer.closed[topic] { return isClosed }
     if older.closed.count > 0, let isClosed = older.closed[topic] { return isClosed }
     return state.topics.closedCount > 0 ? state.topics.isClosed(topic) : false
@@ -151,8 +154,7 @@ public struct PublishGate {
 
   /// Removes everything up to `offset`, which is now part of the state.
   public mutating func discardApplied(upTo offset: Offset) {
-    // The newest key remains, so that the memory of its edge is used again.
-    retryKeys.removeOldest { count, use in count > 1 && use.offset <= offset }
+    retryKeys.removeOlder(upTo: offset)
     if older.last <= offset, older.last != .zero { older.removeAll() }
     guard older.last == .zero, newer.last != .zero else { return }
     if newer.last > offset { swap(&older, &newer) } else { newer.removeAll() }

@@ -3,93 +3,156 @@ internal import Core
 /// The keys with which edges can send messages again, see `EdgeKey`.
 ///
 /// An edge numbers its messages in ascending order. So a new message is recognized by one comparison with the highest number of its edge, and
-/// only a repeated one needs a search. Nothing is hashed.
+/// only a repeated one needs a search. Nothing is hashed. The messages of a batch usually share one entry.
 struct RetryKeys {
   typealias Key = (edge: UInt64, number: UInt64)
   typealias Use = IdempotencyKeys.Use
 
-  private struct Entry {
-    var number: UInt64
-    var use: Use
+  /// Keys of one edge with ascending numbers, consecutive offsets and the same time. They are removed together.
+  private struct Run {
+    /// The numbers of a run differ by less than this.
+    static var span: UInt64 { 64 }
+
+    let number: UInt64
+    let first: Use
+    /// One bit for each number from `number` on. Those that are missing went to other shards.
+    private var members: UInt64 = 1
+    private(set) var count: UInt8 = 1
+
+    init(_ number: UInt64, _ use: Use) { (self.number, first) = (number, use) }
+
+    var lastNumber: UInt64 { number &+ UInt64(63 &- members.leadingZeroBitCount) }
+    var last: Use { use(at: Int(count) - 1) }
+
+    private func use(at index: Int) -> Use { Use(offset: Offset(first.offset.value &+ UInt64(index)), time: first.time) }
+
+    @inline(__always) func use(_ wanted: UInt64) -> Use? {
+      let distance = wanted &- number
+      guard distance < Self.span, members &>> distance & 1 == 1 else { return nil }
+      return use(at: (members & (1 &<< distance &- 1)).nonzeroBitCount)
+    }
+
+    /// Returns false if the key does not continue the run.
+    @inline(__always) mutating func append(_ next: UInt64, _ nextUse: Use) -> Bool {
+      guard next > lastNumber, next - number < Self.span, nextUse == use(at: Int(count)) else { return false }
+      members |= 1 &<< (next - number)
+      count += 1
+      return true
+    }
+
+    func forEach(_ body: (UInt64, Use) -> Void) {
+      var rest = members
+      for index in 0..<Int(count) {
+        body(number + UInt64(rest.trailingZeroBitCount), use(at: index))
+        rest &= rest - 1
+      }
+    }
   }
 
   private struct Source {
     let edge: UInt64
-    /// Sorted by number, and never empty.
-    var entries = Queue<Entry>()
-    /// The number of the last entry.
+    /// Sorted by their first number, and never empty. A message that came late can lie between the numbers of another run.
+    var runs = Queue<Run>()
+    /// No number in `runs` is higher.
     var highest: UInt64 = 0
 
-    @inline(__always) mutating func append(_ entry: Entry) {
-      highest = entry.number
-      entries.append(entry)
+    @inline(__always) mutating func insert(_ run: Run) {
+      if run.number > highest { runs.append(run) } else { runs.insert(run, at: runs.lowerBound { $0.number < run.number }) }
+      highest = max(highest, run.lastNumber)
     }
   }
 
+  /// The run that can still grow. It is not in `sources` yet. `isHighest` means that its edge has no higher numbers there.
+  private var newest: (edge: UInt64, run: Run, isHighest: Bool)?
   /// Sorted by edge.
   private var sources: [Source] = []
-  /// The edge of each key, in the order of their use. When it is the turn of an edge to lose a key, it loses its lowest.
+  /// The edge of each run, in the order of their use. When it is the turn of an edge to lose a run, it loses its lowest.
   private var order = Queue<UInt64>()
-
-  var count: Int { order.count }
+  private(set) var count = 0
 
   @inline(__always) private func index(of edge: UInt64) -> Int {
     sources.withUnsafeBufferPointer { sources in
       var (low, high) = (0, sources.count)
       while low < high {
-        let middle = (low &+ high) &>> 1
-        if sources[middle].edge < edge { low = middle &+ 1 } else { high = middle }
+        let middle = (low + high) / 2
+        if sources[middle].edge < edge { low = middle + 1 } else { high = middle }
       }
       return low
     }
   }
 
-  /// Where the number is, or belongs, among the entries of a source.
-  private func position(of number: UInt64, in index: Int) -> (position: Int, isFound: Bool) {
-    let position = sources[index].entries.lowerBound { $0.number < number }
-    return (position, position < sources[index].entries.count && sources[index].entries[position].number == number)
+  /// Whether the number is higher than all ones of its edge in `sources`.
+  @inline(__always) private func isAboveSources(_ key: Key) -> Bool {
+    if let newest, newest.edge == key.edge, newest.isHighest, key.number > newest.run.number { return true }
+    let index = index(of: key.edge)
+    return index == sources.count || sources[index].edge != key.edge || key.number > sources[index].highest
   }
 
   @inline(__always) func use(_ key: Key) -> Use? {
-    let index = index(of: key.edge)
-    guard index < sources.count, sources[index].edge == key.edge, key.number <= sources[index].highest,
-      case (let position, true) = position(of: key.number, in: index)
-    else { return nil }
-    return sources[index].entries[position].use
+    if let newest, newest.edge == key.edge, let use = newest.run.use(key.number) { return use }
+    return isAboveSources(key) ? nil : search(key)
   }
 
-  mutating func insert(_ key: Key, _ use: Use) {
-    let index = index(of: key.edge)
-    if index == sources.count || sources[index].edge != key.edge { sources.insert(Source(edge: key.edge), at: index) }
-    if key.number > sources[index].highest {
-      sources[index].append(Entry(number: key.number, use: use))
-    } else {
-      let (position, isFound) = position(of: key.number, in: index)
-      if isFound { return sources[index].entries[position].use = use }
-      sources[index].entries.insert(Entry(number: key.number, use: use), at: position)
+  private func search(_ key: Key) -> Use? {
+    let runs = sources[index(of: key.edge)].runs
+    var position = runs.lowerBound { $0.number <= key.number } - 1
+    while position >= 0, key.number - runs[position].number < Run.span {
+      if let use = runs[position].use(key.number) { return use }
+      position -= 1
     }
-    order.append(key.edge)
+    return nil
   }
 
-  /// Removes the oldest keys while `isUnwanted` is true for the number of keys and the oldest use.
+  /// A known key keeps its first use. Returns whether the key has only made the newest run longer.
+  @discardableResult @inline(__always) mutating func insert(_ key: Key, _ use: Use) -> Bool {
+    guard self.use(key) == nil else { return false }
+    count += 1
+    if newest?.edge == key.edge, newest?.run.append(key.number, use) == true { return true }
+    beginRun(key, use)
+    return false
+  }
+
+  private mutating func beginRun(_ key: Key, _ use: Use) {
+    if let (edge, run, _) = newest.take() {
+      let index = index(of: edge)
+      if index == sources.count || sources[index].edge != edge { sources.insert(Source(edge: edge), at: index) }
+      sources[index].insert(run)
+      order.append(edge)
+    }
+    newest = (key.edge, Run(key.number, use), isAboveSources(key))
+  }
+
+  /// Removes the oldest run while `isUnwanted` is true for the number of keys that would remain, and for the run's last use.
   @inline(__always) mutating func removeOldest(while isUnwanted: (Int, Use) -> Bool) {
+    func remove(_ run: Run) -> Bool {
+      guard isUnwanted(count - Int(run.count), run.last) else { return false }
+      count -= Int(run.count)
+      return true
+    }
     while let edge = order.first {
       let index = index(of: edge)
-      guard isUnwanted(count, sources[index].entries[0].use) else { return }
+      guard remove(sources[index].runs[0]) else { return }
       order.removeFirst()
-      sources[index].entries.removeFirst()
-      if sources[index].entries.isEmpty { sources.remove(at: index) }
+      sources[index].runs.removeFirst()
+      if sources[index].runs.isEmpty { sources.remove(at: index) }
     }
+    if let run = newest?.run, remove(run) { newest = nil }
+  }
+
+  /// Removes the keys up to `offset`, except for the two newest runs. So the memory of their edge is used again.
+  mutating func removeOlder(upTo offset: Offset) {
+    let kept = Int(newest?.run.count ?? 0)
+    removeOldest { remaining, use in remaining > kept && use.offset <= offset }
   }
 
   /// Visits all keys. Inserting them in this order gives the same value again.
   func visitAll(_ body: (Key, Use) -> Void) {
     var visited = [Int](repeating: 0, count: sources.count)
-    for position in 0..<count {
+    for position in 0..<order.count {
       let index = index(of: order[position])
-      let entry = sources[index].entries[visited[index]]
+      sources[index].runs[visited[index]].forEach { body((sources[index].edge, $0), $1) }
       visited[index] += 1
-      body((sources[index].edge, entry.number), entry.use)
     }
+    if let newest { newest.run.forEach { body((newest.edge, $0), $1) } }
   }
 }

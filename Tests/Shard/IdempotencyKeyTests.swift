@@ -73,7 +73,8 @@ import Testing
     for _ in 0..<IdempotencyKeys.publisherLimits.count { try state.apply(log.record("a", key: next())) }
     #expect(use(state, "a", "k", at: log.time.milliseconds) == 1)
     #expect(use(state, "a", first, at: log.time.milliseconds) == nil)
-    #expect(state.keys.count == IdempotencyKeys.edgeLimits.count + 1)
+    // Up to 64 keys are removed together, and only if enough remain.
+    #expect((0..<64).contains(state.keys.edges.count - IdempotencyKeys.edgeLimits.count))
     log.time.milliseconds += IdempotencyKeys.edgeLimits.windowMilliseconds
     try state.apply(log.record("a"))
     #expect(state.keys.count == 0)
@@ -91,8 +92,37 @@ import Testing
     #expect(all.map { keys.use($0)?.offset.value } == Array(0..<300))
     var restored = RetryKeys()
     keys.visitAll { restored.insert($0, $1) }
-    keys.removeOldest { count, _ in count > 100 }
-    restored.removeOldest { count, _ in count > 100 }
+    keys.removeOldest { remaining, _ in remaining >= 100 }
+    restored.removeOldest { remaining, _ in remaining >= 100 }
     #expect(all.compactMap(keys.use).count == 100 && all.map(keys.use) == all.map(restored.use))
+  }
+
+  @Test("Keys of batches are found exactly, with gaps and late messages, also after a snapshot", arguments: 1...20 as ClosedRange<UInt64>)
+  func batches(seed: UInt64) {
+    var (random, keys) = (SeededGenerator(seed: seed), RetryKeys())
+    var (model, next) = ([[UInt64: IdempotencyKeys.Use]](repeating: [:], count: 3), [UInt64](repeating: 0, count: 3))
+    var offset = Offset.zero
+    for batch in 0..<100 {
+      let (edge, gap) = (random.below(3), [1, 4, 40][random.below(3)])
+      var number = random.below(4) == 0 ? UInt64(random.below(Int(next[edge]) + 1)) : next[edge]
+      for _ in 0..<random.below(80) {
+        number += 1 + UInt64(random.below(gap))
+        #expect(keys.use((UInt64(edge), number)) == model[edge][number])
+        guard model[edge][number] == nil else { continue }
+        offset = offset.next
+        let use = IdempotencyKeys.Use(offset: offset, time: WallTime(milliseconds: Int64(batch / 2)))
+        keys.insert((UInt64(edge), number), use)
+        model[edge][number] = use
+      }
+      next[edge] = max(next[edge], number)
+    }
+    func all(_ keys: RetryKeys) -> [[IdempotencyKeys.Use?]] { (0..<3).map { edge in (0...next[edge]).map { keys.use((UInt64(edge), $0)) } } }
+    var restored = RetryKeys()
+    keys.visitAll { restored.insert($0, $1) }
+    let expected = (0..<3).map { edge in (0...next[edge]).map { model[edge][$0] } }
+    #expect(all(keys) == expected && all(restored) == expected)
+    keys.removeOldest { remaining, _ in remaining >= 500 }
+    restored.removeOldest { remaining, _ in remaining >= 500 }
+    #expect(all(keys) == all(restored) && (500..<564).contains(keys.count) && all(keys).joined().count { $0 != nil } == keys.count)
   }
 }
