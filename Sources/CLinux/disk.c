@@ -3,12 +3,12 @@
 #include <dirent.h>
 #include <errno.h>
 #include <fcntl.h>
+#include <linux/futex.h>
 #include <linux/magic.h>
-#include <poll.h>
 #include <pthread.h>
 #include <string.h>
-#include <sys/eventfd.h>
 #include <sys/stat.h>
+#include <sys/syscall.h>
 #include <sys/vfs.h>
 #include <unistd.h>
 
@@ -88,32 +88,17 @@ int tidings_disk_bypass_cache(int fd, void *block, int size) {
   return fcntl(fd, F_SETFL, flags) < 0 ? -errno : -EINVAL;
 }
 
-int tidings_disk_bell_create(void) {
-  int bell = eventfd(0, EFD_CLOEXEC);
-  return bell < 0 ? -errno : bell;
+int tidings_disk_bell_ring(uint32_t *bell) {
+  __atomic_store_n(bell, 1, __ATOMIC_RELEASE);
+  return syscall(SYS_futex, bell, FUTEX_WAKE_PRIVATE, 1, NULL, NULL, 0) < 0 ? -errno : 0;
 }
 
-int tidings_disk_bell_ring(int bell) {
-  uint64_t one = 1;
-  while (write(bell, &one, sizeof one) < 0) {
-    if (errno != EINTR) return -errno;
-  }
-  return 0;
-}
-
-int tidings_disk_bell_wait(int bell, int64_t nanoseconds) {
-  struct pollfd rung = {.fd = bell, .events = POLLIN};
+int tidings_disk_bell_wait(uint32_t *bell, int64_t nanoseconds) {
   struct timespec timeout = {.tv_sec = nanoseconds / 1000000000, .tv_nsec = nanoseconds % 1000000000};
   /* After a signal, the wait starts again with the full timeout. Callers accept a longer wait. */
-  while (nanoseconds >= 0) {
-    int ready = ppoll(&rung, 1, &timeout, NULL);
-    if (ready == 0) return -ETIMEDOUT;
-    if (ready > 0) break;
-    if (errno != EINTR) return -errno;
-  }
-  uint64_t rings;
-  while (read(bell, &rings, sizeof rings) < 0) {
-    if (errno != EINTR) return -errno;
+  while (!__atomic_exchange_n(bell, 0, __ATOMIC_ACQUIRE)) {
+    long result = syscall(SYS_futex, bell, FUTEX_WAIT_PRIVATE, 0, nanoseconds < 0 ? NULL : &timeout, NULL, 0);
+    if (result < 0 && errno != EINTR && errno != EAGAIN) return -errno;
   }
   return 0;
 }

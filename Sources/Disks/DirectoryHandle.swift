@@ -1,7 +1,9 @@
 internal import CLinux
 public import Core
 internal import Glibc
+internal import GroupLogs
 public import Journal
+internal import Synchronization
 
 /// An open directory. All file system calls are made through it and `RealDisk`. It can be used from any thread.
 public final class DirectoryHandle: Sendable {
@@ -10,6 +12,8 @@ public final class DirectoryHandle: Sendable {
   /// could not find the directory.
   let shard: ShardID?
   let descriptor: Int32
+  /// Because of these, the writer and the readers of a journal must use the same handle.
+  let delayedWrites = Mutex(DelayedWrites())
 
   /// Opens an existing directory.
   public init(path: String, shard: ShardID? = nil) throws(DiskError) {

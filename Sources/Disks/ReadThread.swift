@@ -1,5 +1,6 @@
 public import Core
 internal import Glibc
+internal import GroupLogs
 public import Journal
 internal import Synchronization
 
@@ -73,12 +74,14 @@ extension DirectoryHandle {
   /// Reads the bytes of a plan. Blocks the calling thread.
   public func read(_ plan: ReadPlan) -> Result<Bytes, DiskError> {
     let name = plan.file.text
+    let delayed = delayedWrites.withLock { $0.part(in: plan.position..<plan.position + plan.length, of: plan.file) }
     do throws(DiskError) {
       let file = try open(name, O_RDONLY)
       defer { close(file) }
       var buffer = ByteBuffer(capacity: plan.length)
       let got = try FileIO.read(file, at: plan.position, count: plan.length, into: buffer.reserve(plan.length), name)
       buffer.advance(got)
+      delayed?.apply(to: &buffer, readFrom: plan.position)
       return .success(buffer.freeze())
     } catch {
       return .failure(error)

@@ -1,8 +1,9 @@
 internal import CLinux
 public import Core
 internal import Glibc
-internal import GroupLogs
+package import GroupLogs
 public import Journal
+internal import Synchronization
 
 /// What must happen before a write is acknowledged.
 public enum Durability: Hashable, Sendable {
@@ -112,6 +113,10 @@ public final class RealDisk: Disk {
     // Some of the space may have been reserved. Release it, so that the request fails completely.
     if result == -ENOSPC || result == -EDQUOT { try check(ftruncate(file, off_t(before)), "truncate", name) }
     throw DiskError(errno: -result, "reserve", name.text)
+  }
+
+  package func withDelayedWrites<Result: Sendable>(_ body: (inout DelayedWrites) -> Result) -> Result {
+    directory.delayedWrites.withLock { body(&$0) }
   }
 
   package func startWriteback(_ name: JournalFileName) {

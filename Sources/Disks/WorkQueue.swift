@@ -4,7 +4,7 @@ internal import Glibc
 internal import Synchronization
 
 /// A queue of work for one thread. Any thread can add work. The work is stored in an array behind a lock, which is
-/// swapped out as a whole. An eventfd wakes the thread, and only if it sleeps.
+/// swapped out as a whole. A futex wakes the thread, and only if it sleeps.
 package final class WorkQueue<Work: Sendable>: Sendable {
   private struct State {
     var waiting: [Work] = []
@@ -19,14 +19,12 @@ package final class WorkQueue<Work: Sendable>: Sendable {
   }
 
   private let state = Mutex(State())
-  private let eventDescriptor: Int32
+  /// Only changed by atomic operations.
+  private nonisolated(unsafe) let bell = UnsafeMutablePointer<UInt32>.allocate(capacity: 1)
 
-  package init() {
-    eventDescriptor = tidings_disk_bell_create()
-    precondition(eventDescriptor >= 0, "cannot create an event descriptor for a disk thread")
-  }
+  package init() { bell.initialize(to: 0) }
 
-  deinit { close(eventDescriptor) }
+  deinit { bell.deallocate() }
 
   /// Adds work. Returns false if the queue is closed; the work is then dropped.
   @discardableResult
@@ -101,13 +99,13 @@ package final class WorkQueue<Work: Sendable>: Sendable {
 
   /// Returns whether the thread was woken. A signal that arrives after the timeout stays pending and ends the next sleep early, which does no harm.
   private func sleep(atMost patience: TimeSpan?) -> Bool {
-    let result = tidings_disk_bell_wait(eventDescriptor, patience?.nanoseconds ?? -1)
+    let result = tidings_disk_bell_wait(bell, patience?.nanoseconds ?? -1)
     precondition(result == 0 || result == -ETIMEDOUT, "waiting for disk work failed (error \(-result))")
     return result == 0
   }
 
   private func wake() {
-    let result = tidings_disk_bell_ring(eventDescriptor)
+    let result = tidings_disk_bell_ring(bell)
     precondition(result == 0, "cannot wake a disk thread (error \(-result))")
   }
 }

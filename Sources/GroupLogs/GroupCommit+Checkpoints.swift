@@ -27,7 +27,7 @@ extension GroupCommit {
   }
 
   private func syncLoggedFiles() throws(DiskError) {
-    for shard in loggedShards { shard.startLoggedWriteback() }
+    for shard in loggedShards { try shard.startLoggedWriteback() }
     for shard in loggedShards { try shard.syncLogged() }
   }
 
@@ -41,7 +41,7 @@ extension GroupCommit {
   }
 
   /// Fails the journals of a round that could not be logged. The failed write may have damaged the log. The writes of
-  /// older rounds are still in the page cache, so they can be synced to the files.
+  /// older rounds are still in memory, so they can be synced to the files.
   mutating func handleLogFailure(_ error: DiskError, under group: [Shard]) {
     for shard in group where shard.shard != nil && !shard.pending.isEmpty { shard.fail(with: error) }
     abandonLog(because: error)

@@ -5,7 +5,7 @@ package import Journal
 ///
 /// ```
 /// execute … ─▶ finishRound ─┬─ a rare write to one file, or a large round: sync each file ──────▶ results
-///                            └─ else: all writes to the group log, one sync; write files, unsynced ─▶ results
+///                            └─ else: all writes to the group log, one sync; write files later ─────▶ results
 /// checkpoint: sync the unsynced files, reset the log ─ when it is full, before a file in it is truncated or removed,
 ///             when it has not been useful for a while, and when the node stops
 /// ```
@@ -89,7 +89,7 @@ package struct GroupCommit<Files: GroupLogFiles> {
     case .write(let file, let position, let bytes): shard.enqueue(FileWrite(file: file, position: position, bytes: bytes))
     case .sync(let file): shard.requireSync(file)
     case .reserve(let file, _):
-      try shard.disk.perform(operation)
+      try shard.perform(operation)
       // Make the new size durable. The replay can then distinguish a truncated file from one whose growth was lost.
       guard log != nil else { return }
       do throws(DiskError) {
@@ -104,7 +104,7 @@ package struct GroupCommit<Files: GroupLogFiles> {
       // them to its new content.
       if shard.isLogged(operation.file) { checkpoint() }
       if let failure = shard.failure { throw failure }
-      try shard.disk.perform(operation)
+      try shard.perform(operation)
     }
   }
 

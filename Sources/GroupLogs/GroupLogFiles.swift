@@ -59,6 +59,8 @@ package protocol GroupLogFile {
 package protocol WritableDisk: Disk {
   /// Starts writing the file's changed pages to disk, so that a following sync takes less time.
   func startWriteback(_ name: JournalFileName)
+  /// Gives access to memory that the readers of this directory share with its writer, and that is lost when the process ends.
+  func withDelayedWrites<Result: Sendable>(_ body: (inout DelayedWrites) -> Result) -> Result
 }
 
 /// The sizes and times of a group log.

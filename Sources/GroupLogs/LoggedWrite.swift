@@ -2,7 +2,7 @@ package import Core
 package import Journal
 
 /// A write to a journal's file.
-package struct FileWrite: Hashable {
+package struct FileWrite: Hashable, Sendable {
   package var file: JournalFileName
   package var position: Int
   package var bytes: Bytes

@@ -3,7 +3,7 @@ internal import Journal
 
 /// The files of one journal, as its writer thread uses them. It collects the writes of a round and their results.
 package final class ShardWriter {
-  var disk: any WritableDisk
+  private var disk: any WritableDisk
   /// The shard's number in the group log. A journal without one is never logged.
   let shard: ShardID?
   /// Identifies the journal within the thread.
@@ -53,16 +53,35 @@ package final class ShardWriter {
   /// Carries out the pending writes in order. They reach the page cache only.
   func writePending() {
     for write in pending where !dirtyFiles.contains(write.file) { dirtyFiles.append(write.file) }
-    performPending()
+    performPending(areLogged: false)
   }
 
-  private func performPending() {
+  /// Carries out an operation, after the delayed writes.
+  func perform(_ operation: DiskOperation) throws(DiskError) {
+    try finishDelayedWrites()
+    try disk.perform(operation)
+  }
+
+  /// After a failure, the bytes remain for readers. A checkpoint tries again, and keeps the log if it fails too.
+  private func finishDelayedWrites() throws(DiskError) {
+    guard let write = disk.withDelayedWrites({ $0.all }) else { return }
+    try disk.perform(write.operation)
+    disk.withDelayedWrites { $0.removeAll() }
+  }
+
+  private func delay(_ write: FileWrite) throws(DiskError) {
+    if disk.withDelayedWrites({ $0.add(write) }) { return }
+    try finishDelayedWrites()
+    if !disk.withDelayedWrites({ $0.add(write) }) { try disk.perform(write.operation) }
+  }
+
+  private func performPending(areLogged: Bool) {
     var next = 0
     while next < pending.count {
       let number = next
       let write = FileWrite(joining: pending, from: &next)
       do throws(DiskError) {
-        try disk.perform(.write(write.file, at: write.position, write.bytes))
+        if areLogged { try delay(write) } else { try perform(write.operation) }
       } catch {
         // Earlier results do not depend on this write.
         syncAndConfirm(resultsBefore[number])
@@ -73,13 +92,13 @@ package final class ShardWriter {
     resultsBefore.clear()
   }
 
-  /// Carries out the pending writes after the log has made them durable.
+  /// Makes the pending writes visible to readers, after the log has made them durable.
   func writeLogged() {
     for write in pending {
       if !loggedFiles.contains(write.file) { loggedFiles.append(write.file) }
     }
     unsynced.removeAll { file, _ in !dirtyFiles.contains(file) && pending.contains { $0.file == file } }
-    performPending()
+    performPending(areLogged: true)
   }
 
   func startWriteback() {
@@ -105,20 +124,21 @@ package final class ShardWriter {
 
   func syncNow(_ file: JournalFileName) throws(DiskError) {
     do throws(DiskError) {
-      try disk.perform(.sync(file))
+      try perform(.sync(file))
     } catch {
       needsLog = isLogged(file)
       throw error
     }
   }
 
-  func startLoggedWriteback() {
+  func startLoggedWriteback() throws(DiskError) {
+    try finishDelayedWrites()
     for file in loggedFiles { disk.startWriteback(file) }
   }
 
   /// Syncs the files that have writes in the log.
   func syncLogged() throws(DiskError) {
-    for file in loggedFiles { try disk.perform(.sync(file)) }
+    for file in loggedFiles { try perform(.sync(file)) }
   }
 
   /// Call this when the log has no more writes of this journal, or was removed.
@@ -153,8 +173,11 @@ package final class ShardWriter {
 }
 
 extension FileWrite {
+  fileprivate var operation: DiskOperation { .write(file, at: position, bytes) }
+
   /// Up to this size, a copy costs less than another system call.
   private static var largestJoined: Int { 32 << 10 }
+  private static var largestResult: Int { 256 << 10 }
 
   /// Joins small writes that continue each other. Each may overwrite the end of the previous one, as the entries of a journal overwrite its footer.
   fileprivate init(joining writes: [FileWrite], from next: inout Int) {
@@ -164,7 +187,7 @@ extension FileWrite {
     next += 1
     while next < writes.count, writes[next].file == file, (position...end).contains(writes[next].position) {
       let newEnd = writes[next].position + writes[next].bytes.count
-      guard newEnd >= end, newEnd - position <= Self.largestJoined else { break }
+      guard newEnd >= end, newEnd - position <= Self.largestResult, max(bytes.count, writes[next].bytes.count) <= Self.largestJoined else { break }
       end = newEnd
       next += 1
     }

@@ -7,6 +7,8 @@ internal import Journal
 final class SimulatedDisk: GroupLogFiles {
   var shardFiles: [SimulatedFiles<JournalFileName>]
   var logFiles = SimulatedFiles<GroupLogName>()
+  /// By shard. They are in the memory of the process.
+  fileprivate var delayedWrites: [Int: DelayedWrites] = [:]
   var isFull = false
   /// The next sync fails. A power cut can then lose what it did not sync.
   var failsSync = false
@@ -49,6 +51,7 @@ final class SimulatedDisk: GroupLogFiles {
     operationsLeft = nil
     isOff = false
     failsSync = false
+    delayedWrites = [:]
     guard afterPowerLoss else { return }
     // Half of the time all of it is lost, or all is kept. Otherwise this is decided for each sector.
     let share = [0, 0, 100, 50, 80, 20][random.below(6)]
@@ -145,8 +148,12 @@ struct SimulatedDirectory: WritableDisk {
   func list() throws(DiskError) -> [DiskFile] { files.names.map { DiskFile(name: $0, size: files.size(of: $0) ?? 0) } }
 
   func read(_ name: JournalFileName, at position: Int, count: Int, into buffer: inout ByteBuffer) throws(DiskError) {
+    let start = position - buffer.count
     guard files.read(name, at: position, count: count, into: &buffer) else { throw DiskError(.missing, operation: "read", file: name) }
+    disk.delayedWrites[shard]?.part(in: position..<position + count, of: name)?.apply(to: &buffer, readFrom: start)
   }
+
+  func withDelayedWrites<Result>(_ body: (inout DelayedWrites) -> Result) -> Result { body(&disk.delayedWrites[shard, default: DelayedWrites()]) }
 
   func startWriteback(_ name: JournalFileName) {}
 

@@ -55,6 +55,7 @@ final class PowerLossDisk: GroupLogFiles {
   static let off = DiskError(.failed, operation: "power", code: 5)
 
   private var files: [FileID: File] = [:]
+  private var delayedWrites: [ShardID: DelayedWrites] = [:]
   /// Damaged logs that were quarantined.
   private(set) var quarantined: [[UInt8]] = []
   private var random: SeededGenerator
@@ -80,7 +81,10 @@ final class PowerLossDisk: GroupLogFiles {
   }
 
   /// Cuts the power and discards everything that was not synced.
-  func discardUnsynced() { for (place, file) in files { files[place] = File(file.durable) } }
+  func discardUnsynced() {
+    for (place, file) in files { files[place] = File(file.durable) }
+    delayedWrites = [:]
+  }
 
   /// Deletes a file while the power is off.
   func delete(_ place: FileID) { files[place] = nil }
@@ -96,6 +100,7 @@ final class PowerLossDisk: GroupLogFiles {
     (powerCutAt, failAt) = (nil, nil)
     operations = 0
     delayedSyncs = []
+    delayedWrites = [:]
   }
 
   private func mixedSectors(_ file: File) -> [UInt8] {
@@ -204,6 +209,9 @@ final class PowerLossDisk: GroupLogFiles {
     func read(_ name: JournalFileName, at position: Int, count: Int, into buffer: inout ByteBuffer) throws(DiskError) {}
     func perform(_ operation: DiskOperation) throws(DiskError) { try virtualDisk.perform(operation, of: shard) }
     func startWriteback(_ name: JournalFileName) {}
+    func withDelayedWrites<Result>(_ body: (inout DelayedWrites) -> Result) -> Result {
+      body(&virtualDisk.delayedWrites[shard, default: DelayedWrites()])
+    }
   }
 
   func list() throws(DiskError) -> [GroupLogName] {

@@ -10,6 +10,7 @@ struct UncheckedConcurrencyTests {
     "Sources/Core/CompactBytes.swift": "nothing writes to the memory once it is shared",
     "Sources/Reactor/Mailbox.swift": "the messages are protected by the mutex, the flag is atomic, and the event descriptor never changes",
     "Sources/Reactor/ReactorThread.swift": "one thread creates the value and passes it to exactly one other thread",
+    "Sources/Disks/WorkQueue.swift": "the address of the futex never changes, and its word is only changed atomically",
     "Sources/Feeds/ShardRequest.swift": "a batch is passed on, never shared",
     "Sources/HTTP2/HTTP2Server.swift": "nghttp2's table of functions is complete before it is shared, and never changes",
     "Sources/TLS/TLSRecords.swift": "OpenSSL's table of functions is complete before it is shared, and never changes",

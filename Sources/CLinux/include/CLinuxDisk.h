@@ -19,11 +19,10 @@ int tidings_disk_holds_files(const char *path);
 /* Makes later writes bypass the page cache, if the first block can be read and written again in that way. `block` is aligned memory for it. */
 int tidings_disk_bypass_cache(int fd, void *block, int size);
 
-/* A bell wakes a sleeping thread. A wait returns 0 if the bell was rung since the last wait, otherwise -ETIMEDOUT after
-   `nanoseconds`. With a negative value, it waits without a limit. */
-int tidings_disk_bell_create(void);
-int tidings_disk_bell_ring(int bell);
-int tidings_disk_bell_wait(int bell, int64_t nanoseconds);
+/* A bell wakes a sleeping thread. It is a word that starts as 0. A wait returns 0 if the bell was rung since the last wait, otherwise -ETIMEDOUT
+   after `nanoseconds`. With a negative value, it waits without a limit. */
+int tidings_disk_bell_ring(uint32_t *bell);
+int tidings_disk_bell_wait(uint32_t *bell, int64_t nanoseconds);
 
 /* Names the calling thread, for tools such as `top`. */
 void tidings_disk_name_thread(const char *name);

@@ -1,0 +1,50 @@
+package import Core
+package import Journal
+
+/// The end of a journal's file that is durable in the group log, and not written to the file yet.
+///
+/// A round has a few bytes for each of many shards. A system call for each would cost more than the sync that they share. So the writer collects
+/// them here, and readers find them here. If the process is killed, the next start takes them from the group log.
+package struct DelayedWrites: Sendable {
+  /// More bytes are written to the file.
+  package static let capacity = 32 << 10
+
+  private var file = JournalFileName.mark
+  private var position = 0
+  private var bytes: [UInt8] = []
+
+  package init() {}
+
+  /// Returns false if the write does not continue the previous ones, or does not fit. It may overwrite their end, as the entries of a journal
+  /// overwrite its footer.
+  mutating func add(_ write: FileWrite) -> Bool {
+    if bytes.isEmpty { (file, position) = (write.file, write.position) }
+    let (start, end) = (write.position - position, write.position - position + write.bytes.count)
+    guard write.file == file, start >= 0, start <= bytes.count, end >= bytes.count, end <= Self.capacity else { return false }
+    bytes.removeLast(bytes.count - start)
+    write.bytes.withUnsafeBytes { bytes.append(contentsOf: $0.assumingMemoryBound(to: UInt8.self)) }
+    return true
+  }
+
+  var all: FileWrite? { part(in: 0..<Int.max, of: file) }
+
+  mutating func removeAll() { bytes.clear() }
+
+  /// What a read of this range would miss in the file. Take it before the read: bytes that are written in between would be found in neither place.
+  package func part(in range: Range<Int>, of name: JournalFileName) -> FileWrite? {
+    let common = range.clamped(to: position..<position + bytes.count)
+    guard name == file, !common.isEmpty else { return nil }
+    let copy = bytes.withUnsafeBytes { Bytes(copying: .init(rebasing: $0[common.lowerBound - position..<common.upperBound - position])) }
+    return FileWrite(file: file, position: common.lowerBound, bytes: copy)
+  }
+}
+
+extension FileWrite {
+  /// Changes the result of a read as if this write had come first. `buffer` has the bytes of the file from `start` on.
+  package func apply(to buffer: inout ByteBuffer, readFrom start: Int) {
+    let offset = position - start
+    // A file that is too short stays so, and the reader finds that it is damaged.
+    guard offset <= buffer.count else { return }
+    bytes.withUnsafeBytes { buffer.replace(offset..<min(offset + $0.count, buffer.count), with: $0) }
+  }
+}
