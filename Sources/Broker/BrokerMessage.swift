@@ -18,5 +18,5 @@ public enum BrokerMessage: Sendable {
   case edgesRemoved([EdgeReactorID])
   /// The results of a journal thread, in order for each journal. The number of a journal is that of its shard.
   case written([JournalBatchResults])
-  indirect case readCompleted(ShardID, ReadTicket, Result<Bytes, DiskError>)
+  indirect case readCompleted(ShardID, ReadTicket, Result<CheckedRead, DiskError>)
 }

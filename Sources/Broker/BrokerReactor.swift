@@ -29,6 +29,8 @@ public final class BrokerReactor {
   var shardsByNumber: [HostedShard?] = []
   /// The shards with work in this turn.
   var changedShards: [HostedShard] = []
+  /// Publishes that follow each other are handled together, see `Prefetch`.
+  private var publishes: [(shard: HostedShard, request: ShardRequest)] = []
   /// The replies of this turn, for the edge on this reactor and for the others.
   private var ownReplies: [ShardReply] = []
   private var outbox: [(edge: EdgeReactorID, replies: [ShardReply])] = []
@@ -115,6 +117,11 @@ public final class BrokerReactor {
   }
 
   public func receive(_ mailboxMessage: BrokerMessage, at now: Instant, wall: WallTime) {
+    if case .request(let id, let request) = mailboxMessage, case .publish(let batch) = request.operation, let shard = shard(id) {
+      shard.replica.expect(batch)
+      return publishes.append((shard, request))
+    }
+    handlePublishes(at: now, wall: wall)
     switch mailboxMessage {
     case .request(let id, let request):
       guard let shard = shard(id) else { return refuse(request, of: id) }
@@ -139,6 +146,16 @@ public final class BrokerReactor {
     }
   }
 
+  private func handlePublishes(at now: Instant, wall: WallTime) {
+    guard !publishes.isEmpty else { return }
+    for step in Prefetch.Step.allCases { for index in publishes.indices { publishes[index].shard.replica.prefetch(step) } }
+    for (shard, request) in publishes {
+      shard.replica.receive(request, at: now, wall: wall, into: &output)
+      collectOutput(of: shard)
+    }
+    publishes.clear()
+  }
+
   private func handleResults(_ written: JournalBatchResults, at now: Instant) {
     guard let shard = shardsByNumber[written.journal] else { return }
     shard.batchesInProgress -= written.answers.count
@@ -154,6 +171,7 @@ public final class BrokerReactor {
 
   /// Ends a turn: submits all writes to the journal thread together, and sends each edge its replies in one message.
   public func finishTurn(at now: Instant, wall: WallTime) {
+    handlePublishes(at: now, wall: wall)
     var entries = 0
     for shard in changedShards {
       shard.replica.endTurn(at: now, wall: wall, into: &output)
@@ -196,6 +214,7 @@ public final class BrokerReactor {
 
   /// Starts an orderly stop: writes snapshots and makes everything durable. Continue with ticks until `isClosed`.
   public func close(at now: Instant, wall: WallTime) {
+    handlePublishes(at: now, wall: wall)
     isClosing = true
     for shard in hosted {
       shard.replica.close(at: now, wall: wall, into: &output)
@@ -252,8 +271,9 @@ public final class BrokerReactor {
     let post = postToSelf
     let id = shard.id
     for read in shard.reads {
-      let ticket = read.ticket
-      store.readers.read(read.plan, in: shard.directory) { result in post(.readCompleted(id, ticket, result)) }
+      store.readers.read(read.plan, in: shard.directory) { result in
+        post(.readCompleted(id, read.ticket, result.map { CheckedRead($0, of: read.plan) }))
+      }
     }
     shard.reads.clear()
   }

@@ -38,6 +38,8 @@ public struct ByteKeyTable<Value> {
   @usableFromInline var slots: [Slot] = []
   @usableFromInline var keys: [UInt8] = []
   @usableFromInline var wastedKeyBytes = 0
+  /// The last result of `insert`. The next call often has the same key, which then need not be hashed.
+  @usableFromInline var lastIndex = 0
 
   @inlinable public init() {}
 
@@ -61,14 +63,14 @@ public struct ByteKeyTable<Value> {
     }
   }
 
-  @inlinable func isEntry(_ index: Int, _ key: UnsafeRawBufferPointer, scope: UInt32) -> Bool {
+  @inlinable @inline(__always) func isEntry(_ index: Int, _ key: UnsafeRawBufferPointer, scope: UInt32) -> Bool {
     entries.withUnsafeBufferPointer { entries in
       // Compare the fields one by one: a copy of the whole entry would retain the objects that its value refers to.
       entries[index].scope == scope && Int(entries[index].length) == key.count && matches(entries[index].start, key)
     }
   }
 
-  @inlinable func matches(_ start: Int, _ key: UnsafeRawBufferPointer) -> Bool {
+  @inlinable @inline(__always) func matches(_ start: Int, _ key: UnsafeRawBufferPointer) -> Bool {
     keys.withUnsafeBytes { key.isEqual(to: UnsafeRawBufferPointer(rebasing: $0[start..<start &+ key.count])) }
   }
 
@@ -100,8 +102,10 @@ public struct ByteKeyTable<Value> {
   @inlinable @discardableResult public mutating func insert(
     _ key: UnsafeRawBufferPointer, scope: UInt32 = 0, default value: @autoclosure () -> Value
   ) -> (index: Int, inserted: Bool) {
+    if lastIndex < entries.count, isEntry(lastIndex, key, scope: scope) { return (lastIndex, false) }
     let hash = Self.hash(key, scope)
-    if let slotIndex = slot(of: key, scope: scope, hash: hash) { return (slots[slotIndex].number - 1, false) }
+    lastIndex = slot(of: key, scope: scope, hash: hash).map { slots[$0].number - 1 } ?? entries.count
+    if lastIndex < entries.count { return (lastIndex, false) }
     if (entries.count + 1) * 4 > slots.count * 3 { rehash(slotCount: Swift.max(16, slots.count * 2)) }
     let start = keys.count
     keys.append(contentsOf: key.assumingMemoryBound(to: UInt8.self))

@@ -14,13 +14,18 @@ public enum Prefetch {
   /// Smaller tables are usually in the cache.
   @inlinable public static var minimumEntries: Int { 128 }
 
-  public static func memory(at address: UnsafeRawPointer?) { tidings_prefetch(address) }
+  public static func memory(at address: UnsafeRawPointer?, bytes: Int = 1) { tidings_prefetch(address, bytes) }
 
   /// Loads the start of an object, or of an array, without touching its reference count.
   @inlinable public static func target<Reference>(of reference: inout Reference, bytes: Int) {
     guard let start = withUnsafeBytes(of: &reference, { $0.load(as: UnsafeRawPointer?.self) }) else { return }
-    for offset in stride(from: 0, to: bytes, by: 64) { memory(at: start + offset) }
-    memory(at: start + bytes - 1)
+    memory(at: start, bytes: bytes)
+  }
+
+  /// Call this for each of many small parts that follow each other, if another processor has written them. It loads those that come a little later.
+  @inlinable @inline(__always) public static func following(_ part: UnsafeRawBufferPointer) {
+    let (distance, longestPart) = (2048, 512)
+    memory(at: part.baseAddress?.advanced(by: distance), bytes: min(part.count, longestPart))
   }
 
   /// The keys of a batch.
@@ -58,10 +63,9 @@ extension ByteKeyTable {
             while !slots[index].isEmpty, slots[index].hash != hash & 0xFFFF_FFFF { index = (index + 1) & mask }
             guard !slots[index].isEmpty, let entry = entries.baseAddress?.advanced(by: slots[index].number - 1) else { continue }
             if step == .entry {
-              Prefetch.memory(at: entry)
-              Prefetch.memory(at: UnsafeRawPointer(entry + 1) - 1)
+              Prefetch.memory(at: entry, bytes: MemoryLayout<Entry>.size)
             } else {
-              Prefetch.memory(at: keys.baseAddress?.advanced(by: entry.pointee.start))
+              Prefetch.memory(at: keys.baseAddress?.advanced(by: entry.pointee.start), bytes: Int(entry.pointee.length))
               found(entry.pointee.value)
             }
           }

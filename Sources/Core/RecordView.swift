@@ -33,14 +33,14 @@ public struct RecordView {
     UnsafeRawBufferPointer(start: start + RecordLayout.headerSize + offset, count: count)
   }
 
-  @inlinable public var topic: UnsafeRawBufferPointer { part(0, topicLength) }
-  @inlinable public var type: UnsafeRawBufferPointer { part(topicLength, typeLength) }
+  @inlinable @inline(__always) public var topic: UnsafeRawBufferPointer { part(0, topicLength) }
+  @inlinable @inline(__always) public var type: UnsafeRawBufferPointer { part(topicLength, typeLength) }
   @inlinable public var contentType: UnsafeRawBufferPointer { part(topicLength + typeLength, contentTypeLength) }
-  @inlinable public var key: UnsafeRawBufferPointer { part(topicLength + typeLength + contentTypeLength, keyLength) }
-  @inlinable public var properties: UnsafeRawBufferPointer {
+  @inlinable @inline(__always) public var key: UnsafeRawBufferPointer { part(topicLength + typeLength + contentTypeLength, keyLength) }
+  @inlinable @inline(__always) public var properties: UnsafeRawBufferPointer {
     part(topicLength + typeLength + contentTypeLength + keyLength, propertiesLength)
   }
-  @inlinable public var payload: UnsafeRawBufferPointer {
+  @inlinable @inline(__always) public var payload: UnsafeRawBufferPointer {
     part(topicLength + typeLength + contentTypeLength + keyLength + propertiesLength, payloadLength)
   }
 

@@ -23,6 +23,8 @@ public struct Topic: Hashable, Sendable, CustomStringConvertible {
 
   /// Returns why `bytes` are not a valid topic, or nil if they are.
   public static func validationError(_ bytes: UnsafeRawBufferPointer) -> TopicError? {
+    // Nearly all topics consist of these characters: letters, digits and `/-_.:`, among others.
+    if (1...maximumLength).contains(bytes.count), bytes.allSatisfy({ $0 > UInt8(ascii: "+") && $0 < 0x7f }) { return nil }
     if let error = sharedValidationError(bytes, noun: "topic") { return error }
     for byte in bytes where byte == UInt8(ascii: "+") || byte == UInt8(ascii: "#") {
       return TopicError("a topic must not contain the wildcards '+' and '#'; use them only in filters, to subscribe")
@@ -59,7 +61,8 @@ public struct Topic: Hashable, Sendable, CustomStringConvertible {
   ///
   /// If the name contains a `{tag}`, only the tag determines the shard, so that related topics share one order.
   public static func shard(of bytes: UnsafeRawBufferPointer, among count: Int) -> ShardID {
-    ShardID(Int(StableHash.of(hashedPart(of: bytes)) % UInt64(count)))
+    let (hash, count) = (StableHash.of(hashedPart(of: bytes)), UInt64(count))
+    return ShardID(Int(count & (count - 1) == 0 ? hash & (count - 1) : hash % count))
   }
 
   static func hashedPart(of bytes: UnsafeRawBufferPointer) -> UnsafeRawBufferPointer {

@@ -117,6 +117,8 @@ public struct ReadReply: Sendable {
     /// Nothing that matches the filters can follow, because they name only topics that are closed.
     public var isLast: Bool
 
+    public var byteCount: Int { pieces.reduce(0) { $0 + $1.count } }
+
     public init(
       pieces: [Bytes], upTo: Offset, committed: Offset, gap: ReadGap? = nil, isCurrentValues: Bool = false, isBehind: Bool = false,
       isLast: Bool = false

@@ -124,3 +124,20 @@ public enum TimeSearch: Hashable, Sendable {
   /// Read this plan and pass the bytes to `ReadPlan.parse(_:time:)`.
   case read(ReadPlan)
 }
+
+/// The bytes of a plan, with the entries in them. The thread that has read them creates this, so that no event loop computes their checksums.
+public struct CheckedRead: Sendable {
+  public let bytes: Bytes
+  private let checked: Result<ReadEntries, JournalDamage>?
+
+  public init(_ bytes: Bytes, of plan: ReadPlan) {
+    self.bytes = bytes
+    checked = if case .segment = plan.file { Result { () throws(JournalDamage) in try plan.parse(bytes) } } else { nil }
+  }
+
+  /// See `ReadPlan.parse`.
+  public func entries() throws(JournalDamage) -> ReadEntries {
+    guard let checked else { preconditionFailure("a snapshot has no entries") }
+    return try checked.get()
+  }
+}

@@ -24,13 +24,17 @@ struct PendingReads {
   private var lastTicket: UInt64 = 0
   private(set) var waitingCount = 0
   /// Where recent full pages ended. A subscriber that continues there has many messages, so following its topics back would be wasted.
-  private(set) var fullPageEnds: Set<Offset> = []
-  /// At this number, all are forgotten.
+  private var fullPageEnds: (newer: Set<Offset>, older: Set<Offset>) = ([], [])
+  /// At this number of newer ones, the older ones are forgotten.
   private static let maximumFullPageEnds = 256
 
   mutating func fullPageEnded(at offset: Offset) {
-    if fullPageEnds.count == PendingReads.maximumFullPageEnds { fullPageEnds.removeAll(keepingCapacity: true) }
-    fullPageEnds.insert(offset)
+    if fullPageEnds.newer.count == PendingReads.maximumFullPageEnds { fullPageEnds = ([], fullPageEnds.newer) }
+    fullPageEnds.newer.insert(offset)
+  }
+
+  func isEndOfFullPage(_ offset: Offset) -> Bool {
+    fullPageEnds.newer.contains(offset) || fullPageEnds.older.contains(offset)
   }
 
   /// Adds a read, and the operation that waits for it. Returns a ticket if the read must be made, or nil if an equal one is in progress.

@@ -126,6 +126,7 @@ extension ShardReplica {
   private static var lookBack: UInt64 { 255 }
 
   mutating func advance(_ chain: inout TopicChainRead, wall: WallTime) -> ReadStep {
+    var search = BackwardSearch()
     while true {
       chain.dropTrimmed(before: log.first)
       guard !chain.isDone, let offset = chain.steps.first?.offset else { return .done }
@@ -133,13 +134,13 @@ extension ShardReplica {
       if chain.examined >= settings.maximumChainSteps { return .refused(.overloaded) }
       let first = log.first
       if let batch = tail.batch(holding: offset) {
-        guard batch.withEntry(offset, { chain.process($0, first: first, wall: wall) }) != nil else {
+        guard search.withEntry(offset, in: batch, { chain.process($0, first: first, wall: wall) }) else {
           preconditionFailure("the batch does not contain the offset")
         }
         continue
       }
       if let stretch = chain.stretch, stretch.first <= offset, offset < stretch.next.offset,
-        stretch.bytes.withEntry(offset, { chain.process($0, first: first, wall: wall) }) != nil
+        search.withEntry(offset, in: stretch.bytes, { chain.process($0, first: first, wall: wall) })
       {
         continue
       }

@@ -54,7 +54,7 @@ extension ShardReplica {
     if transfers.contains(where: { if case .comparison = $0.transfer { true } else { false } }) { return true }
     guard let plan = log.plan(single: entry.offset) else { return false }
     read(
-      plan, for: .comparison(HeldAppend(entry: entry, append: append, from: node, incarnation: incarnation), plan, cuts: log.counters.cuts),
+      plan, for: .comparison(HeldAppend(entry: entry, append: append, from: node, incarnation: incarnation), cuts: log.counters.cuts),
       into: &output)
     return true
   }

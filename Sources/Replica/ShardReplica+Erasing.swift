@@ -85,7 +85,7 @@ extension ShardReplica {
       return
     }
     erasure.isReading = true
-    read(plan, for: .erasure(plan, cuts: log.counters.cuts), into: &output)
+    read(plan, for: .erasure(cuts: log.counters.cuts), into: &output)
   }
 
   /// Handles entries that were read. Nil means that they could not be read, and are read again later.

@@ -1,5 +1,5 @@
-internal import Core
-internal import Feeds
+public import Core
+public import Feeds
 internal import Journal
 internal import Raft
 internal import Shard
@@ -17,7 +17,6 @@ extension ShardReplica {
     let next = log.next
     var results: [PublishResult] = []
     results.reserveCapacity(batch.entries.count)
-    if batch.entries.count > 1 { records.withUnsafeBytes { prefetchTopics(of: $0) } }
     let accepted = admit(batch.entries, &records, from: next, &results)
     counters.published += UInt64(accepted)
     var bytes = Bytes()
@@ -40,14 +39,18 @@ extension ShardReplica {
     if settings.faults.contains(.acknowledgedEarly) { replyEarly(into: &output) }
   }
 
-  private mutating func prefetchTopics(of records: UnsafeRawBufferPointer) {
+  /// This batch is received soon. `prefetch` then loads its topics into the processor's cache.
+  public mutating func expect(_ batch: PublishBatch) {
     guard stateStorage.state.topics.count >= Prefetch.minimumEntries else { return }
-    topicsToPrefetch.add(topicsOf: records)
-    for step in Prefetch.Step.allCases {
-      stateStorage.state.prefetch(step, of: topicsToPrefetch)
-      feeds.prefetch(step, of: topicsToPrefetch)
-    }
-    topicsToPrefetch.hashes.clear()
+    batch.records.withUnsafeBytes { topicsToPrefetch.add(topicsOf: $0) }
+  }
+
+  /// Take each step for all shards before the next one, so that they wait for memory at the same time.
+  public mutating func prefetch(_ step: Prefetch.Step) {
+    guard !topicsToPrefetch.hashes.isEmpty else { return }
+    stateStorage.state.prefetch(step, of: topicsToPrefetch)
+    feeds.prefetch(step, of: topicsToPrefetch)
+    if step == Prefetch.Step.allCases.last { topicsToPrefetch.hashes.clear() }
   }
 
   /// Decides on every record. The accepted ones are moved together and stamped. Returns their number.

@@ -29,9 +29,9 @@ extension ShardReplica {
   }
 
   /// Errors are left to the read that a subscriber requests, which meets them again.
-  mutating func finishReadAhead(_ read: PendingReads.DiskRead, _ result: Result<Bytes, DiskError>) {
+  mutating func finishReadAhead(_ read: PendingReads.DiskRead, _ result: Result<CheckedRead, DiskError>) {
     guard readAhead?.plan == read.plan, readAhead?.cuts == read.cuts else { return }
-    if let entries = try? read.plan.parse(result.get()) { readAhead?.entries = entries } else { readAhead = nil }
+    if let entries = try? result.get().entries() { readAhead?.entries = entries } else { readAhead = nil }
   }
 
   mutating func takeReadAhead(from offset: Offset) -> ReadAhead? {

@@ -20,7 +20,7 @@ extension ShardReplica {
         scan.gap = ReadGap(reason: .future, from: offset, to: committed)
         scan.position = committed
       }
-      scan.followsFullPage = pendingReads.fullPageEnds.contains(scan.position)
+      scan.followsFullPage = pendingReads.isEndOfFullPage(scan.position)
       if let chain = sparseRead(scan, request, for: requester) {
         continueRead(.chain(chain), wall: wall, into: &output)
       } else {
@@ -92,7 +92,7 @@ extension ShardReplica {
 
   /// Handles the result of a read from the disk.
   public mutating func readCompleted(
-    _ ticket: ReadTicket, _ result: Result<Bytes, DiskError>, at now: Instant, wall: WallTime, into output: inout ReplicaOutput
+    _ ticket: ReadTicket, _ result: Result<CheckedRead, DiskError>, at now: Instant, wall: WallTime, into output: inout ReplicaOutput
   ) {
     clock = now
     let wall = shardTime(of: wall)
@@ -113,8 +113,8 @@ extension ShardReplica {
       case .failure(let error):
         if error.kind == .failed { handleDamage("\(error)", into: &output) }
         refuse(waiting, readError("\(error)"), into: &output)
-      case .success(let bytes):
-        let parsed = entries ?? parse(flight.plan, bytes, into: &output)
+      case .success(let read):
+        let parsed = entries ?? self.entries(of: read, into: &output)
         entries = parsed
         switch parsed {
         case .success(let found): resumeRead(waiting, flight.plan, found, wall: wall, into: &output)
@@ -124,9 +124,9 @@ extension ShardReplica {
     }
   }
 
-  private mutating func parse(_ plan: ReadPlan, _ bytes: Bytes, into output: inout ReplicaOutput) -> Result<ReadEntries, ShardError> {
+  private mutating func entries(of read: CheckedRead, into output: inout ReplicaOutput) -> Result<ReadEntries, ShardError> {
     do {
-      return .success(try plan.parse(bytes))
+      return .success(try read.entries())
     } catch {
       handleDamage("\(error)", into: &output)
       return .failure(readError("\(error)"))

@@ -6,12 +6,12 @@ internal import Shard
 
 /// A read from the disk for consensus, not for an edge.
 enum Transfer {
-  case entries(EntryFetch, ReadPlan, cuts: UInt64)
+  case entries(EntryFetch, cuts: UInt64)
   case snapshot(SnapshotRead, isLast: Bool)
   /// An entry to compare with the one that another replica has sent.
-  case comparison(HeldAppend, ReadPlan, cuts: UInt64)
+  case comparison(HeldAppend, cuts: UInt64)
   /// Entries to examine for deleted messages.
-  case erasure(ReadPlan, cuts: UInt64)
+  case erasure(cuts: UInt64)
 }
 
 /// A snapshot that is arriving from the leader.
@@ -26,7 +26,7 @@ extension ShardReplica {
     guard let plan = log.plan(from: fetch.from, maximumBytes: fetch.maximumBytes) else {
       return group.fetched(fetch, nil, at: clock, into: &consensus)
     }
-    read(plan, for: .entries(fetch, plan, cuts: log.counters.cuts), into: &output)
+    read(plan, for: .entries(fetch, cuts: log.counters.cuts), into: &output)
   }
 
   mutating func begin(_ read: SnapshotRead, into output: inout ReplicaOutput) {
@@ -43,30 +43,30 @@ extension ShardReplica {
   }
 
   /// Returns false if the read was not for consensus.
-  mutating func completeConsensusRead(_ ticket: ReadTicket, _ result: Result<Bytes, DiskError>, into output: inout ReplicaOutput) -> Bool {
+  mutating func completeConsensusRead(_ ticket: ReadTicket, _ result: Result<CheckedRead, DiskError>, into output: inout ReplicaOutput) -> Bool {
     guard let index = transfers.firstIndex(where: { $0.ticket == ticket }) else { return false }
     let transfer = transfers.remove(at: index).transfer
     guard failure == nil, repair == nil else { return true }
     switch transfer {
-    case .entries(let fetch, let plan, let cuts):
-      let found = cuts == log.counters.cuts ? entries(plan, result, into: &output) : nil
+    case .entries(let fetch, let cuts):
+      let found = cuts == log.counters.cuts ? entries(of: result, into: &output) : nil
       group.fetched(fetch, found?.withEveryOffset(maximumBytes: fetch.maximumBytes), at: clock, into: &consensus)
     case .snapshot(let read, let isLast):
       // If the snapshot was replaced by a newer one or cannot be read, another one is sent.
-      let bytes: Bytes? = if case .success(let bytes) = result { bytes } else { nil }
+      let bytes: Bytes? = if case .success(let found) = result { found.bytes } else { nil }
       group.snapshotRead(read, bytes, isLast: isLast, at: clock, into: &consensus)
-    case .comparison(let held, let plan, let cuts):
-      finishComparison(held, cuts == log.counters.cuts ? entries(plan, result, into: &output)?.bytes : nil, into: &output)
-    case .erasure(let plan, let cuts):
-      eraseDeletedMessages(of: cuts == log.counters.cuts ? entries(plan, result, into: &output) : nil, into: &output)
+    case .comparison(let held, let cuts):
+      finishComparison(held, cuts == log.counters.cuts ? entries(of: result, into: &output)?.bytes : nil, into: &output)
+    case .erasure(let cuts):
+      eraseDeletedMessages(of: cuts == log.counters.cuts ? entries(of: result, into: &output) : nil, into: &output)
     }
     return true
   }
 
-  private mutating func entries(_ plan: ReadPlan, _ result: Result<Bytes, DiskError>, into output: inout ReplicaOutput) -> ReadEntries? {
-    guard case .success(let bytes) = result else { return nil }
+  private mutating func entries(of result: Result<CheckedRead, DiskError>, into output: inout ReplicaOutput) -> ReadEntries? {
+    guard case .success(let read) = result else { return nil }
     do throws(JournalDamage) {
-      return try plan.parse(bytes)
+      return try read.entries()
     } catch {
       handleDamage("\(error)", into: &output)
       return nil

@@ -290,10 +290,10 @@ extension SimulatedCluster {
     guard broker.incarnation == event.slot, !host.reads.isEmpty else { return }
     let read = host.reads.removeFirst()
     var buffer = ByteBuffer()
-    var result: Result<Bytes, DiskError>
+    var result: Result<CheckedRead, DiskError>
     do throws(DiskError) {
       try SimulatedDirectory(disk: broker.disk, shard: shard).read(read.plan.file, at: read.plan.position, count: read.plan.length, into: &buffer)
-      result = .success(buffer.freeze())
+      result = .success(CheckedRead(buffer.freeze(), of: read.plan))
     } catch { result = .failure(error) }
     host.process?.replica.readCompleted(read.ticket, result, at: broker.monotonicTime(now), wall: broker.wallTime(now, shard), into: &output)
     try processOutput(of: broker, shard)

@@ -108,7 +108,7 @@ final class Harness {
     } catch {
       result = .failure(error)
     }
-    replica.readCompleted(read.ticket, result, at: now, wall: wall, into: &output)
+    replica.readCompleted(read.ticket, result.map { CheckedRead($0, of: read.plan) }, at: now, wall: wall, into: &output)
     collect()
   }
 

@@ -139,7 +139,7 @@ final class ReplicaGroupHarness {
       } catch {
         result = .failure(error)
       }
-      member.replica!.readCompleted(read.ticket, result, at: now, wall: wall, into: &member.output)
+      member.replica!.readCompleted(read.ticket, result.map { CheckedRead($0, of: read.plan) }, at: now, wall: wall, into: &member.output)
       collect(member)
     }
   }

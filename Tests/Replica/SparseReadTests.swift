@@ -104,4 +104,20 @@ import Testing
     let page = try harness.page(.after(.zero), ["quiet/+/x"])
     #expect(page.gap?.reason == .expired)
   }
+
+  @Test("Following a topic backwards through one large batch reads each entry once")
+  func backwards() {
+    var entries = ByteBuffer()
+    for offset in 1...500 as ClosedRange<UInt64> {
+      let stamp = RecordStamp(offset: Offset(offset), previous: .zero, time: WallTime(milliseconds: 0), term: 1)
+      ControlEntry.append(.noOp, body: UnsafeRawBufferPointer(start: nil, count: 0), stamp: stamp, into: &entries)
+    }
+    let bytes = entries.freeze()
+    var (search, found) = (BackwardSearch(), [UInt64]())
+    let wanted = Array(stride(from: 500 as UInt64, through: 1, by: -3))
+    for offset in wanted { _ = search.withEntry(Offset(offset), in: bytes) { found.append($0.offset.value) } }
+    #expect(found == wanted && search.examined == 500)
+    let isBeyondFound = search.withEntry(Offset(501), in: bytes) { _ in }
+    #expect(!isBeyondFound)
+  }
 }

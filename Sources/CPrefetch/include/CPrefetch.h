@@ -2,6 +2,6 @@
 #define TIDINGS_CPREFETCH_H
 
 /// Starts to load memory into the processor's cache. Any address is allowed.
-void tidings_prefetch(const void *address);
+void tidings_prefetch(const void *address, long count);
 
 #endif
