@@ -11,6 +11,7 @@
 #include <sys/signalfd.h>
 #include <sys/socket.h>
 #include <sys/syscall.h>
+#include <sys/timerfd.h>
 #include <sys/uio.h>
 #include <unistd.h>
 
@@ -69,6 +70,13 @@ int tidings_event_signal(int descriptor) { return OR_ERRNO(eventfd_write(descrip
 int tidings_event_clear(int descriptor) {
   eventfd_t count;
   return OR_ERRNO(eventfd_read(descriptor, &count));
+}
+
+int tidings_alarm_create(void) { return OR_ERRNO(timerfd_create(CLOCK_MONOTONIC, TFD_CLOEXEC | TFD_NONBLOCK)); }
+
+int tidings_alarm_set(int descriptor, int64_t nanoseconds) {
+  struct itimerspec once = {.it_value = {.tv_sec = nanoseconds / 1000000000, .tv_nsec = nanoseconds % 1000000000}};
+  return OR_ERRNO(timerfd_settime(descriptor, 0, &once, NULL));
 }
 
 // Sockets

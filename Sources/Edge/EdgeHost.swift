@@ -15,6 +15,8 @@ public protocol EdgeHost: AnyObject {
   func cancel(_ timer: TimerID)
   /// Requests another turn without sleeping.
   func requestImmediateTurn()
+  /// Requests a turn at this time, which is less than a millisecond away. The turn that was requested before is no longer needed.
+  func requestTurn(at deadline: Instant)
 
   /// Starts reporting the socket's events to `EdgeReactor.socketReady`. Each change is reported once, so the edge reads and writes until a call
   /// would block. Returns false if the socket cannot be watched.
@@ -38,6 +40,8 @@ public protocol EdgeHost: AnyObject {
 }
 
 extension EdgeHost {
+  /// Uses a timer that the edge ignores.
+  public func requestTurn(at deadline: Instant) { _ = schedule(TimerKey(PollToken(kind: EdgeReactor.turnTimer).rawValue), at: deadline) }
   public func credentials(of socket: ClientSocket) -> Credentials? { nil }
   public func isEncrypted(_ socket: ClientSocket) -> Bool { false }
 }

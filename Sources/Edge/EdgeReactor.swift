@@ -2,6 +2,7 @@ public import Access
 public import Clocks
 public import Core
 public import Feeds
+internal import Reading
 
 /// The clients of one event loop. It passes on what happens to their sockets, the replies of the shards, and the timers, and ends each turn.
 ///
@@ -21,6 +22,7 @@ public final class EdgeReactor {
   static let presenceTimer: UInt8 = 8
   static let sessionTimer: UInt8 = 9
   static let pushTimer: UInt8 = 10
+  static let turnTimer: UInt8 = 11
 
   public let id: EdgeReactorID
   public let settings: EdgeSettings
@@ -55,6 +57,10 @@ public final class EdgeReactor {
   var scheduledDisconnects: [(Instant, SlotKey)] = []
 
   var requestNumbers = RequestNumbers()
+  /// Whether a shard was asked after `flushRequests`. The node passes such a request on only in the next turn.
+  var hasLateRequests = false
+  /// The last time that was passed to `requestTurn`.
+  private var requestedTurn = Instant.zero
   var counters = EdgeCounters()
   var generator: SeededGenerator
   /// For building output whose length is needed first. Never used across calls.
@@ -163,6 +169,8 @@ public final class EdgeReactor {
   }
 
   private func route(_ results: [PublishResult], of shard: ShardID) {
+    let (publishing, now) = (publishing, now)
+    reading.catchUpBudget.noteLiveMessage(at: now)
     for result in results {
       publishing.finish(result.ticket)
       switch result.outcome {
@@ -171,6 +179,7 @@ public final class EdgeReactor {
       case .refused: counters.publishErrors += 1
       }
       if let connection = connection(of: result.ticket) {
+        publishing.answered(connection.key, at: now)
         connection.client.publishFinished(result.ticket.number, shard, result.outcome, connection)
       } else if result.ticket.owner == .sessions {
         mqtt.sessions.willPublished(result)
@@ -193,9 +202,10 @@ public final class EdgeReactor {
       mqtt.groups.flush()
       mqtt.sessions.saveUrgent()
     }
-    publishing.flush { shards.send(.publish($1, from: id), to: $0) }
+    if publishing.hasMessages, publishWaitEnd == nil { publishing.flush(at: now) { shards.send(.publish($1, from: id), to: $0) } }
     reading.flushFeeds()
     presence.flush()
+    hasLateRequests = false
   }
 
   /// Whether `flushRequests` has more to send, for example because replies allowed readers to continue.
@@ -210,6 +220,10 @@ public final class EdgeReactor {
     flushAudiences()
     if !fanout.audiencesToRecheck.isEmpty { reading.recheckAudiences() }
     flushWrites()
+    if !reading.oldPages.isEmpty {
+      reading.deliverOldPages()
+      flushWrites()
+    }
     if http2.flush() { flushWrites() }
     if !connectionsToRead.isEmpty {
       let again = connectionsToRead
@@ -217,7 +231,16 @@ public final class EdgeReactor {
       for key in again { if let connection = connections[key], !connection.isClosed { read(connection) } }
     }
     let hasOutput = !connectionsToWrite.isEmpty || http2.hasOutput
-    if !connectionsToRead.isEmpty || hasOutput || hasRequests || publishing.hasMessages { host.requestImmediateTurn() }
+    if !connectionsToRead.isEmpty || hasOutput || hasRequests || hasLateRequests { host.requestImmediateTurn() }
+    if publishing.hasMessages { requestTurnForPublishes() }
+  }
+
+  /// Until when publishes wait for those of other clients. The node may stop soon after it begins to drain.
+  private var publishWaitEnd: Instant? { isDraining ? nil : publishing.returning.waitEnd(at: now) }
+
+  private func requestTurnForPublishes() {
+    guard let end = publishWaitEnd else { return host.requestImmediateTurn() }
+    if exchange(&requestedTurn, with: end) != end { host.requestTurn(at: end) }
   }
 
   private func flushAudiences() {

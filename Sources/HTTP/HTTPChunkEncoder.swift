@@ -5,12 +5,13 @@ public enum HTTPChunkEncoder {
   /// Appends the line before a chunk of `count` bytes. The caller then sends the bytes, followed by `chunkEnd`.
   public static func chunkStart(count: Int, into buffer: inout ByteBuffer) {
     precondition(count > 0, "a chunk must not be empty, because that would end the body")
-    appendHexadecimal(UInt64(count), into: &buffer)
-    buffer.append("\r\n")
+    let line = lineLength(count)
+    storeLine(count, at: buffer.reserve(line))
+    buffer.advance(line)
   }
 
   /// The bytes after the data of a chunk.
-  public static let chunkEnd: StaticString = "\r\n"
+  @inlinable public static var chunkEnd: StaticString { "\r\n" }
 
   /// Appends one chunk, or nothing if `bytes` is empty.
   public static func chunk(_ bytes: RawSpan, into buffer: inout ByteBuffer) {
@@ -25,19 +26,13 @@ public enum HTTPChunkEncoder {
   @discardableResult public static func chunk(from start: Int, in buffer: inout ByteBuffer) -> Int {
     let count = buffer.count - start
     guard count > 0 else { return 0 }
-    let line = hexadecimalDigits(UInt64(count)) + 2
+    let line = lineLength(count)
     _ = buffer.reserve(line + 2)
     buffer.advance(line)
     buffer.withUnsafeMutableBytes { bytes in
       let chunk = bytes.baseAddress.unsafelyUnwrapped + start
       (chunk + line).copyMemory(from: chunk, byteCount: count)
-      var rest = count
-      for offset in stride(from: line - 3, through: 0, by: -1) {
-        chunk.storeBytes(of: hexadecimalDigit(UInt8(truncatingIfNeeded: rest) & 15), toByteOffset: offset, as: UInt8.self)
-        rest >>= 4
-      }
-      chunk.storeBytes(of: UInt8(ascii: "\r"), toByteOffset: line - 2, as: UInt8.self)
-      chunk.storeBytes(of: UInt8(ascii: "\n"), toByteOffset: line - 1, as: UInt8.self)
+      storeLine(count, at: chunk)
     }
     buffer.append(chunkEnd)
     return line
@@ -48,15 +43,18 @@ public enum HTTPChunkEncoder {
     buffer.append("0\r\n\r\n")
   }
 
-  private static func appendHexadecimal(_ value: UInt64, into buffer: inout ByteBuffer) {
-    var shift = (hexadecimalDigits(value) - 1) * 4
-    while shift >= 0 {
-      buffer.append(hexadecimalDigit(UInt8(truncatingIfNeeded: value >> UInt64(shift)) & 15))
-      shift -= 4
+  /// Writes the line before a chunk: its length in hexadecimal.
+  @inline(__always) private static func storeLine(_ count: Int, at start: UnsafeMutableRawPointer) {
+    var (rest, at) = (count, lineLength(count) &- 2)
+    (start + at).copyMemory(from: chunkEnd.utf8Start, byteCount: 2)
+    while at > 0 {
+      at &-= 1
+      start.storeBytes(of: hexadecimalDigit(UInt8(truncatingIfNeeded: rest) & 15), toByteOffset: at, as: UInt8.self)
+      rest &>>= 4
     }
   }
 
-  private static func hexadecimalDigits(_ value: UInt64) -> Int { (63 - value.leadingZeroBitCount) / 4 + 1 }
+  private static func lineLength(_ count: Int) -> Int { (Int.bitWidth &+ 3 &- count.leadingZeroBitCount) &>> 2 &+ 2 }
 
-  private static func hexadecimalDigit(_ digit: UInt8) -> UInt8 { digit < 10 ? UInt8(ascii: "0") + digit : UInt8(ascii: "a") + digit - 10 }
+  private static func hexadecimalDigit(_ digit: UInt8) -> UInt8 { digit &+ (digit < 10 ? UInt8(ascii: "0") : UInt8(ascii: "a") - 10) }
 }

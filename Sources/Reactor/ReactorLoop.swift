@@ -63,6 +63,9 @@ public final class ReactorLoop<Application: ReactorApplication> {
   /// Requests another turn without sleeping, to continue unfinished work after other events have been handled.
   @inlinable public func requestImmediateTurn() { skipsNextSleep = true }
 
+  /// Requests a turn at this time, instead of the one that was requested before. Unlike a timer, it is not rounded to milliseconds.
+  public func requestTurn(at deadline: Instant) { poller.wake(after: deadline - SystemClock.monotonic()) }
+
   /// Updates `now` and `wallTime`. Use it within a long turn.
   public func refreshClock() {
     now = SystemClock.monotonic()
@@ -121,7 +124,7 @@ public final class ReactorLoop<Application: ReactorApplication> {
     let readiness = poller.readiness
     for index in 0..<events {
       let token = PollToken(rawValue: tokens[index])
-      // The wake-up event of the mailbox needs no handling. Its only purpose is to end the wait.
+      // The loop's own events need no handling. Their only purpose is to end the wait.
       if token.kind != PollToken.reservedKind { application.ready(token, Readiness(rawValue: readiness[index])) }
     }
     if receiveMessages(&messages) { application.received(&messages) }

@@ -67,6 +67,15 @@ enum SystemCalls {
     }
   }
 
+  static func createAlarm() throws(ReactorError) -> FileDescriptor {
+    FileDescriptor(try checked("timerfd_create") { tidings_alarm_create() })
+  }
+
+  static func setAlarm(_ alarm: FileDescriptor, after span: TimeSpan) {
+    let result = tidings_alarm_set(alarm.rawValue, max(1, span.nanoseconds))
+    precondition(result == 0, "timerfd_settime failed: \(ReactorError.text(of: -result))")
+  }
+
   // MARK: Bytes
 
   static func receive(_ descriptor: FileDescriptor, _ bytes: UnsafeMutableRawPointer, _ count: Int) -> IOResult {

@@ -40,6 +40,30 @@ extension LogReader {
     deliver(page, aligned, client)
   }
 
+  /// Delivers about `limit` bytes from the start of a page, and removes them from it. The reader still waits for the rest. Returns false, and delivers
+  /// nothing, if the page must be passed to `receive`: it is small enough, or cannot be divided for this client.
+  public final func receivePart(of page: inout ReadReply.Page, limit: Int, forRead number: UInt32, _ client: any ReaderClient) -> Bool {
+    guard let (_, aligned, isProbe) = pendingReads.first(where: { $0.number == number }), !isProbe, !onlyFindsStart, cursors.count == 1,
+      !mergesShards,
+      isResolved, page.gap == nil, !page.isCurrentValues, page.byteCount > limit
+    else { return false }
+    _ = client.announceStart()
+    var (delivered, finished) = (0, 0)
+    while delivered < limit {
+      let piece = page.pieces[finished]
+      let length: Int? = piece.withUnsafeBytes { bytes in
+        var (records, length) = (RecordSequence(trusting: bytes), 0)
+        while delivered + length < limit, let record = records.next() { length += record.length }
+        return client.deliverAll(UnsafeRawBufferPointer(rebasing: bytes[..<length]), aligned) ? length : nil
+      }
+      guard let length else { break }
+      delivered += length
+      if length == piece.count { finished += 1 } else { page.pieces[finished] = piece.slice(length..<piece.count) }
+    }
+    page.pieces.removeFirst(finished)
+    return delivered > 0
+  }
+
   /// A page has arrived whose read had to find out the start.
   private func resolve(_ start: ReadStart, _ page: ReadReply.Page, _ cursorIndex: Int, _ shardIndex: Int) {
     // The cursor stays before the records until they have been written.

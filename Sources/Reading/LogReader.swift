@@ -81,7 +81,7 @@ open class LogReader {
   /// The size of the pages that were read and not delivered completely.
   public final var heldBytes: Int {
     cursors.reduce(0) { sum, cursor in
-      cursor.shardCursors.reduce(sum) { $0 + ($1.heldPage?.pieces.reduce(0) { $0 + $1.count } ?? 0) }
+      cursor.shardCursors.reduce(sum) { $0 + ($1.heldPage?.byteCount ?? 0) }
     }
   }
 

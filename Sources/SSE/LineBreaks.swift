@@ -9,12 +9,13 @@ enum LineBreaks {
     let end = bytes.count
     var at = from
     // Skips blocks in which no byte is as low as a line break.
-    while end &- at >= 32 {
-      let words = start.loadUnaligned(fromByteOffset: at, as: SIMD4<UInt64>.self)
+    @inline(__always) func canSkip(_ block: Int) -> Bool {
+      let words = start.loadUnaligned(fromByteOffset: block, as: SIMD4<UInt64>.self)
       let low = (words &- 0x0e0e_0e0e_0e0e_0e0e) & ~words
-      if (low[0] | low[1] | low[2] | low[3]) & 0x8080_8080_8080_8080 != 0 { break }
-      at &+= 32
+      return (low[0] | low[1] | low[2] | low[3]) & 0x8080_8080_8080_8080 == 0
     }
+    while end &- at >= 32, canSkip(at) { at &+= 32 }
+    if end >= 32, end &- at < 32, canSkip(end &- 32) { return end }
     while end - at >= 8 {
       let word = UInt64(littleEndian: start.loadUnaligned(fromByteOffset: at, as: UInt64.self))
       let found = zeroBytes(word ^ 0x0a0a_0a0a_0a0a_0a0a) | zeroBytes(word ^ 0x0d0d_0d0d_0d0d_0d0d)

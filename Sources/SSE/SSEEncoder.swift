@@ -32,8 +32,10 @@ public enum SSEEncoder {
   /// Whether `id` can be an event ID: valid UTF-8 without line breaks or NUL. Clients ignore an ID that contains NUL.
   public static func isAcceptableID(_ id: UnsafeRawBufferPointer) -> Bool { isSingleLineText(id) }
 
+  public static func isOneLine(_ text: UnsafeRawBufferPointer) -> Bool { LineBreaks.first(in: text) == text.count }
+
   private static func isSingleLineText(_ text: UnsafeRawBufferPointer) -> Bool {
-    LineBreaks.first(in: text) == text.count && !text.contains(0) && UTF8Validator.isValid(text)
+    isOneLine(text) && !text.contains(0) && UTF8Validator.isValid(text)
   }
 
   private static func append(field name: StaticString, _ value: UnsafeRawBufferPointer, into buffer: inout ByteBuffer) {

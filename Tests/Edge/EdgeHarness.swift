@@ -22,6 +22,8 @@ final class EdgeHarness: ShardTransport {
   /// If nil, all messages arrive immediately. Otherwise replies are delayed at random, but stay in order for each
   /// shard.
   var delays: SeededGenerator?
+  /// How far the clock advances while the shards handle requests.
+  var commitTime = TimeSpan.zero
   /// The number of turns in the last `settle`.
   private(set) var turns = 0
 
@@ -120,6 +122,7 @@ final class EdgeHarness: ShardTransport {
     let carried = requests
     requests.removeAll()
     for (shard, request) in carried { shards[shard.index].receive(request, at: loop.wallTime) }
+    if commitTime > .zero { loop.move(by: commitTime) }
     return true
   }
 

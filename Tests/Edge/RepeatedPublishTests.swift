@@ -53,4 +53,16 @@ struct RepeatedPublishTests {
     }
     #expect(client.responses().map(\.status) == [Int](repeating: 200, count: 15))
   }
+
+  @Test("Each response of a pipeline has its own topic, position and cursor, also where the offset gets another digit")
+  func responses() throws {
+    let harness = try EdgeHarness(shards: 1)
+    let topics = (1...120).map { $0 % 13 == 0 ? "b" : "a" }
+    let responses = try harness.connect(sending: topics.map { post("/v1/topics/\($0)", "x") }.joined()).responses()
+    #expect(responses.count == topics.count)
+    for (index, response) in responses.enumerated() {
+      let cursor = harness.cursor([Position(ShardID(0), Offset(UInt64(index + 1)))])
+      #expect(response.body.hasPrefix(#"{"topic":"\#(topics[index])","cursor":"\#(cursor)","position":"0.\#(index + 1)","#))
+    }
+  }
 }

@@ -77,6 +77,25 @@ struct LoopTests {
     #expect(loop.counters.turns == 5)
   }
 
+  @Test("A turn can be requested for a time between two milliseconds, again and again, and does not come early")
+  func preciseTurns() throws {
+    let (loop, application) = try makeLoop()
+    var (turns, due) = (0, Instant.zero)
+    func request() {
+      due = loop.now + TimeSpan(nanoseconds: 200_000)
+      loop.requestTurn(at: due)
+    }
+    application.onStart = request
+    application.onTurnEnd = {
+      guard turns < 5 else { return }
+      #expect(loop.now >= due)
+      turns += 1
+      if turns < 5 { request() } else { loop.stop() }
+    }
+    loop.run(application)
+    #expect(loop.counters.turns == 5 && loop.counters.timers == 0)
+  }
+
   @Test("An event for a closed descriptor is not attributed to a new one with the same number")
   func reusedDescriptors() throws {
     let (loop, application) = try makeLoop()

@@ -34,6 +34,9 @@ void tidings_poll_pause(int poller, long nanoseconds);
 int tidings_event_create(void);
 int tidings_event_signal(int descriptor);
 int tidings_event_clear(int descriptor);
+int tidings_alarm_create(void);
+/// Makes the descriptor readable after this time, which must be positive. It replaces the previous time.
+int tidings_alarm_set(int descriptor, int64_t nanoseconds);
 
 // Sockets ---------------------------------------------------------------------------------------------
 

@@ -101,8 +101,8 @@ extension EdgeReactor {
   }
 
   func receive(_ bytes: UnsafeMutableRawBufferPointer, on connection: Connection) {
-    publishing.receiving = (connection.key, now)
-    defer { publishing.receiving = nil }
+    publishing.beginInput(of: connection.key, at: now)
+    defer { publishing.endInput() }
     let client = connection.client
     consumeInput(bytes, of: connection) { client.receive($0, from: connection) }
     if !connection.isClosed, connection.client === client { client.inputHandled(connection) }

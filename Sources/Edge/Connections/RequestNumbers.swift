@@ -40,7 +40,12 @@ extension Queue {
 extension EdgeReactor {
   /// Sends a request to a shard. The reply comes to the owner of the ticket.
   func ask(_ shard: ShardID, _ ticket: Ticket, _ operation: ShardRequest.Operation) {
-    shards.send(ShardRequest(edge: id, ticket: ticket, operation), to: shard)
+    ask(shard, ShardRequest(edge: id, ticket: ticket, operation))
+  }
+
+  func ask(_ shard: ShardID, _ request: ShardRequest) {
+    hasLateRequests = true
+    shards.send(request, to: shard)
   }
 
   /// The ticket of a request that `connection` sends with this number.

@@ -23,6 +23,6 @@ extension EdgeService {
     _modify { yield &edge.scratch }
   }
 
-  func ask(_ shard: ShardID, _ request: ShardRequest) { edge.shards.send(request, to: shard) }
+  func ask(_ shard: ShardID, _ request: ShardRequest) { edge.ask(shard, request) }
   func ask(_ shard: ShardID, _ ticket: Ticket, _ operation: ShardRequest.Operation) { edge.ask(shard, ticket, operation) }
 }

@@ -43,6 +43,7 @@ final class ClientHost: EdgeHost {
   func schedule(_ timer: TimerKey, at deadline: Instant) -> TimerID { loop.schedule(timer, at: deadline) }
   func cancel(_ timer: TimerID) { loop.cancel(timer) }
   func requestImmediateTurn() { loop.requestImmediateTurn() }
+  func requestTurn(at deadline: Instant) { loop.requestTurn(at: deadline) }
 
   func watch(_ socket: ClientSocket, for connection: PollToken) -> Bool {
     do throws(ReactorError) {

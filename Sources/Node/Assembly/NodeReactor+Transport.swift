@@ -60,6 +60,10 @@ extension NodeReactor: ShardTransport {
         outgoing[0].append(.toPeer(node, messages))
       }
     }
+    flushMailboxes()
+  }
+
+  func flushMailboxes() {
     for reactor in outgoing.indices where !outgoing[reactor].isEmpty {
       if mailboxes[reactor] == nil { mailboxes[reactor] = plan.sharedState.mailbox(at: reactor) }
       mailboxes[reactor]?.post(contentsOf: outgoing[reactor])

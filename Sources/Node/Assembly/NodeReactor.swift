@@ -329,7 +329,10 @@ final class NodeReactor: ReactorApplication {
     repeat {
       edge.flushRequests()
       routing?.flush(at: loop.now)
+      // Other event loops may have nothing to do until they get these requests and replies.
+      flushMailboxes()
       broker?.finishTurn(at: loop.now, wall: loop.wallTime)
+      flushMailboxes()
       deliverReplies()
       exchanges += 1
     } while (edge.hasRequests || !localReplies.isEmpty) && exchanges < Self.maximumExchangesPerTurn

@@ -15,14 +15,14 @@ struct PublishingServiceTests {
   private func ticket(_ number: UInt32) -> Ticket { Ticket(.connection(0), number) }
 
   private func publish(_ number: UInt32, in shard: Int, from client: UInt32 = 0, at time: Instant = .zero, key: String = "") {
-    service.receiving = (SlotKey(index: client, generation: 0), time)
+    service.beginInput(of: SlotKey(index: client, generation: 0), at: time)
     service.enqueue(EventDraft(topic: topic(in: shard), key: key, payload: Bytes("\(number)")), ticket(number))
   }
 
   /// What `read` finds in each record that is sent, by shard.
   private func flush<Value>(_ read: (RecordView) -> Value) -> [Int: [Value]] {
     var sent: [Int: [Value]] = [:]
-    service.flush { shard, batch in
+    service.flush(at: .zero) { shard, batch in
       #expect(sent[shard.index] == nil, "one batch for each shard")
       batch.records.withUnsafeBytes { records in
         #expect(RecordSequence(trusting: records).map(\.length) == batch.entries.map(\.length))

@@ -19,14 +19,14 @@ final class ServerSentEventEncoder: EventEncoder {
     self.isChunked = isChunked
   }
 
-  static func appendID(_ cursor: UnsafeRawBufferPointer, into buffer: inout ByteBuffer) {
+  @inline(__always) static func appendID(_ cursor: UnsafeRawBufferPointer, into buffer: inout ByteBuffer) {
     buffer.append("id: ")
     buffer.append(cursor)
     buffer.append(UInt8(ascii: "\n"))
   }
 
   /// The head begins a chunk, and the message ends it.
-  func appendHead(cursor: UnsafeRawBufferPointer, before length: Int, into buffer: inout ByteBuffer) {
+  @inline(__always) func appendHead(cursor: UnsafeRawBufferPointer, before length: Int, into buffer: inout ByteBuffer) {
     let count = "id: \n".utf8.count + cursor.count + length - HTTPChunkEncoder.chunkEnd.utf8CodeUnitCount
     if isChunked { HTTPChunkEncoder.chunkStart(count: count, into: &buffer) }
     Self.appendID(cursor, into: &buffer)
@@ -37,6 +37,25 @@ final class ServerSentEventEncoder: EventEncoder {
       record.forEachEvent(isCurrent: isCurrent) { appendEvent($0, record, shard, into: &buffer) }
     }
     if isChunked, !isCurrent { buffer.append(HTTPChunkEncoder.chunkEnd) }
+  }
+
+  /// One line of text without an event type.
+  func appendSimple(_ record: RecordView, cursor: UnsafeRawBufferPointer, into buffer: inout ByteBuffer) -> Int? {
+    let payload = record.payload
+    guard !isJSON, record.flags.subtracting([.json, .retain]) == .text, record.type.isEmpty, SSEEncoder.isOneLine(payload) else { return nil }
+    let length = "data: \n\n".utf8.count + payload.count + HTTPChunkEncoder.chunkEnd.utf8CodeUnitCount
+    appendHead(cursor: cursor, before: length, into: &buffer)
+    let start = buffer.reserve(length)
+    Self.store("data: ", at: start)
+    UnsafeMutableRawBufferPointer(start: start + "data: ".utf8.count, count: payload.count).copyMemory(from: payload)
+    Self.store("\n\n\r\n", at: start + (length - 4))
+    let used = isChunked ? length : length - HTTPChunkEncoder.chunkEnd.utf8CodeUnitCount
+    buffer.advance(used)
+    return used
+  }
+
+  @inline(__always) private static func store(_ text: StaticString, at target: UnsafeMutableRawPointer) {
+    target.copyMemory(from: text.utf8Start, byteCount: text.utf8CodeUnitCount)
   }
 
   private func appendEvent(_ kind: EventKind, _ record: RecordView, _ shard: ShardID, into buffer: inout ByteBuffer) {

@@ -1,3 +1,4 @@
+internal import Access
 internal import Core
 internal import Feeds
 internal import HTTP
@@ -64,12 +65,29 @@ extension HTTPSession {
       if streamRequest?.receive(outcome, number) != true { finishItem(number, shard, outcome, connection) }
       return
     }
+    // Nothing but the response is due for most publishes of a pipeline. The first of a turn has done the rest, see `sendReadyResponses`.
+    if index == 0, case .accepted(let offset, let time) = outcome, pendingResponses.count > 1, case .waiting = pendingResponses[1].state,
+      connection.isWriteScheduled, !isPaused, !hasFinalRequest
+    {
+      appendPublishResponse(pendingResponses[0], Position(shard, offset), time, isDuplicate: false, connection)
+      return removeFirstResponse()
+    }
     switch outcome {
     case .accepted(let offset, let time): pendingResponses[index].state = .published(shard, offset, time, isDuplicate: false)
     case .duplicate(let offset, let time): pendingResponses[index].state = .published(shard, offset, time, isDuplicate: true)
     case .refused(let refusal): return respondWithProblem(connection, number, Problem(ofPublish: refusal))
     }
     if index == 0 { sendReadyResponses(connection) }
+  }
+
+  @inline(__always) func appendPublishResponse(
+    _ response: PendingResponse, _ position: Position, _ time: WallTime, isDuplicate: Bool, _ connection: Connection
+  ) {
+    topics.withUnsafeBytes {
+      edge.http.appendPublishResponse(
+        UnsafeRawBufferPointer(rebasing: $0[response.topic]), position, time, isDuplicate: isDuplicate, options(of: response),
+        into: &connection.output.own)
+    }
   }
 
   private static var topicsPath: StaticString { "/v1/topics/" }
@@ -95,17 +113,31 @@ extension HTTPSession {
     else { return 0 }
     let (pattern, headers, options) = (last.pattern, last.headers, last.options)
     var offset = 0
+    // A topic is decoded and checked once for all requests in a row that have it.
+    var known: (path: Range<Int>, topic: Range<Int>)?
+    let hasRateLimit = connection.access.limits.messages != nil
     while !isPaused {
       let rest = input.extracting(offset..<input.byteCount)
       guard let (path, body) = decoder.match(pattern, of: headSpan, in: rest) else { break }
+      let pathInInput = offset + path.lowerBound..<offset + path.upperBound
       offset += body.upperBound
       edge.counters.requests += 1
-      let topicStart = topics.count
-      let problem = decodeTopic(path, in: rest) ?? permissionProblem(from: topicStart, connection)
+      var problem: Problem?
+      let topic: Range<Int>
+      if let known, !hasRateLimit,
+        input.withUnsafeBytes({ UnsafeRawBufferPointer(rebasing: $0[known.path]).isEqual(to: .init(rebasing: $0[pathInInput])) })
+      {
+        topic = known.topic
+      } else {
+        let topicStart = topics.count
+        problem = decodeTopic(path, in: rest) ?? permissionProblem(from: topicStart, connection)
+        topic = topicStart..<topics.count
+        known = (pathInInput, topic)
+      }
       if let problem {
         refusePublish(problem, options, connection)
       } else {
-        enqueue(rest.extracting(body), topic: topicStart..<topics.count, headers, options, connection, edge)
+        enqueue(rest.extracting(body), topic: topic, headers, options, connection, edge)
       }
       if pendingResponses.count >= RequestLimits.pipelined { isPaused = true }
       // After an immediate response, the caller checks whether the client accepts more.
@@ -119,7 +151,7 @@ extension HTTPSession {
     respondWithProblem(connection, reserveResponse(options), problem)
   }
 
-  private func enqueue(
+  @inline(__always) private func enqueue(
     _ body: RawSpan, topic: Range<Int>, _ facts: PublishHeaders, _ options: ResponseOptions, _ connection: Connection, _ edge: EdgeReactor
   ) {
     let sequence = reserveResponse(options, topic: topic)

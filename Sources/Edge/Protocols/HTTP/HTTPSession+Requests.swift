@@ -218,7 +218,7 @@ extension HTTPSession {
     sendReadyResponses(connection, closes: options.closes)
   }
 
-  @inline(__always) private func removeFirstResponse() {
+  @inline(__always) func removeFirstResponse() {
     let number = pendingResponses.removeFirst().number
     if !pendingOrigins.isEmpty { pendingOrigins[number] = nil }
   }
@@ -231,11 +231,7 @@ extension HTTPSession {
       case .waiting: break sending
       case .rendered: if let bytes = renderedResponses.removeValue(forKey: response.number) { connection.output.own.append(bytes) }
       case .published(let shard, let offset, let time, let isDuplicate):
-        topics.withUnsafeBytes {
-          edge.http.appendPublishResponse(
-            UnsafeRawBufferPointer(rebasing: $0[response.topic]), Position(shard, offset), time, isDuplicate: isDuplicate, options(of: response),
-            into: &connection.output.own)
-        }
+        appendPublishResponse(response, Position(shard, offset), time, isDuplicate: isDuplicate, connection)
       }
       if response.connection == .close { closes = true }
       removeFirstResponse()

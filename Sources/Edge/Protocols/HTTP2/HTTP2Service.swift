@@ -48,6 +48,7 @@ final class EdgeSockets: EdgeHost {
   func schedule(_ timer: TimerKey, at deadline: Instant) -> TimerID { host.schedule(timer, at: deadline) }
   func cancel(_ timer: TimerID) { host.cancel(timer) }
   func requestImmediateTurn() { host.requestImmediateTurn() }
+  func requestTurn(at deadline: Instant) { host.requestTurn(at: deadline) }
   func changeClientCount(_ count: ClientCount, by change: Int) -> Int { host.changeClientCount(count, by: change) }
 
   func watch(_ socket: ClientSocket, for connection: PollToken) -> Bool {

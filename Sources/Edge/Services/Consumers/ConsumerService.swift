@@ -44,8 +44,6 @@ final class ConsumerService: EdgeService {
     for shard in shards {
       ask(shard, edge.ticket(sequence, of: connection), .consumer(operation))
     }
-    // The requests of this turn may have been sent already.
-    host.requestImmediateTurn()
   }
 
   func handle(_ reply: ConsumerReply) {

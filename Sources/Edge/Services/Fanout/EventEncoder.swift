@@ -14,6 +14,8 @@ protocol EventEncoder: AnyObject {
   func appendMessage(_ record: RecordView, _ shard: ShardID, at time: WallTime, isCurrent: Bool, into buffer: inout ByteBuffer)
   /// Appends what precedes a message of `length` bytes.
   func appendHead(cursor: UnsafeRawBufferPointer, before length: Int, into buffer: inout ByteBuffer)
+  /// Appends head and message in one step, if the length is known in advance. Returns the length of the message, or nil if nothing was appended.
+  func appendSimple(_ record: RecordView, cursor: UnsafeRawBufferPointer, into buffer: inout ByteBuffer) -> Int?
   /// `positions` is the subscribers' cursor, if they should be told it.
   func appendHeartbeat(_ positions: [Position]?, into buffer: inout ByteBuffer)
   /// `positions` is where the stream continues.
@@ -26,6 +28,7 @@ extension EventEncoder {
   var hasHeartbeats: Bool { false }
 
   func appendHead(cursor: UnsafeRawBufferPointer, before length: Int, into buffer: inout ByteBuffer) {}
+  func appendSimple(_ record: RecordView, cursor: UnsafeRawBufferPointer, into buffer: inout ByteBuffer) -> Int? { nil }
   func appendHeartbeat(_ positions: [Position]?, into buffer: inout ByteBuffer) {}
 
   func appendGap(_ gap: SubscriptionGap, _ positions: [Position], into buffer: inout ByteBuffer) {

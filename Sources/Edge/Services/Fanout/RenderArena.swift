@@ -37,12 +37,11 @@ struct RenderArena {
   var allocatedBytes: Int { chunks.reduce(0) { $0 + $1.capacity } }
 
   /// Copies the bytes into the current chunk. The caller must retain the piece's chunk within this turn.
-  mutating func store(_ bytes: UnsafeRawBufferPointer, _ more: UnsafeRawBufferPointer = UnsafeRawBufferPointer(start: nil, count: 0)) -> Piece {
-    let count = bytes.count + more.count
+  mutating func store(_ bytes: UnsafeRawBufferPointer) -> Piece {
+    let count = bytes.count
     let chunk = chunkWithSpace(for: count)
     let start = chunks[chunk].memory + chunks[chunk].used
-    if let source = bytes.baseAddress { start.copyMemory(from: source, byteCount: bytes.count) }
-    if let source = more.baseAddress { (start + bytes.count).copyMemory(from: source, byteCount: more.count) }
+    if let source = bytes.baseAddress { start.copyMemory(from: source, byteCount: count) }
     chunks[chunk].used += count
     return Piece(start: UnsafeRawPointer(start), count: count, chunk: chunk)
   }

@@ -11,7 +11,7 @@ final class RenderedMessages {
   private(set) var count = 0
 
   private var head = ByteBuffer()
-  private var body = ByteBuffer()
+  private var text = ByteBuffer()
   /// The message that is being delivered. `whole` includes the head for audiences of a single shard.
   private var last: (number: UInt64, body: RenderArena.Piece, whole: RenderArena.Piece?)?
 
@@ -30,33 +30,41 @@ final class RenderedMessages {
     let hasOwnHead = carriesCursor && audience.shards.count > 1
     let known = last?.number == number ? last : nil
     if !hasOwnHead, let whole = known?.whole { return audience.stream.append(whole, arena: &arena) }
-    if known == nil {
+    text.removeAll()
+    let cursor = carriesCursor ? cursor() : nil
+    let length: Int
+    if let known, let cursor {
+      length = known.body.count
+      encoder.appendHead(cursor: cursor, before: length, into: &text)
+      if hasOwnHead {
+        audience.stream.append(text.withUnsafeBytes { arena.store($0) }, arena: &arena)
+        return audience.stream.append(known.body, arena: &arena)
+      }
+      text.append(UnsafeRawBufferPointer(start: known.body.start, count: length))
+    } else {
       count += 1
-      body.removeAll()
-      encoder.appendMessage(record, shard, at: time, isCurrent: false, into: &body)
+      length = append(record, shard, at: time, cursor: cursor, to: &text)
     }
-    head.removeAll()
-    if carriesCursor { encoder.appendHead(cursor: cursor(), before: body.count, into: &head) }
-    if let known, hasOwnHead {
-      audience.stream.append(head.withUnsafeBytes { arena.store($0) }, arena: &arena)
-      return audience.stream.append(known.body, arena: &arena)
-    }
-    let whole = head.withUnsafeBytes { head in body.withUnsafeBytes { arena.store(head, $0) } }
-    last = (number, RenderArena.Piece(start: whole.start + head.count, count: body.count, chunk: whole.chunk), hasOwnHead ? nil : whole)
+    let whole = text.withUnsafeBytes { arena.store($0) }
+    last = (number, RenderArena.Piece(start: whole.start + (whole.count - length), count: length, chunk: whole.chunk), hasOwnHead ? nil : whole)
     audience.stream.append(whole, arena: &arena)
   }
 
-  /// Appends a message with its head to the output of one client.
-  @inline(__always) func append(
-    _ record: RecordView, _ shard: ShardID, at time: WallTime, cursor: UnsafeRawBufferPointer, to output: inout ByteBuffer
-  ) {
+  /// Appends a message, after a head if there is a cursor. Returns the length of the message without the head.
+  @discardableResult @inline(__always) func append(
+    _ record: RecordView, _ shard: ShardID, at time: WallTime, cursor: UnsafeRawBufferPointer?, to output: inout ByteBuffer
+  ) -> Int {
+    if let cursor, let length = encoder.appendSimple(record, cursor: cursor, into: &output) { return length }
     // The head depends on the length of the message. It is nearly always as long as the previous head, so the message need not move.
     let gap = output.count..<output.count + head.count
     _ = output.reserve(gap.count)
     output.advance(gap.count)
     encoder.appendMessage(record, shard, at: time, isCurrent: false, into: &output)
+    let length = output.count - gap.upperBound
+    guard let cursor else { return length }
     head.removeAll()
-    encoder.appendHead(cursor: cursor, before: output.count - gap.upperBound, into: &head)
+    encoder.appendHead(cursor: cursor, before: length, into: &head)
     head.withUnsafeBytes { output.replace(gap, with: $0) }
+    return length
   }
 }

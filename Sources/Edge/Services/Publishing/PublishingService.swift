@@ -2,11 +2,11 @@ internal import Core
 internal import Feeds
 internal import JSON
 
-/// Collects the messages that clients publish in one turn, one batch for each shard.
+/// Collects the messages that clients publish, one batch for each shard. They are sent at the end of the turn, unless more are about to arrive.
 final class PublishingService {
   /// Creates the keys of messages that have none.
   private var edgeKey: EdgeKey
-  /// The messages of this turn, by shard.
+  /// The messages that were not sent yet, by shard.
   private var batches: [PublishBatch?]
   /// The size of each shard's last batch. The next one is usually similar, so it need not grow.
   private var lastSizes: [(bytes: Int, entries: Int)]
@@ -16,7 +16,10 @@ final class PublishingService {
   /// The last message without a key of its own, until it is acknowledged.
   private var lastPublish: (connection: SlotKey, shard: ShardID, ticket: Ticket, at: Instant)?
   /// The connection whose input is being processed, and when the input arrived.
-  var receiving: (connection: SlotKey, at: Instant)?
+  private var receiving: (connection: SlotKey, at: Instant)?
+  /// Whether that input contained a message.
+  private var hasReceivedMessage = false
+  private(set) var returning = ReturningPublishers()
 
   init(shardCount: Int, key: EdgeKey) {
     edgeKey = key
@@ -24,9 +27,18 @@ final class PublishingService {
     lastSizes = batches.map { _ in (0, 0) }
   }
 
-  /// Sends the messages of this turn.
-  func flush(_ send: (ShardID, PublishBatch) -> Void) {
-    guard hasMessages else { return }
+  func beginInput(of connection: SlotKey, at now: Instant) { (receiving, hasReceivedMessage) = ((connection, now), false) }
+
+  func endInput() {
+    if let (connection, now) = receiving.take(), hasReceivedMessage { returning.published(connection, at: now) }
+  }
+
+  /// A client gets the result of a publish.
+  func answered(_ connection: SlotKey, at now: Instant) { returning.answered(connection, at: now, isHoldingMessages: hasMessages) }
+
+  /// Sends all messages.
+  func flush(at now: Instant, _ send: (ShardID, PublishBatch) -> Void) {
+    returning.messagesSent(at: now)
     hasMessages = false
     for index in batches.indices {
       if let batch = batches[index] {
@@ -58,7 +70,7 @@ final class PublishingService {
     }
   }
 
-  /// Encodes the message into its shard's batch of this turn. It is not encoded again later.
+  /// Encodes the message into its shard's batch. It is not encoded again later.
   func enqueue(
     _ draft: RecordDraft, topic: UnsafeRawBufferPointer, type: UnsafeRawBufferPointer, contentType: UnsafeRawBufferPointer,
     key: UnsafeRawBufferPointer, properties: UnsafeRawBufferPointer = UnsafeRawBufferPointer(start: nil, count: 0),
@@ -116,8 +128,9 @@ final class PublishingService {
     batch.entries.append(entry)
   }
 
-  /// The batch of a shard for this turn.
+  /// The batch to which a message for this shard is added.
   func batch(for shard: ShardID) -> PublishBatch {
+    hasReceivedMessage = true
     if let open = batches[shard.index] { return open }
     let batch = PublishBatch(capacity: max(Self.smallestReservation, lastSizes[shard.index].bytes))
     batch.entries.reserveCapacity(max(8, lastSizes[shard.index].entries))

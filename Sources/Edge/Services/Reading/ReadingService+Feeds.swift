@@ -9,6 +9,7 @@ extension ReadingService {
 
   func receive(_ push: FeedPush) {
     counters.pushes += 1
+    if !push.pieces.isEmpty { catchUpBudget.noteLiveMessage(at: now) }
     guard fanout.feeds[push.shard.index].acceptOrHold(push) else { return }
     pushes.add(push, at: now, wallTime: host.wallTime)
     fanout.expect(push)

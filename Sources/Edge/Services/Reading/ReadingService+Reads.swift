@@ -28,8 +28,8 @@ extension ReadingService {
   /// Handles a reply for the reader that sent the request, and for those that wait for an identical one.
   func handle(_ reply: ReadReply) {
     let others = sharedReads.handleReply(reply, at: now)
-    deliverReadReply(reply)
-    for ticket in others { deliverReadReply(ReadReply(shard: reply.shard, ticket: ticket, result: reply.result)) }
+    deliverOrQueue(reply)
+    for ticket in others { deliverOrQueue(ReadReply(shard: reply.shard, ticket: ticket, result: reply.result)) }
   }
 
   /// Handles replies from the cache. This happens in the turn after the request, so that a reader with many messages
@@ -38,7 +38,35 @@ extension ReadingService {
     guard !cachedReplies.isEmpty else { return }
     let replies = cachedReplies
     cachedReplies.removeAll(keepingCapacity: true)
-    for reply in replies { deliverReadReply(reply) }
+    for reply in replies { deliverOrQueue(reply) }
+  }
+
+  private func deliverOrQueue(_ reply: ReadReply) {
+    guard case .success(let page) = reply.result, page.upTo < page.committed, !page.pieces.isEmpty else { return deliverReadReply(reply) }
+    oldPages.append(reply)
+  }
+
+  /// Delivers as much of `oldPages` as this turn allows.
+  func deliverOldPages() {
+    var budget = catchUpBudget.bytes(at: now)
+    while budget > 0, let reply = oldPages.first {
+      guard let connection = edge.connection(of: reply.ticket) else {
+        oldPages.removeFirst()
+        continue
+      }
+      var bytes: Int { connection.output.pendingBytes + (connection.reader?.heldBytes ?? 0) }
+      let before = bytes
+      if case .success(var page) = reply.result,
+        connection.reader?.receivePart(of: &page, limit: budget, forRead: reply.ticket.number, connection) == true
+      {
+        oldPages[0].result = .success(page)
+        break
+      }
+      deliverReadReply(oldPages.removeFirst())
+      budget -= max(CatchUpBudget.smallestCost, bytes - before)
+    }
+    catchUpBudget.endTurn(at: now, hasPagesLeft: !oldPages.isEmpty)
+    if !oldPages.isEmpty { host.requestImmediateTurn() }
   }
 
   private func deliverReadReply(_ reply: ReadReply) {

@@ -20,13 +20,19 @@ final class ReadingService: EdgeService {
   var sharedReads = SharedReads()
   /// Read replies that were served from `sharedReads`. They are handled in the next turn.
   var cachedReplies: [ReadReply] = []
+  /// Pages for clients that are more than a page behind. They are delivered after the live messages of a turn. A client reads no further meanwhile.
+  var oldPages = Queue<ReadReply>()
+  var catchUpBudget: CatchUpBudget
   /// Messages from the shards that were not delivered yet.
   var pushes = PushSequencer()
   var isPushTimerSet = false
   /// Only for the fault `currentValuesTooOld`.
   var oldCurrentValues: [Bytes] = []
 
-  init(_ edge: EdgeReactor) { self.edge = edge }
+  init(_ edge: EdgeReactor) {
+    self.edge = edge
+    catchUpBudget = CatchUpBudget(edge.settings.reading)
+  }
 
   /// Whether readers can continue in this turn.
   var hasWork: Bool { !readersToAdvance.isEmpty || !cachedReplies.isEmpty || !fanout.audiencesToWake.isEmpty }

@@ -57,7 +57,7 @@ struct SharedReads {
   private mutating func cache(_ page: ReadReply.Page, _ key: Key, _ now: Instant) {
     // A page that does not advance would be returned to the same reader again and again.
     guard page.upTo > key.after, page.gap == nil, !page.isBehind, !page.isCurrentValues, pages[key] == nil else { return }
-    let size = Self.size(of: page)
+    let size = page.byteCount
     guard byteCount + size <= Self.maximumBytes, pages.count < Self.maximumPages else { return }
     byteCount += size
     pages[key] = CachedPage(page: page, since: now)
@@ -73,8 +73,6 @@ struct SharedReads {
   mutating func removeExpired(at now: Instant) {
     guard !pages.isEmpty else { return }
     pages = pages.filter { now - $0.value.since < Self.lifetime }
-    byteCount = pages.values.reduce(0) { $0 + Self.size(of: $1.page) }
+    byteCount = pages.values.reduce(0) { $0 + $1.page.byteCount }
   }
-
-  private static func size(of page: ReadReply.Page) -> Int { page.pieces.reduce(0) { $0 + $1.count } }
 }

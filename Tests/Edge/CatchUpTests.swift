@@ -1,0 +1,71 @@
+import Core
+import Reading
+import Testing
+
+@testable import Edge
+
+@Suite("Old messages beside live ones")
+struct CatchUpTests {
+  private static let pageBytes = 16 << 10
+
+  @Test("Each old message has its own cursor and its data, whatever its form", arguments: [false, true])
+  func cursors(isChunked: Bool) throws {
+    let harness = try EdgeHarness(shards: 1) { $0.reading.pageBytes = Self.pageBytes }
+    var expected: [String] = []
+    for number in 1...1100 {
+      let (topic, type) = (number % 37 == 0 ? "other" : "old", number % 11 == 0 ? "note" : "")
+      let data = String(repeating: "x", count: number % 70) + (number % 7 == 0 ? "\n" : "") + "y"
+      let position = harness.publish(topic, data, type: type, settling: false)
+      if topic == "old" { expected.append("\(harness.cursor([position])) \(data)") }
+    }
+    let target = "/v1/events?topic=old&since=earliest"
+    let client = try harness.connect(sending: isChunked ? request(target, eventStream) : "GET \(target) HTTP/1.0\r\n\(eventStream)\r\n\r\n")
+    #expect(client.events().map { "\($0.id) \($0.data)" } == expected)
+  }
+
+  @Test("While live messages arrive, a turn delivers them first, and then only a part of a page of old ones")
+  func liveFirst() throws {
+    let harness = try EdgeHarness(shards: 1) { $0.reading.pageBytes = Self.pageBytes }
+    for number in 0..<2000 { harness.publish("old", "\(number)", settling: false) }
+    let live = try harness.connect(sending: request("/v1/events?topic=live", eventStream))
+    let behind = try harness.connect()
+    behind.send(request("/v1/events?topic=old&since=earliest", eventStream))
+    var growth: [Int] = []
+    for number in 1...20 {
+      let before = behind.received.count
+      harness.publish("live", "\(number)", settling: false)
+      harness.turn()
+      #expect(live.events().count == number)
+      growth.append(behind.received.count - before)
+    }
+    // The first page also finds the start, so it is delivered as a whole.
+    #expect(growth.suffix(15).allSatisfy { (1...Self.pageBytes / 4).contains($0) }, "\(growth)")
+    harness.settle()
+    #expect(behind.events().map(\.data) == (0..<2000).map { "\($0)" })
+  }
+
+  @Test("A client that disconnects in the middle of a page does not stop the others")
+  func disconnect() throws {
+    let harness = try EdgeHarness(shards: 1) { $0.reading.pageBytes = Self.pageBytes }
+    for number in 0..<1000 { harness.publish("old", "\(number)", settling: false) }
+    harness.edge.reading.catchUpBudget.noteLiveMessage(at: harness.loop.instant)
+    let clients = try (0..<2).map { _ in try harness.connect() }
+    for client in clients { client.send(request("/v1/events?topic=old&since=earliest", eventStream)) }
+    for _ in 0..<4 { harness.turn() }
+    #expect(harness.edge.reading.oldPages.count == 2)
+    clients[0].close()
+    harness.settle()
+    #expect(clients[1].events().count == 1000)
+  }
+
+  @Test("Clients catch up also while the turns are long")
+  func longTurns() {
+    var budget = CatchUpBudget(ReadingLimits())
+    let (start, page) = (Instant.zero + .seconds(5), ReadingLimits().pageBytes)
+    #expect(budget.bytes(at: start) == page)
+    budget.noteLiveMessage(at: start)
+    #expect(budget.bytes(at: start) == page / 8)
+    budget.endTurn(at: start, hasPagesLeft: true)
+    #expect(budget.bytes(at: start + .milliseconds(4)) == 1_000_000)
+  }
+}
