@@ -87,6 +87,7 @@ def loops():
                 publishers = {connect(node.port): b"" for _ in range(1 if subscribers else 32)}
                 clients = [*publishers, *(subscribe(node, "t0") for _ in range(subscribers))]
                 began, used, buffer, turn = time.monotonic(), node.processor_time(), bytearray(4 << 20), itertools.cycle(clients)
+                own = time.process_time()
                 for client in clients:
                     client.setblocking(False)
                 while time.monotonic() < began + 3:
@@ -99,8 +100,9 @@ def loops():
                         with contextlib.suppress(BlockingIOError):
                             client.recv_into(buffer, 0, socket.MSG_TRUNC)
                 total, unit = node.metric(metric), "writes to subscribers" if subscribers else "messages"
-                print(f"{name}, {count} event loops: {total / (time.monotonic() - began):,.0f} {unit} per second, "
-                      f"{(node.processor_time() - used) / total * 1e6:.2f} µs each")
+                seconds, used, own = time.monotonic() - began, node.processor_time() - used, time.process_time() - own
+                print(f"{name}, {count} event loops: {total / seconds:,.0f} {unit} per second, {used / total * 1e6:.2f} µs each; "
+                      f"cores: node {used / seconds:.2f}, clients {own / seconds:.2f}")
                 for client in clients:
                     client.close()
 
@@ -128,17 +130,21 @@ def replay():
             node.start()
             print(f"{count:,.0f} messages, {name}: ready after {time.monotonic() - began:.2f} s")
     for size in (100, 1000, 16_000):
-        with Node("--reactors", "1", "--retention", "1d,10GiB") as node, concurrent.futures.ThreadPoolExecutor() as pool:
+        with Node("--reactors", "1", "--retention", "1d,10GiB") as node, Node("--reactors", "1") as other:
             batch = json.dumps([{"topic": "old", "data": "x" * size}] * min(1000, 500_000 // size))
             for _ in range(1000):
                 assert node.request("POST", "/v1/publish", batch)[0] == 200
             node.publish("old", "the last")
-            print(f"messages of {size} bytes: {read_all(node) / 1e6:,.0f} MB per second")
-            print_latency("  live subscriber alone", node, 2)
-            live = pool.submit(print_latency, "  live subscriber during the replay", node, 2)
-            while not live.done():
-                read_all(node)
-            live.result()
+            print(f"messages of {size} bytes, MB per second: " + " ".join(f"{read_all(node) / 1e6:,.0f}" for _ in range(5)))
+            print_latency("  live subscriber alone", node, 4)
+            # The other node replays nothing. It shows the delay that comes from the busy machine.
+            for name, target in (("this", node), ("another", other)):
+                with concurrent.futures.ThreadPoolExecutor() as pool:
+                    live, speeds = pool.submit(print_latency, f"  live subscriber of {name} node during the replay", target, 4), []
+                    while not live.done():
+                        speeds.append(read_all(node))
+                    live.result()
+                print(f"    replay meanwhile: {statistics.median(speeds) / 1e6:,.0f} MB per second")
 
 
 if __name__ == "__main__":
