@@ -254,7 +254,9 @@ class TLSTest(unittest.TestCase):
         report = pathlib.Path(self.copy(), "report.json")
         with SecureNode(self.folder) as node:
             options = "--quiet --warnings off --nodns none --protocols --standard --vulnerable --jsonfile".split()
-            run = subprocess.run(["testssl", *options, report, f"127.0.0.1:{node.https}"], capture_output=True, text=True, timeout=280)
+            # Without NO_ENGINE, the report warns that the local OpenSSL has no GOST engine, which says nothing about the node.
+            command = ["env", "NO_ENGINE=true", "testssl", *options, report, f"127.0.0.1:{node.https}"]
+            run = subprocess.run(command, capture_output=True, text=True, timeout=280)
         findings = {each["id"]: each for each in json.loads(report.read_text())}
         self.assertLessEqual({"TLS1_3", "heartbleed", "RC4"}, set(findings), run.stdout + run.stderr)
         self.assertEqual([each for each in findings.values() if each["severity"] not in ("OK", "INFO")], [])
