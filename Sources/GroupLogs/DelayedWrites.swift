@@ -8,6 +8,8 @@ package import Journal
 package struct DelayedWrites: Sendable {
   /// More bytes are written to the file.
   package static let capacity = 32 << 10
+  /// Copying a larger write would save too little.
+  static let largestWrite = 8 << 10
 
   private var file = JournalFileName.mark
   private var position = 0
@@ -18,6 +20,7 @@ package struct DelayedWrites: Sendable {
   /// Returns false if the write does not continue the previous ones, or does not fit. It may overwrite their end, as the entries of a journal
   /// overwrite its footer.
   mutating func add(_ write: FileWrite) -> Bool {
+    guard write.bytes.count <= Self.largestWrite else { return false }
     if bytes.isEmpty { (file, position) = (write.file, write.position) }
     let (start, end) = (write.position - position, write.position - position + write.bytes.count)
     guard write.file == file, start >= 0, start <= bytes.count, end >= bytes.count, end <= Self.capacity else { return false }
