@@ -7,9 +7,9 @@ package import Journal
 /// them here, and readers find them here. If the process is killed, the next start takes them from the group log.
 package struct DelayedWrites: Sendable {
   /// More bytes are written to the file.
-  package static let capacity = 32 << 10
+  package static let capacity = 16 << 10
   /// Copying a larger write would save too little.
-  static let largestWrite = 8 << 10
+  static let largestWrite = 4 << 10
 
   private var file = JournalFileName.mark
   private var position = 0
@@ -24,6 +24,7 @@ package struct DelayedWrites: Sendable {
     if bytes.isEmpty { (file, position) = (write.file, write.position) }
     let (start, end) = (write.position - position, write.position - position + write.bytes.count)
     guard write.file == file, start >= 0, start <= bytes.count, end >= bytes.count, end <= Self.capacity else { return false }
+    bytes.reserveCapacity(Self.capacity)
     bytes.removeLast(bytes.count - start)
     write.bytes.withUnsafeBytes { bytes.append(contentsOf: $0.assumingMemoryBound(to: UInt8.self)) }
     return true
@@ -31,7 +32,7 @@ package struct DelayedWrites: Sendable {
 
   var all: FileWrite? { part(in: 0..<Int.max, of: file) }
 
-  mutating func removeAll() { bytes.clear() }
+  mutating func removeAll() { bytes = [] }
 
   /// What a read of this range would miss in the file. Take it before the read: bytes that are written in between would be found in neither place.
   package func part(in range: Range<Int>, of name: JournalFileName) -> FileWrite? {
