@@ -32,6 +32,19 @@ def print_latency(name, node, seconds=10):
     print(f"{name}: " + ", ".join(f"{key} {times[key] / 1000:.2f} ms" for key in ("p50", "p99", "p999")))
 
 
+def terms(cluster):
+    return sum(shard["term"] for shard in cluster.brokers[0].status()["shards"])
+
+
+def wait_balanced(cluster):
+    """A new cluster moves some leaders on purpose. It checks once a second whether that is necessary, and the status follows a little later."""
+    first_seen = {}
+
+    def is_quiet():
+        return time.monotonic() - first_seen.setdefault(terms(cluster), time.monotonic()) > 3
+    until(lambda: is_quiet() and all(len(cluster.shards_of(broker)) >= 5 for broker in cluster.brokers), 60, "balanced leaders")
+
+
 def latency():
     """From publish to delivery, at 1,000 messages per second."""
     times = []
@@ -50,6 +63,7 @@ def latency():
         with Node("--reactors", "1", "--durability", durability) as node:
             print_latency(f"one node, {durability}", node)
         with Cluster(options=("--reactors", "1"), broker_options=("--durability", durability)) as cluster:
+            wait_balanced(cluster)
             print_latency(f"3 brokers and 2 edges, {durability}", cluster.edges[0])
 
 
@@ -57,13 +71,10 @@ def silence():
     """How long publishing stops when a leader hangs, and whether full load causes elections."""
     with Cluster() as cluster:
         edge = cluster.edges[0]
-
-        def terms():
-            return sum(shard["term"] for shard in cluster.brokers[0].status()["shards"])
-        until(lambda: all(len(cluster.shards_of(broker)) >= 5 for broker in cluster.brokers), 60, "balanced leaders")
-        before = terms()
+        wait_balanced(cluster)
+        before = terms(cluster)
         rate = bench(edge, "publish --topics 1000 --window 64 --duration 30s")["publishesPerSecond"]
-        print(f"{terms() - before} elections in 30 s with {rate:,.0f} publishes per second")
+        print(f"{terms(cluster) - before} elections in 30 s with {rate:,.0f} publishes per second")
         pauses = []
         for number in range(20):
             leader = cluster.leader_of_topic(f"silence/{number}")
