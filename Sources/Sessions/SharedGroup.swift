@@ -139,12 +139,13 @@ public final class SharedGroup<Member: Hashable & Sendable> {
       return memberships[shardIndex].obsolete.append((push.opening, offsets))
     }
     if let gap = push.gap { gaps.append((shard, gap)) }
+    let queued = Set(queue.lazy.filter { $0.shardIndex == shardIndex }.map(\.offset))
     for piece in push.pieces {
       var start = 0
       piece.withUnsafeBytes { memory in
         for record in RecordSequence(trusting: memory) {
-          // After a lost contact, a leader assigns messages again that a client here still has. The client must not receive them twice.
-          if !memberships[shardIndex].held.contains(record.offset) {
+          // After a lost contact, a leader assigns messages again that are still here. No client must receive them twice.
+          if !memberships[shardIndex].held.contains(record.offset), !queued.contains(record.offset) {
             let whole = piece.slice(start..<start + record.length)
             queue.append(Message(shardIndex: shardIndex, offset: record.offset, record: whole, opening: push.opening))
           }

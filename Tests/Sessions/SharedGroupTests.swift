@@ -31,6 +31,14 @@ import Testing
     return nil
   }
 
+  @Test("A message that the leader assigns again while it waits for a member is delivered once")
+  func assignedAgain() {
+    let group = makeGroup()
+    group.join(1)
+    for offset in [5, 6, 5] as [UInt64] { group.receive(push(offset), from: ShardID(0)) }
+    #expect(group.queue.map(\.offset) == [Offset(5), Offset(6)])
+  }
+
   @Test("When a client leaves, another one here gets its message, unless the contact to the leader was lost since", arguments: [false, true])
   func leavingClient(wasContactLost: Bool) throws {
     let group = makeGroup()
