@@ -23,7 +23,7 @@ public struct IdempotencyKeys {
 
   public static let publisherLimits = Limits(windowMilliseconds: 10 * 60 * 1000, count: 100_000, bytes: 32 << 20)
   /// An edge retries for eight seconds. The window is longer because the clock of the next leader may be ahead. The count is
-  /// sufficient for a shard with 6,000 messages per second. Up to 63 more keys can remain, see `RetryKeys`.
+  /// sufficient for a shard with 6,000 messages per second. Up to 126 more keys can remain, in the oldest and the newest run of `RetryKeys`.
   public static let edgeLimits = Limits(windowMilliseconds: 10 * 60 * 1000, count: 50_000)
 
   public struct Use: Sendable, Equatable {

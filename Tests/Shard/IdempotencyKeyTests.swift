@@ -73,8 +73,8 @@ import Testing
     for _ in 0..<IdempotencyKeys.publisherLimits.count { try state.apply(log.record("a", key: next())) }
     #expect(use(state, "a", "k", at: log.time.milliseconds) == 1)
     #expect(use(state, "a", first, at: log.time.milliseconds) == nil)
-    // Up to 64 keys are removed together, and only if enough remain.
-    #expect((0..<64).contains(state.keys.edges.count - IdempotencyKeys.edgeLimits.count))
+    // The oldest and the newest entry can each have 63 keys beyond the limit.
+    #expect((0...126).contains(state.keys.edges.count - IdempotencyKeys.edgeLimits.count))
     log.time.milliseconds += IdempotencyKeys.edgeLimits.windowMilliseconds
     try state.apply(log.record("a"))
     #expect(state.keys.count == 0)
