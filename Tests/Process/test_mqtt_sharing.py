@@ -44,7 +44,7 @@ class Member:
         self.client.close()
 
 
-class ClusterTests(ClusterTestCase):
+class GroupTestCase(ClusterTestCase):
     def member(self, edge, filter, **more):
         member = Member(self.ports[edge], filter, **more)
         self.addCleanup(member.close)
@@ -68,6 +68,8 @@ class ClusterTests(ClusterTestCase):
         time.sleep(0.3)
         self.assertEqual(sorted(received()), sorted(expected))
 
+
+class ClusterTests(GroupTestCase):
     def test_spread(self):
         """Two members at two edges share 2,000 messages about evenly. Each message is delivered once, in order per topic"""
         members = [self.member(edge, "$share/even/even/#") for edge in (0, 1)]
@@ -198,11 +200,16 @@ class ClusterTests(ClusterTestCase):
         code, _, body = node.request("POST", "/v1/publish", "\n".join(lines).encode(), {"Content-Type": "application/x-ndjson"}, timeout=30)[:3]
         return code == 200 and b'"status"' not in body
 
+
+class EndingTests(GroupTestCase):
+    """These tests have their own cluster, because the metrics count all groups."""
+
+    def wait_for_end_of_groups(self):
+        until(lambda: not any(broker.metric("tidings_shard_groups") for broker in self.cluster.brokers), 20, "the group to end in all shards")
+
     def test_resumes(self):
         """A group with a persistent session resumes where it stopped, also after a restart of all brokers. It ends with its last unsubscribe"""
         filter, topics = "$share/later/later/#", [f"later/{number}" for number in range(16)]
-        groups = lambda: sum(broker.metric("tidings_shard_groups") for broker in self.cluster.brokers)
-        others = groups()
         first = self.member(0, filter, name="resumes", session_seconds=600)
         publish_all(self.cluster.edges[0], topics, ["before"] * 16)
         until(lambda: len(first.received) == 16, what="the first messages")
@@ -218,19 +225,18 @@ class ClusterTests(ClusterTestCase):
         second = self.member(1, filter)
         self.all_of(payloads, second, seconds=30)
         second.client.paho.unsubscribe(filter)
-        # Groups of earlier tests may end meanwhile. Whether this one did shows in what the next member receives.
-        until(lambda: groups() <= others, what="the group to end")
+        self.wait_for_end_of_groups()
         publish_all(self.cluster.edges[0], topics, [f"unsubscribed {number}" for number in range(16)])
         third = self.member(0, filter)
         payloads = [f"after {number}" for number in range(16)]
         publish_all(self.cluster.edges[0], topics, payloads)
         self.all_of(payloads, third)
-
+        third.close()
+        self.wait_for_end_of_groups()
 
     def test_ends(self):
         """A group ends with its last session, after a DISCONNECT or a lost connection. Later members do not receive old messages"""
-        groups = lambda: sum(broker.metric("tidings_shard_groups") for broker in self.cluster.brokers)
-        filter, topics, others = "$share/ends/ends/#", [f"ends/{number}" for number in range(16)], groups()
+        filter, topics = "$share/ends/ends/#", [f"ends/{number}" for number in range(16)]
         for version, is_lost in ((V5, False), (V311, False), (V311, True)):
             with self.subTest(version=version, is_lost=is_lost):
                 worker = self.member(0, filter, version=version)
@@ -239,14 +245,14 @@ class ClusterTests(ClusterTestCase):
                 if is_lost:
                     worker.client.paho._sock_close()
                 worker.close()
-                until(lambda: groups() == others, what="the group to end")
+                self.wait_for_end_of_groups()
                 publish_all(self.cluster.edges[1], topics, ["unsubscribed"] * 16)
                 later = self.member(1, filter, version=version)
                 publish_all(self.cluster.edges[1], topics, ["new"] * 16)
                 until(lambda: len(later.received) >= 16, what="the new messages")
                 self.assertEqual(set(later.payloads), {"new"})
                 later.close()
-                until(lambda: groups() == others, what="the second group to end")
+                self.wait_for_end_of_groups()
 
 
 class MosquittoTests(unittest.TestCase):
