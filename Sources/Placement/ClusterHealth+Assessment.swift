@@ -66,7 +66,8 @@ struct HealthAssessment {
   }
 
   private func isUnderReplicated(_ shard: ShardStatus) -> Bool {
-    if shard.voters.contains(where: { !isResponding($0) || shard.missingVoters.contains($0) }) { return true }
+    // A voter that is being removed is not in `voters`, but it counts for the old majority until the change is committed.
+    if !shard.missingVoters.isEmpty || shard.voters.contains(where: { !isResponding($0) }) { return true }
     // If there are fewer brokers than `replicas`, one replica per broker is enough.
     return shard.voters.count < min(replicas, liveBrokers)
   }

@@ -49,6 +49,12 @@ import Testing
     #expect(!health.isSafeToContinue)
   }
 
+  @Test("A lost replica counts as missing until its removal is committed")
+  mutating func beingRemoved() {
+    changeLeaders { if $0.shard == ShardID(1) { ($0.isChanging, $0.missingVoters) = (true, [NodeID(9)]) } }
+    #expect(health.reasons == ["1 of 3 shards lacks a replica"])
+  }
+
   @Test("A replica that lost its vote to copy the log again counts as missing until it votes")
   mutating func rebuilding() {
     changeLeaders {
