@@ -60,6 +60,15 @@ extension LinkPort {
     openConnection(dial)
   }
 
+  /// The node is known to answer again, so the delay before the next attempt ends now.
+  public func reconnectNow(to node: NodeID) {
+    guard !isClosing, let key = dialByNode[node], let dial = dials[key] else { return }
+    dial.failures = 0
+    guard dial.connection == nil else { return }
+    loop.cancel(dial.timer)
+    openConnection(dial)
+  }
+
   /// Closes the link to this node and does not reopen it.
   public func disconnect(from node: NodeID) {
     guard let key = dialByNode.removeValue(forKey: node), let dial = dials.remove(key) else { return }

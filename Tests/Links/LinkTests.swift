@@ -84,6 +84,24 @@ struct LinkTests {
     #expect(one.port.counters.reconnects == 1 && one.hellos.last?.incarnation == 2)
   }
 
+  @Test("A node that is reported to be back is linked immediately, however long it was away", arguments: [1, 2, 3])
+  func reconnectNow(seed: UInt64) throws {
+    let one = try TestNode(seed * 100)
+    let two = try TestNode(2)
+    let address = two.address
+    let cluster = TestCluster(one, two)
+    one.connect(to: two)
+    #expect(cluster.turn { one.isLinked(to: two) })
+    one.port.reconnectNow(to: two.id)
+    #expect(one.port.counters.dials == 1, "an open link is not changed")
+    two.stop()
+    cluster.turn(for: .seconds(20))
+    let back = try TestNode(2, incarnation: 2, at: address)
+    cluster.nodes = [one, back]
+    one.port.reconnectNow(to: back.id)
+    #expect(cluster.turn(until: { one.isLinked(to: back) }, within: .milliseconds(100)))
+  }
+
   @Test("A node that moved is linked at its new address immediately")
   func move() throws {
     let one = try TestNode(1)

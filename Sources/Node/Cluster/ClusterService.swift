@@ -285,8 +285,12 @@ final class ClusterService: LinkHost, GossipHost {
           ])
       }
       if member.profile.role.ownsShards, member.status.isLive { link(to: member) }
+      // A restarted broker soon leads shards again. A node that is not linked to it by then cannot use them.
+      if case .joined = fact { links.reconnectNow(to: member.id) }
     case .suspected(let node, _): plan.log.debug("node-suspected", nil, ["node": LogValue(node)])
-    case .recovered(let node): plan.log.debug("node-cleared", nil, ["node": LogValue(node)])
+    case .recovered(let node):
+      plan.log.debug("node-cleared", nil, ["node": LogValue(node)])
+      links.reconnectNow(to: node)
     // If the same identity is alive in a newer run, the node has restarted. Its `joined` fact comes next.
     case .died(let node) where members.contains { $0.id == node && $0.status.isLive }:
       plan.log.info("node-restarted", "\(plan.sharedState.name(of: node)) has restarted.", logFields(of: node))
