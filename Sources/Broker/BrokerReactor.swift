@@ -138,6 +138,8 @@ public final class BrokerReactor {
     case .edgesRemoved(let edges):
       for shard in hosted { for edge in edges { shard.replica.removeEdge(edge) } }
     case .written(let journals):
+      for each in journals { shardsByNumber[each.journal]?.replica.expectCommit() }
+      for step in Prefetch.Step.allCases { for each in journals { shardsByNumber[each.journal]?.replica.prefetch(step) } }
       for each in journals { handleResults(each, at: now) }
     case .readCompleted(let id, let ticket, let result):
       guard let shard = shard(id) else { return }

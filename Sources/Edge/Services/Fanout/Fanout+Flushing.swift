@@ -10,6 +10,11 @@ extension Fanout {
         looked += 1
         continue
       }
+      // The kernel's work has displaced the later audiences from the processor's cache. They return during this system call.
+      if looked + 2 < dirty.count {
+        prefetchAudience(dirty[looked + 2])
+        audiences[dirty[looked + 1]]?.prefetchFirstMember()
+      }
       flush(audience, budget: &budget, outcome)
       if audience.passRemaining > 0 {
         // The other audiences go first.

@@ -155,13 +155,13 @@ final class Fanout {
   func prefetchAudiences() {
     defer { topicsToPrefetch.hashes.clear() }
     guard topicsToPrefetch.hashes.count > 1 else { return }
-    // How much of each object a delivery uses, including its header.
-    let (audienceBytes, firstMemberBytes) = (120, 56)
     matched.clear()
     for step in Prefetch.Step.allCases { trie.prefetch(step, of: topicsToPrefetch) { matched.append($0) } }
-    for index in matched { Prefetch.target(of: &audiences[Int(index)], bytes: audienceBytes) }
-    for index in matched { if let audience = audiences[Int(index)] { Prefetch.target(of: &audience.members, bytes: firstMemberBytes) } }
+    for index in matched { prefetchAudience(Int(index)) }
+    for index in matched { audiences[Int(index)]?.prefetchFirstMember() }
   }
+
+  func prefetchAudience(_ index: Int) { Prefetch.target(of: &audiences[index], bytes: Audience.size) }
 
   /// Renders the messages of one shard into the streams of the matching audiences.
   func deliver(_ push: FeedPush, now: Instant, wallTime: WallTime) {
