@@ -22,27 +22,29 @@ struct AudienceStream {
 
   /// What a stream needs only while it is not empty. The arena passes it on to the next stream, so it is usually in the processor's cache.
   final class Contents {
+    /// About the bytes of this object.
+    static let size = 176
+
     fileprivate var start: UInt64 = 0
     fileprivate var oldestUnsent: WallTime?
-    fileprivate var parts: [Part] = []
-    fileprivate var marks: [Mark] = []
+    fileprivate var parts = ShortList<Part>()
+    fileprivate var marks = ShortList<Mark>()
     /// The audience's cursor at `start`, in the order of its shards.
-    fileprivate var base: [Offset] = []
+    fileprivate var base = ShortList<Offset>()
   }
-
-  /// The memory of a stream that had more messages is freed instead of used again.
-  private static let keptMarks = 2048
 
   private(set) var end: UInt64 = 0
   private var contents: Contents?
-  private var parts: [Part] { contents?.parts ?? [] }
-  private var marks: [Mark] { contents?.marks ?? [] }
+  private var parts: ShortList<Part> { contents?.parts ?? ShortList() }
+  private var marks: ShortList<Mark> { contents?.marks ?? ShortList() }
 
   /// When the shard's leader accepted the oldest message that some members have not been sent.
   var oldestUnsent: WallTime? {
     get { contents?.oldestUnsent }
     set { contents?.oldestUnsent = newValue }
   }
+
+  mutating func prefetch() { Prefetch.target(of: &contents, bytes: Contents.size) }
 
   private var start: UInt64 { contents?.start ?? end }
   var isEmpty: Bool { start == end }
@@ -52,7 +54,7 @@ struct AudienceStream {
   @inline(__always) mutating func begin(shards count: Int, arena: inout RenderArena, _ offset: (Int) -> Offset) {
     let contents = contents ?? arena.spareContents.popLast() ?? Contents()
     self.contents = contents
-    contents.base.clear()
+    contents.base.removeAll()
     for index in 0..<count { contents.base.append(offset(index)) }
     (contents.start, contents.oldestUnsent) = (end, nil)
   }
@@ -60,8 +62,9 @@ struct AudienceStream {
   mutating func append(_ piece: RenderArena.Piece, arena: inout RenderArena) {
     guard piece.count > 0 else { return }
     guard let contents else { preconditionFailure("the stream has not begun") }
-    if let last = contents.parts.last, last.chunk == piece.chunk, last.start + last.count == piece.start {
-      contents.parts[contents.parts.count - 1].count += piece.count
+    let last = contents.parts.count - 1
+    if last >= 0, contents.parts[last].chunk == piece.chunk, contents.parts[last].start + contents.parts[last].count == piece.start {
+      contents.parts[last].count += piece.count
     } else {
       arena.retain(piece.chunk)
       contents.parts.append(Part(start: piece.start, count: piece.count, chunk: piece.chunk, position: end))
@@ -76,12 +79,12 @@ struct AudienceStream {
 
   /// Fills `vectors` with the bytes from `position` on. Returns the number of vectors and of bytes.
   func gather(from position: UInt64, into vectors: UnsafeMutableBufferPointer<OutputPart>) -> (count: Int, bytes: Int) {
-    let parts = parts
-    var index = parts.count <= 1 ? 0 : max(0, parts.lowerBound { $0.position <= position } - 1)
+    guard let contents else { return (0, 0) }
+    var index = contents.parts.count <= 1 ? 0 : max(0, contents.parts.lowerBound { $0.position <= position } - 1)
     var filled = 0
     var bytes = 0
-    while index < parts.count, filled < vectors.count {
-      let part = parts[index]
+    while index < contents.parts.count, filled < vectors.count {
+      let part = contents.parts[index]
       let skip = position > part.position ? Int(position - part.position) : 0
       vectors[filled] = OutputPart(start: part.start + skip, count: part.count - skip)
       bytes += part.count - skip
@@ -105,7 +108,7 @@ struct AudienceStream {
 
   /// The cursor of a member that has received everything before `position`, which is the end of a message.
   func cursor(at position: UInt64) -> [Offset] {
-    var cursor = contents?.base ?? []
+    var cursor = contents.map { Array($0.base) } ?? []
     for mark in marks where mark.end <= position && mark.shard >= 0 { cursor[Int(mark.shard)] = mark.offset }
     return cursor
   }
@@ -125,10 +128,10 @@ struct AudienceStream {
   mutating func trim(to position: UInt64, arena: inout RenderArena) {
     guard position > start, let contents else { return }
     if position == end {
-      for part in contents.parts { arena.release(part.chunk) }
-      contents.parts.clear()
-      contents.marks.clear()
-      if contents.marks.capacity <= Self.keptMarks, arena.spareContents.count < RenderArena.keptContents { arena.spareContents.append(contents) }
+      for index in contents.parts.indices { arena.release(contents.parts[index].chunk) }
+      contents.parts.removeAll()
+      contents.marks.removeAll()
+      if arena.spareContents.count < RenderArena.keptContents { arena.spareContents.append(contents) }
       self.contents = nil
       return
     }
@@ -137,13 +140,13 @@ struct AudienceStream {
       arena.release(contents.parts[keptFrom].chunk)
       keptFrom += 1
     }
-    if keptFrom > 0 { contents.parts.removeFirst(keptFrom) }
+    contents.parts.removeFirst(keptFrom)
     var passed = 0
     while passed < contents.marks.count, contents.marks[passed].end <= position {
       if contents.marks[passed].shard >= 0 { contents.base[Int(contents.marks[passed].shard)] = contents.marks[passed].offset }
       passed += 1
     }
-    if passed > 0 { contents.marks.removeFirst(passed) }
+    contents.marks.removeFirst(passed)
     contents.start = position
   }
 }

@@ -13,7 +13,10 @@ extension Fanout {
       // The kernel's work has displaced the later audiences from the processor's cache. They return during this system call.
       if looked + 2 < dirty.count {
         prefetchAudience(dirty[looked + 2])
-        audiences[dirty[looked + 1]]?.prefetchFirstMember()
+        if let next = audiences[dirty[looked + 1]] {
+          next.prefetchFirstMember()
+          next.stream.prefetch()
+        }
       }
       flush(audience, budget: &budget, outcome)
       if audience.passRemaining > 0 {
