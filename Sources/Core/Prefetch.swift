@@ -36,8 +36,8 @@ public enum Prefetch {
 
     public init() {}
 
-    @inlinable public mutating func add(topicsOf records: UnsafeRawBufferPointer) {
-      for record in RecordSequence(trusting: records) {
+    @inlinable public mutating func add(topicsOf entries: UnsafeRawBufferPointer) {
+      for record in RecordSequence(trusting: entries) where record.kind == .record {
         guard hashes.count < Self.maximumCount else { return }
         let hash = ByteKeyTable<Void>.hash(record.topic, 0)
         if hash != hashes.last { hashes.append(hash) }
