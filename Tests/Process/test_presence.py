@@ -233,7 +233,9 @@ class ClusterTests(unittest.TestCase):
                 except (AssertionError, OSError):
                     return False  # no leader yet
 
-            until(lambda: not is_whole(), 5, "the list to be incomplete")
+            # The edges may announce their members before the new leader answers the first request. It marks its list as partial anyway.
+            cluster.leader_of(shard)
+            self.assertIsNone(self.complete_list(b, "room/1"))
             until(is_whole, 15, "a complete list")
             print(f"  complete {time.monotonic() - killed:.1f} s after the leader was killed", flush=True)
             # The new leader reports changes only when its list is complete.
