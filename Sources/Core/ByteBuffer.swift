@@ -202,7 +202,7 @@ public struct ByteBuffer: ~Copyable, @unchecked Sendable {
       fitted.append(bytes)
       swap(&self, &fitted)
     }
-    let storage = ByteStorage.adopting(base)
+    let storage = ByteStorage.adopting(base, size: count)
     let length = count
     discard self
     return Bytes(storage: storage, lower: 0, count: length)

@@ -64,6 +64,20 @@ public struct Bytes: @unchecked Sendable {
     return Bytes(storage: storage, lower: lower + range.lowerBound, count: range.count)
   }
 
+  /// A slice that is kept may waste as much memory as it uses, and this much more.
+  private static let acceptedWaste = 128
+
+  var isCompact: Bool { (storage?.size ?? 0) <= 2 * count + Self.acceptedWaste }
+
+  /// The same bytes, to be kept for a long time. A small slice is copied, because it would keep all memory of its parent.
+  public var compacted: Bytes { isCompact ? self : Bytes(copying: bytes) }
+
+  public init(joining pieces: some Collection<Bytes>) {
+    var joined = ByteBuffer(capacity: pieces.reduce(0) { $0 + $1.count })
+    for piece in pieces { joined.append(piece) }
+    self = joined.freeze()
+  }
+
   public var array: [UInt8] { withUnsafeBytes { [UInt8]($0) } }
 
   /// The bytes as text. Invalid UTF-8 is replaced.
@@ -75,6 +89,11 @@ extension Bytes {
   public func precedes(_ other: Bytes) -> Bool {
     withUnsafeBytes { left in other.withUnsafeBytes { right in left.lexicographicallyPrecedes(right) } }
   }
+}
+
+extension [Bytes] {
+  /// The same bytes, to be kept for a long time. If a piece is a small slice, all are copied into one.
+  public var compacted: [Bytes] { allSatisfy(\.isCompact) ? self : [Bytes(joining: self)] }
 }
 
 extension Bytes: Equatable, Hashable {
@@ -92,7 +111,15 @@ extension Bytes: Equatable, Hashable {
   @inlinable var base: UnsafeMutableRawPointer? { header }
   private var ownMemory: UnsafeMutableRawPointer { withUnsafeMutablePointerToElements { UnsafeMutableRawPointer($0) } }
 
-  static func adopting(_ base: UnsafeMutableRawPointer?) -> ByteStorage { unsafeDowncast(create(minimumCapacity: 0) { _ in base }, to: self) }
+  /// About the number of bytes that this object keeps in memory.
+  var size: Int { base == ownMemory ? capacity : ownMemory.load(as: Int.self) }
+
+  /// The object's own memory only stores the size of the block.
+  static func adopting(_ base: UnsafeMutableRawPointer?, size: Int) -> ByteStorage {
+    let storage = unsafeDowncast(create(minimumCapacity: MemoryLayout<Int>.size) { _ in base }, to: self)
+    storage.ownMemory.storeBytes(of: size, as: Int.self)
+    return storage
+  }
 
   /// Needs only one allocation. The caller fills the first `offset` bytes.
   static func copying(_ bytes: UnsafeRawBufferPointer, after offset: Int = 0) -> ByteStorage {

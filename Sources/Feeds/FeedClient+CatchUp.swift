@@ -44,7 +44,7 @@ extension FeedClient {
   public mutating func acceptOrHold(_ push: FeedPush) -> Bool {
     // Without live filters, the push belongs to an earlier opening of the feed. Its messages will be read.
     guard catchUp != nil else { return liveFilterCount > 0 }
-    catchUp!.heldPushes.append(push)
+    catchUp!.heldPushes.append(FeedPush(shard: shard, pieces: push.pieces.compacted, upTo: push.upTo))
     for piece in push.pieces { catchUp!.heldBytes += piece.count }
     if catchUp!.heldBytes > FeedCatchUp.maximumHeldBytes {
       for each in catchUp!.heldPushes { catchUp!.target = max(catchUp!.target, each.upTo) }

@@ -1,6 +1,7 @@
 public import Core
 
-/// The latest pushes of one feed, up to a maximum size. They are stored as the shared bytes in which they arrived.
+/// The latest pushes of one feed, up to a maximum size. They are stored as the shared bytes in which they arrived, unless they are only a
+/// small part of those.
 ///
 /// The cache contains everything that the feed pushed after `floor`. A subscriber whose cursor is not below it needs no read from the
 /// shard. Finding a position is O(log pushes).
@@ -37,7 +38,7 @@ public struct RecentCache {
     var count = 0
     for piece in pieces { count += piece.count }
     guard count > 0 else { return }
-    batches.append(Batch(pieces: pieces, upTo: upTo, byteCount: count))
+    batches.append(Batch(pieces: pieces.compacted, upTo: upTo, byteCount: count))
     byteCount += count
     while byteCount > maximumBytes, head < batches.count {
       byteCount -= batches[head].byteCount

@@ -19,7 +19,8 @@ extension RaftGroup {
     guard let (known, last) = knownPrefix(of: append) else { return reportContradiction(at: previous.offset, node, into: &output) }
     let isNew = known < append.entries.count
     if isNew {
-      let entries = known == 0 ? append.entries : append.entries.slice(known..<append.entries.count)
+      // The entries stay in the cache. They may have arrived together with much larger ones of other shards.
+      let entries = append.entries.slice(known..<append.entries.count).compacted
       let (first, firstTerm) = entries.withUnsafeBytes { memory in
         let entry = RecordView(trusting: memory.baseAddress!)
         return (entry.offset, entry.term)

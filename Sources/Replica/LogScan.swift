@@ -81,7 +81,9 @@ struct LogScan {
       examined += end
     }
     if runEnd > runStart { pieces.append(entries.slice(runStart..<runEnd)) }
-    if bytes > bytesBefore, (bytes - bytesBefore) * LogScan.sparseDivisor < entries.count { compact(from: piecesBefore, bytes - bytesBefore) }
+    if bytes > bytesBefore, (bytes - bytesBefore) * LogScan.sparseDivisor < entries.count {
+      pieces.replaceSubrange(piecesBefore..., with: [Bytes(joining: pieces[piecesBefore...])])
+    }
   }
 
   @inline(__always) private mutating func isVisible(_ entry: RecordView, _ streams: StreamTable, _ wall: WallTime) -> Bool {
@@ -89,12 +91,5 @@ struct LogScan {
     if streams.hasDeletions, !includesDeleted, entry.offset <= streams.start(of: entry.topic) { return false }
     if previousOfFirst == nil { previousOfFirst = entry.previous }
     return !entry.isExpired(at: wall)
-  }
-
-  private mutating func compact(from index: Int, _ count: Int) {
-    var copy = ByteBuffer(capacity: count)
-    for piece in pieces[index...] { copy.append(piece) }
-    pieces.removeSubrange(index...)
-    pieces.append(copy.freeze())
   }
 }

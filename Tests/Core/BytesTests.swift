@@ -20,6 +20,21 @@ struct BytesTests {
     #expect(cut().array == [UInt8](repeating: 3, count: 10))
   }
 
+  @Test("Bytes that are kept for long are copied if they are a small part of their memory, and shared otherwise")
+  func compacted() {
+    let content = (0..<10_000).map { UInt8(truncatingIfNeeded: $0) }
+    var buffer = ByteBuffer()
+    buffer.append(content)
+    for whole in [Bytes(content), buffer.freeze()] {
+      let (small, large) = (whole.slice(300..<400), whole.slice(4000..<10_000))
+      #expect(small.compacted == small && small.compacted.readPointer != small.readPointer)
+      #expect(large.compacted.readPointer == large.readPointer)
+      #expect([whole, large].compacted.map(\.readPointer) == [whole.readPointer, large.readPointer])
+      #expect([small, large].compacted == [Bytes(small.array + large.array)])
+    }
+    #expect(Bytes().compacted.isEmpty && [Bytes]().compacted.isEmpty)
+  }
+
   @Test("Equality and hash depend only on the content")
   func equality() {
     let whole = Bytes("xxorders/42yy")

@@ -60,6 +60,18 @@ struct RecentCacheTests {
     }
   }
 
+  @Test("A small message does not keep the large batch in memory in which it arrived")
+  func smallPart() {
+    let small = Pushes.record(1, "quiet")
+    let batch = Bytes(joining: [small, Pushes.record(2, "busy", bytes: 40_000)])
+    var cache = RecentCache()
+    cache.append([batch.slice(0..<small.count)], upTo: Offset(2))
+    let kept = cache.records(after: .zero, maximumBytes: .max).pieces
+    #expect(kept == [small])
+    #expect(kept.first?.readPointer != batch.readPointer)
+    extendLifetime(batch)
+  }
+
   @Test("After a push that is larger than the cache, the cache is empty and still works")
   func tooLarge() {
     var cache = RecentCache(maximumBytes: 500)
