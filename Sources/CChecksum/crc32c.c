@@ -63,7 +63,15 @@ __attribute__((target("sse4.2"))) static uint32_t by_instruction(uint32_t crc, c
         c = after_block(after_block(c) ^ second) ^ third;
     }
     for (; n >= 8; p += 8, n -= 8) c = __builtin_ia32_crc32di(c, word(p));
-    while (n--) c = __builtin_ia32_crc32qi((uint32_t)c, *p++);
+    if (n & 4) {
+        c = __builtin_ia32_crc32si((uint32_t)c, p[0] | p[1] << 8 | p[2] << 16 | (uint32_t)p[3] << 24);
+        p += 4;
+    }
+    if (n & 2) {
+        c = __builtin_ia32_crc32hi((uint32_t)c, (uint16_t)(p[0] | p[1] << 8));
+        p += 2;
+    }
+    if (n & 1) c = __builtin_ia32_crc32qi((uint32_t)c, *p);
     return (uint32_t)c;
 }
 #endif

@@ -3,7 +3,7 @@ public import Core
 /// Encodes a chunked body, for responses whose length is not known at the start.
 public enum HTTPChunkEncoder {
   /// Appends the line before a chunk of `count` bytes. The caller then sends the bytes, followed by `chunkEnd`.
-  public static func chunkStart(count: Int, into buffer: inout ByteBuffer) {
+  @inlinable @inline(__always) public static func chunkStart(count: Int, into buffer: inout ByteBuffer) {
     precondition(count > 0, "a chunk must not be empty, because that would end the body")
     let line = lineLength(count)
     storeLine(count, at: buffer.reserve(line))
@@ -44,7 +44,7 @@ public enum HTTPChunkEncoder {
   }
 
   /// Writes the line before a chunk: its length in hexadecimal.
-  @inline(__always) private static func storeLine(_ count: Int, at start: UnsafeMutableRawPointer) {
+  @inlinable @inline(__always) static func storeLine(_ count: Int, at start: UnsafeMutableRawPointer) {
     var (rest, at) = (count, lineLength(count) &- 2)
     (start + at).copyMemory(from: chunkEnd.utf8Start, byteCount: 2)
     while at > 0 {
@@ -54,7 +54,7 @@ public enum HTTPChunkEncoder {
     }
   }
 
-  private static func lineLength(_ count: Int) -> Int { (Int.bitWidth &+ 3 &- count.leadingZeroBitCount) &>> 2 &+ 2 }
+  @inlinable static func lineLength(_ count: Int) -> Int { (Int.bitWidth &+ 3 &- count.leadingZeroBitCount) &>> 2 &+ 2 }
 
-  private static func hexadecimalDigit(_ digit: UInt8) -> UInt8 { digit &+ (digit < 10 ? UInt8(ascii: "0") : UInt8(ascii: "a") - 10) }
+  @inlinable static func hexadecimalDigit(_ digit: UInt8) -> UInt8 { digit &+ (digit < 10 ? UInt8(ascii: "0") : UInt8(ascii: "a") - 10) }
 }
