@@ -32,6 +32,8 @@ public struct SlotTable<Element>: ~Copyable {
 
   @inlinable public var count: Int { elements.count - freeIndices.count }
   @inlinable public var isEmpty: Bool { count == 0 }
+  /// The number of slots, including the free ones.
+  @inlinable public var slotCount: Int { elements.count }
 
   /// Inserts an element into a free slot and returns its key.
   @inlinable public mutating func insert(_ element: Element) -> SlotKey {
@@ -64,6 +66,9 @@ public struct SlotTable<Element>: ~Copyable {
     guard index < generations.count, generations[index] == key.generation else { return nil }
     return elements[index]
   }
+
+  /// The element that is currently in this slot.
+  @inlinable public subscript(slot index: Int) -> Element? { elements[index] }
 
   /// Modifies the element in place. Returns nil if it was removed.
   @inlinable public mutating func update<Result>(_ key: SlotKey, _ change: (inout Element) -> Result) -> Result? {

@@ -8,8 +8,7 @@ internal import Reading
 
 /// The counters and gauges of one edge reactor.
 public struct EdgeReport: Sendable {
-  /// Open connections by `Transport`.
-  public var connections = [Int](repeating: 0, count: Transport.allCases.count)
+  public var clients = ClientGauges()
   public var counters = EdgeCounters()
   /// Messages delivered to subscribers, by `Transport`.
   public var delivered = [Int](repeating: 0, count: Transport.allCases.count)
@@ -20,14 +19,8 @@ public struct EdgeReport: Sendable {
   public var writes = 0
   public var renderings = 0
   public var audiences = 0
-  /// Readers that are catching up.
-  public var behind = 0
-  public var queuedBytes = 0
-  public var streamBytes = 0
   public var cacheBytes = 0
   public var filters = 0
-  /// Only of connected MQTT clients.
-  public var mqttSubscriptions = 0
   public var mqtt = MQTTTraffic()
   /// Protocol violations and rejected requests of MQTT clients.
   public var mqttProtocol = MQTTChannelCounters()
@@ -37,6 +30,23 @@ public struct EdgeReport: Sendable {
 
   public var publishedTotal: Int { counters.published }
   public var deliveredTotal: Int { delivered.reduce(0, +) }
+}
+
+/// The values for which all connections or audiences must be visited.
+public struct ClientGauges: Sendable {
+  /// With more clients, a report does not visit them. It contains the result of the last `Sweep`, which is up to two seconds old.
+  static let maximumClientsPerReport = 1024
+
+  /// Open connections by `Transport`.
+  public var connections = [Int](repeating: 0, count: Transport.allCases.count)
+  /// Readers that are catching up.
+  public var behind = 0
+  public var queuedBytes = 0
+  public var streamBytes = 0
+  /// Only of connected MQTT clients.
+  public var mqttSubscriptions = 0
+
+  public init() {}
 }
 
 /// What one edge reactor has counted since it started.
@@ -79,34 +89,41 @@ extension EdgeReactor {
     var report = EdgeReport()
     report.counters = counters
     report.counters.protocolErrors += mqtt.output.counters.violations
-    for key in connections.keys {
-      guard let connection = connections[key] else { continue }
-      report.connections[connection.client.transport.rawValue] += 1
-      if let reader = connection.reader, !reader.isParked {
-        report.behind += 1
-        report.queuedBytes += reader.heldBytes
-      }
-      report.queuedBytes += connection.output.pendingBytes
+    if usedSlotCount <= ClientGauges.maximumClientsPerReport {
+      lastGauges = ClientGauges()
+      measure(allSlots, into: &lastGauges)
     }
+    report.clients = lastGauges
     report.delivered = fanout.counters.deliveries
     report.latencies = latencies
     report.mqtt = mqtt.totals
-    report.mqttSubscriptions = mqtt.subscriptionCount
     report.mqttProtocol = mqtt.output.counters
     report.mqttLoad = mqtt.systemTopics.publisher.load
     for transport in Transport.allCases { report.delivered[transport.rawValue] += counters.catchUpEvents[transport.rawValue] }
     report.bytesSent = fanout.counters.bytes
     report.writes = fanout.counters.writes
     report.renderings = fanout.renderings
-    for case let audience? in fanout.audiences {
-      report.audiences += 1
-      report.streamBytes += audience.stream.byteCount
-    }
+    report.audiences = fanout.audienceCount
     for feed in fanout.feeds {
       report.cacheBytes += feed.cache.byteCount
       report.filters += feed.heldFilters
     }
     return report
+  }
+
+  func measure(_ slots: Range<Int>, into gauges: inout ClientGauges) {
+    for slot in slots.clamped(to: 0..<connections.slotCount) {
+      guard let connection = connections[slot: slot] else { continue }
+      let transport = connection.client.transport
+      gauges.connections[transport.rawValue] += 1
+      if let reader = connection.reader, !reader.isParked {
+        gauges.behind += 1
+        gauges.queuedBytes += reader.heldBytes
+      }
+      gauges.queuedBytes += connection.output.pendingBytes
+      if transport == .mqtt { gauges.mqttSubscriptions += mqtt.subscriptionCount(of: connection) }
+    }
+    for slot in slots.clamped(to: fanout.audiences.indices) { gauges.streamBytes += fanout.audiences[slot]?.stream.byteCount ?? 0 }
   }
 
   public var connectionCount: Int { connections.count }

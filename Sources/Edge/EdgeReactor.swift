@@ -62,6 +62,10 @@ public final class EdgeReactor {
   /// The last time that was passed to `requestTurn`.
   private var requestedTurn = Instant.zero
   var counters = EdgeCounters()
+  var sweep = Sweep()
+  /// What the sweep has found so far, and the last complete result.
+  var sweptGauges = ClientGauges()
+  var lastGauges = ClientGauges()
   var generator: SeededGenerator
   /// For building output whose length is needed first. Never used across calls.
   var scratch = ByteBuffer(capacity: 4096)
@@ -140,7 +144,7 @@ public final class EdgeReactor {
       guard let connection = connections[token.slot] else { return }
       connection.timer = nil
       connection.client.timerFired(connection)
-    case Self.maintenanceTimer: runMaintenance()
+    case Self.maintenanceTimer: maintenanceTimerFired(token.slot)
     case Self.drainTimer: disconnectDue()
     case Self.presenceTimer: presence.timerFired()
     case Self.sessionTimer: mqtt.sessions.timerFired()
@@ -254,25 +258,5 @@ public final class EdgeReactor {
       }
     }
     if !isDone { host.requestImmediateTurn() }
-  }
-
-  // MARK: Maintenance
-
-  static let maintenanceInterval = TimeSpan.seconds(1)
-
-  private func scheduleMaintenance() {
-    _ = host.schedule(TimerKey(PollToken(kind: Self.maintenanceTimer).rawValue), at: now + Self.maintenanceInterval)
-  }
-
-  /// Runs once a second.
-  private func runMaintenance() {
-    reading.runMaintenance()
-    http.sharedValues.removeUnused()
-    closeStalled()
-    consumers.acknowledgeAll()
-    access.runMaintenance()
-    mqtt.systemTopics.refresh()
-    mqtt.groups.runMaintenance()
-    scheduleMaintenance()
   }
 }

@@ -126,7 +126,7 @@ struct PublishOrderTests {
     #expect(harness.edge.counters.cacheReads - before < 20)
     for shard in harness.shards { shard.expire(before: Offset(2)) }
     harness.advance(by: .seconds(3))
-    #expect(harness.edge.report().queuedBytes == 0)
+    #expect(harness.edge.report().clients.queuedBytes == 0)
     watcher.close()
   }
 }

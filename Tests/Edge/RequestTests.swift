@@ -54,7 +54,7 @@ struct RequestTests {
     client.isStalled = true
     client.send(String(repeating: request("/tidings.js"), count: 400))
     harness.settle()
-    #expect(harness.edge.report().queuedBytes < 2 << 20)
+    #expect(harness.edge.report().clients.queuedBytes < 2 << 20)
     client.isStalled = false
     harness.settle()
     let answers = client.responses()

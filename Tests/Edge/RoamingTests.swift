@@ -76,7 +76,7 @@ struct RoamingTests {
       for reader in readers { goesOn = try reader.pollAgain() || goesOn }
     }
     let report = harness.edge.report()
-    #expect(report.behind == 0 && report.queuedBytes == 0 && report.streamBytes == 0)
+    #expect(report.clients.behind == 0 && report.clients.queuedBytes == 0 && report.clients.streamBytes == 0)
     for reader in readers { try reader.disconnect() }
   }
 

@@ -40,15 +40,15 @@ struct SlowReaderTests {
     }
     #expect(numbers(swift) == Array(0..<400))
     let report = harness.edge.report()
-    #expect(report.behind == 1)
-    #expect(report.queuedBytes + report.streamBytes < 32 << 10)
+    #expect(report.clients.behind == 1)
+    #expect(report.clients.queuedBytes + report.clients.streamBytes < 32 << 10)
     #expect(numbers(slow).count < 100)
     slow.isStalled = false
     harness.settle()
     harness.publish("a", "400 after")
     #expect(numbers(slow) == Array(0...400))
-    #expect(harness.edge.report().behind == 0)
-    #expect(harness.edge.report().queuedBytes == 0 && harness.edge.report().streamBytes == 0)
+    #expect(harness.edge.report().clients.behind == 0)
+    #expect(harness.edge.report().clients.queuedBytes == 0 && harness.edge.report().clients.streamBytes == 0)
   }
 
   @Test("A subscriber that stalls briefly continues without reading from the shard")
@@ -60,7 +60,7 @@ struct SlowReaderTests {
     client.isStalled = true
     for number in 0..<60 { harness.publish("a", "\(number) " + String(repeating: "y", count: 700)) }
     let reads = harness.shard(of: "a").reads
-    #expect(harness.edge.report().behind == 0)
+    #expect(harness.edge.report().clients.behind == 0)
     client.isStalled = false
     harness.settle()
     #expect(client.events().compactMap { Int($0.data.prefix { $0 != " " }) } == Array(0..<60))
@@ -77,7 +77,7 @@ struct SlowReaderTests {
     harness.settle()
     for number in 3000..<3200 {
       harness.publish("a", "\(number) " + String(repeating: "z", count: 1000))
-      #expect(harness.edge.report().queuedBytes < 2 * ReadingLimits().pageBytes)
+      #expect(harness.edge.report().clients.queuedBytes < 2 * ReadingLimits().pageBytes)
     }
     // If it drains slowly, its queue is never empty, and sent bytes must still be freed.
     var turns = 0
@@ -118,7 +118,7 @@ struct SlowReaderTests {
       if number == 10 { harness.publish("quiet", "hello", settling: false) }
       harness.turn()
       if number == 20 { #expect(small.events().map(\.data) == ["hello"]) }
-      #expect(harness.edge.report().streamBytes < 4096)
+      #expect(harness.edge.report().clients.streamBytes < 4096)
     }
     harness.settle()
     for client in large { #expect(client.events().count == 100) }
@@ -161,7 +161,7 @@ struct SlowReaderTests {
     #expect(harness.edge.connectionCount == 0 && harness.loop.watchedCount == 0)
     harness.advance(by: .seconds(40))
     let report = harness.edge.report()
-    #expect(report.audiences == 0 && report.filters == 0 && report.streamBytes == 0)
+    #expect(report.audiences == 0 && report.filters == 0 && report.clients.streamBytes == 0)
     #expect(harness.shards.allSatisfy { $0.heldFilters.isEmpty })
     // The maintenance timer.
     #expect(harness.loop.timerCount == 1)

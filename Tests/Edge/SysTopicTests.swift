@@ -181,7 +181,7 @@ import Testing
     _ = shared.subscribe([("t", 0)])
     _ = alone.subscribe([("t", 1)])
     let before = harness.edge.report()
-    #expect(before.mqttSubscriptions == 2)
+    #expect(before.clients.mqttSubscriptions == 2)
     let publish = RawMQTTClient.publish("t", identifier: 3, "four")
     shared.client.send(publish)
     let heard = shared.packets() + alone.packets()

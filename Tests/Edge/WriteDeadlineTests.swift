@@ -38,7 +38,7 @@ struct WriteDeadlineTests {
     #expect(harness.edge.connectionCount == 1 && harness.edge.counters.writeTimeouts == 0)
     harness.advance(by: .seconds(3))
     #expect(harness.edge.connectionCount == 0 && harness.edge.counters.writeTimeouts == 1)
-    #expect(harness.edge.report().queuedBytes == 0)
+    #expect(harness.edge.report().clients.queuedBytes == 0)
   }
 
   @Test("A slow client stays connected and receives everything", arguments: ["", "Connection: close"])
@@ -69,7 +69,7 @@ struct WriteDeadlineTests {
       harness.settle()
       return client
     }
-    #expect(harness.edge.report().queuedBytes > 40 << 20)
+    #expect(harness.edge.report().clients.queuedBytes > 40 << 20)
     // Fifty copies would need 50 MiB. Other tests allocate memory at the same time.
     #expect(SystemResources.allocatedBytes() - before < 25 << 20)
     #expect(harness.edge.http.sharedValues.count == 1)

@@ -37,7 +37,7 @@ struct MetricsPage {
     for transport in Transport.allCases {
       writer.write(
         .gauge("tidings_connections", "Open connections by transport; http: between requests."),
-        sum { $0.edge.connections[transport.rawValue] }, ["transport": transport.name.description])
+        sum { $0.edge.clients.connections[transport.rawValue] }, ["transport": transport.name.description])
     }
     writer.write(.counter("tidings_connections_accepted_total", "Connections accepted."), sum { $0.edge.counters.accepted })
     writer.write(
@@ -93,7 +93,7 @@ struct MetricsPage {
   }
 
   private func readers(_ writer: inout MetricsWriter) {
-    writer.write(.gauge("tidings_readers_behind", "Subscribers that are catching up."), sum { $0.edge.behind })
+    writer.write(.gauge("tidings_readers_behind", "Subscribers that are catching up."), sum { $0.edge.clients.behind })
     writer.write(
       .counter("tidings_readers_fell_behind_total", "Times that a subscriber fell behind and continued from its cursor."),
       sum { $0.edge.counters.fellBehind })
@@ -106,8 +106,8 @@ struct MetricsPage {
       .counter("tidings_shared_reads_total", "Reads answered by the same read of another subscriber."),
       sum { $0.edge.counters.sharedReads })
     writer.write(.counter("tidings_cache_reads_total", "Reads answered from recent messages in memory."), sum { $0.edge.counters.cacheReads })
-    writer.write(.gauge("tidings_queue_bytes", "Bytes queued for single connections."), sum { $0.edge.queuedBytes })
-    writer.write(.gauge("tidings_stream_bytes", "Bytes queued for groups of subscribers."), sum { $0.edge.streamBytes })
+    writer.write(.gauge("tidings_queue_bytes", "Bytes queued for single connections."), sum { $0.edge.clients.queuedBytes })
+    writer.write(.gauge("tidings_stream_bytes", "Bytes queued for groups of subscribers."), sum { $0.edge.clients.streamBytes })
     writer.write(.gauge("tidings_cache_bytes", "Recent messages kept in memory for subscribers that reconnect."), sum { $0.edge.cacheBytes })
     writer.write(.gauge("tidings_audiences", "Groups of subscribers with the same filters and format."), sum { $0.edge.audiences })
     writer.write(.gauge("tidings_filters", "Filters registered with shards."), sum { $0.edge.filters })

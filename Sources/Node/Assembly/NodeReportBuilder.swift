@@ -31,14 +31,14 @@ struct NodeReportBuilder {
 
   func build() -> NodeReport {
     var report = NodeReport(node: plan.node, json: Bytes())
-    report.connections = UInt64(reports.reduce(0) { $0 + $1.edge.connections.reduce(0, +) })
+    report.connections = UInt64(reports.reduce(0) { $0 + $1.edge.clients.connections.reduce(0, +) })
     report.published = UInt64(reports.reduce(0) { $0 + $1.edge.counters.published })
     report.delivered = UInt64(reports.reduce(0) { $0 + $1.edge.deliveredTotal })
     report.publishRate = publishRate
     report.deliverRate = deliverRate
     report.mqttClients = UInt64(clamping: plan.clientCounts.mqttClients)
     report.retained = UInt64(shards.reduce(0) { $0 + ($1.isServing ? $1.retainedValues : 0) })
-    report.behind = UInt64(reports.reduce(0) { $0 + $1.edge.behind })
+    report.behind = UInt64(reports.reduce(0) { $0 + $1.edge.clients.behind })
     report.latencies = LatencyTable(reports.map(\.latencies))
     report.problems = problems
     report.systemTime = clock
@@ -86,7 +86,7 @@ struct NodeReportBuilder {
     var json = JSONWriter()
     var connections = [Int](repeating: 0, count: Transport.allCases.count)
     for report in reports {
-      for index in connections.indices { connections[index] += report.edge.connections[index] }
+      for index in connections.indices { connections[index] += report.edge.clients.connections[index] }
     }
     json.beginObject(into: &buffer)
     json.member("id", plan.node.description, into: &buffer)

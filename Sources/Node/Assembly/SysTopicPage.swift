@@ -17,7 +17,7 @@ struct SysTopicPage {
       version: plan.edge.version, node: plan.configuration.name, uptime: now - plan.started, clients: plan.clientCounts.mqttClients,
       maximumClients: plan.clientCounts.maximumMQTTClients)
     for report in reports {
-      facts.subscriptions += report.edge.mqttSubscriptions
+      facts.subscriptions += report.edge.clients.mqttSubscriptions
       facts.traffic += report.edge.mqtt
       facts.load += report.edge.mqttLoad
     }

@@ -283,15 +283,15 @@ extension SimulatedCluster {
   func checkMemory(of edge: SimulatedEdge) throws(CheckError) {
     guard let process = edge.process else { return }
     let report = process.reactor.report()
-    let clients = report.connections.reduce(0, +)
+    let clients = report.clients.connections.reduce(0, +)
     let largestMessage = plan.payloadBytes + 1024
     // A poll is answered with one response that ends at its `limit` or at `bytesPerResponse`, whichever comes first.
-    let polls = report.connections[Transport.http.rawValue] + report.connections[Transport.longPoll.rawValue]
+    let polls = report.clients.connections[Transport.http.rawValue] + report.clients.connections[Transport.longPoll.rawValue]
     let response = min(RequestLimits.bytesPerResponse, plan.eventsPerPoll * largestMessage)
     let bound =
       clients * (plan.windowBytes + plan.readerBuffer + plan.shards * max(plan.pageBytes, 4096) + 4 * largestMessage) + polls * response
-    guard report.queuedBytes <= bound else {
-      throw CheckError("edge \(edge.index) holds \(report.queuedBytes) bytes for \(clients) clients; the bound is \(bound)")
+    guard report.clients.queuedBytes <= bound else {
+      throw CheckError("edge \(edge.index) holds \(report.clients.queuedBytes) bytes for \(clients) clients; the bound is \(bound)")
     }
   }
 }

@@ -27,7 +27,7 @@ final class MQTTService: EdgeService {
 
   var hasRequests: Bool { groups.registry.hasScheduled || !sessions.registry.urgentSaves.isEmpty }
 
-  var subscriptionCount: Int { sessions.clients.values.reduce(0) { $0 + (connections[$1]?.mqttSession?.subscriptions.count ?? 0) } }
+  func subscriptionCount(of connection: Connection) -> Int { connection.mqttSession?.subscriptions.count ?? 0 }
 
   /// Adds up counters that are kept in several places.
   var totals: MQTTTraffic {

@@ -64,6 +64,7 @@ final class Fanout {
 
   subscript(format: EventFormat) -> RenderedMessages { formats[Int(format.rawValue)] }
 
+  var audienceCount: Int { audiences.count - vacantAudiences.count }
   var renderings: Int { formats.reduce(0) { $0 + $1.count } }
 
   var feeds: [FeedClient] {

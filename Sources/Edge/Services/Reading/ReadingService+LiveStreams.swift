@@ -108,10 +108,11 @@ extension ReadingService {
 
   // MARK: Maintenance
 
-  /// Runs once a second. It sends heartbeats to idle audiences, and removes audiences without subscribers.
-  func runMaintenance() {
-    let now = now
-    for case let audience? in fanout.audiences {
+  /// Runs once a second for each audience. It sends heartbeats to idle audiences, and removes audiences without subscribers.
+  func maintainAudiences(in slots: Range<Int>) {
+    let (fanout, now) = (fanout, now)
+    for slot in slots.clamped(to: fanout.audiences.indices) {
+      guard let audience = fanout.audiences[slot] else { continue }
       if audience.isEmpty {
         if let since = audience.emptySince {
           if now - since >= settings.audienceLinger || fanout.areClosed(audience.filters) { fanout.removeAudience(audience) }
@@ -125,6 +126,10 @@ extension ReadingService {
         fanout.appendHeartbeat(to: audience, now: now)
       }
     }
+  }
+
+  /// Runs once a second.
+  func runMaintenance() {
     sharedReads.removeExpired(at: now)
     dropUnusedPages()
   }

@@ -121,11 +121,12 @@ extension MQTTSessionService {
     saveChanged()
     sendHeartbeats()
     for (shard, closing) in registry.removeDueClosings(at: now) { close(shard, closing) }
-    if now >= registry.nextIdleSave {
+    if now >= registry.nextIdleSave, idleSaves.isFinished {
       registry.nextIdleSave = now + settings.mqttIdleSaveInterval
-      for key in connections.keys {
-        if let connection = connections[key], let session = connection.mqttSession { session.progressChanged(connection) }
-      }
+      idleSaves = Sweep(0..<connections.slotCount, used: connections.count)
+    }
+    for slot in idleSaves.removeStep() {
+      if let connection = connections[slot: slot], let session = connection.mqttSession { session.progressChanged(connection) }
     }
     if registry.isActive { scheduleTimer() }
   }

@@ -17,6 +17,8 @@ final class MQTTSessionService: EdgeService {
   var registry: MQTTSessionRegistry<SlotKey>
   /// Connected clients by client identifier.
   var clients: [CompactBytes: SlotKey] = [:]
+  /// Sessions without changes are also saved from time to time, a few in each tick.
+  var idleSaves = Sweep()
 
   init(_ edge: EdgeReactor) {
     self.edge = edge

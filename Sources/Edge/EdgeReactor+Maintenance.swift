@@ -1,0 +1,55 @@
+internal import Clocks
+internal import Core
+
+/// What the edge does once a second.
+extension EdgeReactor {
+  static let maintenanceInterval = TimeSpan.seconds(1)
+  /// The two timers of the kind `maintenanceTimer`.
+  private static let everySecond = SlotKey(index: 0, generation: 0)
+  private static let nextSweepStep = SlotKey(index: 1, generation: 0)
+
+  func scheduleMaintenance() { schedule(Self.everySecond, after: Self.maintenanceInterval) }
+
+  private func schedule(_ timer: SlotKey, after span: TimeSpan) {
+    _ = host.schedule(TimerKey(PollToken(kind: Self.maintenanceTimer, timer).rawValue), at: now + span)
+  }
+
+  func maintenanceTimerFired(_ timer: SlotKey) { if timer == Self.everySecond { runMaintenance() } else { continueSweep() } }
+
+  private func runMaintenance() {
+    beginSweep()
+    reading.runMaintenance()
+    http.sharedValues.removeUnused()
+    closeStalled()
+    consumers.acknowledgeAll()
+    access.runMaintenance()
+    mqtt.systemTopics.refresh()
+    mqtt.groups.runMaintenance()
+    scheduleMaintenance()
+  }
+
+  // MARK: Visiting all clients
+
+  /// The slots of connections and audiences have the same numbers, so that one sweep visits both.
+  var allSlots: Range<Int> { 0..<max(connections.slotCount, fanout.audiences.count) }
+  var usedSlotCount: Int { max(connections.count, fanout.audienceCount) }
+
+  private func beginSweep() {
+    // If the turns are so long that the last sweep is not finished, heartbeats must not wait any longer. Its timer then serves the new sweep.
+    let isLate = !sweep.isFinished
+    if isLate { visit(sweep.removeAll()) }
+    sweep = Sweep(allSlots, used: usedSlotCount)
+    if !isLate { continueSweep() }
+  }
+
+  private func continueSweep() {
+    visit(sweep.removeStep())
+    if !sweep.isFinished { schedule(Self.nextSweepStep, after: Sweep.pause) }
+  }
+
+  private func visit(_ slots: Range<Int>) {
+    reading.maintainAudiences(in: slots)
+    measure(slots, into: &sweptGauges)
+    if sweep.isFinished { lastGauges = exchange(&sweptGauges, with: ClientGauges()) }
+  }
+}

@@ -1,0 +1,73 @@
+import Core
+import Feeds
+import Reactor
+import Testing
+
+@testable import Edge
+
+@Suite("Many idle clients")
+struct SweepTests {
+  private func subscribers(_ count: Int, _ harness: EdgeHarness, topics: Int = .max) throws -> [TestClient] {
+    _ = try SystemResources.raiseDescriptorLimit()
+    let clients = try (0..<count).map { number in
+      let client = try harness.connect()
+      client.send(request("/v1/events?topic=idle/\(number % topics)", eventStream))
+      return client
+    }
+    harness.settle()
+    return clients
+  }
+
+  private func heartbeats(_ clients: [TestClient]) -> Int { clients.reduce(0) { $0 + $1.chunks.count { $0 == Array(":\n".utf8) } } }
+
+  @Test("A sweep visits each slot once, in a limited number of steps", arguments: [0, 1, 64, 65, 18_000, 1_000_000])
+  func steps(clients: Int) {
+    for slots in [clients, clients * 3 + 7] {
+      var sweep = Sweep(0..<slots, used: clients)
+      var (end, steps) = (0, 0)
+      while !sweep.isFinished {
+        let step = sweep.removeStep()
+        #expect(step.lowerBound == end)
+        (end, steps) = (step.upperBound, steps + 1)
+      }
+      #expect(end == slots)
+      #expect(steps <= (clients <= Sweep.stepSize ? 1 : Sweep.maximumSteps))
+    }
+  }
+
+  @Test("Heartbeats that are due together are sent in several turns")
+  func heartbeatsInSteps() throws {
+    let harness = try EdgeHarness()
+    let clients = try subscribers(4 * Sweep.stepSize, harness)
+    harness.advance(by: .seconds(14))
+    var clientsPerTurn: [Int] = []
+    for _ in 0..<75 {
+      let before = clients.map(\.received.count)
+      harness.advance(by: .milliseconds(20))
+      clientsPerTurn.append(zip(clients, before).count { $0.received.count > $1 })
+    }
+    #expect(clientsPerTurn.filter { $0 > 0 } == [Int](repeating: Sweep.stepSize, count: 4))
+    #expect(heartbeats(clients) == clients.count)
+  }
+
+  @Test("All clients get their heartbeats even if each turn takes a second")
+  func longTurns() throws {
+    let harness = try EdgeHarness()
+    let clients = try subscribers(4 * Sweep.stepSize, harness)
+    harness.advance(by: .seconds(16))
+    #expect(heartbeats(clients) == clients.count)
+  }
+
+  @Test("A report counts many clients within two seconds, and a few at once")
+  func report() throws {
+    let harness = try EdgeHarness()
+    let clients = try subscribers(ClientGauges.maximumClientsPerReport + 1, harness, topics: 1)
+    var counted: Int { harness.edge.report().clients.connections[Transport.sse.rawValue] }
+    #expect(counted == 0)
+    for _ in 0..<40 { harness.advance(by: .milliseconds(50)) }
+    #expect(counted == clients.count)
+    for client in clients { client.close() }
+    harness.settle()
+    #expect(harness.edge.report().clients.connections.reduce(0, +) == 0)
+  }
+}
