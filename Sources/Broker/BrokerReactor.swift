@@ -38,6 +38,14 @@ public final class BrokerReactor {
   let journals: JournalGroup
   /// The batches for the journals from this turn.
   private var journalBatches: [JournalBatches] = []
+  /// The shard that last began a snapshot of several parts.
+  private var lastSnapshot: (shard: ShardID?, continuedAt: Instant) = (nil, .zero)
+  /// 40 MB per second, which takes about a third of the event loop's time.
+  private static let nanosecondsPerSnapshotByte = 25
+  private static let largestSnapshotPart = 512 << 10
+  /// Selects the shards that apply their retention in this tick. Each has its turn about once a second.
+  private var trimTurn = 0
+  private static let ticksPerTrim = 20
   private let seed: UInt64
   var isClosing = false
   /// Whether entries may get the node's time. A standalone node needs no confirmation.
@@ -192,17 +200,34 @@ public final class BrokerReactor {
     outbox.clear()
   }
 
-  /// Call this every 50 to 100 ms. `finishTurn` must follow in the same turn.
+  /// Call this every 50 ms. `finishTurn` must follow in the same turn.
   public func tick(at now: Instant, wall: WallTime) {
     var erasing = hosted.first { $0.replica.isErasing }?.id
-    for shard in hosted {
+    var isEncoding = isEncodingSnapshot
+    trimTurn = (trimTurn + 1) % Self.ticksPerTrim
+    // The shards take turns, so that one with frequent snapshots cannot keep the others from theirs.
+    let first = hosted.firstIndex { $0.id == lastSnapshot.shard }.map { $0 + 1 } ?? 0
+    for shard in hosted[first...] + hosted[..<first] {
+      shard.replica.mayBeginSnapshot = !isEncoding
+      shard.replica.mayTrim = shard.id.index % Self.ticksPerTrim == trimTurn
       shard.replica.isTimeUsable = isTimeUsable
       // Each needs memory for a whole segment.
       shard.replica.mayErase = erasing == nil || erasing == shard.id
       shard.replica.tick(at: now, wall: wall, into: &output)
       if shard.replica.isErasing { erasing = shard.id }
+      if !isEncoding, shard.replica.isEncodingSnapshot { (isEncoding, lastSnapshot) = (true, (shard.id, now)) }
       collectOutput(of: shard)
     }
+  }
+
+  /// While this is true, call `continueSnapshot` about every millisecond.
+  public var isEncodingSnapshot: Bool { hosted.contains { $0.replica.isEncodingSnapshot } }
+
+  /// Encodes a small part of a large snapshot, so that messages wait only briefly. After a long turn, the part is larger.
+  public func continueSnapshot(at now: Instant) {
+    let elapsed = now - exchange(&lastSnapshot.continuedAt, with: now)
+    let bytes = min(Int(elapsed.nanoseconds) / Self.nanosecondsPerSnapshotByte, Self.largestSnapshotPart)
+    for shard in hosted { shard.replica.continueSnapshot(by: bytes) }
   }
 
   /// Transfers the leadership of all shards to other nodes. This takes several turns.

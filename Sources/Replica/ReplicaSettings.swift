@@ -45,8 +45,8 @@ public struct ReplicaSettings: Sendable {
   public var smallestSnapshotEveryBytes = 1 << 20
   /// The minimum time between snapshots.
   public var shortestSnapshotEvery = TimeSpan.seconds(1)
-  /// The approximate size of the part of a snapshot that is encoded in one tick.
-  public var snapshotBytesPerTick = 1 << 20
+  /// The approximate size of the part of a snapshot that is encoded in one tick. For large ones, call `continueSnapshot` between ticks.
+  public var snapshotBytesPerTick = 16 << 10
   /// The time between two checks of the retention.
   public var trimEvery = TimeSpan.seconds(1)
 

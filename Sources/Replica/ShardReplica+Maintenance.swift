@@ -20,11 +20,11 @@ extension ShardReplica {
       if isClosing { finishClosing(into: &output) }
       return
     }
-    if snapshots.isDue(settings, at: now) || (wantsSnapshot && snapshots.canBegin) { beginSnapshot(at: now) }
+    if mayBeginSnapshot, snapshots.isDue(settings, at: now) || (wantsSnapshot && snapshots.canBegin) { beginSnapshot(at: now) }
     snapshots.advance(by: isClosing ? .max : settings.snapshotBytesPerTick)
     if let snapshot = snapshots.removeFinished(durable: log.durable) { log.writeSnapshot(snapshot, into: &output.disk) }
     if !isClosing { maintainErasure(into: &output) }
-    if now - lastTrimAt >= settings.trimEvery, !isClosing {
+    if mayTrim, now - lastTrimAt >= settings.trimEvery, !isClosing {
       lastTrimAt = now
       // Entries that no snapshot contains are needed at the next start.
       log.trim(at: wall, settings.retention, keepFrom: snapshots.lastOffset.next, into: &output.disk)
@@ -40,6 +40,11 @@ extension ShardReplica {
     }
     if isClosing { continueClosing(at: now, into: &output) }
   }
+
+  public var isEncodingSnapshot: Bool { mutating get { snapshots.isEncoding } }
+
+  /// Encodes about this many bytes of the snapshot between two ticks. When it is complete, the next tick writes it.
+  public mutating func continueSnapshot(by bytes: Int) { snapshots.advance(by: bytes) }
 
   private mutating func beginSnapshot(at now: Instant) {
     wantsSnapshot = false

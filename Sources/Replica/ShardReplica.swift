@@ -48,6 +48,10 @@ public struct ShardReplica: ~Copyable {
   var sessionOwnership = SessionOwnership()
   var groups = GroupCoordinator()
   var snapshots: SnapshotScheduler
+  /// Each snapshot begins with a copy of the state, which takes time and memory. One at a time is enough for an event loop.
+  public var mayBeginSnapshot = true
+  /// Whether this tick may apply the retention. It can take milliseconds, so the shards of an event loop use different ticks.
+  public var mayTrim = true
   var lastTrimAt: Instant
   var erasure = Erasure()
   /// Whether the replica can start to write a segment again. One at a time is enough for an event loop.

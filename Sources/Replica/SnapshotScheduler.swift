@@ -3,7 +3,7 @@ internal import Journal
 internal import Raft
 internal import Shard
 
-/// Decides when a snapshot is due, and encodes it from a copy of the state, one part per tick.
+/// Decides when a snapshot is due, and encodes it from a copy of the state, in parts.
 struct SnapshotScheduler: ~Copyable {
   /// The offset of the newest snapshot on the disk.
   private(set) var lastOffset: Offset
@@ -29,6 +29,8 @@ struct SnapshotScheduler: ~Copyable {
 
   /// Whether no snapshot is being encoded or written.
   var isIdle: Bool { encoder == nil && finished == nil && !isAtDisk }
+
+  var isEncoding: Bool { encoder != nil }
 
   mutating func note(bytes: Int, entries: Int) {
     bytesSince += bytes

@@ -116,7 +116,6 @@ extension SimulatedCluster {
     settings.raft.maximumAppendBytes = plan.appendBytes
     settings.raft.snapshotChunkBytes = plan.chunkBytes
     settings.readChunkBytes = 4 << 10
-    settings.snapshotBytesPerTick = 16 << 10
     return settings
   }
 

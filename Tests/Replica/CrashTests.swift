@@ -123,6 +123,33 @@ import Testing
     #expect(harness.facts.contains(.snapshotWritten(Offset(10))))
   }
 
+  @Test("A snapshot waits for its turn, can be encoded between ticks, and contains the state from its beginning")
+  func snapshotInParts() throws {
+    let harness = try Harness {
+      $0.snapshotEveryEntries = 100
+      $0.snapshotBytesPerTick = 100
+    }
+    harness.publish((0..<100).map { Draft("topic/\($0)") })
+    harness.settle()
+    var isEncoding: Bool { harness.replica.isEncodingSnapshot }
+    harness.replica.mayBeginSnapshot = false
+    harness.tick()
+    #expect(!isEncoding)
+    harness.replica.mayBeginSnapshot = true
+    harness.tick()
+    #expect(isEncoding)
+    harness.publish([Draft("later")])
+    harness.replica.continueSnapshot(by: 100)
+    #expect(isEncoding)
+    harness.replica.continueSnapshot(by: 1 << 20)
+    #expect(!isEncoding)
+    harness.tick()
+    harness.settle()
+    #expect(harness.facts.contains(.snapshotWritten(Offset(100))))
+    try harness.reopen()
+    #expect(harness.replica.state.topics.count == 101)
+  }
+
   @Test("A damaged log is opened up to the damage, can be read there, and is never written")
   func corrupt() throws {
     let harness = try Harness()

@@ -25,6 +25,9 @@ final class NodeReactor: ReactorApplication {
   static let brokerTimer: UInt8 = 3
   static let listenerTimer: UInt8 = 4
   static let tickPeriod = TimeSpan.milliseconds(50)
+  /// A second timer of the kind `brokerTimer`.
+  private static let snapshotTimer = PollToken(kind: brokerTimer, SlotKey(index: 1, generation: 0))
+  private static let snapshotPause = TimeSpan.milliseconds(1)
   static let maintenanceCheckInterval = TimeSpan.milliseconds(250)
   /// The maximum number of times that edge and shards exchange messages in one turn. The rest waits for the next turn.
   static let maximumExchangesPerTurn = 8
@@ -49,6 +52,7 @@ final class NodeReactor: ReactorApplication {
   /// Those of all reactors, once they are known. Looking one up takes a lock of the whole node.
   var mailboxes: [Mailbox<ReactorMessage>?]
   private var isServing = false
+  private var isSnapshotTimerSet = false
   var isClosing = false
   var pendingReports = PendingReports()
   /// Updated once a second.
@@ -192,8 +196,13 @@ final class NodeReactor: ReactorApplication {
   func expired(_ timer: TimerKey) {
     let token = PollToken(rawValue: timer.rawValue)
     switch token.kind {
+    case Self.brokerTimer where token.slot == Self.snapshotTimer.slot:
+      isSnapshotTimerSet = false
+      broker?.continueSnapshot(at: loop.now)
+      scheduleSnapshotPart()
     case Self.brokerTimer:
       broker?.tick(at: loop.now, wall: loop.wallTime)
+      scheduleSnapshotPart()
       routing?.tick(at: loop.now)
       clusterService?.tick()
       if isClosing, broker?.isClosed ?? true { loop.stop() }
@@ -218,6 +227,12 @@ final class NodeReactor: ReactorApplication {
 
   private func scheduleTick() {
     _ = loop.schedule(TimerKey(PollToken(kind: Self.brokerTimer).rawValue), at: loop.now + Self.tickPeriod)
+  }
+
+  private func scheduleSnapshotPart() {
+    guard !isSnapshotTimerSet, broker?.isEncodingSnapshot == true else { return }
+    isSnapshotTimerSet = true
+    _ = loop.schedule(TimerKey(Self.snapshotTimer.rawValue), at: loop.now + Self.snapshotPause)
   }
 
   private func tickEverySecond() {

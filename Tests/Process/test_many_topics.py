@@ -1,0 +1,24 @@
+"""Shards whose state is too large to be handled in one turn."""
+
+import json
+import pathlib
+import unittest
+
+from harness.node import Node, until
+
+
+class ManyTopicsTests(unittest.TestCase):
+    def test_snapshots(self):
+        """All shards of an event loop get their turn for a large snapshot, while each of them always has a new one due"""
+        with Node("--reactors", "1", "--durability", "memory", "--retention", "1s,1GiB") as node:
+            values = [json.dumps([{"topic": f"device/{first + number}", "data": "x" * 1000, "retain": True} for number in range(500)])
+                      for first in range(0, 16_000, 500)]
+
+            def have_snapshots():
+                for batch in values:
+                    self.assertEqual(node.request("POST", "/v1/publish", batch)[0], 200)
+                return len({path.parent for path in pathlib.Path(node.data).rglob("*.snapshot")}) == 16
+            until(have_snapshots, 30, "a snapshot of each shard")
+            node.kill()
+            node.start()
+            self.assertEqual(node.get("/v1/topics/device/15999")[2], b"x" * 1000)
