@@ -1,6 +1,6 @@
 #!/usr/bin/python3 -B
 """Measures what `tidings bench` cannot measure alone.
-usage: Tests/Process/measure_speed.py latency | silence | loops | replay
+usage: Tests/Process/measure_speed.py latency | idle | snapshots | silence | loops | replay
 
 This is not a test; docs/performance.md contains the results.
 """
@@ -10,6 +10,7 @@ import contextlib
 import itertools
 import json
 import os
+import resource
 import socket
 import statistics
 import subprocess
@@ -17,9 +18,9 @@ import sys
 import tempfile
 import time
 
-from count_instructions import PAYLOAD, connect, subscribe
+from count_instructions import PAYLOAD, connect, receive, subscribe
 from harness.cluster import Cluster
-from harness.node import BINARY, Node, until
+from harness.node import BINARY, Node, free_port, until
 
 
 def bench(node, words):
@@ -29,7 +30,7 @@ def bench(node, words):
 
 def print_latency(name, node, seconds=10):
     times = bench(node, f"fanout --subs 1 --rate 1000 --duration {seconds}s")["deliveryMicroseconds"]
-    print(f"{name}: " + ", ".join(f"{key} {times[key] / 1000:.2f} ms" for key in ("p50", "p99", "p999")))
+    print(f"{name}: " + ", ".join(f"{key} {times[key] / 1000:.2f} ms" for key in ("p50", "p99", "p999", "max")))
 
 
 def terms(cluster):
@@ -65,6 +66,34 @@ def latency():
         with Cluster(options=("--reactors", "1"), broker_options=("--durability", durability)) as cluster:
             wait_balanced(cluster)
             print_latency(f"3 brokers and 2 edges, {durability}", cluster.edges[0])
+
+
+def idle():
+    """The latency of one subscriber among 18,000 idle clients, which need heartbeats, or whose sessions are saved once a minute."""
+    def session(port, number):
+        connection, name = connect(port), b"%05d" % number
+        connection.sendall(b"\x10\x11\x00\x04MQTT\x04\x00\x00\x00\x00\x05" + name + b"\x82\x0a\x00\x01\x00\x05" + name + b"\x01")
+        receive(connection, b"\x90\x03\x00\x01\x01")
+        return connection
+
+    _, limit = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (limit, limit))
+    for name, seconds in (("SSE subscribers", 20), ("persistent MQTT sessions", 65)):
+        port = free_port()
+        with Node("--reactors", "1", "--durability", "memory", "--mqtt", f"127.0.0.1:{port}", "--cluster", f"127.0.0.1:{free_port()}") as node:
+            clients = [session(port, number) if "MQTT" in name else subscribe(node, f"idle/{number}") for number in range(18_000)]
+            print_latency(name, node, seconds)
+            for client in clients:
+                client.close()
+
+
+def snapshots():
+    """The latency while all shards write snapshots of a million topics, and then remove these. The short retention makes both due after 20 s."""
+    with Node("--reactors", "1", "--durability", "memory", "--retention", "20s,10GiB") as node:
+        for first in range(0, 1_000_000, 1000):
+            batch = json.dumps([{"topic": f"device/{number}/state", "data": "on"} for number in range(first, first + 1000)])
+            assert node.request("POST", "/v1/publish", batch)[0] == 200
+        print_latency("a million topics", node, 25)
 
 
 def silence():
@@ -159,7 +188,7 @@ def replay():
 
 
 if __name__ == "__main__":
-    measurements = {each.__name__: each for each in (latency, silence, loops, replay)}
+    measurements = {each.__name__: each for each in (latency, idle, snapshots, silence, loops, replay)}
     if len(sys.argv) != 2 or sys.argv[1] not in measurements:
         sys.exit(__doc__)
     measurements[sys.argv[1]]()
