@@ -14,9 +14,12 @@ struct TopicChainRead {
   }
 
   /// The next offset of one topic, and how many of its messages are still wanted.
-  struct Step {
+  struct Step: Comparable {
     var offset: Offset
     var remaining: Int
+
+    /// The newest comes first.
+    static func < (a: Step, b: Step) -> Bool { a.offset > b.offset }
   }
 
   let edge: EdgeReactorID
@@ -32,8 +35,7 @@ struct TopicChainRead {
   var before = Offset(.max)
   /// For a history: the record at `before` may belong to the topic, and then leads to the wanted one.
   var probe: (topic: Topic, fallback: Offset)?
-  /// A heap with the newest offset on top.
-  private(set) var steps: [Step] = []
+  private(set) var steps = PriorityQueue<Step>()
   private(set) var found: [Bytes] = []
   private(set) var bytes = 0
   private(set) var examined = 0
@@ -52,35 +54,11 @@ struct TopicChainRead {
 
   var isDone: Bool { steps.isEmpty || found.count >= maximumRecords || bytes >= maximumBytes }
 
-  mutating func push(_ step: Step) {
-    steps.append(step)
-    var child = steps.count - 1
-    while child > 0, steps[(child - 1) / 2].offset < steps[child].offset {
-      steps.swapAt(child, (child - 1) / 2)
-      child = (child - 1) / 2
-    }
-  }
-
-  private mutating func pop() -> Step {
-    let top = steps[0]
-    let last = steps.removeLast()
-    if steps.isEmpty { return top }
-    steps[0] = last
-    var parent = 0
-    while true {
-      var largest = parent
-      for child in [2 * parent + 1, 2 * parent + 2] where child < steps.count && steps[child].offset > steps[largest].offset {
-        largest = child
-      }
-      if largest == parent { return top }
-      steps.swapAt(parent, largest)
-      parent = largest
-    }
-  }
+  mutating func push(_ step: Step) { steps.add(step) }
 
   /// Processes the record of the newest step, and continues with the topic's previous record.
   mutating func process(_ record: RecordView, first: Offset, wall: WallTime) {
-    var step = pop()
+    var step = steps.removeFirst()
     examined += 1
     wantsSingle = false
     if let (topic, fallback) = probe {
@@ -105,7 +83,7 @@ struct TopicChainRead {
 
   /// Removes steps whose records retention has deleted.
   mutating func dropTrimmed(before first: Offset) {
-    while let top = steps.first, top.offset < first { _ = pop() }
+    while let top = steps.first, top.offset < first { steps.removeFirst() }
   }
 }
 

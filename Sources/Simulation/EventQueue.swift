@@ -63,46 +63,22 @@ struct Event {
   var slot: Int32
 }
 
+extension Event: Comparable {
+  static func < (a: Event, b: Event) -> Bool { a.time == b.time ? a.order < b.order : a.time < b.time }
+}
+
 /// The scheduled events, earliest first. Events with the same time keep the order in which they were added.
 struct EventQueue {
-  private var heap: [Event] = []
+  private var events = PriorityQueue<Event>()
   private var order: UInt64 = 0
 
-  var isEmpty: Bool { heap.isEmpty }
-  var nextTime: Instant? { heap.first?.time }
+  var isEmpty: Bool { events.isEmpty }
+  var nextTime: Instant? { events.first?.time }
 
   mutating func add(_ kind: Event.Kind, at time: Instant, target: Int = 0, slot: Int = 0) {
     order += 1
-    heap.append(Event(time: time, order: order, kind: kind, target: Int32(target), slot: Int32(slot)))
-    var child = heap.count - 1
-    let event = heap[child]
-    while child > 0 {
-      let parent = (child - 1) / 2
-      guard EventQueue.precedes(event, heap[parent]) else { break }
-      heap[child] = heap[parent]
-      child = parent
-    }
-    heap[child] = event
+    events.add(Event(time: time, order: order, kind: kind, target: Int32(target), slot: Int32(slot)))
   }
 
-  mutating func removeFirst() -> Event {
-    let first = heap[0]
-    let last = heap.removeLast()
-    guard !heap.isEmpty else { return first }
-    var parent = 0
-    while true {
-      var child = 2 * parent + 1
-      guard child < heap.count else { break }
-      if child + 1 < heap.count, EventQueue.precedes(heap[child + 1], heap[child]) { child += 1 }
-      guard EventQueue.precedes(heap[child], last) else { break }
-      heap[parent] = heap[child]
-      parent = child
-    }
-    heap[parent] = last
-    return first
-  }
-
-  @inline(__always) private static func precedes(_ a: Event, _ b: Event) -> Bool {
-    a.time == b.time ? a.order < b.order : a.time < b.time
-  }
+  mutating func removeFirst() -> Event { events.removeFirst() }
 }

@@ -27,4 +27,21 @@ import Testing
       #expect((0..<queue.count).map { queue[$0] } == array)
     }
   }
+
+  @Test("A priority queue returns its elements in ascending order", arguments: 1...5 as ClosedRange<UInt64>)
+  func priority(seed: UInt64) {
+    var random = SeededGenerator(seed: seed)
+    var queue = PriorityQueue<Int>()
+    var sorted: [Int] = []
+    for number in 0..<1000 {
+      if sorted.isEmpty || random.below(4) < (number % 200 < 100 ? 3 : 1) {
+        let element = random.below(100)
+        queue.add(element)
+        sorted = (sorted + [element]).sorted()
+      } else {
+        #expect(queue.removeFirst() == sorted.removeFirst())
+      }
+      #expect(queue.first == sorted.first && queue.count == sorted.count)
+    }
+  }
 }
