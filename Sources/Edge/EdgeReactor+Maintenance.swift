@@ -48,6 +48,7 @@ extension EdgeReactor {
   }
 
   private func visit(_ slots: Range<Int>) {
+    access.checkExpiry(in: slots)
     reading.maintainAudiences(in: slots)
     measure(slots, into: &sweptGauges)
     if sweep.isFinished { lastGauges = exchange(&sweptGauges, with: ClientGauges()) }

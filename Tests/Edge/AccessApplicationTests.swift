@@ -1,5 +1,6 @@
 import Access
 import Core
+import Reactor
 import Testing
 
 @testable import Edge
@@ -8,14 +9,35 @@ import Testing
 private struct Fixture {
   let harness: EdgeHarness
 
-  init(_ rules: String = "anyone subscribe news/#\nclaim groups=staff subscribe orders/#") throws {
-    let control = AccessControl(AccessPolicy(try AccessFile(parsing: rules)), asksApplication: true)
+  init(_ rules: String = "anyone subscribe news/#\nclaim groups=staff subscribe orders/#", hasPasswords: Bool = false) throws {
+    let control =
+      try hasPasswords
+      ? AccessFixture.control(rules, asksApplication: true) : AccessControl(AccessPolicy(AccessFile(parsing: rules)), asksApplication: true)
     harness = try EdgeHarness { $0.access = control }
   }
 
   func answer(_ status: Int, _ body: String = "", maximumAge: TimeSpan? = nil) {
     harness.pages.answer(status, body, maximumAge: maximumAge, at: harness.loop.wallTime)
     harness.settle()
+  }
+
+  /// Streams with different tokens, which wait for the application.
+  func waitingStreams(_ numbers: Range<Int>) throws -> [TestClient] {
+    _ = try SystemResources.raiseDescriptorLimit()
+    defer { harness.settle() }
+    return try numbers.map { number in
+      let client = try harness.connect()
+      client.send(request("/v1/events?topic=news/1", eventStream, "Authorization: Bearer u\(number)"))
+      return client
+    }
+  }
+
+  /// The same streams, after answers that are valid for 10 s.
+  func streams(_ numbers: Range<Int>) throws -> [TestClient] {
+    let clients = try waitingStreams(numbers)
+    for _ in clients { harness.pages.answer(200, #"{"sub":"ann"}"#, maximumAge: .seconds(10), at: harness.loop.wallTime) }
+    harness.settle()
+    return clients
   }
 }
 
@@ -107,15 +129,66 @@ struct AccessApplicationTests {
 
   @Test("Unknown tokens do not keep out a user whose password the node knows, and connected clients are asked about first")
   func flood() throws {
-    let control = try AccessFixture.control("anyone subscribe news/#\nuser reader subscribe orders/#", asksApplication: true)
-    let harness = try EdgeHarness { $0.access = control }
-    let flood = try (0..<1100).map { try harness.connect(sending: request("/v1/events?topic=news/1", "Authorization: Bearer t\($0)")) }
-    #expect(flood.last?.responses().map(\.status) == [503])
+    let fixture = try Fixture("anyone subscribe news/#\nuser reader subscribe orders/#", hasPasswords: true)
+    let harness = fixture.harness
+    let flood = try fixture.waitingStreams(0..<PendingChecks.maximum + 100)
+    #expect(flood.flatMap { $0.responses().map(\.status) } == [Int](repeating: 503, count: 100))
     let reader = try harness.connect(sending: request("/v1/events?topic=orders/1", "Authorization: Basic cmVhZGVyOnNlY3JldA=="))
     #expect(harness.pages.questions.count < 100)
     harness.pages.checkPassword()
     harness.settle()
     #expect(reader.responses().map(\.status) == [200])
+  }
+
+  @Test("A new client can sign in while more connected ones are due to be asked about than new ones may wait")
+  func manyRenewals() throws {
+    let fixture = try Fixture()
+    let streams = try fixture.streams(0..<1) + fixture.streams(1..<PendingChecks.maximum + 1)
+    fixture.harness.advance(by: .seconds(12))
+    let client = try fixture.harness.connect(sending: request("/v1/events?topic=news/1", token))
+    #expect(client.responses().isEmpty && fixture.harness.pages.questions.last == #"{"token":"t-1"}"#)
+    #expect(!streams.contains { $0.hasEnded })
+  }
+
+  @Test("A slow application is asked about the oldest answers first, and a refusal ends only the connections with these credentials")
+  func orderOfRenewals() throws {
+    let fixture = try Fixture()
+    let count = PendingChecks.Kind.renewal.maximumRunning
+    let groups = try (0..<3).map { group in
+      defer { fixture.harness.advance(by: .seconds(2)) }
+      return try fixture.streams(group * count..<(group + 1) * count)
+    }
+    fixture.harness.advance(by: .seconds(10))
+    for refused in groups.indices {
+      for _ in 0..<count { fixture.answer(403) }
+      #expect(groups.map { $0.count { $0.hasEnded } } == groups.indices.map { $0 <= refused ? count : 0 })
+    }
+  }
+
+  @Test("While the application is slow, the old answer about a client that has gone is not used for a new one")
+  func outdatedAnswer() throws {
+    let fixture = try Fixture()
+    let harness = fixture.harness
+    let others = try fixture.streams(1..<1 + PendingChecks.Kind.renewal.maximumRunning)
+    harness.advance(by: .seconds(2))
+    try fixture.streams(0..<1)[0].close()
+    harness.advance(by: .seconds(12))
+    let client = try harness.connect(sending: request("/v1/events?topic=news/1", "Authorization: Bearer u0"))
+    #expect(client.responses().isEmpty && harness.pages.questions.count == others.count + 1)
+  }
+
+  @Test("Clients that have gone while they waited leave their places to others")
+  func abandonedQuestions() {
+    var checks = PendingChecks()
+    func add(_ number: Int) -> Bool {
+      let credentials = Credentials.token(Bytes("t\(number)"))
+      return checks.add(
+        .application(credentials), CredentialDigest(credentials, key: Bytes("key")), for: SlotKey(index: UInt32(number), generation: 0), at: .zero)
+    }
+    let accepted = (0..<2000).count(where: add)
+    checks.removeUnneeded { $0.index >= 10 }
+    let acceptedLater = (2000..<4000).count(where: add)
+    #expect(accepted == PendingChecks.maximum && acceptedLater == 10)
   }
 
   @Test("The application is not asked about clients that have gone")

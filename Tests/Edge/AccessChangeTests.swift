@@ -128,6 +128,16 @@ struct TokenRenewalTests {
     #expect(other.hasEnded, "the stream of somebody who has stolen the old token")
   }
 
+  @Test("An event stream is also told if its connection has served another request shortly before the token expires")
+  func reusedConnection() throws {
+    let cookie = "Cookie: tidings-token=\(try fixture.token("ann", expiresIn: 50))"
+    let client = try harness.connect(sending: request("/v1/access", cookie))
+    harness.advance(by: .seconds(2))
+    client.send(request("/v1/events?topic=orders/1", eventStream, cookie))
+    harness.advance(by: .seconds(3))
+    #expect(text(client.received).ranges(of: "event: tidings.auth-expires").count == 1)
+  }
+
   @Test("An MQTT client is told before its token expires, and publishes a new one, which is not stored", arguments: tokens)
   func published(user: String, seconds: Int64, isAccepted: Bool) throws {
     let client = try RawMQTTClient(harness, "c", user: "", password: old)

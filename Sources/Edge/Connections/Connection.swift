@@ -13,12 +13,19 @@ final class Connection {
   private var memberNumber: Int32 = 0
   unowned(unsafe) let edge: EdgeReactor
   /// The protocol that the client speaks. It can change, for example to a WebSocket.
-  var client: any ClientProtocol
+  var client: any ClientProtocol {
+    didSet { isExpiryAnnounced = false }
+  }
   var output = OutputQueue()
 
   /// Who the client is, and what it may do. `AccessService.apply` counts the connection for its user.
   var access: ClientAccess {
-    didSet { oldValue.usage?.update { $0.disconnect() } }
+    didSet {
+      oldValue.usage?.update { $0.disconnect() }
+      if oldValue.digest != nil { oldValue.connections.remove(key) }
+      if access.digest != nil { access.connections.insert(key) }
+      if access.identity.expiresAt != oldValue.identity.expiresAt { isExpiryAnnounced = false }
+    }
   }
 
   /// The audience that the connection is a member of.
@@ -43,8 +50,8 @@ final class Connection {
   var budgetPool = ConnectionBudget.Pool.regular
   /// The socket accepted less than it was given. The poller reports when it is writable again.
   var isBlocked = false
-  /// Whether the access service waits for the end of the client's credentials.
-  var isExpiryWatched = false
+  /// Whether the client was told when its credentials expire.
+  var isExpiryAnnounced = false
   /// Whether the connection is written to at the end of this turn.
   var isWriteScheduled = false
   /// Whether the connection is in `readersToAdvance` because of its own progress.

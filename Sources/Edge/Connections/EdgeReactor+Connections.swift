@@ -260,7 +260,7 @@ extension EdgeReactor {
     connection.output.sharedSegments.removeAll()
     clearTimer(connection)
     host.close(connection.socket, discardsOutput: connection.discardsOutput)
-    if connection.access.usage != nil { connection.access = access.everybody }
+    if connection.access.digest != nil { connection.access = access.everybody }
     connections.remove(connection.key)
     connectionBudget.release(connection.budgetPool)
   }

@@ -23,7 +23,7 @@ extension AccessService {
         _ = update(connection.access)
       }
     }
-    enforceOnAll()
+    enforce(on: connections.keys)
     // Each event loop gets the new rules, but the node has changed only once.
     if id == EdgeReactorID(0) { record(.rulesChanged, "The node uses changed rules, passwords or keys.") }
   }
@@ -44,9 +44,9 @@ extension AccessService {
   /// The application says something new about a client that is connected.
   func replaceIdentity(of access: ClientAccess, with identity: Identity) {
     guard let control else { return }
+    if identity.expiresAt != access.identity.expiresAt { for key in access.connections { connections[key]?.isExpiryAnnounced = false } }
     access.update(identity, by: control.policy)
-    for key in connections.keys { if let connection = connections[key], connection.access === access { watchExpiry(of: connection) } }
-    enforceOnAll()
+    enforce(on: access.connections)
   }
 
   /// Ends what a connection may no longer receive. Returns whether there was anything.
@@ -56,10 +56,11 @@ extension AccessService {
     return true
   }
 
-  func enforceOnAll() {
+  /// Does the same for several connections, and records it as one event.
+  func enforce(on keys: some Sequence<SlotKey>) {
     var count = 0
     var user: String?
-    for key in connections.keys {
+    for key in keys {
       guard let connection = connections[key], !connection.isClosed else { continue }
       let name = connection.access.identity.user
       guard enforce(on: connection) else { continue }
@@ -70,27 +71,20 @@ extension AccessService {
     record(.accessRevoked, count: count, user: user, "Connections have lost topics that they may no longer receive.")
   }
 
-  func checkExpiry() {
-    renewStreams()
+  /// Runs once a second for each slot; see `Sweep`.
+  func checkExpiry(in slots: Range<Int>) {
+    guard isEnforced else { return }
     let time = host.wallTime
-    let watched = expiring
-    expiring.removeAll(keepingCapacity: true)
-    for (key, announcedEnd) in watched {
-      guard let connection = connections[key], !connection.isClosed else { continue }
-      guard let end = connection.access.identity.expiresAt else {
-        connection.isExpiryWatched = false
-        continue
-      }
+    for slot in slots.clamped(to: 0..<connections.slotCount) {
+      guard let connection = connections[slot: slot], let end = connection.access.identity.expiresAt else { continue }
       if end <= time {
-        connection.isExpiryWatched = false
         // The client's will still needs the permission that it had.
         connection.client.accessEnded(.expired, connection)
         connection.access = everybody
-        continue
+      } else if !connection.isExpiryAnnounced, end.milliseconds - time.milliseconds <= Int64(Self.warningTime.milliseconds) {
+        connection.isExpiryAnnounced = true
+        connection.client.accessExpires(at: end, connection)
       }
-      let isSoon = end.milliseconds - time.milliseconds <= Int64(Self.warningTime.milliseconds)
-      if isSoon, announcedEnd != end { connection.client.accessExpires(at: end, connection) }
-      expiring.append((key, isSoon ? end : nil))
     }
   }
 }

@@ -25,8 +25,8 @@ final class AccessService: EdgeService {
   /// By user; nil for clients that have not signed in.
   var refusedRequests: [String?: Refusals] = [:]
   var nextReportAt = Instant.zero
-  /// Connections whose credentials expire, with the end of which their clients were told.
-  var expiring: [(connection: SlotKey, announcedEnd: WallTime?)] = []
+  /// When the application is asked again. An element no longer counts if its `ClientAccess` has another time.
+  private var questionsToRepeat = PriorityQueue<RepeatedQuestion>()
   /// Event streams that were told that their token expires, by their number, and the new token if it has not been checked yet.
   private var renewals: [UInt64: (connection: SlotKey, token: Bytes?)] = [:]
   /// MQTT clients that publish more than they may. Their input waits.
@@ -59,6 +59,7 @@ final class AccessService: EdgeService {
   func signIn(_ connection: Connection, with credentials: Credentials) -> SignInResult? {
     guard let control else { return .accepted(everybody) }
     let digest = CredentialDigest(credentials, key: digestKey)
+    if let outdatedAt = known[digest]?.renewal?.at, outdatedAt <= now, isUnused(digest) { known[digest] = nil }
     if let access = known[digest], !access.isExpired(at: host.wallTime) { return .accepted(access) }
     switch control.examine(credentials, at: host.wallTime) {
     case .identity(let identity): return .accepted(remember(makeAccess(identity, digest, by: control.policy), as: digest))
@@ -80,12 +81,13 @@ final class AccessService: EdgeService {
   func isCurrent(_ access: ClientAccess) -> Bool { access.digest.map { known[$0] === access } == true && !access.isExpired(at: host.wallTime) }
 
   private func startChecks() {
-    while let (check, number) = pendingChecks.next(
-      numbered: { edge.requestNumbers.next() }, isConnected: { connections[$0].map { !$0.isClosed } ?? false })
-    {
+    askAgain()
+    while let (check, number) = pendingChecks.next(numbered: { edge.requestNumbers.next() }, isConnected: isConnected) {
       nodeServices.check(check, number: number, for: edge.id)
     }
   }
+
+  private func isConnected(_ key: SlotKey) -> Bool { connections[key]?.isClosed == false }
 
   private func refuseLater(_ clients: [SlotKey], _ reason: String, since start: Instant, user: String?) {
     for _ in clients { signInRefused(reason, user: user) }
@@ -123,17 +125,17 @@ final class AccessService: EdgeService {
         // The credentials belong to somebody else now.
         known[entry.digest] = nil
         old.end()
-        enforceOnAll()
+        enforce(on: old.connections)
       }
       let access = known[entry.digest] ?? remember(makeAccess(identity, entry.digest, by: control.policy, password: password), as: entry.digest)
       if let validFor, case .application(let credentials) = entry.check {
         if access.identity != identity { replaceIdentity(of: access, with: identity) }
-        access.renewal = (credentials, now + validFor)
+        scheduleQuestion(about: credentials, entry.digest, after: validFor)
       }
       for connection in waiting(entry) { connection.client.signedIn(.accepted(access), connection) }
     case .refused(let reason): refuse(entry, reason)
     case .unavailable(let reason):
-      if let access = known[entry.digest], let renewal = access.renewal { access.renewal = (renewal.credentials, now + Self.retryDelay) }
+      if let renewal = known[entry.digest]?.renewal { scheduleQuestion(about: renewal.credentials, entry.digest, after: Self.retryDelay) }
       for connection in waiting(entry) { connection.client.signedIn(.unavailable(reason), connection) }
     }
   }
@@ -144,7 +146,7 @@ final class AccessService: EdgeService {
     refuseLater(entry.connections, reason, since: entry.startedAt, user: user)
     guard let access = known.removeValue(forKey: entry.digest) else { return }
     access.end()
-    enforceOnAll()
+    enforce(on: access.connections)
   }
 
   private func waiting(_ entry: PendingChecks.Entry) -> [Connection] { entry.connections.compactMap { connections[$0] }.filter { !$0.isClosed } }
@@ -160,7 +162,6 @@ final class AccessService: EdgeService {
       }
     }
     connection.access = access
-    watchExpiry(of: connection)
     return nil
   }
 
@@ -205,12 +206,6 @@ final class AccessService: EdgeService {
     }
   }
 
-  func watchExpiry(of connection: Connection) {
-    guard connection.access.identity.expiresAt != nil, !connection.isExpiryWatched else { return }
-    connection.isExpiryWatched = true
-    expiring.append((connection.key, nil))
-  }
-
   // MARK: Later
 
   /// Runs once a second.
@@ -221,27 +216,35 @@ final class AccessService: EdgeService {
       guard let connection = connections[refusal.connection], !connection.isClosed else { continue }
       connection.client.signedIn(.refused(refusal.reason), connection)
     }
-    askAgain()
+    pendingChecks.removeUnneeded(isConnected: isConnected)
+    startChecks()
     resumeThrottled()
     reportRefusals()
-    checkExpiry()
+    renewStreams()
   }
 
-  /// Asks the application again about clients that are still connected, and forgets the others.
+  private func scheduleQuestion(about credentials: Credentials, _ digest: CredentialDigest, after span: TimeSpan) {
+    known[digest]?.renewal = (credentials, now + span)
+    questionsToRepeat.add(RepeatedQuestion(at: now + span, digest: digest))
+    // Elements that no longer count could otherwise remain for a day.
+    guard questionsToRepeat.count > 3 * known.count else { return }
+    questionsToRepeat = PriorityQueue()
+    for (digest, access) in known { if let at = access.renewal?.at { questionsToRepeat.add(RepeatedQuestion(at: at, digest: digest)) } }
+  }
+
+  /// Asks the application again about clients that are still connected, and forgets the others. The oldest answers come first.
   private func askAgain() {
-    guard control?.asksApplication == true else { return }
-    // Keep only the keys: a reference to the value would count as a use.
-    let outdated = known.compactMap { digest, access in access.renewal.map { $0.at <= now } ?? false ? digest : nil }
-    for digest in outdated {
-      if let renewal = known[digest]?.renewal, !isUnused(digest) {
-        // Until the answer arrives, the earlier one counts.
-        known[digest]?.renewal = (renewal.credentials, now + Self.retryDelay)
-        _ = pendingChecks.add(.application(renewal.credentials), digest, for: nil, at: now)
+    while pendingChecks.acceptsRenewal, let due = questionsToRepeat.first, due.at <= now {
+      questionsToRepeat.removeFirst()
+      guard let renewal = known[due.digest]?.renewal, renewal.at == due.at else { continue }
+      if isUnused(due.digest) {
+        known[due.digest] = nil
       } else {
-        known[digest] = nil
+        // Until the answer arrives, the earlier one counts.
+        scheduleQuestion(about: renewal.credentials, due.digest, after: Self.retryDelay)
+        pendingChecks.addRenewal(of: renewal.credentials, due.digest, at: now)
       }
     }
-    startChecks()
   }
 
   private func isUnused(_ digest: CredentialDigest) -> Bool {
@@ -254,4 +257,11 @@ final class AccessService: EdgeService {
     throttled.removeAll()
     for key in clients { if let connection = connections[key], !connection.isClosed { connection.client.mayPublishAgain(connection) } }
   }
+}
+
+private struct RepeatedQuestion: Comparable {
+  let at: Instant
+  let digest: CredentialDigest
+
+  static func < (a: Self, b: Self) -> Bool { a.at < b.at }
 }

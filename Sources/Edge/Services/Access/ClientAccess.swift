@@ -18,6 +18,8 @@ final class ClientAccess {
   let password: PasswordCheck?
   /// Identifies the credentials; nil for clients without any.
   var digest: CredentialDigest?
+  /// The connections that use these credentials.
+  var connections: Set<SlotKey> = []
   /// Only for answers of the operator's application: it is asked again with these credentials at this time.
   var renewal: (credentials: Credentials, at: Instant)?
 

@@ -3,102 +3,120 @@ internal import Core
 
 /// Credentials that are being checked outside the event loop. However many clients send the same ones, they are checked once.
 struct PendingChecks {
+  /// Each kind has its own limits, so that none delays the others.
+  enum Kind: Int, CaseIterable {
+    case password
+    /// The application is asked about a new client.
+    case question
+    /// The application is asked again about clients that are connected.
+    case renewal
+
+    /// Passwords need a processor, so one after the other is checked. The application can answer many questions at the same time.
+    var maximumRunning: Int {
+      switch self {
+      case .password: 1
+      case .question: 48
+      case .renewal: 16
+      }
+    }
+  }
+
   struct Entry {
     let digest: CredentialDigest
     let check: CredentialCheck
+    let kind: Kind
     let startedAt: Instant
     /// The clients that wait for the result. Nobody waits if an earlier result is checked again.
     var connections: [SlotKey] = []
-    let isRenewal: Bool
-    /// Identifies the running check; nil before it starts.
-    var number: UInt32?
   }
 
-  /// Of passwords, and of questions to the application.
+  /// The checks of one kind.
+  private struct Line {
+    var waiting = Queue<CredentialDigest>()
+    var runningCount = 0
+
+    var count: Int { waiting.count + runningCount }
+  }
+
+  /// Of passwords, and of questions about new clients.
   static let maximum = 1000
   /// Different passwords of one user that can wait. Somebody who guesses the password of one user must not delay the others.
   static let maximumPerUser = 4
-  /// Passwords need a processor, so one after the other is checked. The application can answer many questions at the same time.
-  private static let maximumPasswords = 1
-  private static let maximumQuestions = 64
-  /// How many of these can be about clients that are connected already. New ones must get an answer, too, while the application is slow.
-  private static let maximumRenewals = 16
 
   private var entries: [CredentialDigest: Entry] = [:]
-  private var waiting: [CredentialDigest] = []
-  private var digests: [UInt32: CredentialDigest] = [:]
-  private var runningPasswords = 0
-  private var runningRenewals = 0
-  /// How many entries are questions to the application.
-  private var questions = 0
+  private var lines = Kind.allCases.map { _ in Line() }
+  /// By the number of the check.
+  private var running: [UInt32: CredentialDigest] = [:]
+  private var countsByUser: [String: Int] = [:]
 
   /// Adds a client that waits. Returns false if too much is waiting already.
-  mutating func add(_ check: CredentialCheck, _ digest: CredentialDigest, for client: SlotKey?, at now: Instant) -> Bool {
+  mutating func add(_ check: CredentialCheck, _ digest: CredentialDigest, for client: SlotKey, at now: Instant) -> Bool {
     if entries[digest] != nil {
-      if let client { entries[digest]?.connections.append(client) }
+      entries[digest]?.connections.append(client)
       return true
     }
-    if client != nil {
-      let user = check.user
-      let ofUser = user == nil ? 0 : entries.values.count { $0.check.user == user }
-      // Unknown tokens must not keep out the users whose passwords this node knows.
-      guard (check.isQuestion ? questions : entries.count - questions) < Self.maximum, ofUser < Self.maximumPerUser else { return false }
-    }
-    entries[digest] = Entry(digest: digest, check: check, startedAt: now, connections: client.map { [$0] } ?? [], isRenewal: client == nil)
-    if check.isQuestion { questions += 1 }
-    // Clients that are connected come first: the application may take their access back.
-    if client == nil { waiting.insert(digest, at: 0) } else { waiting.append(digest) }
+    let kind: Kind = if case .password = check { .password } else { .question }
+    guard lines[kind.rawValue].count < Self.maximum, check.user.flatMap({ countsByUser[$0] }) ?? 0 < Self.maximumPerUser else { return false }
+    if let user = check.user { countsByUser[user, default: 0] += 1 }
+    insert(Entry(digest: digest, check: check, kind: kind, startedAt: now, connections: [client]))
     return true
   }
 
-  /// Removes the next check that can start, unless nobody waits for it any more.
+  /// Whether another renewal could start immediately. The others remain due until then.
+  var acceptsRenewal: Bool { lines[Kind.renewal.rawValue].count < Kind.renewal.maximumRunning }
+
+  mutating func addRenewal(of credentials: Credentials, _ digest: CredentialDigest, at now: Instant) {
+    if entries[digest] == nil { insert(Entry(digest: digest, check: .application(credentials), kind: .renewal, startedAt: now)) }
+  }
+
+  private mutating func insert(_ entry: Entry) {
+    entries[entry.digest] = entry
+    lines[entry.kind.rawValue].waiting.append(entry.digest)
+  }
+
+  /// Returns the next check that can start, and skips those for which nobody waits any more.
   mutating func next(numbered number: () -> UInt32, isConnected: (SlotKey) -> Bool) -> (CredentialCheck, UInt32)? {
-    var index = 0
-    while index < waiting.count {
-      guard let entry = entries[waiting[index]], entry.connections.isEmpty || entry.connections.contains(where: isConnected) else {
-        remove(waiting.remove(at: index))
-        continue
+    for kind in Kind.allCases {
+      while lines[kind.rawValue].runningCount < kind.maximumRunning, !lines[kind.rawValue].waiting.isEmpty {
+        guard let entry = keepIfNeeded(lines[kind.rawValue].waiting.removeFirst(), isConnected) else { continue }
+        let number = number()
+        running[number] = entry.digest
+        lines[kind.rawValue].runningCount += 1
+        return (entry.check, number)
       }
-      guard canStart(entry) else {
-        index += 1
-        continue
-      }
-      waiting.remove(at: index)
-      let number = number()
-      entries[entry.digest]?.number = number
-      digests[number] = entry.digest
-      if case .password = entry.check { runningPasswords += 1 }
-      if entry.isRenewal { runningRenewals += 1 }
-      return (entry.check, number)
     }
     return nil
   }
 
-  private func canStart(_ entry: Entry) -> Bool {
-    switch entry.check {
-    case .application where entry.isRenewal: runningRenewals < Self.maximumRenewals
-    case .password: runningPasswords < Self.maximumPasswords
-    case .application: digests.count - runningPasswords - runningRenewals < Self.maximumQuestions - Self.maximumRenewals
+  /// Frees the places of clients that have gone while they waited.
+  mutating func removeUnneeded(isConnected: (SlotKey) -> Bool) {
+    for index in lines.indices {
+      var waiting = exchange(&lines[index].waiting, with: Queue())
+      waiting.keep { keepIfNeeded($0, isConnected) != nil }
+      lines[index].waiting = waiting
     }
   }
 
+  private mutating func keepIfNeeded(_ digest: CredentialDigest, _ isConnected: (SlotKey) -> Bool) -> Entry? {
+    if let entry = entries[digest], entry.kind == .renewal || entry.connections.contains(where: isConnected) { return entry }
+    remove(digest)
+    return nil
+  }
+
   mutating func finish(_ number: UInt32) -> Entry? {
-    guard let digest = digests.removeValue(forKey: number), let entry = remove(digest) else { return nil }
-    if case .password = entry.check { runningPasswords -= 1 }
-    if entry.isRenewal { runningRenewals -= 1 }
+    guard let digest = running.removeValue(forKey: number), let entry = remove(digest) else { return nil }
+    lines[entry.kind.rawValue].runningCount -= 1
     return entry
   }
 
   @discardableResult private mutating func remove(_ digest: CredentialDigest) -> Entry? {
     guard let entry = entries.removeValue(forKey: digest) else { return nil }
-    if entry.check.isQuestion { questions -= 1 }
+    if entry.kind != .renewal, let user = entry.check.user, let count = countsByUser[user] { countsByUser[user] = count > 1 ? count - 1 : nil }
     return entry
   }
 }
 
 extension CredentialCheck {
-  fileprivate var isQuestion: Bool { if case .application = self { true } else { false } }
-
   /// nil for a token, whose user is not known yet.
   fileprivate var user: String? {
     switch self {
