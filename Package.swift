@@ -157,7 +157,7 @@ let testTargets: [Target] =
     tests("Raft", ["Raft"], exclude: ["Scenarios"]),
     tests("Shard", ["Shard", "Feeds"]),
     tests("Presence", ["Presence", "Feeds"]),
-    tests("Replica", ["Replica", "Journal", "Shard", "Feeds"]),
+    tests("Replica", ["Replica", "Journal", "Shard", "Feeds", "Placement"]),
     tests("Wire", ["Wire", "Feeds", "Raft", "Replica", "Placement"]),
     tests("Simulation", ["Simulation"]),
     tests("Reactor", ["Reactor", "Clocks"]),

@@ -42,7 +42,8 @@ extension ReplicaStatus {
     }.map(\.node)
   }
 
-  private func hasCaughtUp(_ match: Offset) -> Bool { match.value + ReplicaStatus.caughtUpWithin >= committed.value }
+  /// A member that has confirmed nothing to this leader may be gone, however short the log is.
+  private func hasCaughtUp(_ match: Offset) -> Bool { match > .zero && match.value + ReplicaStatus.caughtUpWithin >= committed.value }
 
   public var reportedCondition: ReplicaView.Condition {
     switch condition {

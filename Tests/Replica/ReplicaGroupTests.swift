@@ -1,6 +1,7 @@
 import Core
 import Feeds
 import Journal
+import Placement
 import Raft
 import Testing
 
@@ -61,6 +62,17 @@ import Testing
     let seen = try group.contents(of: try group.elect())
     #expect(seen.count == kept.count, "seed \(seed)")
     for entry in seen { #expect(kept[entry.payload] == Offset(entry.offset), "seed \(seed)") }
+  }
+
+  @Test("A new leader reports at once that its predecessor is missing, even if the log is short")
+  func missingPredecessor() throws {
+    let group = try ReplicaGroupHarness(3)
+    let old = try group.elect()
+    group.stop(old)
+    let new = try group.elect()
+    #expect(new.replica?.status.situation(on: new.node)?.missingVoters == [old.node])
+    try group.start(old)
+    #expect(group.run { new.replica?.status.lacksReplica(of: 3, on: new.node) == false })
   }
 
   @Test("Without a majority nothing is acknowledged, and the messages of the majority replace what was appended")
