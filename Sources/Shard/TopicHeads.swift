@@ -2,7 +2,7 @@ public import Core
 
 /// What a shard stores for each topic: the newest offset and its time, the number and size of its messages, the current value, and whether it is closed.
 ///
-/// Each topic uses about 80 bytes and its name.
+/// Each topic uses about 90 bytes and its name.
 public struct TopicHeads {
   public struct Head {
     public internal(set) var newest: Offset
@@ -39,6 +39,8 @@ public struct TopicHeads {
   }
 
   private var table = ByteKeyTable<Head>()
+  /// In the order of `table`.
+  private var signatures: [TopicSignature] = []
   /// Complete records. An empty one marks a free index.
   private var retained: [Bytes] = []
   private var freeRetained: [UInt32] = []
@@ -83,7 +85,7 @@ public struct TopicHeads {
   public func areClosed(_ filters: [Filter]) -> Bool { closedCount > 0 && filters.allSatisfy { isClosed($0) } }
 
   mutating func apply(_ record: RecordView) {
-    let index = table.insert(record.topic, default: Head(newest: .zero, time: record.time, count: 0, bytes: 0)).index
+    let index = insert(record.topic, Head(newest: .zero, time: record.time, count: 0, bytes: 0)).index
     table[at: index].add(record)
     let flags = record.flags
     if flags.isDisjoint(with: [.retain, .clear, .close]) { return }
@@ -96,17 +98,32 @@ public struct TopicHeads {
     }
   }
 
+  @inline(__always) private mutating func insert(_ topic: UnsafeRawBufferPointer, _ head: @autoclosure () -> Head) -> (index: Int, inserted: Bool) {
+    let result = table.insert(topic, default: head())
+    if result.inserted { signatures.append(TopicSignature(topic)) }
+    return result
+  }
+
+  /// The last topic moves to the index of the removed one.
+  private mutating func remove(_ topic: UnsafeRawBufferPointer, at index: Int) {
+    if table[at: index].isClosed { closedCount -= 1 }
+    table.remove(topic)
+    signatures.swapAt(index, signatures.count - 1)
+    signatures.removeLast()
+    // Frees the memory when only a few of many topics remain.
+    if signatures.count * 8 + 1024 < signatures.capacity { signatures = signatures.map { $0 } }
+  }
+
   /// Removes a topic whose messages were deleted.
   mutating func delete(_ topic: UnsafeRawBufferPointer) {
     guard let index = table.index(of: topic) else { return }
     dropRetained(at: index)
-    if table[at: index].isClosed { closedCount -= 1 }
-    table.remove(topic)
+    remove(topic, at: index)
   }
 
   /// Restores a topic from a snapshot. Returns false if the topic exists already.
   mutating func restore(_ topic: UnsafeRawBufferPointer, _ head: Head, retained: Bytes?) -> Bool {
-    let (index, inserted) = table.insert(topic, default: head)
+    let (index, inserted) = insert(topic, head)
     if let retained { setRetained(retained, at: index) }
     return inserted
   }
@@ -157,10 +174,9 @@ public struct TopicHeads {
         continue
       }
       newest = max(newest, head.newest)
-      if head.isClosed { closedCount -= 1 }
       // Removal moves the last entry to this index, so the index is examined again.
       let name = table.withKey(at: index) { Bytes(copying: $0) }
-      _ = name.withUnsafeBytes { table.remove($0) }
+      name.withUnsafeBytes { remove($0, at: index) }
     }
     return index < table.count ? index : 0
   }
@@ -174,6 +190,8 @@ extension Filter {
 extension TopicHeads {
   /// With more topics than this, a search that would have to examine all of them gives up.
   static let maximumExamined = 1 << 16
+  /// Matching one current value takes about as long as comparing this many signatures.
+  private static let signaturesPerMatch = 64
 
   /// Whether the filters match every topic. Also false if there are too many topics to examine.
   func areAllMatched(by filters: [Filter]) -> Bool {
@@ -182,64 +200,51 @@ extension TopicHeads {
     return (0..<table.count).allSatisfy { index in table.withKey(at: index) { topic in filters.contains { $0.matches(topic) } } }
   }
 
-  /// The indices of all topics that match any of `filters`, without duplicates. Needs one lookup per exact filter, and one scan of all
-  /// topics if there are wildcards.
-  public func indices(matching filters: [Filter]) -> [Int] {
+  /// The indices of the topics that match any of `filters` and are wanted, in ascending order. Nil if there are more than `most`.
+  private func indices(matching filters: [Filter], atMost most: Int = .max, where isWanted: (Head) -> Bool) -> [Int]? {
     var found: [Int] = []
-    var wild: [Filter] = []
     for filter in filters {
+      let before = found.count
       if filter.hasWildcard {
-        wild.append(filter)
-      } else if let index = filter.bytes.withUnsafeBytes({ table.index(of: $0) }) {
+        let pattern = filter.bytes.withUnsafeBytes(TopicSignature.Pattern.init)
+        var start = 0
+        while found.count - before <= most, let index = nextCandidate(for: pattern, from: start) {
+          start = index + 1
+          if isWanted(table[at: index]), table.withKey(at: index, filter.matches) { found.append(index) }
+        }
+      } else if let index = filter.bytes.withUnsafeBytes({ table.index(of: $0) }), isWanted(table[at: index]) {
         found.append(index)
       }
+      // Filters can overlap. Their common topics must not fill the memory.
+      if found.count > 2 * table.count { found = Set(found).sorted() }
     }
-    if !wild.isEmpty {
-      for index in 0..<table.count where table.withKey(at: index, { topic in wild.contains { $0.matches(topic) } }) {
-        found.append(index)
-      }
-    }
-    guard filters.count > 1 else { return found }
-    found.sort()
-    return found.enumerated().compactMap { at, index in at > 0 && found[at - 1] == index ? nil : index }
+    if filters.count > 1 { found = Set(found).sorted() }
+    return found.count <= most ? found : nil
   }
+
+  private func nextCandidate(for pattern: TopicSignature.Pattern, from start: Int) -> Int? {
+    signatures.withUnsafeBufferPointer { $0[start...].firstIndex(where: pattern.mayMatch) }
+  }
+
+  /// The indices of all topics that match any of `filters`, without duplicates. Needs one lookup per exact filter, and one scan of all
+  /// signatures per filter with wildcards.
+  public func indices(matching filters: [Filter]) -> [Int] { indices(matching: filters) { _ in true } ?? [] }
 
   /// The newest offset of every topic that matches `filters` and has messages after `offset`. Nil if there are more than `most` such
   /// topics, or too many topics to examine.
   public func newest(matching filters: [Filter], after offset: Offset, atMost most: Int) -> [Offset]? {
-    var found: [Offset] = []
-    if filters.contains(where: \.hasWildcard) {
-      guard table.count <= Self.maximumExamined else { return nil }
-      for index in 0..<table.count {
-        let newest = table[at: index].newest
-        guard newest > offset, table.withKey(at: index, { topic in filters.contains { $0.matches(topic) } }) else { continue }
-        if found.count == most { return nil }
-        found.append(newest)
-      }
-    } else {
-      for index in indices(matching: filters) where table[at: index].newest > offset {
-        if found.count == most { return nil }
-        found.append(table[at: index].newest)
-      }
-    }
-    return found
+    guard table.count <= Self.maximumExamined || !filters.contains(where: \.hasWildcard) else { return nil }
+    return indices(matching: filters, atMost: most) { $0.newest > offset }?.map { table[at: $0].newest }
   }
 
   /// The current values that match any of `filters` and have not expired at `now`, in order of offset.
   public func currentValues(matching filters: [Filter], at now: WallTime) -> [Bytes] {
-    var found: [Bytes] = []
-    if filters.contains(where: \.hasWildcard) {
-      for record in retained where !record.isEmpty {
-        let isMatch = record.withUnsafeBytes { bytes in
-          let topic = RecordView(trusting: bytes.baseAddress.unsafelyUnwrapped).topic
-          return filters.contains { $0.matches(topic) }
-        }
-        if isMatch { found.append(record) }
+    var found: [Bytes]
+    if retained.count * Self.signaturesPerMatch < table.count, filters.contains(where: \.hasWildcard) {
+      found = retained.filter { record in !record.isEmpty && withExtendedLifetime(record) { filters.contains { $0.matches(record.recordView.topic) } }
       }
     } else {
-      for index in indices(matching: filters) {
-        if let record = retainedValue(at: index) { found.append(record) }
-      }
+      found = indices(matching: filters) { $0.retained != 0 }?.compactMap(retainedValue(at:)) ?? []
     }
     found.removeAll { $0.recordView.isExpired(at: now) }
     found.sort { $0.recordView.offset < $1.recordView.offset }

@@ -165,4 +165,32 @@ import Testing
     #expect(try found(["t/+"], after: 47, atMost: 2) == nil)
     #expect(try found(["t/1", "t/2"], after: 0, atMost: 1) == nil)
   }
+
+  @Test("Filters with wildcards find the same as a check of every topic, also after removals and a snapshot", arguments: [3, 500])
+  func wildcards(topicsPerValue: Int) throws {
+    var random = SeededGenerator(seed: UInt64(topicsPerValue))
+    func name(_ words: [String]) -> String { "t/" + (0...random.below(8)).map { _ in words[random.below(words.count)] }.joined(separator: "/") }
+    var log = LogWriter()
+    var state = ShardState()
+    for round in 0..<4 {
+      let first = log.nextOffset
+      for number in 0..<400 { try state.apply(log.record(name(["a", "b", ""]), flags: number % topicsPerValue == 0 ? .retain : [])) }
+      try state.apply(log.command([.forgetTopics(before: first)]))
+      if round == 2 { state = try ShardState(snapshot: state.snapshot()) }
+      let topics = state.topics
+      for _ in 0..<30 {
+        let filters = try (0...random.below(2)).map { _ in try Filter(name(["a", "b", "", "+", "+"]) + ["", "/#"][random.below(2)]) }
+        let expected = (0..<topics.count).filter { index in topics.withTopic(at: index) { topic in filters.contains { $0.matches(topic) } } }
+        #expect(topics.indices(matching: filters) == expected, "\(filters)")
+        #expect(Set(topics.currentValues(matching: filters, at: log.time)) == Set(expected.compactMap(topics.retainedValue(at:))), "\(filters)")
+      }
+    }
+  }
+
+  @Test("The filter of one device needs to examine hardly any topics of other devices")
+  func signatures() {
+    let pattern = Bytes("site/+/device-7/#").withUnsafeBytes(TopicSignature.Pattern.init)
+    let candidates = (0..<10_000).filter { pattern.mayMatch(Bytes("site/1/device-\($0)/settings").withUnsafeBytes(TopicSignature.init)) }
+    #expect(candidates.contains(7) && candidates.count < 30)
+  }
 }

@@ -1,0 +1,35 @@
+internal import Core
+
+/// Ten bits of the hash of each of a topic's first six levels.
+///
+/// A search with wildcards compares these numbers, which are next to each other in memory, and examines only the few topics that can match.
+struct TopicSignature {
+  private static var bitsPerLevel: Int { 10 }
+  private static var levelCount: Int { 6 }
+
+  private let bits: UInt64
+
+  init(_ topic: UnsafeRawBufferPointer) { bits = Pattern(topic).bits }
+
+  /// What the signatures of all topics that match a filter have in common.
+  struct Pattern {
+    fileprivate var bits: UInt64 = 0
+    /// Selects the levels that are not wildcards.
+    private var mask: UInt64 = 0
+
+    init(_ filter: UnsafeRawBufferPointer) {
+      var start = 0
+      for number in 0..<TopicSignature.levelCount where start <= filter.count {
+        let end = filter[start...].firstIndex(of: UInt8(ascii: "/")) ?? filter.count
+        let level = UnsafeRawBufferPointer(rebasing: filter[start..<end])
+        start = end + 1
+        if level.first == UInt8(ascii: "+") || level.first == UInt8(ascii: "#") { continue }
+        let field: UInt64 = (1 << TopicSignature.bitsPerLevel - 1) << (number * TopicSignature.bitsPerLevel)
+        mask |= field
+        bits |= StableHash.of(level) & field
+      }
+    }
+
+    func mayMatch(_ signature: TopicSignature) -> Bool { signature.bits & mask == bits }
+  }
+}
