@@ -22,6 +22,14 @@ public struct CompactList<Element>: RandomAccessCollection, MutableCollection, R
     set { replaceSubrange(index..<index + 1, with: CollectionOfOne(newValue)) }
   }
 
+  /// Unlike the subscript, this copies no element of a long list.
+  @inlinable @inline(__always) public func withElements<Result>(_ body: (UnsafeBufferPointer<Element>) -> Result) -> Result {
+    switch storage {
+    case .one(let element): withUnsafePointer(to: element) { body(UnsafeBufferPointer(start: $0, count: 1)) }
+    case .array(let elements): elements.withUnsafeBufferPointer(body)
+    }
+  }
+
   @inlinable public mutating func replaceSubrange(_ range: Range<Int>, with new: some Collection<Element>) {
     var elements =
       switch storage {

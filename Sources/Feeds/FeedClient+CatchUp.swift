@@ -107,8 +107,7 @@ extension FeedClient {
     for (filter, liveFrom) in done.pendingFilters where filterStates[filter] != nil && filterStates[filter]!.liveFrom == nil {
       // The reads included only the filters that were live before. A new filter is live from here.
       let start = filterStates[filter]!.resumesFrom ?? max(liveFrom, upTo)
-      filterStates[filter]!.becomeLive(from: start)
-      liveFilterCount += 1
+      makeLive(filter, from: start)
     }
     return done.heldPushes.compactMap { push in
       guard push.upTo > upTo else { return nil }

@@ -38,7 +38,9 @@ public struct FeedClient {
   public internal(set) var cache: RecentCache
 
   var filterStates: [Filter: FilterState] = [:]
-  var liveFilterCount = 0
+  private(set) var liveFilterCount = 0
+  /// No filter is live from a higher offset.
+  private var highestLiveFrom = Offset.zero
   private var additions: [Filter] = []
   /// Released filters that the shard has not been told to remove. They remain live until then.
   private var removals: [(filter: Filter, liveFrom: Offset?)] = []
@@ -64,6 +66,7 @@ public struct FeedClient {
   public var hasChange: Bool { !additions.isEmpty || !removals.isEmpty }
 
   public var heldFilters: Int { filterStates.count }
+  public var areAllFiltersLive: Bool { liveFilterCount == filterStates.count }
 
   /// Adds a subscriber to `filter`. The shard is only told of the first one.
   public mutating func hold(_ filter: Filter) {
@@ -151,11 +154,16 @@ public struct FeedClient {
     for filter in filters where filterStates[filter] != nil && filterStates[filter]!.liveFrom == nil {
       // A filter that was released and held again in the meantime waits for the reply to its own, later change.
       if additions.contains(filter) || pendingChanges.contains(where: { $0.filters.contains(filter) }) { continue }
-      filterStates[filter]!.becomeLive(from: reply.liveFrom)
-      liveFilterCount += 1
+      makeLive(filter, from: reply.liveFrom)
     }
     if upTo < reply.liveFrom { upTo = reply.liveFrom }
     return true
+  }
+
+  mutating func makeLive(_ filter: Filter, from start: Offset) {
+    filterStates[filter]!.becomeLive(from: start)
+    liveFilterCount += 1
+    highestLiveFrom = max(highestLiveFrom, start)
   }
 
   /// A record has closed this topic.
@@ -206,6 +214,12 @@ public struct FeedClient {
       if lowest < live { lowest = live }
     }
     return lowest
+  }
+
+  /// Whether the cache contains everything after `offset` that matches these filters, which must be held. Usually, none has to be looked up.
+  public func covers(_ filters: [Filter], after offset: Offset) -> Bool {
+    if areAllFiltersLive, offset >= highestLiveFrom { return offset >= cache.floor }
+    return coverage(of: filters).map { offset >= $0 } ?? false
   }
 
   /// Starts the feed again after its broker or the link was lost. All held filters are requested again.

@@ -258,10 +258,10 @@ open class LogReader {
       guard isFeedLive else { return current.isAtEnd ? .waiting : .read(.after(current.offset)) }
       let feeds = client.feeds
       let end = feeds[aligned.shard].upTo
-      if let coverage = feeds[aligned.shard].coverage(of: filters(of: aligned)), current.offset >= coverage, current.offset <= end {
+      if current.offset <= end, feeds[aligned.shard].covers(filters(of: aligned), after: current.offset) {
         let faults = client.readingLimits.faults
         if feeds[aligned.shard].cache.hasPushes(after: current.offset), !faults.contains(.joinedLate) { return .deliverPushes }
-        if faults.contains(.joinedEarly), !hasJoinedEarly, current.offset.value > coverage.value {
+        if faults.contains(.joinedEarly), !hasJoinedEarly, feeds[aligned.shard].coverage(of: filters(of: aligned)) != current.offset {
           hasJoinedEarly = true
           move(aligned, to: Offset(current.offset.value - 1))
           return .deliverPushes

@@ -79,6 +79,8 @@ public final class SharedGroup<Member: Hashable & Sendable> {
   /// All members. They take turns.
   public var members: [Member] = []
   public var nextMember = 0
+  /// The members whose subscription is confirmed when the group is live.
+  public var waitingMembers: Set<Member> = []
   /// Messages that are assigned to this edge and not to a member.
   public var queue: [Message] = []
   /// Notices of expired messages, for the next member.
@@ -112,6 +114,7 @@ public final class SharedGroup<Member: Hashable & Sendable> {
 
   public func leave(_ member: Member, isPermanent: Bool) {
     members.removeAll { $0 == member }
+    waitingMembers.remove(member)
     guard members.isEmpty else { return }
     hasLeftPermanently = isPermanent
     releaseQueue()

@@ -18,7 +18,7 @@ struct CompactListTests {
       } else {
         #expect(list.remove(at: index) == model.remove(at: index))
       }
-      #expect(Array(list) == model)
+      #expect(Array(list) == model && list.withElements { Array($0) } == model)
       #expect(Array(before.list) == before.model)
     }
   }

@@ -70,4 +70,13 @@ struct SweepTests {
     harness.settle()
     #expect(harness.edge.report().clients.connections.reduce(0, +) == 0)
   }
+
+  @Test("A client that subscribes to many topics one by one leaves no large audiences behind")
+  func manySubscriptions() throws {
+    let harness = try EdgeHarness()
+    let client = try RawMQTTClient(harness, "gateway")
+    for number in 0..<ReadingService.maximumLingeringFilters + 20 { _ = client.subscribe([("sensor/\(number)", 0)]) }
+    harness.advance(by: .seconds(10))
+    #expect(harness.edge.report().audiences == ReadingService.maximumLingeringFilters + 1)
+  }
 }

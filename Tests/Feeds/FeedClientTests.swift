@@ -247,7 +247,12 @@ struct FeedClientTests {
 
   private func check(_ client: FeedClient, _ model: Shard, _ filters: [Filter], _ holders: [Int], _ seed: UInt64) throws {
     for (filter, count) in zip(filters, holders) {
-      guard count > 0, let coverage = client.coverage(of: [filter]) else { continue }
+      guard count > 0 else { continue }
+      guard let coverage = client.coverage(of: [filter]) else {
+        #expect(!client.covers([filter], after: client.upTo) && !client.areAllFiltersLive)
+        continue
+      }
+      #expect(client.covers([filter], after: coverage) && (coverage == .zero || !client.covers([filter], after: Offset(coverage.value - 1))))
       #expect(coverage <= client.upTo)
       var found: [UInt64] = []
       client.cache.forEach(after: coverage) { record in

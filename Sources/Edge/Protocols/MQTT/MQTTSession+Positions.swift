@@ -46,6 +46,6 @@ extension Reader {
 
 extension MQTTSession {
   func wantsPosition(of record: RecordView) -> Bool {
-    subscriptions.contains { $0.wantsPositions && $0.filter.matches(record.topic) }
+    subscriptions.withElements { $0.contains { $0.wantsPositions && $0.filter.matches(record.topic) } }
   }
 }

@@ -86,6 +86,7 @@ extension MQTTSession {
     let name = nextSubscribeName()
     var waiting = MQTTSession.PendingSubscribe(name: name, ticket: request.ticket, codes: codes)
     waiting.groups = groups.filter { !$0.isLive }
+    for group in waiting.groups { group.waitingMembers.insert(connection.key) }
     waiting.filters = request.subscriptions.map(\.filter)
     pending.subscribes.append(waiting)
     if withValues.isEmpty, fromNow.isEmpty { return sendReadySubacks(connection.reader?.cursors ?? self.cursors, connection) }

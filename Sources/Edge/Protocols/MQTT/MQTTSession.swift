@@ -180,13 +180,15 @@ final class MQTTSession {
     let topic = record.topic
     let isOwn = record.publisher == publisher
     var found: MQTTDelivery?
-    for subscription in subscriptions where subscription.filter.matches(topic) {
-      if isOwn, subscription.noLocal { continue }
-      var delivery = found ?? MQTTDelivery(.atMostOnce)
-      delivery.qos = max(delivery.qos, subscription.qos)
-      if subscription.retainAsPublished, record.flags.contains(.retain) || record.flags.contains(.clear) { delivery.isRetained = true }
-      if let identifier = subscription.identifier { delivery.subscriptionIdentifiers.append(identifier) }
-      found = delivery
+    subscriptions.withElements { subscriptions in
+      for subscription in subscriptions where subscription.filter.matches(topic) {
+        if isOwn, subscription.noLocal { continue }
+        var delivery = found ?? MQTTDelivery(.atMostOnce)
+        delivery.qos = max(delivery.qos, subscription.qos)
+        if subscription.retainAsPublished, record.flags.contains(.retain) || record.flags.contains(.clear) { delivery.isRetained = true }
+        if let identifier = subscription.identifier { delivery.subscriptionIdentifiers.append(identifier) }
+        found = delivery
+      }
     }
     guard var delivery = found else { return nil }
     delivery.qos = min(delivery.qos, MQTTRecordProperties.qos(of: record))

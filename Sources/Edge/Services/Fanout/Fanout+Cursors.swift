@@ -5,6 +5,7 @@ internal import Feeds
 extension Fanout {
   /// Whether every shard pushes all messages that match the audience's filters.
   func isLive(_ audience: Audience) -> Bool {
+    if audience.shards.allSatisfy({ feeds[$0.index].areAllFiltersLive }) { return true }
     for filter in audience.filters {
       var live = true
       forEachShard(of: filter) { if feeds[$0].liveFrom(filter) == nil { live = false } }

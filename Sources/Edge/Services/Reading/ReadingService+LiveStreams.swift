@@ -108,6 +108,9 @@ extension ReadingService {
 
   // MARK: Maintenance
 
+  /// Larger audiences do not wait for returning subscribers. A client that adds many subscriptions one by one leaves an audience behind each time.
+  static let maximumLingeringFilters = 64
+
   /// Runs once a second for each audience. It sends heartbeats to idle audiences, and removes audiences without subscribers.
   func maintainAudiences(in slots: Range<Int>) {
     let (fanout, now) = (fanout, now)
@@ -115,7 +118,8 @@ extension ReadingService {
       guard let audience = fanout.audiences[slot] else { continue }
       if audience.isEmpty {
         if let since = audience.emptySince {
-          if now - since >= settings.audienceLinger || fanout.areClosed(audience.filters) { fanout.removeAudience(audience) }
+          let isOver = now - since >= settings.audienceLinger || audience.filters.count > Self.maximumLingeringFilters
+          if isOver || fanout.areClosed(audience.filters) { fanout.removeAudience(audience) }
         } else {
           audience.emptySince = now
         }

@@ -73,7 +73,7 @@ final class SharedSubscriptionService: EdgeService {
 
   /// Answers the SUBSCRIBE packets that waited for the group.
   func completeSubscribes(in group: SharedGroup) {
-    for key in group.members {
+    for key in exchange(&group.waitingMembers, with: []).sorted(by: { $0.index < $1.index }) {
       guard let connection = connections[key], let session = connection.mqttSession else { continue }
       for index in session.pending.subscribes.indices { session.pending.subscribes[index].groups.removeAll { $0 === group } }
       session.sendReadySubacks(connection)
