@@ -91,9 +91,9 @@ def mqtt(node):
     return publish_burst
 
 
-def subscribe(node, topic):
-    connection = connect(node.port)
-    connection.sendall(f"GET /v1/events?topic={topic} HTTP/1.1\r\nHost: localhost\r\nAccept: text/event-stream\r\n\r\n".encode())
+def subscribe(node, topic, token=None):
+    connection, credentials = connect(node.port), f"Authorization: Bearer {token}\r\n" if token else ""
+    connection.sendall(f"GET /v1/events?topic={topic} HTTP/1.1\r\nHost: localhost\r\nAccept: text/event-stream\r\n{credentials}\r\n".encode())
     receive(connection, b"id: ")
     return connection
 

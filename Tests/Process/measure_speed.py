@@ -1,21 +1,26 @@
 #!/usr/bin/python3 -B
 """Measures what `tidings bench` cannot measure alone.
-usage: Tests/Process/measure_speed.py latency | idle | snapshots | silence | loops | replay
+usage: Tests/Process/measure_speed.py latency | idle | access | subscribing | snapshots | silence | loops | replay
 
 This is not a test; docs/performance.md contains the results.
 """
 
+import asyncio
+import base64
 import concurrent.futures
 import contextlib
+import hmac
 import itertools
 import json
 import os
+import pathlib
 import resource
 import socket
 import statistics
 import subprocess
 import sys
 import tempfile
+import threading
 import time
 
 from count_instructions import PAYLOAD, connect, receive, subscribe
@@ -68,23 +73,94 @@ def latency():
             print_latency(f"3 brokers and 2 edges, {durability}", cluster.edges[0])
 
 
+def connect_mqtt(port, number, persistent=False):
+    connection = connect(port)
+    connection.sendall(b"\x10\x11\x00\x04MQTT\x04%c\x00\x00\x00\x05%05d" % (0 if persistent else 2, number))
+    return connection
+
+
+def subscribe_mqtt(connection, filter):
+    """Subscribes with QoS 1, and returns the connection."""
+    connection.sendall(b"\x82%c\x00\x01\x00%c%s\x01" % (len(filter) + 5, len(filter), filter.encode()))
+    receive(connection, b"\x90\x03\x00\x01\x01")
+    return connection
+
+
 def idle():
     """The latency of one subscriber among 18,000 idle clients, which need heartbeats, or whose sessions are saved once a minute."""
-    def session(port, number):
-        connection, name = connect(port), b"%05d" % number
-        connection.sendall(b"\x10\x11\x00\x04MQTT\x04\x00\x00\x00\x00\x05" + name + b"\x82\x0a\x00\x01\x00\x05" + name + b"\x01")
-        receive(connection, b"\x90\x03\x00\x01\x01")
-        return connection
-
-    _, limit = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (limit, limit))
     for name, seconds in (("SSE subscribers", 20), ("persistent MQTT sessions", 65)):
         port = free_port()
         with Node("--reactors", "1", "--durability", "memory", "--mqtt", f"127.0.0.1:{port}", "--cluster", f"127.0.0.1:{free_port()}") as node:
-            clients = [session(port, number) if "MQTT" in name else subscribe(node, f"idle/{number}") for number in range(18_000)]
+            clients = [subscribe_mqtt(connect_mqtt(port, number, persistent=True), f"{number:05}") if "MQTT" in name else subscribe(node, f"idle/{number}") for number in range(18_000)]
             print_latency(name, node, seconds)
             for client in clients:
                 client.close()
+
+
+def start_application(claims):
+    """Starts an application for --access-url, and returns its address. It accepts each token for 20 s, with the result of `claims`."""
+    async def answer(reader, writer):
+        with contextlib.closing(writer), contextlib.suppress(asyncio.IncompleteReadError, ConnectionError):
+            while True:
+                await reader.readuntil(b'{"token":"')
+                body = json.dumps(claims((await reader.readuntil(b'"}'))[:-2].decode())).encode()
+                writer.write(b"HTTP/1.1 200 OK\r\nCache-Control: max-age=20\r\nContent-Length: %d\r\n\r\n%s" % (len(body), body))
+
+    loop, port = asyncio.new_event_loop(), free_port()
+    loop.run_until_complete(asyncio.start_server(answer, "127.0.0.1", port))
+    threading.Thread(target=loop.run_forever, daemon=True).start()
+    return f"http://127.0.0.1:{port}/"
+
+
+def access():
+    """The latency of one subscriber among 18,000 idle users, whose tokens expire in an hour, or about whom the application is asked again."""
+    def expiring(user):
+        return {"sub": user, "exp": int(time.time()) + 3600}
+
+    def signed(user):
+        def encoded(data):
+            return base64.urlsafe_b64encode(data).rstrip(b"=")
+        text = encoded(b'{"alg":"HS256"}') + b"." + encoded(json.dumps(expiring(user)).encode())
+        return (text + b"." + encoded(hmac.digest(secret.read_bytes(), text, "sha256"))).decode()
+
+    with tempfile.TemporaryDirectory() as folder:
+        rules, secret = pathlib.Path(folder, "rules"), pathlib.Path(folder, "secret")
+        rules.write_text("anyone status, publish bench/#, subscribe bench/#\nusers subscribe idle/{user}\n")
+        secret.write_text(os.urandom(32).hex())
+        secret.chmod(0o600)
+        for name, token, option in (
+                ("tokens", signed, ("--jwt-secret-file", secret)),
+                ("the application repeats its answers", str, ("--access-url", start_application(lambda user: {"sub": user}))),
+                ("the application changes its answers", str, ("--access-url", start_application(expiring)))):
+            with Node("--reactors", "1", "--durability", "memory", "--access", rules, *option) as node:
+                clients = [subscribe(node, f"idle/u{number}", token(f"u{number}")) for number in range(18_000)]
+                print_latency(name, node, 25)
+                if token is signed:
+                    threading.Timer(3, rules.write_text, [rules.read_text() + "users subscribe news/#\n"]).start()
+                    print_latency("  while the rules change", node, 6)
+                for client in clients:
+                    client.close()
+
+
+def subscribing():
+    """The node's CPU time for one MQTT subscription, and for one message to a client with many subscriptions."""
+    def measure(name, count, action):
+        before = node.processor_time()
+        results = [action(number) for number in range(count)]
+        print(f"{name}: {(node.processor_time() - before) / count * 1000:.2f} ms")
+        return results
+
+    port = free_port()
+    with Node("--reactors", "1", "--durability", "memory", "--mqtt", f"127.0.0.1:{port}") as node:
+        measure("one of 4,000 members of a group", 4000, lambda number: subscribe_mqtt(connect_mqtt(port, number), "$share/workers/jobs/#"))
+        gateway = connect_mqtt(port, 0)
+        measure("one of 2,000 subscriptions of a client", 2000, lambda number: subscribe_mqtt(gateway, f"sensor/{number}"))
+        time.sleep(3)
+        measure("a message to this client", 1000, lambda number: node.publish(f"sensor/{number}", "x"))
+        for first in range(0, 1_000_000, 1000):
+            batch = json.dumps([{"topic": f"device/{number}/settings", "data": "on", "retain": True} for number in range(first, first + 1000)])
+            assert node.request("POST", "/v1/publish", batch)[0] == 200
+        measure("device/N/# among a million current values", 200, lambda number: subscribe_mqtt(connect_mqtt(port, number), f"device/{number}/#"))
 
 
 def snapshots():
@@ -188,7 +264,9 @@ def replay():
 
 
 if __name__ == "__main__":
-    measurements = {each.__name__: each for each in (latency, idle, snapshots, silence, loops, replay)}
+    measurements = {each.__name__: each for each in (latency, idle, access, subscribing, snapshots, silence, loops, replay)}
     if len(sys.argv) != 2 or sys.argv[1] not in measurements:
         sys.exit(__doc__)
+    _, limit = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (limit, limit))
     measurements[sys.argv[1]]()
