@@ -2,7 +2,7 @@ import Core
 import Simulation
 import Testing
 
-/// Runs a few seeds with all checks of a debug build. `Tests/Process/test_simulation.py` runs many more with `tidings sim`.
+/// Runs a few seeds with all checks of a debug build. `Tests/Process/test_simulation.py` runs many more with `tidings sim`, and all deliberate bugs.
 @Suite struct SimulationTests {
   @Test("A cluster keeps all guarantees during random faults", arguments: 1...8 as ClosedRange<UInt64>)
   func guaranteesHold(seed: UInt64) throws {
@@ -54,21 +54,5 @@ import Testing
       report.add(cluster.report)
     }
     #expect(report.streamsClosed > 0 && report.streamsDeleted > 0 && report.streamReads > 0, "\(report)")
-  }
-
-  @Test(
-    "The simulation detects deliberate bugs in MQTT sessions",
-    arguments: [
-      (PlantedFault.savedEarly, 2), (.answeredBeforeSaved, 4), (.publishedBeforeSaved, 107), (.numbersNotSaved, 1), (.epochIgnored, 19),
-      (.willForgotten, 2), (.willKeysRenewed, 62),
-    ] as [(PlantedFault, UInt64)])
-  func detectsSessionBugs(fault: PlantedFault, first: UInt64) {
-    // `first` detected the bug when this test was written. Changes to the code also change the runs, so the next 40 seeds may be needed.
-    let isFound = (first...first + 40).contains { seed in
-      let cluster = SimulatedCluster(SimulationPlan(seed: seed, duration: .seconds(10), planted: fault))
-      do throws(Violation) { try cluster.run() } catch { return true }
-      return false
-    }
-    #expect(isFound)
   }
 }
