@@ -97,7 +97,8 @@ class JumpTests(unittest.TestCase):
             self.connect_and_lose(port, f"restart-{number}", f"restart/will/{number}", 1200)
         for broker in cluster.brokers:
             broker.kill()
-        for clock, ahead in zip(clocks, (2 * HOUR, HOUR, 0)):
+        # Two brokers can elect leaders before they know the third clock. So only one clock may be ahead.
+        for clock, ahead in zip(clocks, (2 * HOUR, 0, -HOUR)):
             clock.set(ahead)
         for broker in cluster.brokers:
             broker.start(wait=False)

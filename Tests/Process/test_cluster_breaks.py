@@ -60,14 +60,17 @@ class ShortFailureTests(unittest.TestCase):
         with Cluster() as cluster:
             broker = cluster.brokers[2]
             others = [node for node in cluster.nodes if node is not broker]
+            # Edges connect to the three brokers, and brokers to each other.
+            has_all_links = lambda node: node.metric("tidings_links") == (3 if node in cluster.edges else 6)
+            until(lambda: all(map(has_all_links, others)), 10, "all links")
             broker.kill()
             # By then, the delay between two attempts has grown to seconds.
             until(lambda: all("node-died" in node.whole_log() for node in others), 30, "all nodes to give the broker up")
             broker.start()
+            # The log may omit these events, because the start of the cluster had many of them.
             for node in others:
-                since_death = lambda: node.whole_log().partition("node-died")[2]
-                until(lambda: f"{broker.name} is up" in since_death(), 10, f"{node.name} to learn that the broker is back")
-                until(lambda: f"Connected to {broker.name}" in since_death(), 0.5, f"{node.name} to connect")
+                until(lambda: node.metric("tidings_members_alive") == 4, 10, f"{node.name} to learn that the broker is back")
+                until(lambda: has_all_links(node), 0.5, f"{node.name} to connect")
 
     def test_paused(self):
         """When a broker hangs for some seconds and resumes, other brokers take over its shards, and no message is lost or duplicated"""
