@@ -91,7 +91,9 @@ def idle():
     for name, seconds in (("SSE subscribers", 20), ("persistent MQTT sessions", 65)):
         port = free_port()
         with Node("--reactors", "1", "--durability", "memory", "--mqtt", f"127.0.0.1:{port}", "--cluster", f"127.0.0.1:{free_port()}") as node:
-            clients = [subscribe_mqtt(connect_mqtt(port, number, persistent=True), f"{number:05}") if "MQTT" in name else subscribe(node, f"idle/{number}") for number in range(18_000)]
+            clients = [
+                subscribe_mqtt(connect_mqtt(port, number, persistent=True), f"{number:05}") if "MQTT" in name else subscribe(node, f"idle/{number}")
+                for number in range(18_000)]
             print_latency(name, node, seconds)
             for client in clients:
                 client.close()
@@ -155,7 +157,7 @@ def subscribing():
         measure("one of 4,000 members of a group", 4000, lambda number: subscribe_mqtt(connect_mqtt(port, number), "$share/workers/jobs/#"))
         gateway = connect_mqtt(port, 0)
         measure("one of 2,000 subscriptions of a client", 2000, lambda number: subscribe_mqtt(gateway, f"sensor/{number}"))
-        time.sleep(3)
+        until(lambda: node.metric("tidings_audiences") < 100, 60, "the node to remove the audiences of the earlier subscriptions")
         measure("a message to this client", 1000, lambda number: node.publish(f"sensor/{number}", "x"))
         for first in range(0, 1_000_000, 1000):
             batch = json.dumps([{"topic": f"device/{number}/settings", "data": "on", "retain": True} for number in range(first, first + 1000)])

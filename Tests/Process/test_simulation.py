@@ -79,9 +79,8 @@ PLANTED = {
 FURTHER_SEEDS = 1000
 
 
-def sim(*words, timeout=600):
-    # Simulations use all cores. Real nodes of other tests must not wait for them.
-    return subprocess.run(["nice", "-n", "10", BINARY, "sim", *words], capture_output=True, text=True, timeout=timeout)
+def sim(*words, timeout=300):
+    return subprocess.run([BINARY, "sim", *words], capture_output=True, text=True, timeout=timeout)
 
 
 class SimulationTests(unittest.TestCase):
