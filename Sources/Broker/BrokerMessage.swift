@@ -17,6 +17,6 @@ public enum BrokerMessage: Sendable {
   /// These edges are gone. Nothing more is sent to them.
   case edgesRemoved([EdgeReactorID])
   /// The results of a journal thread, in order for each journal. The number of a journal is that of its shard.
-  case written([JournalBatchResults])
+  case written([DiskBatchResult])
   indirect case readCompleted(ShardID, ReadTicket, Result<CheckedRead, DiskError>)
 }

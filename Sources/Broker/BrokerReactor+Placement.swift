@@ -58,6 +58,7 @@ extension BrokerReactor {
     hosted.removeAll { $0 === shard }
     shardsByNumber[id.index] = nil
     changedShards.removeAll { $0 === shard }
+    journalBatches.removeAll { $0.journal == id.index }
     shardsBeingDeleted.insert(id)
     let (post, readers, directory) = (postToSelf, store.readers, store.directory)
     journals.detach(id.index) {

@@ -37,7 +37,7 @@ public final class BrokerReactor {
   var output = ReplicaOutput()
   let journals: JournalGroup
   /// The batches for the journals from this turn.
-  private var journalBatches: [JournalBatches] = []
+  var journalBatches: [JournalBatch] = []
   /// The shard that last began a snapshot of several parts.
   private var lastSnapshot: (shard: ShardID?, continuedAt: Instant) = (nil, .zero)
   /// 40 MB per second, which takes about a third of the event loop's time.
@@ -145,10 +145,7 @@ public final class BrokerReactor {
       if let problem { onReplicaChange(id, .failed("\(problem)")) }
     case .edgesRemoved(let edges):
       for shard in hosted { for edge in edges { shard.replica.removeEdge(edge) } }
-    case .written(let journals):
-      for each in journals { shardsByNumber[each.journal]?.replica.expectCommit() }
-      for step in Prefetch.Step.allCases { for each in journals { shardsByNumber[each.journal]?.replica.prefetch(step) } }
-      for each in journals { handleResults(each, at: now) }
+    case .written(let results): handle(results, at: now)
     case .readCompleted(let id, let ticket, let result):
       guard let shard = shard(id) else { return }
       shard.replica.readCompleted(ticket, result, at: now, wall: wall, into: &output)
@@ -166,17 +163,23 @@ public final class BrokerReactor {
     publishes.clear()
   }
 
-  private func handleResults(_ written: JournalBatchResults, at now: Instant) {
-    guard let shard = shardsByNumber[written.journal] else { return }
-    shard.batchesInProgress -= written.answers.count
-    for result in written.answers {
+  private func handle(_ results: [DiskBatchResult], at now: Instant) {
+    if store.durability == .fsync { prefetchCommits(of: results) }
+    for result in results {
+      guard let shard = shardsByNumber[result.journal] else { continue }
+      shard.batchesInProgress -= 1
       if let error = result.error {
         shard.replica.failed(result.ticket, error, at: now, into: &output)
       } else {
         shard.replica.completed(result.ticket, at: now, into: &output)
       }
+      collectOutput(of: shard)
     }
-    collectOutput(of: shard)
+  }
+
+  private func prefetchCommits(of results: [DiskBatchResult]) {
+    for result in results { shardsByNumber[result.journal]?.replica.expectCommit() }
+    for step in Prefetch.Step.allCases { for result in results { shardsByNumber[result.journal]?.replica.prefetch(step) } }
   }
 
   /// Ends a turn: submits all writes to the journal thread together, and sends each edge its replies in one message.
@@ -186,7 +189,7 @@ public final class BrokerReactor {
     for shard in changedShards {
       shard.replica.endTurn(at: now, wall: wall, into: &output)
       collectOutput(of: shard)
-      submit(shard)
+      if !shard.reads.isEmpty { submitReads(of: shard) }
       let appended = shard.replica.appendedCount
       entries += Int(appended - exchange(&shard.submittedEntries, with: appended))
       shard.isDirty = false
@@ -249,7 +252,7 @@ public final class BrokerReactor {
     }
   }
 
-  public var isClosed: Bool { isClosing && hosted.allSatisfy { $0.hasClosed && $0.batchesInProgress == 0 && $0.batches.isEmpty } }
+  public var isClosed: Bool { isClosing && hosted.allSatisfy { $0.hasClosed && $0.batchesInProgress == 0 } }
 
   public var statuses: [ReplicaStatus] { hosted.map { $0.replica.status } }
 
@@ -261,7 +264,8 @@ public final class BrokerReactor {
       changedShards.append(shard)
     }
     if output.isEmpty { return }
-    for batch in output.disk.batches { shard.batches.append(batch) }
+    for batch in output.disk.batches { journalBatches.append(JournalBatch(journal: shard.id.index, batch)) }
+    shard.batchesInProgress += output.disk.batches.count
     if !output.reads.isEmpty { shard.reads += output.reads }
     for addressed in output.replies { add(addressed.reply, for: addressed.edge) }
     for notice in output.notices { add(.sessionNotice(notice), for: settings.ownEdge) }
@@ -288,13 +292,7 @@ public final class BrokerReactor {
     }
   }
 
-  private func submit(_ shard: HostedShard) {
-    if !shard.batches.isEmpty {
-      shard.batchesInProgress += shard.batches.count
-      journalBatches.append(JournalBatches(journal: shard.id.index, batches: shard.batches))
-      shard.batches.removeAll()
-    }
-    guard !shard.reads.isEmpty else { return }
+  private func submitReads(of shard: HostedShard) {
     let post = postToSelf
     let id = shard.id
     for read in shard.reads {

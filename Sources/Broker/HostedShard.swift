@@ -1,15 +1,13 @@
 internal import Core
 internal import Disks
-internal import Journal
 internal import Replica
 
-/// One shard on its reactor: the replica, and its disk operations until the end of the turn. It must only be used on
+/// One shard on its reactor: the replica, and its reads until the end of the turn. It must only be used on
 /// its reactor's thread.
 final class HostedShard {
   let id: ShardID
   var replica: ShardReplica
   let directory: DirectoryHandle
-  var batches: [DiskBatch] = []
   var reads: [ReplicaRead] = []
   /// The number of batches that the journal thread has not completed yet.
   var batchesInProgress = 0

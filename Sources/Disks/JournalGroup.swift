@@ -23,9 +23,9 @@ public final class JournalGroup: Sendable {
 
   /// Returns false after `stop`. The batches are then dropped without a result. `entries` is the number of log entries in them.
   @discardableResult
-  public func submit(_ work: [JournalBatches], entries: Int = 0) -> Bool {
+  public func submit(_ work: [JournalBatch], entries: Int = 0) -> Bool {
     guard !work.isEmpty else { return true }
-    return queue.add(work.lazy.map { [number] in .batches(JournalKey(group: number, journal: $0.journal), $0.batches) }, size: entries)
+    return queue.add(work.lazy.map { [number] in .batch(JournalKey(group: number, journal: $0.journal), $0.batch) }, size: entries)
   }
 
   /// Removes a journal. When all earlier work is done, its files are closed and no log has writes for it. Then `after`
@@ -37,22 +37,22 @@ public final class JournalGroup: Sendable {
   private func key(_ journal: Int) -> JournalKey { JournalKey(group: number, journal: journal) }
 }
 
-/// The batches of one journal, in order.
-public struct JournalBatches: Sendable {
+/// A batch, and the number of its journal.
+public struct JournalBatch: Sendable {
   public var journal: Int
-  public var batches: [DiskBatch]
+  public var batch: DiskBatch
 
-  public init(journal: Int, batches: [DiskBatch]) {
+  public init(journal: Int, _ batch: DiskBatch) {
     self.journal = journal
-    self.batches = batches
+    self.batch = batch
   }
 }
 
 /// Receives the results for a group of journals.
 final class JournalListener: Sendable {
-  let onResults: @Sendable ([JournalBatchResults]) -> Void
+  let onResults: @Sendable ([DiskBatchResult]) -> Void
 
-  init(_ onResults: @escaping @Sendable ([JournalBatchResults]) -> Void) {
+  init(_ onResults: @escaping @Sendable ([DiskBatchResult]) -> Void) {
     self.onResults = onResults
   }
 }

@@ -39,7 +39,7 @@ public final class JournalThreads: Sendable {
 
   /// Creates a group of journals for one caller. The closure is called on a writer thread once per round. It should only
   /// forward the results.
-  public func group(answered onResults: @escaping @Sendable ([JournalBatchResults]) -> Void) -> JournalGroup {
+  public func group(answered onResults: @escaping @Sendable ([DiskBatchResult]) -> Void) -> JournalGroup {
     let number = groups.withLock { count in
       count += 1
       return count - 1

@@ -12,6 +12,9 @@ struct JournalWriter {
   private var listeners: [Int: JournalListener] = [:]
   /// The number of rounds since work last arrived in several parts.
   private var roundsAlone = 0
+  private var lastRoundAt = Instant.zero
+  /// The size of the work for which the next round waits, and until when.
+  private var expected: (size: Int, until: Instant)?
 
   /// After this many rounds with one part each, there is only one publisher.
   static let patientRounds = 4
@@ -19,6 +22,8 @@ struct JournalWriter {
   static let maximumPause = TimeSpan(nanoseconds: 500_000)
   /// Without syncs, no publisher waits for a round. Under load, this pause saves most changes between the threads.
   static let pauseWithoutSync = TimeSpan.milliseconds(1)
+  /// Rounds that follow each other more quickly are a sign of such a load.
+  static let frequentRounds = TimeSpan(nanoseconds: 500_000)
 
   /// Runs until the queue is closed and empty. `reportLogFailure` is called once if the group log fails.
   static func run(
@@ -38,8 +43,13 @@ struct JournalWriter {
         hasReported = true
         reportLogFailure(failure)
       }
-      switch queue.dequeueAll(into: &work, timeout: commits.idleAfter) {
-      case .work: execute(work)
+      // Releases the bytes of the last round before this thread sleeps.
+      work.clear()
+      switch queue.waitForWork(timeout: commits.idleAfter) {
+      case .work:
+        // The pause begins only now, because it often ends before any work arrives. Its timer would then wake this thread for nothing.
+        if let (size, end) = expected.take(), case let rest = end - Self.now, rest > .zero { queue.wait(forSize: size, atMost: rest) }
+        if queue.dequeueAll(into: &work) == .work { execute(work) }
       case .timeout: commits.handleIdle()
       case .closed: return commits.stop()
       }
@@ -53,7 +63,7 @@ struct JournalWriter {
       case .attach(let key, let directory, let listener):
         listeners[key.group] = listener
         commits.attach(ShardWriter(disk: RealDisk(directory: directory, durability: durability), shard: directory.shard, key: key))
-      case .batches(let key, let batches): commits.execute(batches, for: key)
+      case .batch(let key, let batch): commits.execute(batch, for: key)
       case .detach(let key, let after):
         commits.detach(key)
         deliverResults()
@@ -61,14 +71,19 @@ struct JournalWriter {
       }
     }
     commits.finishRound(at: start)
-    let expected = queue.recentWork
-    roundsAlone = expected.parts > 1 ? 0 : roundsAlone + 1
+    let recent = queue.recentWork
+    roundsAlone = recent.parts > 1 ? 0 : roundsAlone + 1
     deliverResults()
-    if durability == .memory { return queue.wait(forSize: .max, atMost: Self.pauseWithoutSync) }
-    // Publishers that have just got their results usually send their next messages at once. Without waiting for them, the first one would get a sync
-    // of its own, and all others would wait for that. A publisher that is alone does not wait.
-    guard expected.size > 1, roundsAlone < Self.patientRounds else { return }
-    queue.wait(forSize: expected.size, atMost: min(TimeSpan(nanoseconds: 2 * (Self.now - start).nanoseconds), Self.maximumPause))
+    if durability == .memory {
+      // If the next work arrives after the pause anyway, the pause would only wake this thread once more.
+      let isFrequent = start - exchange(&lastRoundAt, with: start) < Self.frequentRounds || recent.parts > 1
+      if isFrequent { queue.wait(forSize: .max, atMost: Self.pauseWithoutSync) }
+    } else if recent.size > 1, roundsAlone < Self.patientRounds {
+      // Publishers that have just got their results usually send their next messages at once. Without waiting for them, the first one would get a sync
+      // of its own, and all others would wait for that. A publisher that is alone does not wait.
+      let end = Self.now
+      expected = (recent.size, end + min(TimeSpan(nanoseconds: 2 * (end - start).nanoseconds), Self.maximumPause))
+    }
   }
 
   private mutating func deliverResults() {
@@ -83,7 +98,7 @@ struct JournalWriter {
 }
 
 enum WriterWork: Sendable {
-  case attach(JournalKey, DirectoryHandle, JournalListener)
-  case batches(JournalKey, [DiskBatch])
-  case detach(JournalKey, after: @Sendable () -> Void)
+  indirect case attach(JournalKey, DirectoryHandle, JournalListener)
+  case batch(JournalKey, DiskBatch)
+  indirect case detach(JournalKey, after: @Sendable () -> Void)
 }

@@ -65,19 +65,26 @@ package final class WorkQueue<Work: Sendable>: Sendable {
   /// `emptied` is swapped with the internal array, so that no array is allocated.
   package func dequeueAll(into emptied: inout [Work], timeout patience: TimeSpan? = nil) -> WaitResult {
     emptied.clear()
+    let result = waitForWork(timeout: patience)
+    guard result == .work else { return result }
+    state.withLock { state in
+      swap(&state.waiting, &emptied)
+      (state.dequeued, state.size, state.parts) = ((state.size, state.parts), 0, 0)
+    }
+    return .work
+  }
+
+  /// Sleeps like `dequeueAll`, but leaves the work in the queue.
+  package func waitForWork(timeout patience: TimeSpan?) -> WaitResult {
     var isLate = false
     while true {
-      let taking: WaitResult? = state.withLock { state in
-        if !state.waiting.isEmpty {
-          swap(&state.waiting, &emptied)
-          (state.dequeued, state.size, state.parts) = ((state.size, state.parts), 0, 0)
-          return .work
-        }
+      let result: WaitResult? = state.withLock { state in
+        if !state.waiting.isEmpty { return .work }
         if state.isClosed { return .closed }
         state.isAsleep = !isLate
         return isLate ? .timeout : nil
       }
-      if let taking { return taking }
+      if let result { return result }
       isLate = !sleep(atMost: patience)
     }
   }

@@ -64,14 +64,15 @@ package struct GroupCommit<Files: GroupLogFiles> {
     if !shard.loggedFiles.isEmpty { checkpoint() }
   }
 
-  package mutating func execute(_ batches: [DiskBatch], for key: JournalKey) {
+  package mutating func execute(_ batch: DiskBatch, for key: JournalKey) {
     guard let shard = journals[key] else { return }
     if shard.results.isEmpty { roundShards.append(shard) }
-    for batch in batches { execute(batch, for: shard) }
-  }
-
-  private mutating func execute(_ batch: DiskBatch, for shard: Shard) {
     if let failure = shard.failure { return shard.addResult(batch.ticket, failure) }
+    if case .append(let file, let position, let bytes) = batch.content {
+      shard.enqueue(FileWrite(file: file, position: position, bytes: bytes))
+      if syncs { shard.requireSync(file) }
+      return shard.addResult(batch.ticket)
+    }
     for operation in batch.operations {
       do throws(DiskError) {
         try execute(operation, for: shard)
@@ -87,7 +88,7 @@ package struct GroupCommit<Files: GroupLogFiles> {
   private mutating func execute(_ operation: DiskOperation, for shard: Shard) throws(DiskError) {
     switch operation {
     case .write(let file, let position, let bytes): shard.enqueue(FileWrite(file: file, position: position, bytes: bytes))
-    case .sync(let file): shard.requireSync(file)
+    case .sync(let file): if syncs { shard.requireSync(file) }
     case .reserve(let file, _):
       try shard.perform(operation)
       // Make the new size durable. The replay can then distinguish a truncated file from one whose growth was lost.
@@ -121,12 +122,12 @@ package struct GroupCommit<Files: GroupLogFiles> {
   private mutating func collectResults(of shard: Shard) {
     // The results of a journal that was detached during the round are already collected.
     guard !shard.results.isEmpty else { return }
-    let new = JournalBatchResults(journal: shard.key.journal, answers: shard.finishRound())
-    if let known = results.firstIndex(where: { $0.group == shard.key.group }) {
-      results[known].results.append(new)
-    } else {
-      results.append(JournalGroupResults(group: shard.key.group, results: [new]))
+    let known = results.firstIndex { $0.group == shard.key.group }
+    if known == nil {
+      results.append(JournalGroupResults(group: shard.key.group))
+      results[results.count - 1].results.reserveCapacity(roundShards.count)
     }
+    shard.finishRound(into: &results[known ?? results.count - 1].results)
   }
 
   /// Passes on all results since the last call.
@@ -158,14 +159,14 @@ package struct GroupCommit<Files: GroupLogFiles> {
   private mutating func commit(_ group: [Shard]) {
     guard syncs else {
       for shard in group {
-        shard.writePending()
+        shard.writePending(needsSync: false)
         shard.syncAndConfirm()
       }
       return
     }
     if log != nil { commitThroughLog(group) }
     // Write and sync what was not logged.
-    for shard in group { shard.writePending() }
+    for shard in group { shard.writePending(needsSync: true) }
     if group.count > 1 { for shard in group { shard.startWriteback() } }
     for shard in group { shard.syncAndConfirm() }
     for shard in group where shard.needsLog {
@@ -234,7 +235,7 @@ private struct RoundSize {
 /// The results for one group of journals, in order for each journal.
 package struct JournalGroupResults: Sendable {
   package var group: Int
-  package var results: [JournalBatchResults]
+  package var results: [DiskBatchResult] = []
 }
 
 /// Identifies a journal within a writer thread.

@@ -23,6 +23,8 @@ package final class ShardWriter {
   /// Whether the sync of a logged file failed. A second sync could wrongly succeed, so only the log has the correct
   /// data.
   private(set) var needsLog = false
+  /// While this is false, a write need not take the lock of the delayed writes.
+  private var mayHaveDelayedWrites = true
   /// The results of this round. Those from `confirmedCount` on depend on pending writes and syncs.
   private(set) var results: [DiskBatchResult] = []
   private var confirmedCount = 0
@@ -45,14 +47,14 @@ package final class ShardWriter {
   }
 
   func addResult(_ ticket: JournalTicket, _ error: DiskError? = nil) {
-    results.append(DiskBatchResult(ticket: ticket, error: error))
+    results.append(DiskBatchResult(journal: key.journal, ticket: ticket, error: error))
   }
 
   func isLogged(_ file: JournalFileName) -> Bool { loggedFiles.contains(file) }
 
   /// Carries out the pending writes in order. They reach the page cache only.
-  func writePending() {
-    for write in pending where !dirtyFiles.contains(write.file) { dirtyFiles.append(write.file) }
+  func writePending(needsSync: Bool) {
+    if needsSync { for write in pending where !dirtyFiles.contains(write.file) { dirtyFiles.append(write.file) } }
     performPending(areLogged: false)
   }
 
@@ -64,12 +66,16 @@ package final class ShardWriter {
 
   /// After a failure, the bytes remain for readers. A checkpoint tries again, and keeps the log if it fails too.
   private func finishDelayedWrites() throws(DiskError) {
-    guard let write = disk.withDelayedWrites({ $0.all }) else { return }
-    try disk.perform(write.operation)
-    disk.withDelayedWrites { $0.removeAll() }
+    guard mayHaveDelayedWrites else { return }
+    if let write = disk.withDelayedWrites({ $0.all }) {
+      try disk.perform(write.operation)
+      disk.withDelayedWrites { $0.removeAll() }
+    }
+    mayHaveDelayedWrites = false
   }
 
   private func delay(_ write: FileWrite) throws(DiskError) {
+    defer { mayHaveDelayedWrites = true }
     if disk.withDelayedWrites({ $0.add(write) }) { return }
     try finishDelayedWrites()
     if !disk.withDelayedWrites({ $0.add(write) }) { try disk.perform(write.operation) }
@@ -161,14 +167,12 @@ package final class ShardWriter {
     dirtyFiles.removeAll()
   }
 
-  /// Returns the results of the round. All must be confirmed or failed.
-  func finishRound() -> [DiskBatchResult] {
+  /// Moves the results of the round to the end of `all`. They must be confirmed or failed.
+  func finishRound(into all: inout [DiskBatchResult]) {
     assert(confirmedCount == results.count)
-    defer {
-      results = []
-      confirmedCount = 0
-    }
-    return results
+    for result in results { all.append(result) }
+    results.clear()
+    confirmedCount = 0
   }
 }
 

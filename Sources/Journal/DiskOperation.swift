@@ -59,12 +59,30 @@ public struct JournalTicket: Hashable, Comparable, Sendable {
 ///
 /// If an operation that `mayRunOutOfSpace` fails with `noSpace`, the rest of its batch is skipped, and later batches
 /// continue. Any other error is final: no later batch of this journal may be performed.
-public struct DiskBatch: Hashable, Sendable {
-  public var ticket: JournalTicket
-  public var operations: [DiskOperation]
+public struct DiskBatch: Sendable {
+  public enum Content: Sendable {
+    /// A write, and the sync of its file. Nearly every batch is one, so it needs no array.
+    case append(JournalFileName, at: Int, Bytes)
+    case operations([DiskOperation])
+  }
 
-  public init(ticket: JournalTicket, operations: [DiskOperation]) {
+  public var ticket: JournalTicket
+  public var content: Content
+
+  public init(ticket: JournalTicket, _ content: Content) {
     self.ticket = ticket
-    self.operations = operations
+    self.content = content
+  }
+
+  public init(ticket: JournalTicket, operations: [DiskOperation]) { self.init(ticket: ticket, .operations(operations)) }
+
+  public var operations: [DiskOperation] {
+    get {
+      switch content {
+      case .append(let file, let position, let bytes): [.write(file, at: position, bytes), .sync(file)]
+      case .operations(let operations): operations
+      }
+    }
+    set { content = .operations(newValue) }
   }
 }

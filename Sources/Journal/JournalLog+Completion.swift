@@ -40,10 +40,8 @@ extension JournalLog {
 
   private mutating func removePendingBatch(_ ticket: JournalTicket) -> PendingBatch? {
     guard failure == nil else { return nil }
-    guard let next = pendingBatches.first, next.ticket == ticket else {
-      preconditionFailure("the result of batch \(ticket.value) is out of order")
-    }
-    pendingBatches.removeFirst()
+    precondition(!pendingBatches.isEmpty && pendingBatches[0].ticket == ticket, "the result of batch \(ticket.value) is out of order")
+    let next = pendingBatches.removeFirst()
     if next.writesMark { marksInFlight -= 1 }
     return next
   }

@@ -4,24 +4,27 @@ internal import Core
 extension JournalLog {
   /// Submits all writes whose file and space exist, and requests the space that is needed next.
   mutating func submitHeldWrites(into output: inout JournalOutput) {
-    while let write = heldWrites.first {
-      let segment = segments[write.segment - removedSegments]
-      let needed = write.end + AppendFooter.size
-      guard segment.isCreated, segment.reserved >= needed else {
-        requestSpace(segment: write.segment, atLeast: needed, into: &output)
-        return
+    while !heldWrites.isEmpty {
+      guard hasSpace(for: heldWrites[0]) else {
+        return requestSpace(segment: heldWrites[0].segment, atLeast: heldWrites[0].end + AppendFooter.size, into: &output)
       }
-      heldWrites.removeFirst()
-      emit(
-        .write(segment: write.segment, end: write.end, last: write.last),
-        [.write(segment.file, at: write.position, write.bytes), .sync(segment.file)], into: &output)
+      submit(heldWrites.removeFirst(), into: &output)
     }
-    let active = segments[segments.count - 1]
-    let ahead = min(active.reserved / 2, settings.largestReserveBytes / 4)
-    let isShort = active.reserved - active.end < ahead && active.reserved < settings.segmentBytes
-    if !active.isCreated || isShort {
-      requestSpace(segment: removedSegments + segments.count - 1, atLeast: active.end + 1, into: &output)
-    }
+    let active = segments.count - 1
+    let (end, reserved) = (segments[active].end, segments[active].reserved)
+    let isShort = reserved - end < min(reserved / 2, settings.largestReserveBytes / 4) && reserved < settings.segmentBytes
+    if !segments[active].isCreated || isShort { requestSpace(segment: removedSegments + active, atLeast: end + 1, into: &output) }
+  }
+
+  @inline(__always) mutating func hasSpace(for write: HeldWrite) -> Bool {
+    let number = write.segment - removedSegments
+    return segments[number].isCreated && segments[number].reserved >= write.end + AppendFooter.size
+  }
+
+  @inline(__always) mutating func submit(_ write: HeldWrite, into output: inout JournalOutput) {
+    emit(
+      .write(segment: write.segment, end: write.end, last: write.last),
+      .append(segments[write.segment - removedSegments].file, at: write.position, write.bytes), writesMark: false, into: &output)
   }
 
   private mutating func requestSpace(segment number: Int, atLeast needed: Int, into output: inout JournalOutput) {

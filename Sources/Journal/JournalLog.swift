@@ -111,8 +111,8 @@ public struct JournalLog: ~Copyable, Sendable {
     entries.withUnsafeBytes { segments[number].append(entries: $0, spacing: settings.indexSpacingBytes) }
     AppendFooter(last: segments[number].last, durable: claimedDurable, position: segments[number].end).append(to: &entries)
     let written = entries.freeze()
-    heldWrites.append(
-      HeldWrite(segment: removedSegments + number, position: position, bytes: written, last: segments[number].last))
+    let write = HeldWrite(segment: removedSegments + number, position: position, bytes: written, last: segments[number].last)
+    if heldWrites.isEmpty, hasSpace(for: write) { submit(write, into: &output) } else { heldWrites.append(write) }
     undurableBytes += count
     counters.entries += segments[number].last.value - before.value
     counters.bytes += UInt64(count)
@@ -130,12 +130,17 @@ public struct JournalLog: ~Copyable, Sendable {
   }
 
   mutating func emit(_ purpose: PendingBatch.Purpose, _ operations: [DiskOperation], into output: inout JournalOutput) {
+    emit(purpose, .operations(operations), writesMark: operations.contains { $0.file == .mark }, into: &output)
+  }
+
+  @inline(__always) mutating func emit(
+    _ purpose: consuming PendingBatch.Purpose, _ content: consuming DiskBatch.Content, writesMark: Bool, into output: inout JournalOutput
+  ) {
     lastTicket += 1
     let ticket = JournalTicket(lastTicket)
-    let writesMark = operations.contains { $0.file == .mark }
     if writesMark { marksInFlight += 1 }
     pendingBatches.append(PendingBatch(ticket: ticket, purpose: purpose, writesMark: writesMark))
-    output.batches.append(DiskBatch(ticket: ticket, operations: operations))
+    output.batches.append(DiskBatch(ticket: ticket, content))
   }
 }
 

@@ -48,7 +48,7 @@ extension ShardReplica {
 
   /// The oldest append is probably committed soon. While it waited for the disk, its topics have left the processor's cache.
   public mutating func expectCommit() {
-    guard !queue.isEmpty, stateStorage.state.topics.count >= Prefetch.minimumEntries else { return }
+    guard !queue.isEmpty, topicsToPrefetch.hashes.isEmpty, stateStorage.state.topics.count >= Prefetch.minimumEntries else { return }
     queue[0].bytes.withUnsafeBytes { topicsToPrefetch.add(topicsOf: $0) }
     prefetchesFeeds = true
   }

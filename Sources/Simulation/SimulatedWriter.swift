@@ -72,7 +72,9 @@ extension SimulatedCluster {
   }
 
   private func executeRound(_ broker: SimulatedBroker) {
-    for (shard, batches) in broker.writer.round { broker.writer.commits?.execute(batches, for: JournalKey(group: 0, journal: shard)) }
+    for (shard, batches) in broker.writer.round {
+      for batch in batches { broker.writer.commits?.execute(batch, for: JournalKey(group: 0, journal: shard)) }
+    }
     broker.writer.commits?.finishRound(at: broker.monotonicTime(now))
     broker.writer.round.removeAll(keepingCapacity: true)
   }
@@ -81,26 +83,24 @@ extension SimulatedCluster {
     let broker = brokers[Int(event.target)]
     guard broker.isUp, broker.incarnation == event.slot else { return }
     executeRound(broker)
-    var answers: [JournalBatchResults] = []
-    broker.writer.commits?.drainResults { answers += $0.results }
-    for each in answers { try handle(each, broker) }
+    var results: [DiskBatchResult] = []
+    broker.writer.commits?.drainResults { results += $0.results }
+    for result in results { try handle(result, broker) }
     if broker.writer.round.isEmpty { beginRound(broker) }
   }
 
-  private func handle(_ written: JournalBatchResults, _ broker: SimulatedBroker) throws(CheckError) {
-    let host = broker.replicas[written.journal]
-    for answer in written.answers {
-      let isRestart = host.logResets.first == answer.ticket
-      if isRestart { host.logResets.removeFirst() }
-      guard let error = answer.error else {
-        host.process?.replica.completed(answer.ticket, at: broker.monotonicTime(now), into: &output)
-        continue
-      }
+  private func handle(_ result: DiskBatchResult, _ broker: SimulatedBroker) throws(CheckError) {
+    let host = broker.replicas[result.journal]
+    let isRestart = host.logResets.first == result.ticket
+    if isRestart { host.logResets.removeFirst() }
+    if let error = result.error {
       // If the disk fails during a reset of the log, the files contain neither the old log nor the new one.
       if isRestart { host.isDamaged = true }
-      host.process?.replica.failed(answer.ticket, error, at: broker.monotonicTime(now), into: &output)
+      host.process?.replica.failed(result.ticket, error, at: broker.monotonicTime(now), into: &output)
+    } else {
+      host.process?.replica.completed(result.ticket, at: broker.monotonicTime(now), into: &output)
     }
-    try processOutput(of: broker, written.journal)
+    try processOutput(of: broker, result.journal)
   }
 
   func diskIdle(_ event: Event) {

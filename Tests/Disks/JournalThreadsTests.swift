@@ -13,10 +13,8 @@ import Testing
 
     func attach(_ threads: JournalThreads, _ directory: DirectoryHandle) -> Port {
       let group = threads.group { [self] round in
-        for journal in round {
-          results.withLock { $0 += journal.answers }
-          for _ in journal.answers { arrivals.arrive() }
-        }
+        results.withLock { $0 += round }
+        for _ in round { arrivals.arrive() }
       }
       group.attach(directory, as: 1)
       return Port(group: group)
@@ -35,7 +33,7 @@ import Testing
     let group: JournalGroup
 
     @discardableResult
-    func submit(_ batches: [DiskBatch]) -> Bool { batches.isEmpty || group.submit([JournalBatches(journal: 1, batches: batches)]) }
+    func submit(_ batches: [DiskBatch]) -> Bool { group.submit(batches.map { JournalBatch(journal: 1, $0) }) }
   }
 
   static func entry(_ offset: Offset, size: Int = 200) -> ByteBuffer {
@@ -55,7 +53,7 @@ import Testing
     let threads = JournalThreads(durability: durability)
     let shard = Shard()
     let group = threads.group { round in
-      shard.results.withLock { $0 += round.flatMap(\.answers) }
+      shard.results.withLock { $0 += round }
       shard.arrivals.arrive()
     }
     group.attach(directory, as: 1)

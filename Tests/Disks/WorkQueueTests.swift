@@ -19,6 +19,18 @@ struct WorkQueueTests {
     producer.join()
   }
 
+  @Test("Waiting for work leaves it in the queue, also after the queue is closed")
+  func waitingWithoutRemoving() {
+    let queue = WorkQueue<Int>()
+    #expect(queue.waitForWork(timeout: .milliseconds(1)) == .timeout)
+    queue.add([1])
+    queue.finish()
+    #expect(queue.waitForWork(timeout: nil) == .work)
+    var work: [Int] = []
+    #expect(queue.dequeueAll(into: &work) == .work && work == [1])
+    #expect(queue.waitForWork(timeout: nil) == .closed)
+  }
+
   @Test("Less work than expected is done after the timeout")
   func timeout() {
     let queue = WorkQueue<Int>()

@@ -28,7 +28,7 @@ private struct CrashedLog {
         let bytes = CrashedLog.bytes(round, shard, length)
         let batch = DiskBatch(
           ticket: JournalTicket(UInt64(round + 1)), operations: [.write(Self.segment, at: round * length, bytes), .sync(Self.segment)])
-        commits.execute([batch], for: JournalKey(group: 0, journal: shard.index))
+        commits.execute(batch, for: JournalKey(group: 0, journal: shard.index))
       }
       commits.finishRound(at: .zero)
     }

@@ -31,9 +31,9 @@ struct DelayedWriteTests {
     var isConfirmed = true
     for round in rounds..<rounds + count {
       let batch = DiskBatch(ticket: JournalTicket(UInt64(round + 1)), operations: [.write(file, at: round * Self.length, bytes), .sync(file)])
-      for shard in shards { commits.execute([batch], for: JournalKey(group: 0, journal: shard.index)) }
+      for shard in shards { commits.execute(batch, for: JournalKey(group: 0, journal: shard.index)) }
       commits.finishRound(at: .zero)
-      commits.drainResults { if $0.results.contains(where: { $0.answers[0].error != nil }) { isConfirmed = false } }
+      commits.drainResults { if $0.results.contains(where: { $0.error != nil }) { isConfirmed = false } }
     }
     rounds += count
     return isConfirmed

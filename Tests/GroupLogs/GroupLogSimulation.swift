@@ -72,26 +72,29 @@ final class GroupLogSimulation {
           ticket.value += 1
           return batch(ticket, of: Self.shards[number])
         }
-        commits.execute(batches, for: JournalKey(group: 0, journal: number))
+        for batch in batches { commits.execute(batch, for: JournalKey(group: 0, journal: number)) }
       }
       commits.finishRound(at: now)
       now = now + .milliseconds(random.below(300))
-      commits.drainResults { for each in $0.results { confirm(each.answers, of: Self.shards[each.journal]) } }
+      commits.drainResults { confirm($0.results) }
       if commits.idleAfter != nil, random.below(8) == 0 { commits.handleIdle() }
       rounds += 1
     }
     if endsOrderly { commits.stop() }
   }
 
-  private func confirm(_ answers: [DiskBatchResult], of shard: ShardID) {
-    for answer in answers where answer.error == nil {
-      for file in Self.files { models[.journal(shard, file)]?.confirm(upTo: answer.ticket) }
+  private func confirm(_ results: [DiskBatchResult]) {
+    for result in results where result.error == nil {
+      for file in Self.files { models[.journal(Self.shards[result.journal], file)]?.confirm(upTo: result.ticket) }
     }
   }
 
   private func batch(_ ticket: JournalTicket, of shard: ShardID) -> DiskBatch {
     let operations = mix.includesReplacements && random.below(12) == 0 ? replace(in: shard) : append(to: shard)
     for operation in operations { models[.journal(shard, operation.file)]?.add(operation, ticket) }
+    if case .write(let file, let position, let bytes) = operations[0], operations.dropFirst() == [.sync(file)] {
+      return DiskBatch(ticket: ticket, .append(file, at: position, bytes))
+    }
     return DiskBatch(ticket: ticket, operations: operations)
   }
 

@@ -16,8 +16,7 @@ struct SingleFileTests {
     commits.attach(ShardWriter(disk: PowerLossDisk.ShardDisk(virtualDisk: disk, shard: shard), shard: shard, key: key))
     let bytes = Bytes([UInt8](repeating: 7, count: length))
     for round in 0..<12 {
-      commits.execute(
-        [DiskBatch(ticket: JournalTicket(UInt64(round + 1)), operations: [.write(file, at: round * length, bytes), .sync(file)])], for: key)
+      commits.execute(DiskBatch(ticket: JournalTicket(UInt64(round + 1)), .append(file, at: round * length, bytes)), for: key)
       commits.finishRound(at: .zero + .milliseconds(round * milliseconds))
     }
     #expect(commits.loggedShards.isEmpty != isLogged)

@@ -34,7 +34,7 @@ private func committedRounds() -> [UInt8] {
     for shard in shards {
       let write = DiskOperation.write(segment, at: round * 100, Bytes([UInt8](repeating: 7, count: 100)))
       let batch = DiskBatch(ticket: JournalTicket(UInt64(round + 1)), operations: [write, .sync(segment)])
-      commits.execute([batch], for: JournalKey(group: 0, journal: shard.index))
+      commits.execute(batch, for: JournalKey(group: 0, journal: shard.index))
     }
     commits.finishRound(at: .zero)
   }
