@@ -75,6 +75,12 @@ class Allocations(unittest.TestCase):
             for subscriber in subscribers:
                 subscriber.close()
 
+    def test_small_batches(self):
+        """Publishes to many shards take few allocations for each shard"""
+        count = self.node.allocations(http(self.node, [f"each/{number}" for number in range(BURST)]))
+        print(f"  allocations for {BURST} publishes to 16 shards: {count:.0f}")
+        self.assertLess(count, 16 * 8)
+
     def test_publishes(self):
         """Publishes that arrive together share their allocations"""
         counts = [self.node.allocations(burst) * 1000 / BURST for burst in (http(self.node, ["one"] * BURST), mqtt(self.node))]

@@ -27,7 +27,7 @@ struct ShardRoute {
 
   var isBusy: Bool { !publishes.isEmpty || !requests.isEmpty || !changes.isEmpty }
   var hasUnsent: Bool {
-    !changes.isEmpty || publishes.contains { $0.sentTo == nil } || requests.contains { $0.sentTo == nil }
+    !changes.isEmpty || publishes.indices.contains { publishes[$0].sentTo == nil } || requests.contains { $0.sentTo == nil }
   }
 
   mutating func markLeaderless(at now: Instant) {
@@ -72,9 +72,9 @@ struct ShardRoute {
   }
 
   /// The batch and the entry of an unanswered publish. Replies arrive in order, so the first entry nearly always matches.
-  mutating func find(_ ticket: Ticket) -> (batch: RoutedBatch, entry: Int)? {
-    for batch in publishes {
-      if let entry = batch.find(ticket) { return (batch, entry) }
+  mutating func find(_ ticket: Ticket) -> (batch: Int, entry: Int)? {
+    for batch in publishes.indices {
+      if let entry = publishes[batch].find(ticket) { return (batch, entry) }
     }
     return nil
   }
@@ -92,10 +92,8 @@ struct ShardRoute {
   }
 
   mutating func dropAnswered() {
-    publishes.removeAll { batch in
-      if batch.isAnswered { heldBytes -= batch.bytes }
-      return batch.isAnswered
-    }
+    for batch in publishes where batch.isAnswered { heldBytes -= batch.bytes }
+    publishes.removeAll { $0.isAnswered }
   }
 
   /// Refuses requests that were not answered in time. Requests that a single broker did not answer in time are marked to be sent again.
@@ -133,7 +131,7 @@ struct ShardRoute {
 }
 
 /// A batch with unanswered publishes.
-final class RoutedBatch {
+struct RoutedBatch {
   let edge: EdgeReactorID
   let requestedAt: Instant
   let bytes: Int
@@ -168,7 +166,7 @@ final class RoutedBatch {
   var isAnswered: Bool { firstOpen == batch.entries.count }
   var unansweredCount: Int { batch.entries.count - firstOpen - answeredEarly.count }
 
-  func send(to broker: NodeID, at now: Instant) -> ShardRequest {
+  mutating func send(to broker: NodeID, at now: Instant) -> ShardRequest {
     // The shard changes the records that it receives.
     let copy = PublishBatch(capacity: bytes)
     if unansweredCount == batch.entries.count {
@@ -198,18 +196,18 @@ final class RoutedBatch {
   }
 
   /// Counts an entry that was refused and must be sent again.
-  func countRefusal(_ refusal: ShardError) {
+  mutating func countRefusal(_ refusal: ShardError) {
     if refusal != .unknownOutcome { refusedCount += 1 }
   }
 
   /// Marks the unanswered entries to be sent again.
-  func requeue() {
+  mutating func requeue() {
     if refusedCount < unansweredCount { isUncertain = true }
     sentTo = nil
   }
 
   /// Returns the result for the publisher, or nil if the publisher does not wait.
-  func complete(_ entry: Int, _ result: PublishResult) -> PublishResult? {
+  mutating func complete(_ entry: Int, _ result: PublishResult) -> PublishResult? {
     defer { markAnswered(entry) }
     if result.ticket.owner == .router { return nil }
     // This broker has written nothing, but an earlier attempt at another broker may have succeeded.
@@ -233,7 +231,7 @@ final class RoutedBatch {
     return true
   }
 
-  private func markAnswered(_ entry: Int) {
+  private mutating func markAnswered(_ entry: Int) {
     guard entry == firstOpen else { return answeredEarly.formUnion([entry]) }
     repeat {
       firstPosition += batch.entries[firstOpen].length
@@ -247,7 +245,7 @@ final class RoutedBatch {
   }
 
   /// Refuses all unanswered entries.
-  func refuseAll() -> [PublishResult] {
+  mutating func refuseAll() -> [PublishResult] {
     var refused: [PublishResult] = []
     while !isAnswered {
       let ticket = batch.entries[firstOpen].ticket

@@ -67,12 +67,12 @@ extension ShardRouter {
       guard let (batch, entry) = routes[index].find(result.ticket) else { continue }
       if case .refused(let refusal) = result.outcome, refusal.isRetryable {
         // This is the reply to an earlier attempt, and does not apply to the last one.
-        guard batch.sentTo == broker else { continue }
-        batch.countRefusal(refusal)
+        guard routes[index].publishes[batch].sentTo == broker else { continue }
+        routes[index].publishes[batch].countRefusal(refusal)
         later = refusal
         continue
       }
-      if let answer = batch.complete(entry, result) { answers.append(answer) }
+      if let answer = routes[index].publishes[batch].complete(entry, result) { answers.append(answer) }
       isDone = true
     }
     if let later {

@@ -6,12 +6,14 @@ internal import JSON
 final class PublishingService {
   /// Creates the keys of messages that have none.
   private var edgeKey: EdgeKey
-  /// The messages that were not sent yet, by shard.
-  private var batches: [PublishBatch?]
-  /// The size of each shard's last batch. The next one is usually similar, so it need not grow.
-  private var lastSizes: [(bytes: Int, entries: Int)]
+  /// The last batch of each shard. It is used again when the router and the shard no longer need it.
+  private var batches: [PublishBatch]
+  /// For each shard, the size of its last batch that was sent. The next one is usually similar, so it need not grow. Nil while a batch is being filled.
+  private var sentSizes: [(bytes: Int, entries: Int)?]
   private static let smallestReservation = 896
   private static let largestReservation = 64 << 10
+  /// A larger batch is freed as soon as possible. For so many messages, new memory costs little.
+  private static let largestReused = 4 << 10
   private(set) var hasMessages = false
   /// The last message without a key of its own, until it is acknowledged.
   private var lastPublish: (connection: SlotKey, shard: ShardID, ticket: Ticket, at: Instant)?
@@ -23,8 +25,8 @@ final class PublishingService {
 
   init(shardCount: Int, key: EdgeKey) {
     edgeKey = key
-    batches = [PublishBatch?](repeating: nil, count: shardCount)
-    lastSizes = batches.map { _ in (0, 0) }
+    batches = (0..<shardCount).map { _ in PublishBatch() }
+    sentSizes = batches.map { _ in (0, 0) }
   }
 
   func beginInput(of connection: SlotKey, at now: Instant) { (receiving, hasReceivedMessage) = ((connection, now), false) }
@@ -40,12 +42,11 @@ final class PublishingService {
   func flush(at now: Instant, _ send: (ShardID, PublishBatch) -> Void) {
     returning.messagesSent(at: now)
     hasMessages = false
-    for index in batches.indices {
-      if let batch = batches[index] {
-        batches[index] = nil
-        lastSizes[index] = (min(batch.records.count, Self.largestReservation), batch.entries.count)
-        send(ShardID(index), batch)
-      }
+    for index in batches.indices where sentSizes[index] == nil {
+      let batch = batches[index]
+      sentSizes[index] = (min(batch.records.count, Self.largestReservation), batch.entries.count)
+      if batch.records.capacity > Self.largestReused { batches[index] = PublishBatch() }
+      send(ShardID(index), batch)
     }
   }
 
@@ -131,12 +132,15 @@ final class PublishingService {
   /// The batch to which a message for this shard is added.
   func batch(for shard: ShardID) -> PublishBatch {
     hasReceivedMessage = true
-    if let open = batches[shard.index] { return open }
-    let batch = PublishBatch(capacity: max(Self.smallestReservation, lastSizes[shard.index].bytes))
-    batch.entries.reserveCapacity(max(8, lastSizes[shard.index].entries))
+    if let size = sentSizes[shard.index] { beginBatch(for: shard.index, like: size) }
+    return batches[shard.index]
+  }
+
+  private func beginBatch(for index: Int, like size: (bytes: Int, entries: Int)) {
+    if !isKnownUniquelyReferenced(&batches[index]) { batches[index] = PublishBatch() }
+    batches[index].restart(bytes: max(Self.smallestReservation, size.bytes), entries: max(8, size.entries))
+    sentSizes[index] = nil
     hasMessages = true
-    batches[shard.index] = batch
-    return batch
   }
 
   /// The shard has answered, so the publisher's next message cannot overtake this one.
