@@ -36,7 +36,7 @@ public struct Queue<Element> {
 
   @inlinable @inline(never) mutating func grow() {
     var larger = [Element?](repeating: nil, count: Swift.max(1, slots.count * 2))
-    for index in 0..<used { larger[index] = self[index] }
+    for index in 0..<used { larger[index] = slots[slot(index)].take() }
     (slots, head) = (larger, 0)
   }
 

@@ -9,16 +9,14 @@ public struct RecentCache {
   /// For each shard and reactor. Sufficient for ten thousand small messages.
   public static let defaultMaximumBytes = 2 << 20
 
-  private struct Batch {
-    var pieces: [Bytes]
+  private struct Piece {
+    var records: Bytes
+    /// The cache contains everything up to this offset in this piece and the earlier ones.
     var upTo: Offset
-    var byteCount: Int
   }
 
   private let maximumBytes: Int
-  private var batches: [Batch] = []
-  /// Batches before this index were removed. The array is compacted when more than half of its elements are removed batches.
-  private var head = 0
+  private var pieces = Queue<Piece>()
   public private(set) var byteCount = 0
   public private(set) var floor: Offset = .zero
 
@@ -28,73 +26,54 @@ public struct RecentCache {
 
   /// Removes everything. From now on, the cache contains what is pushed after `floor`.
   public mutating func restart(at floor: Offset) {
-    batches.removeAll()
-    head = 0
+    pieces.removeAll()
     byteCount = 0
     self.floor = floor
   }
 
-  public mutating func append(_ pieces: [Bytes], upTo: Offset) {
-    var count = 0
-    for piece in pieces { count += piece.count }
-    guard count > 0 else { return }
-    batches.append(Batch(pieces: pieces.compacted, upTo: upTo, byteCount: count))
-    byteCount += count
-    while byteCount > maximumBytes, head < batches.count {
-      byteCount -= batches[head].byteCount
-      floor = batches[head].upTo
-      batches[head].pieces = []
-      head += 1
+  public mutating func append(_ pushed: [Bytes], upTo: Offset) {
+    let before = pieces.count
+    for records in pushed.compacted where !records.isEmpty {
+      if pieces.count > before { pieces[pieces.count - 1].upTo = Offset(RecordView(trusting: records.readPointer).offset.value - 1) }
+      byteCount += records.count
+      pieces.append(Piece(records: records, upTo: upTo))
     }
-    if head > 64, head * 2 > batches.count {
-      batches.removeFirst(head)
-      head = 0
+    while byteCount > maximumBytes {
+      let oldest = pieces.removeFirst()
+      byteCount -= oldest.records.count
+      floor = oldest.upTo
     }
   }
 
   /// Whether something was pushed after `offset`.
-  public func hasPushes(after offset: Offset) -> Bool { head < batches.count && batches[batches.count - 1].upTo > offset }
+  public func hasPushes(after offset: Offset) -> Bool { !pieces.isEmpty && pieces[pieces.count - 1].upTo > offset }
 
   /// Returns the records after `offset`, in order, and whether these are all. It stops when `maximumBytes` are reached. `offset` must
   /// not be below `floor`.
   public func records(after offset: Offset, maximumBytes: Int) -> (pieces: [Bytes], isComplete: Bool) {
-    precondition(offset >= floor, "the cache starts after this offset")
-    var pieces: [Bytes] = []
+    var found: [Bytes] = []
     var count = 0
-    for index in firstBatch(after: offset)..<batches.count {
-      if count >= maximumBytes { return (pieces, false) }
-      for piece in batches[index].pieces {
-        guard let records = piece.records(after: offset) else { continue }
-        pieces.append(records)
-        count += records.count
-      }
+    for index in indices(after: offset) {
+      if count >= maximumBytes { return (found, false) }
+      guard let records = pieces[index].records.records(after: offset) else { continue }
+      found.append(records)
+      count += records.count
     }
-    return (pieces, true)
+    return (found, true)
   }
 
-  private func firstBatch(after offset: Offset) -> Int {
-    var low = head
-    var high = batches.count
-    while low < high {
-      let middle = (low + high) / 2
-      if batches[middle].upTo <= offset { low = middle + 1 } else { high = middle }
-    }
-    return low
+  private func indices(after offset: Offset) -> Range<Int> {
+    precondition(offset >= floor, "the cache starts after this offset")
+    return pieces.lowerBound { $0.upTo <= offset }..<pieces.count
   }
 
   /// Calls `body` with every record after `offset`, in order, until `body` returns false. `offset` must not be below `floor`.
   public func forEach(after offset: Offset, _ body: (RecordView) -> Bool) {
-    precondition(offset >= floor, "the cache starts after this offset")
-    for index in firstBatch(after: offset)..<batches.count {
-      for piece in batches[index].pieces {
-        let shouldContinue = piece.withUnsafeBytes { bytes in
-          for record in RecordSequence(trusting: bytes) where record.offset > offset {
-            if !body(record) { return false }
-          }
-          return true
-        }
-        if !shouldContinue { return }
+    for index in indices(after: offset) {
+      let shouldContinue = pieces[index].records.withUnsafeBytes { bytes in
+        RecordSequence(trusting: bytes).allSatisfy { $0.offset <= offset || body($0) }
       }
+      if !shouldContinue { return }
     }
   }
 }

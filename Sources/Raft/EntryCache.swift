@@ -22,14 +22,14 @@ struct EntryCache {
 
   /// Adds complete entries from `first` to `last`. They must continue the cached entries.
   mutating func append(_ bytes: Bytes, first: Offset, last: Offset) {
-    precondition(chunks.last.map { $0.last.next == first } ?? true, "there is a gap in the cached entries")
+    precondition(chunks.isEmpty || chunks[chunks.count - 1].last.next == first, "there is a gap in the cached entries")
     chunks.append(Chunk(first: first, last: last, bytes: bytes))
     byteCount += bytes.count
   }
 
   /// Removes the oldest durable chunks while the cache exceeds its limit.
   mutating func evict(durable: Offset, downTo bytes: Int? = nil) {
-    while byteCount > bytes ?? limit, let oldest = chunks.first, oldest.last <= durable {
+    while byteCount > bytes ?? limit, !chunks.isEmpty, chunks[0].last <= durable {
       byteCount -= chunks.removeFirst().bytes.count
     }
   }

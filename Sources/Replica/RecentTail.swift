@@ -38,7 +38,7 @@ struct RecentTail {
   }
 
   mutating func shrink(durable: Offset) {
-    while bytes > limit, let oldest = batches.first, oldest.last <= durable {
+    while bytes > limit, !batches.isEmpty, batches[0].last <= durable {
       bytes -= batches.removeFirst().cost
     }
   }

@@ -72,6 +72,15 @@ struct RecentCacheTests {
     extendLifetime(batch)
   }
 
+  @Test("If only the first part of a push is removed, the cache starts directly before the rest")
+  func partOfPush() {
+    let records = [3, 7].map { Pushes.record($0, "a", bytes: 300) }
+    var cache = RecentCache(maximumBytes: 500)
+    cache.append(records, upTo: Offset(9))
+    #expect(cache.floor == Offset(6) && offsets(cache, after: 6) == [7])
+    #expect(cache.hasPushes(after: Offset(6)) && !cache.hasPushes(after: Offset(9)))
+  }
+
   @Test("After a push that is larger than the cache, the cache is empty and still works")
   func tooLarge() {
     var cache = RecentCache(maximumBytes: 500)
