@@ -175,19 +175,32 @@ public final class EdgeReactor {
   private func route(_ results: [PublishResult], of shard: ShardID) {
     let (publishing, now) = (publishing, now)
     reading.catchUpBudget.noteLiveMessage(at: now)
-    for result in results {
-      publishing.finish(result.ticket)
-      switch result.outcome {
-      case .accepted: counters.published += 1
-      case .duplicate: break
-      case .refused: counters.publishErrors += 1
+    var index = 0
+    while index < results.count {
+      let first = results[index].ticket
+      guard let connection = connection(of: first) else {
+        count(results[index], publishing)
+        if first.owner == .sessions { mqtt.sessions.willPublished(results[index]) }
+        index += 1
+        continue
       }
-      if let connection = connection(of: result.ticket) {
-        publishing.answered(connection.key, at: now)
-        connection.client.publishFinished(result.ticket.number, shard, result.outcome, connection)
-      } else if result.ticket.owner == .sessions {
-        mqtt.sessions.willPublished(result)
-      }
+      publishing.answered(connection.key, at: now)
+      let client = connection.client
+      // The results of one publisher usually follow each other.
+      repeat {
+        count(results[index], publishing)
+        client.publishFinished(results[index].ticket.number, shard, results[index].outcome, connection)
+        index += 1
+      } while index < results.count && isFor(connection, results[index].ticket) && connection.client === client
+    }
+  }
+
+  @inline(__always) private func count(_ result: borrowing PublishResult, _ publishing: PublishingService) {
+    publishing.finish(result.ticket)
+    switch result.outcome {
+    case .accepted: counters.published += 1
+    case .duplicate: break
+    case .refused: counters.publishErrors += 1
     }
   }
 

@@ -58,4 +58,10 @@ extension EdgeReactor {
     else { return nil }
     return connection
   }
+
+  /// Whether this connection is still open, and has sent the request with this ticket.
+  @inline(__always) func isFor(_ connection: Connection, _ ticket: Ticket) -> Bool {
+    ticket.owner.connectionSlot == connection.key.index && !connection.isClosed
+      && requestNumbers.wasSent(ticket.number, after: connection.earlierRequests)
+  }
 }

@@ -154,7 +154,7 @@ extension HTTPSession {
   @inline(__always) private func enqueue(
     _ body: RawSpan, topic: Range<Int>, _ facts: PublishHeaders, _ options: ResponseOptions, _ connection: Connection, _ edge: EdgeReactor
   ) {
-    let sequence = reserveResponse(options, topic: topic)
+    let sequence = reserveResponse(edge.requestNumbers.next(), options, topic: topic)
     var draft = RecordDraft()
     if facts.isRetained { draft.flags.insert(.retain) }
     draft.timeToLiveMilliseconds = facts.timeToLive

@@ -189,8 +189,9 @@ extension HTTPSession {
   }
 
   /// Reserves the next response in order, and returns its number. Every reserved response must be sent.
-  func reserveResponse(_ options: ResponseOptions, topic: Range<Int> = 0..<0) -> UInt32 {
-    let sequence = edge.requestNumbers.next()
+  func reserveResponse(_ options: ResponseOptions) -> UInt32 { reserveResponse(edge.requestNumbers.next(), options, topic: 0..<0) }
+
+  @inline(__always) func reserveResponse(_ sequence: UInt32, _ options: ResponseOptions, topic: Range<Int>) -> UInt32 {
     pendingResponses.append(PendingResponse(number: sequence, connection: options.connection, isHead: options.isHead, topic: topic))
     if let origin = options.origin { pendingOrigins[sequence] = origin }
     if options.closes { hasFinalRequest = true }
