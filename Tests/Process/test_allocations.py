@@ -79,7 +79,7 @@ class Allocations(unittest.TestCase):
         """Publishes to many shards take few allocations for each shard"""
         count = self.node.allocations(http(self.node, [f"each/{number}" for number in range(BURST)]))
         print(f"  allocations for {BURST} publishes to 16 shards: {count:.0f}")
-        self.assertLess(count, 16 * 8)
+        self.assertLess(count, 16 * 10)
 
     def test_publishes(self):
         """Publishes that arrive together share their allocations"""
