@@ -56,7 +56,8 @@ public struct UserUsage: Sendable {
   private mutating func refill(perSecond limit: Int, at now: Instant) {
     let earned = updatedAt.map { Double(max(0, (now - $0).nanoseconds)) / 1e9 * Double(limit) } ?? Double(limit)
     messages = min(Double(limit), messages + earned)
-    updatedAt = now
+    // Each event loop has the time at which its turn began. If this went back, the time in between would count twice.
+    updatedAt = max(updatedAt ?? now, now)
   }
 
   /// Whether nothing changes if the user is forgotten after `time` without messages.

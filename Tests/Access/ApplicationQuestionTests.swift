@@ -73,6 +73,14 @@ struct UserLimitTests {
     let waits = [900, 1100].map { usage.mustWait(after: 0, perSecond: 2, at: start + .milliseconds($0)) }
     #expect(waits == [true, false])
   }
+
+  @Test("Time counts only once, although the event loops report different times")
+  func timesOfSeveralLoops() {
+    var usage = UserUsage()
+    let start = Instant(nanoseconds: 1_000_000_000_000)
+    let accepted = (0..<1000).count { usage.publish(1, perSecond: 100, at: start + .milliseconds($0.isMultiple(of: 2) ? 5 : 0)) }
+    #expect(accepted == 100)
+  }
 }
 
 @Suite("Rules of Mosquitto")
