@@ -12,7 +12,7 @@ final class PublishingService {
   private var sentSizes: [(bytes: Int, entries: Int)?]
   private static let smallestReservation = 896
   private static let largestReservation = 64 << 10
-  /// A larger batch is freed as soon as possible. For so many messages, new memory costs little.
+  /// A larger batch is not used again, so that an idle shard keeps little memory.
   private static let largestReused = 4 << 10
   private(set) var hasMessages = false
   /// The last message without a key of its own, until it is acknowledged.
