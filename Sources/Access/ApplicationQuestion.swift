@@ -56,7 +56,10 @@ public enum ApplicationQuestion {
       if case .password = credentials, claims["sub"] == nil { return .unavailable("its answer has no 'sub' with the name of the user") }
       do throws(TokenError) { identity = try Identity(claims: claims, at: now) } catch { return .unavailable("its answer cannot be used: \(error)") }
     } catch { return .unavailable("its answer is not JSON: \(error.description)") }
-    if case .token = credentials { identity.isFromToken = true }
+    if case .token(let token) = credentials {
+      identity.isFromToken = true
+      if identity.user == nil { identity.tokenDigest = Identity.digest(of: token.array) }
+    }
     return .accepted(identity, validFor: min(max(maximumAge ?? defaultAge, minimumAge), ApplicationQuestion.maximumAge))
   }
 }

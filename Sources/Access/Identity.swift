@@ -1,3 +1,4 @@
+internal import COpenSSL
 public import Core
 
 /// Who a client is: its name and further properties, and what its token allows.
@@ -10,6 +11,8 @@ public struct Identity: Hashable, Sendable {
   public var grants: [Grant] = []
   /// Whether the client has signed in with a token, not with a password.
   public var isFromToken = false
+  /// Tells the tokens without a user apart. It is the same on all nodes.
+  public internal(set) var tokenDigest: String?
   /// The key with which the token was signed. Without it, the token is no longer valid.
   var tokenKey: Bytes?
   /// The token's own identifier, with which it can be revoked.
@@ -27,6 +30,13 @@ public struct Identity: Hashable, Sendable {
 
   /// Compares the bytes of the names, because strings can be equal with different characters.
   public func isSameUser(as other: Identity) -> Bool { isSignedIn == other.isSignedIn && user.map { Bytes($0) } == other.user.map { Bytes($0) } }
+
+  /// The first half of the SHA-256 of `bytes`, as hexadecimal digits.
+  public static func digest(of bytes: [UInt8]) -> String {
+    var digest = [UInt8](repeating: 0, count: 32)
+    precondition(EVP_Digest(bytes, bytes.count, &digest, nil, EVP_sha256(), nil) == 1, "OpenSSL does not support SHA-256")
+    return digest.prefix(16).map { ($0 < 16 ? "0" : "") + String($0, radix: 16) }.joined()
+  }
 
   /// The value of a variable in a filter: `user`, or a claim with exactly one value.
   func value(of name: String) -> String? {

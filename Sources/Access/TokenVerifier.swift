@@ -42,6 +42,8 @@ public struct TokenVerifier: Sendable {
     if let audience, !TokenClaims.texts(claims["aud"]).contains(audience) { throw TokenError("the token is for another audience") }
     var identity = try Identity(claims: claims, at: now)
     identity.isFromToken = true
+    // Without the signature: a client can derive a second valid one from an ECDSA signature.
+    if identity.user == nil { identity.tokenDigest = Identity.digest(of: signed) }
     identity.tokenKey = key.fingerprint
     return identity
   }

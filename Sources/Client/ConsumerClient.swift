@@ -5,8 +5,13 @@ internal import JSON
 /// Lists, shows, resets and deletes consumers.
 public struct ConsumerClient {
   private let client: HTTPClient
+  private let owner: [(name: String, value: String?)]
 
-  public init(client: HTTPClient) { self.client = client }
+  /// Without an owner, it lists all consumers, and names mean those of the client's own user.
+  public init(client: HTTPClient, owner: String? = nil) {
+    self.client = client
+    self.owner = [("owner", owner)]
+  }
 
   /// The new position of a consumer that is reset.
   public enum ResetTarget: Hashable, Sendable {
@@ -15,16 +20,14 @@ public struct ConsumerClient {
     case since(String)
   }
 
-  public func list() throws(ClientError) -> ClientResponse {
-    try client.performExpectingSuccess(ClientRequest(.get, "/v1/consumers"))
-  }
+  public func forEachPage(_ body: (ClientResponse) throws -> Void) throws { try client.forEachPage(of: "/v1/consumers", owner, body) }
 
   public func fetch(_ name: String) throws(ClientError) -> ClientResponse {
-    try client.performExpectingSuccess(ClientRequest(.get, ConsumerClient.path(name)))
+    try client.performExpectingSuccess(ClientRequest(.get, ConsumerClient.path(name) + RequestTarget.query(owner)))
   }
 
   public func delete(_ name: String) throws(ClientError) {
-    _ = try client.performExpectingSuccess(ClientRequest(.delete, ConsumerClient.path(name)))
+    _ = try client.performExpectingSuccess(ClientRequest(.delete, ConsumerClient.path(name) + RequestTarget.query(owner)))
   }
 
   /// Moves the consumer to a new position, which can be before the current one.
@@ -39,7 +42,9 @@ public struct ConsumerClient {
       guard !filters.isEmpty else { throw .malformedResponse("the consumer has no topics") }
       cursor = try CursorResolver.resolve(SubscriptionRequest(filters: filters, start: .since(time)), client)
     }
-    return try client.performExpectingSuccess(ConsumerClient.resetRequest(name, to: cursor))
+    var request = ConsumerClient.resetRequest(name, to: cursor)
+    request.target += RequestTarget.query(owner)
+    return try client.performExpectingSuccess(request)
   }
 
   static func path(_ name: String) -> String { "/v1/consumers/" + RequestTarget.percentEncoded(name) }
@@ -57,16 +62,21 @@ public struct ConsumerClient {
     return request
   }
 
-  /// Formats a list of consumers as a table. Each member that occurs in the JSON is a column.
-  public static func table(of response: ClientResponse) throws(ClientError) -> String {
-    let document = try ResponseDocument.parse(response)
-    let list = document.array ?? document["consumers"]?.array
-    guard let list else { throw .malformedResponse("it is not a list of consumers") }
-    if list.isEmpty { return "there are no consumers\n" }
+  /// Formats the pages of a list of consumers, or of other things, as a table. Each member that occurs in the JSON is a column.
+  public static func table(of pages: [ClientResponse], kind: String = "consumers") throws(ClientError) -> String {
+    var list: [JSONValue] = []
+    for page in pages {
+      let document = try ResponseDocument.parse(page)
+      guard let items = (document["consumers"] ?? document["items"])?.array else { throw .malformedResponse("it is not a list of \(kind)") }
+      list += items
+    }
+    if list.isEmpty { return "there are no \(kind)\n" }
     var columns: [String] = ["name"]
     for member in list.flatMap({ $0.object?.members ?? [] }) where !columns.contains(member.name) { columns.append(member.name) }
     var table = TextTable(columns)
-    for entry in list { table.add(columns.map { ResponseDocument.cell(entry[$0]) }) }
+    // Clients choose the names. Control characters in them must not reach the administrator's terminal.
+    func printable(_ cell: String) -> String { cell.unicodeScalars.map { $0.properties.generalCategory == .control ? "?" : String($0) }.joined() }
+    for entry in list { table.add(columns.map { printable(ResponseDocument.cell(entry[$0])) }) }
     return table.text
   }
 

@@ -163,6 +163,7 @@ public final class EdgeReactor {
     case .feedEnded(let shard, _): reading.feedEnded(shard)
     case .history(let reply): http.handle(reply)
     case .consumer(let reply): consumers.handle(reply)
+    case .owned(let reply): consumers.handle(reply)
     case .presence(let reply): if reply.ticket.owner == .presence { presence.receive(reply) } else { http.handle(reply) }
     case .presencePush(let push): presence.receive(push)
     case .session(let reply): mqtt.sessions.receive(reply)

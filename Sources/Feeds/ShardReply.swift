@@ -10,6 +10,7 @@ public enum ShardReply: Sendable {
   indirect case history(HistoryReply)
   indirect case interest(InterestReply)
   indirect case consumer(ConsumerReply)
+  indirect case owned(OwnedReply)
   indirect case presence(PresenceReply)
   case push(FeedPush)
   indirect case presencePush(PresencePush)
@@ -35,6 +36,7 @@ public enum ShardReply: Sendable {
     case .history(let reply): reply.shard
     case .interest(let reply): reply.shard
     case .consumer(let reply): reply.shard
+    case .owned(let reply): reply.shard
     case .presence(let reply): reply.shard
     case .push(let push): push.shard
     case .presencePush(let push): push.shard
@@ -93,6 +95,10 @@ public enum ShardError: Error, Sendable, Equatable {
   case consumerDiffers
   /// The client has connected elsewhere, or its session has ended.
   case sessionLost
+  /// The owner has used its share of a table, or the table is full. See `Quota`.
+  case quotaExceeded
+  /// An edge has sent a message again, so late that the shard no longer knows whether it has stored it.
+  case retryTooLate
 }
 
 /// The reply to a read.

@@ -11,6 +11,7 @@ extension ShardRequest {
     case .history: return .history(HistoryReply(shard: shard, ticket: ticket, result: .failure(refusal)))
     case .interest: return .feedEnded(shard, refusal)
     case .consumer: return .consumer(ConsumerReply(shard: shard, ticket: ticket, result: .failure(refusal)))
+    case .owned: return .owned(OwnedReply(shard: shard, ticket: ticket, result: .failure(refusal)))
     case .presence: return .presence(PresenceReply(shard: shard, ticket: ticket, result: .failure(refusal)))
     case .session: return .session(SessionReply(shard: shard, ticket: ticket, result: .failure(refusal)))
     case .group: return .group(GroupReply(shard: shard, .answer(ticket, refusal)))

@@ -27,6 +27,7 @@ public struct ShardRequest: Sendable {
     indirect case group(GroupName, GroupOperation)
     /// The status of a topic's durable stream.
     indirect case stream(Topic)
+    indirect case owned(OwnedOperation)
   }
 
   public init(edge: EdgeReactorID, ticket: Ticket, _ operation: Operation) {
@@ -156,9 +157,8 @@ public struct InterestChange: Sendable {
 }
 
 /// Reads and changes durable consumers. A consumer is a named cursor with filters. The hash of its name selects the shard that stores it,
-/// regardless of its filters.
+/// regardless of its filters. All names begin with their `Owner`.
 public enum ConsumerOperation: Sendable {
-  case list
   case show(name: String)
   /// Creates the consumer if it does not exist, and returns the consumer.
   case open(name: String, filters: [Filter], cursor: Cursor)
@@ -169,8 +169,9 @@ public enum ConsumerOperation: Sendable {
 
 /// A durable consumer.
 public struct Consumer: Sendable, Hashable {
-  /// The maximum length of a name.
-  public static let maximumNameLength = 128
+  /// The maximum length of the name that a client chooses, and of the stored name, which begins with the owner.
+  public static let maximumChosenNameLength = 128
+  public static let maximumNameLength = Owner.prefixLength + maximumChosenNameLength
 
   public var name: String
   public var filters: [Filter]
@@ -185,4 +186,7 @@ public struct Consumer: Sendable, Hashable {
     self.created = created
     self.updated = updated
   }
+
+  /// The approximate memory that the consumer needs. It leaves out the cursor, so that an acknowledgement cannot exceed a quota.
+  public var byteCount: Int { filters.reduce(256 + name.utf8.count) { $0 + 64 + $1.bytes.count } }
 }

@@ -29,6 +29,7 @@ public struct PresenceAnnouncer {
 
   private struct LocalMember {
     let key: Key
+    let owner: Owner
     var data: Bytes
     var since: WallTime
     /// 0 means that the member left and the leader does not know yet.
@@ -87,12 +88,10 @@ public struct PresenceAnnouncer {
   /// Whether `nextRequest` must be called periodically.
   public var isActive: Bool { !memberIndices.isEmpty || !watchIndices.isEmpty || pending != nil }
 
-  public var watchedTopics: Int { watchIndices.count }
-
   // MARK: Members and watches
 
   /// Adds one connection of a member.
-  public mutating func enter(_ topic: Topic, _ id: Bytes, data: Bytes, since: WallTime) {
+  public mutating func enter(_ topic: Topic, _ id: Bytes, data: Bytes, since: WallTime, owner: Owner = .implicit) {
     let key = Key(topic: topic, id: id)
     if let place = memberIndices[key] {
       if members[place]!.connections == 0 { members[place]!.since = since }
@@ -100,7 +99,7 @@ public struct PresenceAnnouncer {
       members[place]!.data = data
       return markDirty(place)
     }
-    let place = members.insert(LocalMember(key: key, data: data, since: since, connections: 1, isDirty: false))
+    let place = members.insert(LocalMember(key: key, owner: owner, data: data, since: since, connections: 1, isDirty: false))
     memberIndices[key] = place
     markDirty(place)
   }
@@ -262,7 +261,7 @@ public struct PresenceAnnouncer {
 
   private func append(_ slot: LocalMember, to announcement: inout PresenceAnnouncement, _ bytes: inout Int) {
     let member = PresenceMember(id: slot.key.id, data: slot.data, since: slot.since, connections: slot.connections)
-    announcement.entries.append(PresenceEntry(topic: slot.key.topic, member: member))
+    announcement.entries.append(PresenceEntry(topic: slot.key.topic, member: member, owner: slot.owner))
     bytes += slot.key.topic.bytes.count + slot.key.id.count + slot.data.count
   }
 

@@ -53,13 +53,15 @@ public struct PresenceTable {
   /// Topics with changes that their watchers have not received yet.
   private var changedTopics: [Int] = []
   /// A member of two topics counts twice.
-  public private(set) var memberCount = 0
-  public private(set) var byteCount = 0
+  public var memberCount: Int { quota.total.count }
+  public var byteCount: Int { quota.total.bytes }
+  private var quota: Quota
   public private(set) var rejected: UInt64 = 0
 
   public init(shard: ShardID, settings: PresenceSettings = PresenceSettings()) {
     self.shard = shard
     self.settings = settings
+    quota = Quota(count: settings.shardMembers, bytes: settings.shardBytes)
   }
 
   public var sourceCount: Int { sourceIndices.count }
@@ -149,11 +151,11 @@ public struct PresenceTable {
       update(memberIndex, of: topic, entry.member, source)
       return nil
     }
-    let size = id.count + entry.member.data.count
-    if memberCount >= settings.shardMembers || byteCount + size > settings.shardBytes {
+    let amount = Quota.Amount(count: 1, bytes: id.count + entry.member.data.count)
+    guard quota.allows(amount, for: entry.owner) else {
       return PresenceRejection(topic: entry.topic, id: id, reason: .shardFull)
     }
-    if let topic = topicIndices[entry.topic], topics[topic]!.members.count >= settings.topicMembers {
+    if let topic = topicIndices[entry.topic], !topics[topic]!.hasRoom(for: entry.owner, capacity: settings.topicMembers) {
       return PresenceRejection(topic: entry.topic, id: id, reason: .topicFull)
     }
     let topic = findOrAddTopic(entry.topic)
@@ -161,11 +163,10 @@ public struct PresenceTable {
     let syncNumber = sources[source]!.syncNumber
     let report = PresenceTopic.Report(source: source, connections: entry.member.connections, data: entry.member.data, syncNumber: syncNumber)
     topics[topic]!.members.insert(
-      PresenceTopic.Member(id: id, data: entry.member.data, since: entry.member.since, reports: [report]), at: memberIndex)
+      PresenceTopic.Member(id: id, data: entry.member.data, since: entry.member.since, reports: [report], owner: entry.owner), at: memberIndex)
     sources[source]!.memberCount += 1
     sources[source]!.confirmedCount += 1
-    memberCount += 1
-    byteCount += size
+    quota.add(amount, for: entry.owner)
     markChanged(topic, id)
     return nil
   }
@@ -189,7 +190,11 @@ public struct PresenceTable {
     }
     if member.since < topics[topic]!.members[memberIndex].since { topics[topic]!.members[memberIndex].since = member.since }
     if hasNewData, topics[topic]!.members[memberIndex].data != member.data {
-      byteCount += member.data.count - topics[topic]!.members[memberIndex].data.count
+      let change = Quota.Amount(bytes: member.data.count - topics[topic]!.members[memberIndex].data.count)
+      let owner = topics[topic]!.members[memberIndex].owner
+      // The member stays present with its earlier data. A refusal would make only this edge forget it.
+      guard quota.allows(change, for: owner) else { return }
+      quota.add(change, for: owner)
       topics[topic]!.members[memberIndex].data = member.data
       markChanged(topic, member.id)
     }
@@ -202,8 +207,7 @@ public struct PresenceTable {
     if report.syncNumber == sources[source]!.syncNumber { sources[source]!.confirmedCount -= 1 }
     guard topics[topic]!.members[memberIndex].reports.isEmpty else { return }
     let member = topics[topic]!.members.remove(at: memberIndex)
-    memberCount -= 1
-    byteCount -= member.byteCount
+    quota.remove(Quota.Amount(count: 1, bytes: member.byteCount), for: member.owner)
     markChanged(topic, member.id)
     removeTopicIfIdle(topic)
   }

@@ -8,6 +8,8 @@ struct PresenceTopic {
     var data: Bytes
     var since: WallTime
     var reports: [Report]
+    /// The first to enter under this ID.
+    let owner: Owner
 
     var summary: PresenceMember {
       PresenceMember(id: id, data: data, since: since, connections: reports.reduce(0) { $0 + $1.connections })
@@ -37,6 +39,13 @@ struct PresenceTopic {
   var isIdle: Bool { members.isEmpty && watchers.isEmpty && changedMembers.isEmpty }
 
   func insertionIndex(of id: Bytes) -> Int { members.lowerBound { $0.id.precedes(id) } }
+
+  /// Whether the owner may add a member, by the rule of `Quota`. A topic has no quota of its own, because most have few members.
+  func hasRoom(for owner: Owner, capacity: Int) -> Bool {
+    guard members.count < capacity else { return false }
+    let share = Quota.share(of: capacity, total: members.count + 1)
+    return owner.isImplicit || members.count < share || members.count(where: { $0.owner == owner }) < share
+  }
 
   func index(of id: Bytes) -> Int? {
     let memberIndex = insertionIndex(of: id)

@@ -25,6 +25,7 @@ struct CommandBatch {
     switch command {
     case .openConsumer(let name, _, _), .deleteConsumer(let name): mergeable[name] = nil
     case .acknowledge(let name, _, _): mergeable[name] = commands.count - 1
+    case .removeOwned: mergeable.removeAll()
     case .forgetTopics, .eraseDeleted, .session, .openGroup, .acknowledgeGroup, .claimGroup, .closeGroup, .extendGroupExpiry: break
     }
   }

@@ -292,12 +292,17 @@ struct GroupAssignments {
   /// A fault that tests inject.
   mutating func forgetDone() { acknowledged.removeAll() }
 
-  /// Everything that is done and not in the log, in order. Each message comes with the range around it in which nothing is pending.
+  /// What is done and not in the log, in order, as far as it fits into one command. Each message comes with the range around it in which nothing
+  /// is pending.
   mutating func removeDone(cursor: Offset) -> [OffsetRange] {
     acknowledged.sort()
     var ranges: [OffsetRange] = []
-    for offset in acknowledged where offset > cursor {
+    for (index, offset) in acknowledged.enumerated() where offset > cursor {
       if let last = ranges.last, last.last >= offset { continue }
+      guard ranges.count < GroupLimits.doneRanges else {
+        acknowledged.removeFirst(index)
+        return ranges
+      }
       ranges.append(doneRange(around: offset, cursor: cursor))
     }
     acknowledged.removeAll(keepingCapacity: true)

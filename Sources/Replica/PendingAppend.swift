@@ -41,6 +41,7 @@ struct Requester {
 struct CommandRequester {
   enum Kind {
     case consumer
+    case owned
     case session
     case group
     /// Joins this group, which exists in the state once the command is committed.

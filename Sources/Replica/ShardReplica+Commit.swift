@@ -88,6 +88,7 @@ extension ShardReplica {
           switch outcome {
           case .consumer(let consumer): .success(.consumers([consumer]))
           case .session(let opened, of: _, ended: _, heldBy: _): .success(.opened(opened))
+          case .removed(let removal): .success(.page(OwnedPage(removed: removal.count)))
           case .done: .success(.done)
           case .refused(let refusal): .failure(refusal)
           }
@@ -95,6 +96,7 @@ extension ShardReplica {
           answer(requester, result, into: &output)
         }
         if case .session(_, of: _, ended: let claim?, heldBy: let holder?) = outcome { notifyTakeover(holder, of: claim, into: &output) }
+        if case .removed(let removal) = outcome { notifyEdges(of: removal, into: &output) }
       }
     }
   }
@@ -104,6 +106,7 @@ extension ShardReplica {
     let reply: ShardReply =
       switch requester.kind {
       case .consumer: .consumer(ConsumerReply(shard: shard, ticket: requester.ticket, result: result.map(\.consumers)))
+      case .owned: .owned(OwnedReply(shard: shard, ticket: requester.ticket, result: result.map(\.page)))
       case .session: .session(SessionReply(shard: shard, ticket: requester.ticket, result: result.map(\.session)))
       case .group, .join: preconditionFailure("group requests are answered by answerGroup")
       }

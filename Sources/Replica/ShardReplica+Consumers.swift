@@ -11,8 +11,6 @@ extension ShardReplica {
     // A replica that is not the leader may not have the newest change.
     guard knowsNewestOffset || isOnlyReplica else { return answer(requester, .failure(consensusRefusal() ?? .electing), into: &output) }
     switch operation {
-    case .list:
-      answer(requester, .success(.consumers(state.consumers.all)), into: &output)
     case .show(let name):
       // A client that acknowledges and then requests the consumer must see its acknowledgement.
       let lookup = ConsumerLookup(name: name, requester: requester)

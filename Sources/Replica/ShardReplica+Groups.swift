@@ -76,7 +76,7 @@ extension ShardReplica {
   mutating func answerGroup(_ requester: CommandRequester, _ outcome: CommandOutcome, into output: inout ReplicaOutput) -> Bool {
     let joined: GroupName?
     switch requester.kind {
-    case .consumer, .session: return false
+    case .consumer, .owned, .session: return false
     case .group: joined = nil
     case .join(let name): joined = name
     }
@@ -148,7 +148,8 @@ extension ShardReplica {
       appendRefusal == nil, !commandBatch.isFull
     else { return 0 }
     let ranges = groups[index].assignments.removeDone(cursor: progress.cursor)
-    let requesters = groups[index].removeAcknowledging()
+    // If some acknowledgements did not fit into the command, all requests wait for the next one.
+    let requesters = groups[index].assignments.acknowledged.isEmpty ? groups[index].removeAcknowledging() : []
     if ranges.isEmpty {
       for requester in requesters { answer(requester, nil, into: &output) }
     } else {
@@ -202,12 +203,17 @@ extension ShardReplica {
 
   /// Ends all memberships, because another replica leads. The edges join there.
   mutating func endGroups(into output: inout ReplicaOutput) {
+    let entries = groups.end()
+    endMemberships(of: entries, readRefusal, into: &output)
+  }
+
+  mutating func endMemberships(of entries: [GroupCoordinator.Entry], _ reason: ShardError, into output: inout ReplicaOutput) {
     var notifiedEdges: [EdgeReactorID] = []
-    for entry in groups.end() {
-      for requester in entry.acknowledging + entry.leaving { answer(requester, readRefusal, into: &output) }
+    for entry in entries {
+      for requester in entry.acknowledging + entry.leaving { answer(requester, reason, into: &output) }
       for holder in entry.assignments.edges where !notifiedEdges.contains(holder.edge) {
         notifiedEdges.append(holder.edge)
-        output.replies.append(AddressedReply(edge: holder.edge, reply: .group(GroupReply(shard: settings.shard, .ended(readRefusal)))))
+        output.replies.append(AddressedReply(edge: holder.edge, reply: .group(GroupReply(shard: settings.shard, .ended(reason)))))
       }
     }
   }

@@ -93,6 +93,9 @@ extension ShardReplica {
         case .duplicate(let use):
           counters.duplicates += 1
           if entry.wantsAnswer { results.append(PublishResult(ticket: entry.ticket, outcome: .duplicate(use.offset, use.time))) }
+        case .retryTooLate:
+          counters.refused += 1
+          if entry.wantsAnswer { results.append(PublishResult(ticket: entry.ticket, outcome: .refused(.retryTooLate))) }
         case .headMoved(let head):
           counters.refused += 1
           if entry.wantsAnswer { results.append(PublishResult(ticket: entry.ticket, outcome: .refused(.headMoved(head)))) }

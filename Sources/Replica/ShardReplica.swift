@@ -144,6 +144,7 @@ public struct ShardReplica: ~Copyable {
     case .history(let history): self.history(history, for: requester, wall: wall, into: &output)
     case .interest(let change): changeInterest(change, for: requester, into: &output)
     case .consumer(let operation): handleConsumer(operation, requester, wall: wall, into: &output)
+    case .owned(let operation): handleOwned(operation, requester, wall: wall, into: &output)
     case .presence(let operation): handlePresence(operation, requester, into: &output)
     case .session(let operation): handleSession(operation, requester, wall: wall, into: &output)
     case .group(let group, let operation): handleGroup(group, operation, requester, wall: wall, into: &output)

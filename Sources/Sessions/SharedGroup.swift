@@ -67,7 +67,7 @@ public final class SharedGroup<Member: Hashable & Sendable> {
     case nothing
     /// From now on, a member will receive each published message.
     case live
-    /// The shard has its maximum number of groups.
+    /// The shard accepts no more groups of this owner.
     case full
   }
 
@@ -257,7 +257,7 @@ public final class SharedGroup<Member: Hashable & Sendable> {
       guard opening == memberships[shardIndex].opening, membership.members > 0 else { break }
       guard refusal == nil else {
         memberships[shardIndex].isRefused = true
-        return refusal == .overloaded ? .full : .nothing
+        return refusal == .quotaExceeded || refusal == .overloaded ? .full : .nothing
       }
       memberships[shardIndex].isJoined = !members.isEmpty
       return isLive ? .live : .nothing

@@ -3,11 +3,13 @@ public import Feeds
 
 /// The durable consumers of one shard.
 public struct ConsumerTable {
-  /// The maximum number of consumers per shard.
+  /// The maximum number of consumers per shard, and the maximum of their total size.
   public static let maximumCount = 10_000
+  public static let maximumBytes = 64 << 20
 
   /// Not ordered: `all` sorts by name.
   private var byName: [String: Consumer] = [:]
+  private var quota = Quota(count: ConsumerTable.maximumCount, bytes: ConsumerTable.maximumBytes)
 
   public init() {}
 
@@ -19,9 +21,9 @@ public struct ConsumerTable {
     if let existing = byName[name] {
       return Set(existing.filters) == Set(filters) ? .consumer(existing) : .refused(.consumerDiffers)
     }
-    guard count < ConsumerTable.maximumCount else { return .refused(.overloaded) }
     let consumer = Consumer(name: name, filters: filters, cursor: cursor, created: time, updated: time)
-    byName[name] = consumer
+    guard quota.allows(consumer.amount, for: consumer.owner) else { return .refused(.quotaExceeded) }
+    _ = restore(consumer)
     return .consumer(consumer)
   }
 
@@ -40,10 +42,17 @@ public struct ConsumerTable {
 
   mutating func delete(_ name: String) -> CommandOutcome {
     guard let consumer = byName.removeValue(forKey: name) else { return .refused(.noSuchConsumer) }
+    quota.remove(consumer.amount, for: consumer.owner)
     return .consumer(consumer)
   }
 
   mutating func restore(_ consumer: Consumer) -> Bool {
-    byName.updateValue(consumer, forKey: consumer.name) == nil
+    quota.add(consumer.amount, for: consumer.owner)
+    return byName.updateValue(consumer, forKey: consumer.name) == nil
   }
+}
+
+extension Consumer {
+  fileprivate var owner: Owner { Owner(of: Bytes(name)) }
+  fileprivate var amount: Quota.Amount { Quota.Amount(count: 1, bytes: byteCount) }
 }

@@ -39,6 +39,7 @@ public struct GroupClaim: Sendable, Hashable {
 public struct GroupTable {
   /// Not ordered: `all` sorts.
   private var byName: [GroupName: GroupProgress] = [:]
+  private var quota = Quota(count: GroupLimits.perShard)
 
   public init() {}
 
@@ -58,7 +59,9 @@ public struct GroupTable {
       byName[group]!.updated = time
       return .done
     }
-    guard count < GroupLimits.perShard else { return .refused(.overloaded) }
+    let owner = Owner(of: group.name)
+    guard quota.allows(Quota.Amount(count: 1), for: owner) else { return .refused(.quotaExceeded) }
+    quota.add(Quota.Amount(count: 1), for: owner)
     byName[group] = GroupProgress(group: group, cursor: offset, created: time, updated: time)
     return .done
   }
@@ -83,7 +86,9 @@ public struct GroupTable {
     byName[group]!.expiry = max(progress.expiry, seconds)
   }
 
-  mutating func close(_ group: GroupName) { byName[group] = nil }
+  mutating func close(_ group: GroupName) {
+    if byName.removeValue(forKey: group) != nil { quota.remove(Quota.Amount(count: 1), for: Owner(of: group.name)) }
+  }
 
   /// Groups without acknowledgements and joins since `time`, in the same order on all replicas.
   public func idle(since time: WallTime) -> [GroupProgress] {
@@ -91,7 +96,8 @@ public struct GroupTable {
   }
 
   mutating func restore(_ progress: GroupProgress) -> Bool {
-    count < GroupLimits.perShard && progress.isValid && byName.updateValue(progress, forKey: progress.group) == nil
+    quota.add(Quota.Amount(count: 1), for: Owner(of: progress.group.name))
+    return count < GroupLimits.perShard && progress.isValid && byName.updateValue(progress, forKey: progress.group) == nil
   }
 }
 

@@ -5,7 +5,8 @@ internal import Feeds
 ///
 /// The oldest keys expire first, by the time stamps in the records and not by a clock, so that all replicas remove the same keys.
 /// Keys that edges generate for retries (`EdgeKey`) are needed only for seconds, but there are many of them. They have separate,
-/// lower limits, so that they do not displace the keys of publishers.
+/// lower limits, so that they do not displace the keys of publishers. All other keys begin with their `Owner`, also those that edges
+/// make for QoS 2 messages and wills.
 public struct IdempotencyKeys {
   /// Limits for one kind of key.
   public struct Limits: Sendable {
@@ -23,7 +24,8 @@ public struct IdempotencyKeys {
 
   public static let publisherLimits = Limits(windowMilliseconds: 10 * 60 * 1000, count: 100_000, bytes: 32 << 20)
   /// An edge retries for eight seconds. The window is longer because the clock of the next leader may be ahead. The count is
-  /// sufficient for a shard with 6,000 messages per second. Up to 126 more keys can remain, in the oldest and the newest run of `RetryKeys`.
+  /// sufficient for a shard with 6,000 messages per second. Beyond that, a late retry is refused, see `RetryKeys.isForgotten`.
+  /// Up to 126 more keys can remain, in the oldest and the newest run of `RetryKeys`.
   public static let edgeLimits = Limits(windowMilliseconds: 10 * 60 * 1000, count: 50_000)
 
   public struct Use: Sendable, Equatable {
@@ -31,8 +33,8 @@ public struct IdempotencyKeys {
     public var time: WallTime
   }
 
-  private var publishers = RecentKeys(publisherLimits)
-  private(set) var edges = RetryKeys()
+  var publishers = RecentKeys(publisherLimits)
+  var edges = RetryKeys()
 
   public init() {}
 
@@ -47,10 +49,10 @@ public struct IdempotencyKeys {
     name.append(contentsOf: key)
   }
 
-  private static func retryKey(in name: [UInt8]) -> RetryKeys.Key? {
-    guard name.count > 2 else { return nil }
-    let topic = Int(name[0]) | Int(name[1]) << 8
-    return name.withUnsafeBytes { EdgeKey.parts(ofRetryKey: UnsafeRawBufferPointer(rebasing: $0.dropFirst(2 + topic))) }
+  /// The reverse of `encodeName`. It accepts any bytes, because names also come from snapshots.
+  static func parts(of name: UnsafeRawBufferPointer) -> (topic: UnsafeRawBufferPointer, key: UnsafeRawBufferPointer) {
+    let (rest, length) = (name.dropFirst(2), name.count < 2 ? 0 : Int(name[0]) | Int(name[1]) << 8)
+    return (UnsafeRawBufferPointer(rebasing: rest.prefix(length)), UnsafeRawBufferPointer(rebasing: rest.dropFirst(length)))
   }
 
   /// The use of a publisher's key if it is still valid at `now`. For names, see `encodeName(topic:key:into:)`.
@@ -64,7 +66,7 @@ public struct IdempotencyKeys {
       if edges.insert(key, use) { return }
     } else if !key.isEmpty, !EdgeKey.isOrderKey(key) {
       IdempotencyKeys.encodeName(topic: record.topic, key: key, into: &name)
-      publishers.insert(name, use)
+      name.withUnsafeBytes { publishers.insert($0, use) }
     }
     if publishers.count > 0 { publishers.expire(at: use.time) }
     let limits = IdempotencyKeys.edgeLimits
@@ -72,8 +74,8 @@ public struct IdempotencyKeys {
   }
 
   /// Adds a key from a snapshot.
-  mutating func restore(_ name: [UInt8], _ use: Use) {
-    if let key = IdempotencyKeys.retryKey(in: name) { edges.insert(key, use) } else { publishers.insert(name, use) }
+  mutating func restore(_ name: UnsafeRawBufferPointer, _ use: Use) {
+    if let key = EdgeKey.parts(ofRetryKey: IdempotencyKeys.parts(of: name).key) { edges.insert(key, use) } else { publishers.add(name, use) }
   }
 
   /// Visits one key of a publisher and returns the position of the next one. A nil `position` means the first key. At the end, it visits the keys

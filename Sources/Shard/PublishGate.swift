@@ -13,6 +13,8 @@ public struct PublishGate {
     /// Append the record. `previous` is the offset of the topic's previous record.
     case accept(previous: Offset)
     case duplicate(IdempotencyKeys.Use)
+    /// An edge repeats a message whose key may have been removed.
+    case retryTooLate
     case headMoved(Offset)
     /// The topic is closed. Its last record has this offset.
     case closed(Offset)
@@ -52,6 +54,7 @@ public struct PublishGate {
     _ record: RecordView, expectedHead: Offset?, at offset: Offset, time: WallTime, over state: inout ShardState
   ) -> Decision {
     if let use = earlierUse(ofKeyIn: record, at: time, over: &state) { return .duplicate(use) }
+    if let key = EdgeKey.parts(ofRetryKey: record.key), state.keys.edges.isForgotten(key) { return .retryTooLate }
     let topic = record.topic
     let changesStream = StreamChange.isIn(record)
     if changesStream {

@@ -49,12 +49,20 @@ struct RetryKeys {
     }
   }
 
+  /// The highest number of an edge whose key was removed, and the time of its message.
+  struct Forgotten {
+    let edge: UInt64
+    let number: UInt64
+    let time: WallTime
+  }
+
   private struct Source {
     let edge: UInt64
-    /// Sorted by their first number, and never empty. A message that came late can lie between the numbers of another run.
+    /// Sorted by their first number. A message that came late can lie between the numbers of another run.
     var runs = Queue<Run>()
     /// No number in `runs` is higher.
     var highest: UInt64 = 0
+    var forgotten: Forgotten?
 
     @inline(__always) mutating func insert(_ run: Run) {
       if run.number > highest { runs.append(run) } else { runs.insert(run, at: runs.lowerBound { $0.number < run.number }) }
@@ -93,6 +101,28 @@ struct RetryKeys {
     return isAboveSources(key) ? nil : search(key)
   }
 
+  /// Whether a key that is not found may have been removed. Its message must then not be stored: other publishers could otherwise cause
+  /// duplicates, by sending many messages between two attempts of an edge.
+  @inline(__always) func isForgotten(_ key: Key) -> Bool {
+    guard !isAboveSources(key), let forgotten = sources[index(of: key.edge)].forgotten else { return false }
+    return key.number <= forgotten.number
+  }
+
+  var allForgotten: [Forgotten] { sources.compactMap(\.forgotten) }
+
+  mutating func note(_ forgotten: Forgotten) {
+    let index = findOrAddSource(forgotten.edge)
+    guard forgotten.number >= sources[index].forgotten?.number ?? 0 else { return }
+    sources[index].forgotten = forgotten
+    sources[index].highest = max(sources[index].highest, forgotten.number)
+  }
+
+  private mutating func findOrAddSource(_ edge: UInt64) -> Int {
+    let index = index(of: edge)
+    if index == sources.count || sources[index].edge != edge { sources.insert(Source(edge: edge), at: index) }
+    return index
+  }
+
   private func search(_ key: Key) -> Use? {
     let runs = sources[index(of: key.edge)].runs
     var position = runs.lowerBound { $0.number <= key.number } - 1
@@ -114,29 +144,41 @@ struct RetryKeys {
 
   private mutating func beginRun(_ key: Key, _ use: Use) {
     if let (edge, run, _) = newest.take() {
-      let index = index(of: edge)
-      if index == sources.count || sources[index].edge != edge { sources.insert(Source(edge: edge), at: index) }
+      let known = sources.count
+      let index = findOrAddSource(edge)
       sources[index].insert(run)
       order.append(edge)
+      if sources.count > known { removeIdleEdges(at: use.time) }
     }
     newest = (key.edge, Run(key.number, use), isAboveSources(key))
   }
 
+  /// Each start of an edge adds one source. This is when those are removed that have sent nothing for too long to retry it.
+  private mutating func removeIdleEdges(at now: WallTime) {
+    sources.removeAll { source in
+      guard source.runs.isEmpty, let time = source.forgotten?.time else { return false }
+      return !IdempotencyKeys.edgeLimits.isValid(Use(offset: .zero, time: time), at: now)
+    }
+  }
+
   /// Removes the oldest run while `isUnwanted` is true for the number of keys that would remain, and for the run's last use.
   @inline(__always) mutating func removeOldest(while isUnwanted: (Int, Use) -> Bool) {
-    func remove(_ run: Run) -> Bool {
+    func remove(_ run: Run, of edge: UInt64) -> Bool {
       guard isUnwanted(count - Int(run.count), run.last) else { return false }
       count -= Int(run.count)
+      note(Forgotten(edge: edge, number: run.lastNumber, time: run.first.time))
       return true
     }
     while let edge = order.first {
       let index = index(of: edge)
-      guard remove(sources[index].runs[0]) else { return }
+      guard remove(sources[index].runs[0], of: edge) else { return }
       order.removeFirst()
       sources[index].runs.removeFirst()
-      if sources[index].runs.isEmpty { sources.remove(at: index) }
     }
-    if let run = newest?.run, remove(run) { newest = nil }
+    if let (edge, run, _) = newest, remove(run, of: edge) {
+      newest = nil
+      removeIdleEdges(at: run.first.time)
+    }
   }
 
   /// Removes the keys up to `offset`, except for the two newest runs. So the memory of their edge is used again.

@@ -14,11 +14,10 @@ public struct SessionTable {
   public private(set) var owners: [SessionOwner: Int] = [:]
   /// Wills that must be published, oldest first.
   public private(set) var dueWills: [DueWill] = []
-  /// The clients of the due wills, by the number of the will. Contains only wills that became due since this replica started. Not part of snapshots.
-  private var clientByWill: [UInt64: Bytes] = [:]
   private var pendingWillsByClient: [Bytes: Int] = [:]
   private var lastWill: UInt64 = 0
-  private var bytes = 0
+  /// Counts the sessions, and the size of sessions and due wills.
+  private var quota = Quota(count: SessionTable.maximumCount, bytes: SessionTable.maximumBytes)
   /// When the next will is due or the next session expires. May be too early, but never too late. Not part of snapshots.
   private var earliestDue = WallTime(milliseconds: .max)
   private var sweep = Sweep()
@@ -31,7 +30,10 @@ public struct SessionTable {
 
   public struct DueWill: Hashable, Sendable {
     public var number: UInt64
+    public var client: Bytes
     public var record: Bytes
+
+    var amount: Quota.Amount { Quota.Amount(bytes: StoredSession.baseSize + client.count + record.count) }
   }
 
   public init() {}
@@ -65,11 +67,11 @@ public struct SessionTable {
 
   private mutating func open(_ opening: SessionOpening, at time: WallTime, _ offset: Offset) -> CommandOutcome {
     guard let index = index(of: opening.client) else {
-      guard count < SessionTable.maximumCount, bytes < SessionTable.maximumBytes else { return .refused(.overloaded) }
       // The offset is higher than every epoch of the client's earlier sessions, so their owners cannot claim this session.
       var session = StoredSession(epoch: offset.value, identity: opening.nonce, nonce: opening.nonce, expiry: opening.expiry)
       session.owner = opening.owner
       session.will = opening.will
+      guard quota.allows(session.amount(of: opening.client), for: Owner(of: opening.client)) else { return .refused(.quotaExceeded) }
       insert(opening.client, session)
       return .session(session.opened, of: opening.client, ended: nil, heldBy: nil)
     }
@@ -81,7 +83,7 @@ public struct SessionTable {
     // A session that ends with its connection ends now.
     let isOver = session.hasExpired(at: time) || (session.owner != nil && session.expiry == 0)
     let isResumed = !opening.isClean && !isOver
-    if let will = session.will, session.isWillDue(onReconnectAt: time, isResumed: isResumed) { addDueWill(will, of: opening.client) }
+    let dueWill = session.isWillDue(onReconnectAt: time, isResumed: isResumed) ? session.will.map { nextDueWill($0, of: opening.client) } : nil
     if !isResumed {
       session = StoredSession(epoch: session.epoch, identity: opening.nonce, nonce: opening.nonce, expiry: opening.expiry)
     }
@@ -95,6 +97,8 @@ public struct SessionTable {
     session.expiry = opening.expiry
     session.will = opening.will
     session.willDue = nil
+    guard mayReplace(index, session, adding: dueWill?.amount.bytes ?? 0) else { return .refused(.quotaExceeded) }
+    if let dueWill { add(dueWill) }
     replace(index, session)
     return .session(session.opened, of: opening.client, ended: ended, heldBy: holder)
   }
@@ -105,6 +109,7 @@ public struct SessionTable {
     }
     var session = byClient[at: index]
     merge(save, into: &session)
+    guard mayReplace(index, session) else { return .refused(.quotaExceeded) }
     replace(index, session)
     return .done
   }
@@ -128,8 +133,11 @@ public struct SessionTable {
       return closing.save.number <= session.lastSave ? .done : .refused(.sessionLost)
     }
     merge(closing.save, into: &session)
+    // The client has disconnected in any case. Without room, its session remains as it was last saved, as if its edge had failed.
+    let isSaved = mayReplace(index, session)
+    if !isSaved { session = byClient[at: index] }
     session.expiry = closing.expiry
-    session.isExact = true
+    session.isExact = isSaved
     let willDelay: UInt32
     switch closing.will {
     case .discard:
@@ -139,7 +147,7 @@ public struct SessionTable {
     case .delay(let seconds): willDelay = seconds
     }
     disconnect(index, session, willDelay: willDelay, at: time)
-    return .done
+    return isSaved ? .done : .refused(.sessionLost)
   }
 
   private mutating func disconnectAll(of owner: SessionOwner, at time: WallTime) {
@@ -172,7 +180,7 @@ public struct SessionTable {
     guard byClient[at: index].isDue(at: time) else { return }
     var session = byClient[at: index]
     if let will = session.will {
-      addDueWill(will, of: byClient.withKey(at: index) { Bytes(copying: $0) })
+      add(nextDueWill(will, of: byClient.withKey(at: index) { Bytes(copying: $0) }))
       session.will = nil
       session.willDue = nil
       replace(index, session)
@@ -180,17 +188,25 @@ public struct SessionTable {
     if session.hasExpired(at: time) { remove(index) }
   }
 
-  private mutating func addDueWill(_ will: SessionWill, of client: Bytes) {
-    lastWill += 1
-    dueWills.append(DueWill(number: lastWill, record: will.record))
-    clientByWill[lastWill] = client
-    pendingWillsByClient[client, default: 0] += 1
+  private func nextDueWill(_ will: SessionWill, of client: Bytes) -> DueWill { DueWill(number: lastWill &+ 1, client: client, record: will.record) }
+
+  mutating func add(_ will: DueWill) {
+    lastWill = will.number
+    dueWills.append(will)
+    pendingWillsByClient[will.client, default: 0] += 1
+    quota.add(will.amount, for: Owner(of: will.client))
   }
 
   private mutating func removeWill(_ number: UInt64) {
-    dueWills.removeAll { $0.number == number }
-    guard let client = clientByWill.removeValue(forKey: number), let count = pendingWillsByClient[client] else { return }
-    pendingWillsByClient[client] = count > 1 ? count - 1 : nil
+    guard let index = dueWills.firstIndex(where: { $0.number == number }) else { return }
+    let will = dueWills.remove(at: index)
+    release(will)
+  }
+
+  /// Stops counting a will that is no longer in `dueWills`.
+  private mutating func release(_ will: DueWill) {
+    quota.remove(will.amount, for: Owner(of: will.client))
+    pendingWillsByClient[will.client] = pendingWillsByClient[will.client].flatMap { $0 > 1 ? $0 - 1 : nil }
   }
 
   /// Whether a will of an earlier connection of this client may still be unpublished.
@@ -230,14 +246,22 @@ public struct SessionTable {
 
   private mutating func insert(_ client: Bytes, _ session: StoredSession) {
     client.withUnsafeBytes { _ = byClient.insert($0, default: session) }
-    bytes += session.size + client.count
+    quota.add(session.amount(of: client), for: Owner(of: client))
     updateNextDue(session)
     if let owner = session.owner { owners[owner, default: 0] += 1 }
   }
 
+  private func mayReplace(_ index: Int, _ session: StoredSession, adding bytes: Int = 0) -> Bool {
+    let growth = session.size + bytes - byClient[at: index].size
+    return growth <= 0 || quota.allows(Quota.Amount(bytes: growth), for: byClient.withKey(at: index) { Owner(of: $0) })
+  }
+
   private mutating func replace(_ index: Int, _ session: StoredSession) {
     let before = byClient[at: index]
-    bytes += session.size - before.size
+    if session.size != before.size {
+      let owner = byClient.withKey(at: index) { Owner(of: $0) }
+      quota.add(Quota.Amount(bytes: session.size - before.size), for: owner)
+    }
     if before.owner != session.owner {
       if let owner = before.owner { decrementCount(of: owner) }
       if let owner = session.owner { owners[owner, default: 0] += 1 }
@@ -249,7 +273,7 @@ public struct SessionTable {
   private mutating func remove(_ index: Int) {
     let session = byClient[at: index]
     let client = byClient.withKey(at: index) { Bytes(copying: $0) }
-    bytes -= session.size + client.count
+    quota.remove(session.amount(of: client), for: Owner(of: client))
     if let owner = session.owner { decrementCount(of: owner) }
     client.withUnsafeBytes { _ = byClient.remove($0) }
     // The last session is now at this index, which the current pass may have examined already.
@@ -259,6 +283,26 @@ public struct SessionTable {
   private mutating func decrementCount(of owner: SessionOwner) {
     guard let count = owners[owner] else { return }
     owners[owner] = count > 1 ? count - 1 : nil
+  }
+
+  // MARK: Administration
+
+  func forEachClient(_ body: (UnsafeRawBufferPointer) -> Void) { for index in 0..<count { byClient.withKey(at: index, body) } }
+
+  /// Removes sessions. Their wills are discarded, also those that are due.
+  mutating func remove(_ selection: OwnedSelection) -> OwnedRemoval {
+    var removal = OwnedRemoval()
+    // In reverse order, because removing a session moves the last one to its index.
+    for index in (0..<count).reversed() where byClient.withKey(at: index, { selection.contains($0) }) {
+      let (client, session) = self.session(at: index)
+      if let holder = session.owner { removal.sessions.append(.init(claim: SessionClaim(client: client, epoch: session.epoch), holder: holder)) }
+      removal.count += 1
+      remove(index)
+    }
+    let wills = dueWills
+    dueWills = []
+    for will in wills { if will.client.withUnsafeBytes({ selection.contains($0) }) { release(will) } else { dueWills.append(will) } }
+    return removal
   }
 
   // MARK: Snapshots
@@ -273,10 +317,5 @@ public struct SessionTable {
     return true
   }
 
-  mutating func restore(wills: [DueWill], newest: UInt64) {
-    dueWills = wills
-    clientByWill.removeAll()
-    pendingWillsByClient.removeAll()
-    lastWill = newest
-  }
+  mutating func restore(newestWill: UInt64) { lastWill = newestWill }
 }

@@ -20,6 +20,7 @@ extension ShardCommand {
     case closeGroup = 18
     case extendGroupExpiry = 19
     case claimGroup = 20
+    case removeOwned = 21
   }
 
   /// Appends the body of one entry that contains `commands`.
@@ -70,6 +71,9 @@ extension ShardCommand {
       buffer.append(littleEndian: session)
       buffer.append(littleEndian: UInt16(offsets.count))
       for offset in offsets { buffer.append(littleEndian: offset.value) }
+    case .removeOwned(let selection):
+      buffer.append(Kind.removeOwned.rawValue)
+      buffer.append(selection: selection)
     case .closeGroup(let group):
       buffer.append(Kind.closeGroup.rawValue)
       buffer.append(group: group)
@@ -128,6 +132,9 @@ extension ShardCommand {
       var offsets: [Offset] = []
       for _ in 0..<count { offsets.append(try reader.groupOffset()) }
       return .claimGroup(group, session: session, offsets)
+    case .removeOwned:
+      guard let selection = try reader.ownedSelection() else { throw ShardStateError.malformedCommand("invalid selection") }
+      return .removeOwned(selection)
     case .closeGroup:
       return .closeGroup(try reader.group())
     case .extendGroupExpiry:

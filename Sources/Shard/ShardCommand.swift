@@ -23,6 +23,8 @@ public enum ShardCommand: Sendable, Hashable {
   case closeGroup(GroupName)
   /// Keeps the group without members for at least this many seconds, because one of its sessions lasts that long.
   case extendGroupExpiry(GroupName, seconds: UInt32)
+  /// Removes things that clients have created, at the request of an administrator.
+  case removeOwned(OwnedSelection)
 
   /// How many topics one `forgetTopics` examines. This takes about 2 ms.
   public static let topicsPerSweep = 50_000
@@ -37,6 +39,7 @@ public enum CommandOutcome: Sendable, Equatable {
   case consumer(Consumer)
   /// The opened session. If it replaced an earlier opening, `ended` identifies the earlier one and `heldBy` is its owner.
   case session(SessionOpened, of: Bytes, ended: SessionClaim?, heldBy: SessionOwner?)
+  case removed(OwnedRemoval)
   case done
   case refused(ShardError)
 }

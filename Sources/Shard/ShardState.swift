@@ -154,6 +154,8 @@ public struct ShardState {
       return groups.acknowledge(group, ranges, time)
     case .claimGroup(let group, let session, let offsets):
       return groups.claim(group, by: session, offsets)
+    case .removeOwned(let selection):
+      return .removed(remove(selection))
     case .closeGroup(let group):
       groups.close(group)
       return .done

@@ -100,8 +100,11 @@ public struct SnapshotDecoder: ~Copyable {
       if last > .zero { state.deletions.erasable = first...last }
       state.deletions.commands = try reader.u64()
     case .key:
-      let name = try reader.copiedField().array
-      state.keys.restore(name, IdempotencyKeys.Use(offset: Offset(try reader.u64()), time: try reader.time()))
+      let name = try reader.longField()
+      let use = IdempotencyKeys.Use(offset: Offset(try reader.u64()), time: try reader.time())
+      name.withUnsafeBytes { state.keys.restore($0, use) }
+    case .forgotten:
+      state.keys.edges.note(RetryKeys.Forgotten(edge: try reader.u64(), number: try reader.u64(), time: try reader.time()))
     case .consumer:
       let name = try reader.consumerName()
       let consumer = Consumer(
@@ -114,9 +117,9 @@ public struct SnapshotDecoder: ~Copyable {
     case .wills:
       let newest = try reader.u64()
       guard try reader.u64() == state.sessions.count else { throw ShardStateError.malformedSnapshot("wrong number of sessions") }
-      var wills: [SessionTable.DueWill] = []
-      for _ in 0..<(try reader.u32()) { wills.append(SessionTable.DueWill(number: try reader.u64(), record: try reader.longField())) }
-      state.sessions.restore(wills: wills, newest: newest)
+      state.sessions.restore(newestWill: newest)
+    case .will:
+      state.sessions.add(SessionTable.DueWill(number: try reader.u64(), client: try reader.copiedField(), record: try reader.longField()))
     case .group:
       var progress = GroupProgress(
         group: try reader.group(), cursor: try reader.groupOffset(), doneRanges: try reader.offsetRanges(), created: try reader.time(),

@@ -8,20 +8,23 @@ public struct SnapshotEncoder {
     case topics(Int)
     case streams(Int)
     case keys(Int?)
-    case consumers
+    case consumers(Int)
     case sessions(Int)
+    case wills(Int)
     case groups(Int)
     case done
   }
 
   private let state: ShardState
   private let groups: [GroupProgress]
+  private let consumers: [Consumer]
   private var section = Section.header
   private var keysWritten: UInt64 = 0
 
   public init(_ state: ShardState) {
     self.state = state
     groups = state.groups.all
+    consumers = state.consumers.all
   }
 
   /// The offset of the last entry that the snapshot contains.
@@ -56,29 +59,32 @@ public struct SnapshotEncoder {
         let next = state.keys.visitNext(from: position) { name, use in
           keysWritten += 1
           SnapshotEncoder.writeItem(.key, into: &buffer) { buffer in
-            buffer.append(field: name)
+            buffer.append(littleEndian: UInt32(name.count))
+            buffer.append(name)
             buffer.append(littleEndian: use.offset.value)
             buffer.append(littleEndian: use.time.milliseconds)
           }
         }
-        section = next == nil ? .consumers : .keys(next)
-      case .consumers:
-        // At most `ConsumerTable.maximumCount` small items, so they are written in one step.
-        for consumer in state.consumers.all {
-          SnapshotEncoder.writeItem(.consumer, into: &buffer) { buffer in
-            buffer.append(field: consumer.name)
-            buffer.append(littleEndian: UInt16(consumer.filters.count))
-            for filter in consumer.filters { buffer.append(field: filter.bytes) }
-            buffer.append(cursor: consumer.cursor)
-            buffer.append(littleEndian: consumer.created.milliseconds)
-            buffer.append(littleEndian: consumer.updated.milliseconds)
-          }
+        if next == nil { writeForgottenKeys(into: &buffer) }
+        section = next == nil ? .consumers(0) : .keys(next)
+      case .consumers(let index):
+        guard index < consumers.count else {
+          section = .sessions(0)
+          continue
         }
-        section = .sessions(0)
+        let consumer = consumers[index]
+        SnapshotEncoder.writeItem(.consumer, into: &buffer) { buffer in
+          buffer.append(field: consumer.name)
+          buffer.append(littleEndian: UInt16(consumer.filters.count))
+          for filter in consumer.filters { buffer.append(field: filter.bytes) }
+          buffer.append(cursor: consumer.cursor)
+          buffer.append(littleEndian: consumer.created.milliseconds)
+          buffer.append(littleEndian: consumer.updated.milliseconds)
+        }
+        section = .consumers(index + 1)
       case .sessions(let index):
         guard index < state.sessions.count else {
-          writeWills(into: &buffer)
-          section = .groups(0)
+          section = .wills(0)
           continue
         }
         SnapshotEncoder.writeItem(.session, into: &buffer) { buffer in
@@ -87,6 +93,20 @@ public struct SnapshotEncoder {
           buffer.append(session)
         }
         section = .sessions(index + 1)
+      case .wills(let index):
+        guard index < state.sessions.dueWills.count else {
+          writeWills(into: &buffer)
+          section = .groups(0)
+          continue
+        }
+        // One item each, because all together can be larger than an item may be.
+        let will = state.sessions.dueWills[index]
+        SnapshotEncoder.writeItem(.will, into: &buffer) { buffer in
+          buffer.append(littleEndian: will.number)
+          buffer.append(field: will.client)
+          buffer.append(longField: will.record)
+        }
+        section = .wills(index + 1)
       case .groups(let index):
         guard index < groups.count else {
           writeEnd(into: &buffer)
@@ -149,17 +169,22 @@ public struct SnapshotEncoder {
     SnapshotEncoder.writeItem(.closed, into: &buffer) { buffer in state.topics.withTopic(at: index) { buffer.append(field: $0) } }
   }
 
+  private func writeForgottenKeys(into buffer: inout ByteBuffer) {
+    for forgotten in state.keys.edges.allForgotten {
+      SnapshotEncoder.writeItem(.forgotten, into: &buffer) { buffer in
+        buffer.append(littleEndian: forgotten.edge)
+        buffer.append(littleEndian: forgotten.number)
+        buffer.append(littleEndian: forgotten.time.milliseconds)
+      }
+    }
+  }
+
   private func writeWills(into buffer: inout ByteBuffer) {
     let sessions = state.sessions
     guard sessions.count > 0 || sessions.newestWill > 0 else { return }
     SnapshotEncoder.writeItem(.wills, into: &buffer) { buffer in
       buffer.append(littleEndian: sessions.newestWill)
       buffer.append(littleEndian: UInt64(sessions.count))
-      buffer.append(littleEndian: UInt32(sessions.dueWills.count))
-      for will in sessions.dueWills {
-        buffer.append(littleEndian: will.number)
-        buffer.append(longField: will.record)
-      }
     }
   }
 

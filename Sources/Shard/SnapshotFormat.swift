@@ -7,10 +7,12 @@ internal import Core
 /// topic        name, u64 newest, u32 count, u64 bytes, i64 time, the record of the current value if any; old topics lack bytes and time
 /// closed       the name of a closed topic; after the topic
 /// stream       topic, see DurableStream+Coding
-/// key          name, u64 offset, i64 time; oldest first
+/// key          u32 length and name, u64 offset, i64 time; oldest first
+/// forgotten    u64 edge, u64 number, i64 time of the newest removed key of an edge; after the keys
 /// consumer     name, filters, cursor, i64 created, i64 updated
 /// session      client, u64 epoch, identity, nonce and number, u8 flags, u32 expiry, owner or i64 disconnect time, will, subscriptions, progress
-/// wills        u64 newest, u64 sessions, u32 count, then u64 number and the record each; only with a session or a will
+/// will         u64 number, client, record of a will that is due; oldest first
+/// wills        u64 newest, u64 sessions; after the due wills; only with a session or a will
 /// nonMessages  u64 known after, u32 count, then u64 first and u64 last each; missing in old snapshots
 /// group        name, filter, u64 cursor, u16 count, then u64 first and u64 last each; i64 created, i64 updated; then, if not empty,
 ///              u32 expiry, and u64 offset and u64 session of each claim
@@ -37,5 +39,7 @@ enum SnapshotFormat {
     case deletions = 11
     case topic = 12
     case group = 16
+    case will = 17
+    case forgotten = 18
   }
 }

@@ -80,6 +80,8 @@ public struct StoredSession: Hashable, Sendable {
   /// The size that counts towards the limit, without the client identifier.
   var size: Int { StoredSession.baseSize + subscriptions.count + progress.count + (will?.record.count ?? 0) }
 
+  func amount(of client: Bytes) -> Quota.Amount { Quota.Amount(count: 1, bytes: size + client.count) }
+
   /// The size of a session without its variable parts.
   static let baseSize = 256
 

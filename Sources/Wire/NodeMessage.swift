@@ -67,12 +67,13 @@ public enum NodeMessage: Sendable {
       switch request.operation {
       case .publish, .interest, .consumer, .session, .group: .live
       case .presence(.announce): .live
-      case .presence(.query): .bulk
+      case .presence(.query), .owned: .bulk
       case .read, .history, .stream: .bulk
       }
     case .reply(_, let reply):
       switch reply {
       case .published, .interest, .consumer, .push, .feedEnded, .presencePush, .session, .sessionNotice, .group: .live
+      case .owned: .bulk
       // The reply to a presence announcement must stay in order with the pushes that it counts.
       case .presence(let reply):
         if case .success(.list) = reply.result { .bulk } else { .live }

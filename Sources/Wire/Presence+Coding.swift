@@ -2,7 +2,7 @@ internal import Core
 internal import Feeds
 
 // A request is u8 operation, then
-//   1 announce  u64 source   u64 sequence   u8 flags (1 begins, 2 completes)   u32 count, then topic and member each;
+//   1 announce  u64 source   u64 sequence   u8 flags (1 begins, 2 completes)   u32 count, then topic, member and owner each;
 //               topics to watch; topics to stop watching
 //   2 query     filters   u32 limit   u8 has after, its id   u8 counts only
 // A reply is u8 kind, then
@@ -42,6 +42,7 @@ extension ByteBuffer {
       for entry in announcement.entries {
         try append(name: entry.topic.bytes)
         try append(entry.member)
+        append(longField: entry.owner.bytes)
       }
       try append(announcement.watch)
       try append(announcement.unwatch)
@@ -134,7 +135,11 @@ extension FieldReader<WireError> {
       announcement.completes = flags & completes != 0
       let count = try count(atMost: WireLimits.presence, size: 19)
       announcement.entries.reserveCapacity(count)
-      for _ in 0..<count { announcement.entries.append(PresenceEntry(topic: try topic(), member: try member())) }
+      for _ in 0..<count {
+        let (topic, member) = (try topic(), try member())
+        guard let owner = try itemOwner() else { throw .malformedText }
+        announcement.entries.append(PresenceEntry(topic: topic, member: member, owner: owner))
+      }
       announcement.watch = try topics()
       announcement.unwatch = try topics()
       return .announce(announcement)

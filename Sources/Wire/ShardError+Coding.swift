@@ -16,6 +16,8 @@ private enum Part: UInt8 {
   case noSuchConsumer = 10
   case consumerDiffers = 11
   case sessionLost = 12
+  case quotaExceeded = 32
+  case retryTooLate = 33
   case topicClosed = 13
   case streamRefused = 14
 }
@@ -56,6 +58,8 @@ extension ByteBuffer {
     case .noSuchConsumer: append(Part.noSuchConsumer.rawValue)
     case .consumerDiffers: append(Part.consumerDiffers.rawValue)
     case .sessionLost: append(Part.sessionLost.rawValue)
+    case .quotaExceeded: append(Part.quotaExceeded.rawValue)
+    case .retryTooLate: append(Part.retryTooLate.rawValue)
     }
   }
 
@@ -94,6 +98,8 @@ extension FieldReader<WireError> {
     case .noSuchConsumer: return .noSuchConsumer
     case .consumerDiffers: return .consumerDiffers
     case .sessionLost: return .sessionLost
+    case .quotaExceeded: return .quotaExceeded
+    case .retryTooLate: return .retryTooLate
     }
   }
 

@@ -16,6 +16,7 @@ internal import Feeds
 //  11 sessionNotice  see Session+Coding
 //  12 stream         u64 ticket   u8 1 and an error, or u8 0 and a status: see Stream+Coding
 //  48 group          see Group+Coding
+//  49 owned          u64 ticket   u8 1 and an error, or u8 0 and a page: see Owned+Coding
 // The shard is in the header of the frame. Several pieces are written one after the other and decoded as one.
 
 private enum Part: UInt8 {
@@ -32,6 +33,7 @@ private enum Part: UInt8 {
   case sessionNotice = 11
   case stream = 12
   case group = 48
+  case owned = 49
 }
 
 private enum Outcome: UInt8 {
@@ -69,6 +71,10 @@ extension ShardReply {
       guard let consumers = buffer.append(reply.result) else { return }
       try buffer.append(count: consumers.count, atMost: WireLimits.consumers)
       for consumer in consumers { try buffer.append(consumer) }
+    case .owned(let reply):
+      buffer.append(Part.owned, reply.ticket)
+      guard let page = buffer.append(reply.result) else { return }
+      try buffer.append(page)
     case .push(let push):
       buffer.append(Part.push.rawValue)
       buffer.append(push.upTo)
@@ -146,7 +152,7 @@ extension ByteBuffer {
     for piece in page.pieces { append(piece) }
   }
 
-  fileprivate mutating func append(_ consumer: Consumer) throws(WireError) {
+  mutating func append(_ consumer: Consumer) throws(WireError) {
     try append(text: consumer.name, atMost: WireLimits.consumerName)
     try append(consumer.filters, atMost: WireLimits.consumerFilters)
     try append(consumer.cursor)
@@ -176,6 +182,9 @@ extension FieldReader<WireError> {
     case .consumer:
       let ticket = try ticket()
       return .consumer(ConsumerReply(shard: shard, ticket: ticket, result: try boolean() ? .failure(try refusal()) : .success(try consumers())))
+    case .owned:
+      let ticket = try ticket()
+      return .owned(OwnedReply(shard: shard, ticket: ticket, result: try boolean() ? .failure(try refusal()) : .success(try ownedPage())))
     case .push:
       let upTo = try offset()
       let records = try rest(of: payload)
@@ -240,12 +249,15 @@ extension FieldReader<WireError> {
     let count = try count(atMost: WireLimits.consumers, size: 34)
     var consumers: [Consumer] = []
     consumers.reserveCapacity(count)
-    for _ in 0..<count {
-      let name = try text(atMost: WireLimits.consumerName)
-      let filters = try filters(atMost: WireLimits.consumerFilters)
-      let cursor = try cursor()
-      consumers.append(Consumer(name: name, filters: filters, cursor: cursor, created: try time(), updated: try time()))
-    }
+    for _ in 0..<count { consumers.append(try consumer()) }
     return consumers
+  }
+
+  @_lifetime(self: copy self)
+  mutating func consumer() throws(WireError) -> Consumer {
+    let name = try text(atMost: WireLimits.consumerName)
+    let filters = try filters(atMost: WireLimits.consumerFilters)
+    let cursor = try cursor()
+    return Consumer(name: name, filters: filters, cursor: cursor, created: try time(), updated: try time())
   }
 }

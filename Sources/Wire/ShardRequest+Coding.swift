@@ -12,6 +12,7 @@ internal import Feeds
 //   8 stream    u64 ticket   topic
 //   9 read that includes deleted messages, like 2
 //  48 group     u64 ticket   see Group+Coding
+//  49 owned     u64 ticket   see Owned+Coding
 // Filters are u32 count, then u16 length and the text each. A cursor is u64 cluster, u32 count, then u16 shard and u64 offset each.
 
 private enum Part: UInt8 {
@@ -25,6 +26,7 @@ private enum Part: UInt8 {
   case stream = 8
   case readDeleted = 9
   case group = 48
+  case owned = 49
 }
 
 private enum Start: UInt8 {
@@ -37,7 +39,6 @@ private enum Start: UInt8 {
 }
 
 private enum Operation: UInt8 {
-  case list = 1
   case show = 2
   case open = 3
   case acknowledge = 4
@@ -71,6 +72,7 @@ extension ShardRequest {
       buffer.append(boolean: change.restarts)
       buffer.append(change.seen)
     case .consumer(let operation): try buffer.append(operation)
+    case .owned(let operation): try buffer.append(operation)
     case .presence(let operation): try buffer.append(operation)
     case .session(let operation): try buffer.append(operation)
     case .group(let group, let operation): try buffer.append(group, operation)
@@ -85,6 +87,7 @@ extension ShardRequest {
     case .history: .history
     case .interest: .interest
     case .consumer: .consumer
+    case .owned: .owned
     case .presence: .presence
     case .session: .session
     case .group: .group
@@ -124,7 +127,6 @@ extension ByteBuffer {
 
   fileprivate mutating func append(_ operation: ConsumerOperation) throws(WireError) {
     switch operation {
-    case .list: append(Operation.list.rawValue)
     case .show(let name):
       append(Operation.show.rawValue)
       try append(text: name, atMost: WireLimits.consumerName)
@@ -180,6 +182,7 @@ extension FieldReader<WireError> {
       let restarts = try boolean()
       return .interest(InterestChange(add: add, remove: remove, restarts: restarts, seen: try offset()))
     case .consumer: return .consumer(try consumerOperation())
+    case .owned: return .owned(try ownedOperation())
     case .presence: return .presence(try presenceOperation())
     case .session: return .session(try sessionOperation())
     case .group: return .group(try group(), try groupOperation())
@@ -236,7 +239,6 @@ extension FieldReader<WireError> {
     let number = try u8()
     guard let operation = Operation(rawValue: number) else { throw .unknownPart(number) }
     switch operation {
-    case .list: return .list
     case .show: return .show(name: try text(atMost: WireLimits.consumerName))
     case .open:
       let name = try text(atMost: WireLimits.consumerName)

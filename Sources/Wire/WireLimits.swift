@@ -33,8 +33,8 @@ public enum WireLimits {
   public static let filters = 1024
   /// Filters of one consumer.
   public static let consumerFilters = 256
-  /// Consumers in one reply.
-  public static let consumers = 10_000
+  /// Consumers in the reply to a request about a consumer. Lists are an `OwnedPage`.
+  public static let consumers = 1
   public static let consumerName = Consumer.maximumNameLength
   /// Members, names or topics in one message about presence, and the size of a member's id and data. A query can have more filters than an
   /// announcement has topics.

@@ -13,6 +13,7 @@ enum Command: String, CaseIterable {
   case sub
   case delete
   case consumers
+  case owned
   case status
   case export
   case rebuild
@@ -42,6 +43,7 @@ enum Command: String, CaseIterable {
     case .sub: "sub FILTER…"
     case .delete: "delete FILTER…"
     case .consumers: "consumers"
+    case .owned: "owned KIND"
     case .status: "status [--watch]"
     case .export: "export --data DIR"
     case .rebuild: "rebuild --data DIR --shard N"
@@ -64,6 +66,7 @@ enum Command: String, CaseIterable {
     case .sub: "subscribe and print messages"
     case .delete: "delete the messages and values of topics"
     case .consumers: "list, show, reset and delete consumers"
+    case .owned: "list and remove what clients have created"
     case .status: "show the cluster"
     case .export: "print the messages in a stopped node's data directory"
     case .rebuild: "replace a diverged replica with the cluster's version"
@@ -116,6 +119,7 @@ enum Command: String, CaseIterable {
       case .sub: try SubCommand.run(words)
       case .delete: try DeleteCommand.run(words)
       case .consumers: try ConsumersCommand.run(words)
+      case .owned: try OwnedCommand.run(words)
       case .status: try StatusCommand.run(words)
       case .export: try ExportCommand.run(words)
       case .rebuild: try RebuildCommand.run(words)

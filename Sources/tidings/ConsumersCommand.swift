@@ -17,6 +17,7 @@ enum ConsumersCommand {
     options: [
       OptionDescription("since", "WHERE", "with reset: continue at 'latest', 'earliest', a time ago (5m) or a time (2026-01-31T12:00:00Z)"),
       OptionDescription("cursor", "CURSOR", "with reset: continue after this cursor"),
+      OptionDescription("owner", "OWNER", "the consumers of this owner, for example user:ann"),
       OptionDescription(switch: "json", "print the node's response"),
     ] + NodeConnection.options,
     operands: 0...2,
@@ -46,7 +47,7 @@ enum ConsumersCommand {
       throw UsageError("--\(option) can only be used with 'reset'", hint: "leave it out")
     }
     let target = action == .reset ? try resetTarget(arguments) : nil
-    let commands = ConsumerClient(client: try NodeConnection.client(arguments))
+    let commands = ConsumerClient(client: try NodeConnection.client(arguments), owner: arguments.text("owner"))
     switch (action, name) {
     case (.show, let name?): try show(commands.fetch(name), arguments, ConsumerClient.details)
     case (.reset, let name?):
@@ -56,7 +57,7 @@ enum ConsumersCommand {
     case (.delete, let name?):
       try commands.delete(name)
       Console.printNotice("'\(name)' was deleted")
-    default: try show(commands.list(), arguments, ConsumerClient.table)
+    default: try OwnedCommand.printList(of: "consumers", arguments, commands.forEachPage)
     }
     return Command.ExitCode.ok
   }

@@ -61,7 +61,7 @@ struct StatusTests {
   func consumers() throws {
     let list = response(#"{"consumers":[{"name":"a","filters":["x/#","y"],"behind":12},{"name":"bb","cursor":"v1~0123456789ab"}]}"#)
     #expect(
-      try ConsumerClient.table(of: list) == "NAME  FILTERS  BEHIND  CURSOR\na     x/#, y       12\nbb                     v1~0123456789ab\n")
+      try ConsumerClient.table(of: [list]) == "NAME  FILTERS  BEHIND  CURSOR\na     x/#, y       12\nbb                     v1~0123456789ab\n")
     #expect(try ConsumerClient.details(of: response(#"{"name":"a","idle":true,"gone":null}"#)) == "name  a\nidle  yes\ngone  \n")
     #expect(ConsumerClient.path("a/b") == "/v1/consumers/a%2Fb")
   }

@@ -215,13 +215,13 @@ struct HTTPAccessTests {
     #expect(try fixture.status(post("/v1/session", "", try fixture.bearer(String(repeating: "a", count: 4000)))) == 400)
   }
 
-  @Test("A consumer can be read and moved only by clients that may read its topics")
+  @Test("A consumer can be read and moved only by its owner")
   func consumers() throws {
     let fixture = try AccessFixture()
     fixture.harness.publish("orders/1", "a")
     #expect(try fixture.status(request("/v1/events?topic=orders/%23&consumer=c&since=earliest", try fixture.bearer("reader"))) == 200)
     let cursor = "v1~\(EdgeHarness.cluster)~0.1"
-    for (user, read, moved) in [("reader", 200, 200), ("writer", 403, 403)] {
+    for (user, read, moved) in [("reader", 200, 200), ("writer", 404, 404)] {
       #expect(try fixture.status(request("/v1/events?consumer=c", try fixture.bearer(user))) == read)
       #expect(try fixture.status(post("/v1/consumers/c/ack", "{\"cursor\":\"\(cursor)\"}", try fixture.bearer(user))) == moved)
     }

@@ -67,6 +67,10 @@ final class ModelShard {
       pushedUpTo = committed
       outbox.append(.interest(InterestReply(shard: id, ticket: ticket, liveFrom: committed, closed: change.add.filter { areClosed([$0]) })))
     case .consumer(let operation): consumer(operation, ticket, at: wall)
+    // The model lists all consumers, and removes nothing.
+    case .owned:
+      let items = consumers.values.sorted { $0.name < $1.name }.map { OwnedItem(id: Bytes($0.name + "\0"), consumer: $0) }
+      outbox.append(.owned(OwnedReply(shard: id, ticket: ticket, result: .success(OwnedPage(items: items)))))
     case .presence(let operation): handlePresence(operation, request, at: wall)
     case .session(let operation):
       let reply = ShardReply.session(SessionReply(shard: id, ticket: ticket, result: sessions.handle(operation)))
@@ -239,7 +243,6 @@ final class ModelShard {
       if delaysConsumerReplies { delayedReplies.append(reply) } else { outbox.append(reply) }
     }
     switch operation {
-    case .list: answer(.success(consumers.values.sorted { $0.name < $1.name }))
     case .show(let name): answer(consumers[name].map { .success([$0]) } ?? .failure(.noSuchConsumer))
     case .open(let name, let filters, let cursor):
       let consumer = consumers[name] ?? Consumer(name: name, filters: filters, cursor: cursor, created: wall, updated: wall)

@@ -47,7 +47,7 @@ import Testing
 
   @Test("The refusal of a consumer request has the ticket of the request")
   func consumer() {
-    let request = ShardRequest(edge: Self.edge, ticket: Self.ticket, .consumer(.list))
+    let request = ShardRequest(edge: Self.edge, ticket: Self.ticket, .consumer(.show(name: "c")))
     let reply = request.refused(Self.refusal, by: Self.shard)
     guard case .consumer(let answer) = reply else { return unexpected(reply) }
     #expect(answer.shard == Self.shard && answer.ticket == Self.ticket)

@@ -33,6 +33,17 @@ import Testing
     return table.query(PresenceListRequest(filters: filters, limit: limit, after: after.map { Bytes($0) }, wantsCountOnly: count))
   }
 
+  @Test("The members of one owner cannot fill a topic or a shard")
+  func quotas() throws {
+    var table = makeSettledTable { ($0.topicMembers, $0.shardMembers) = (20, 40) }
+    func entries(_ owner: String, _ topics: [String]) -> [PresenceEntry] {
+      topics.enumerated().map { PresenceEntry(topic: topic($1), member: entry("\(owner)\($0)").member, owner: Owner(owner)!) }
+    }
+    let receipt = table.apply(fullSync(1, 1, entries("ann", ["a", "a", "a", "b", "b", "c"]) + entries("bob", ["a"])), from: edge, at: now)
+    #expect(receipt.refused.map(\.id.text) == ["ann2", "ann5"] && receipt.refused.map(\.reason) == [.topicFull, .shardFull])
+    #expect(table.memberCount == 5)
+  }
+
   @Test("A member that is connected to two edges counts once, and is present until both have removed it")
   func mergesConnections() throws {
     var table = makeSettledTable()

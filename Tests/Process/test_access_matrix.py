@@ -205,12 +205,14 @@ TABLE = [
     ("move a consumer back", (*EVENTS, WEBSOCKET, *MQTT), None, ONLY_HTTP),
 
     ("list all consumers", REQUESTS, "admin", request("GET", "/v1/consumers")),
-    ("show a consumer", REQUESTS, "admin", request("GET", "/v1/consumers/{name}")),
-    ("delete a consumer", REQUESTS, "admin", request("DELETE", "/v1/consumers/{name}")),
+    ("show a consumer", REQUESTS, "admin", request("GET", "/v1/consumers/{name}?owner=user:observer")),
+    ("delete a consumer", REQUESTS, "admin", request("DELETE", "/v1/consumers/{name}?owner=user:observer")),
+    ("list what clients own", REQUESTS, "admin", request("GET", "/v1/owned?kind=sessions")),
+    ("remove what clients own", REQUESTS, "admin", request("DELETE", "/v1/owned?kind=keys&owner=user:nobody")),
     # A node without a cluster cannot drain.
     ("drain a node", REQUESTS, "admin", request("POST", "/v1/cluster/nodes/{node}/drain", allowed=409)),
     *((operation, (*EVENTS, WEBSOCKET, *MQTT), None, ONLY_HTTP) for operation in (
-        "list all consumers", "show a consumer", "delete a consumer", "drain a node")),
+        "list all consumers", "show a consumer", "delete a consumer", "list what clients own", "remove what clients own", "drain a node")),
 
     ("see the status", REQUESTS, "status", request("GET", "/v1/cluster")),
     ("see the status", (SSE, HTTP2_SSE), "status", status_events),
@@ -280,7 +282,10 @@ class AccessMatrixTests(unittest.TestCase):
         client = Client(self.node, row.transport, f"{topic}/{row.name}", self.observer)
         self.addCleanup(client.close)
         if row.grant != "publish":
-            client.prepare(has_consumer="consumer" in row.operation)
+            # The user has created its consumer with a stronger token. Only administrators reach the consumers of others.
+            owner = user if user and row.grant != "admin" else "observer"
+            token = create_token(self.secret, owner, 600, tidings={"subscribe": ["#"]})
+            client.prepare("consumer" in row.operation and {"Authorization": f"Bearer {token}"})
         client.token = user and create_token(self.secret, user, lifetime)
         return client
 

@@ -64,7 +64,7 @@ class DocumentationTests(unittest.TestCase):
         self.assertIn("serve", commands)
         for command in commands:
             self.assertIn(f"## tidings {command}", text)
-        for words in [["pub"], ["sub"], ["consumers"], ["status"], *(["bench", each] for each in ("fanout", "publish", "idle", "storm"))]:
+        for words in [["pub"], ["sub"], ["consumers"], ["owned"], ["status"], *(["bench", each] for each in ("fanout", "publish", "idle", "storm"))]:
             for option in self.options(*words):
                 self.assertIn(f"`{option}", text, " ".join(words))
 

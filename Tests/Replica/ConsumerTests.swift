@@ -16,7 +16,7 @@ import Testing
     harness.receive(ShardRequest(edge: EdgeReactorID(edge), ticket: harness.ticket(), .consumer(operation)))
   }
 
-  @Test("A consumer can be created, moved, read, listed and deleted, and changes are confirmed when they are durable")
+  @Test("A consumer can be created, moved, read and deleted, and changes are confirmed when they are durable")
   func life() throws {
     let harness = try Harness()
     let filters = [try Filter("a/#")]
@@ -50,8 +50,7 @@ import Testing
     let last = harness.removeConsumerReplies()
     #expect(throws: ShardError.consumerDiffers) { try last[0].result.get() }
     #expect(try last[1].result.get().map(\.name) == ["n"])
-    send(harness, .list)
-    #expect(try harness.removeConsumerReplies()[0].result.get().isEmpty)
+    #expect(harness.replica.status.consumers == 0)
     send(harness, .show(name: "n"))
     #expect(throws: ShardError.noSuchConsumer) { try harness.removeConsumerReplies()[0].result.get() }
   }

@@ -250,7 +250,7 @@ extension Harness {
     }
     harness.settleTurns()
     for number in 0..<GroupLimits.perShard + 3 {
-      #expect(harness.answer(Ticket(UInt64(number + 1))) == .some(number < GroupLimits.perShard ? nil : .overloaded))
+      #expect(harness.answer(Ticket(UInt64(number + 1))) == .some(number < GroupLimits.perShard ? nil : .quotaExceeded))
     }
     #expect(harness.replica.status.groups == GroupLimits.perShard && harness.replica.status.groupMembers == GroupLimits.perShard)
   }

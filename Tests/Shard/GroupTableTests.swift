@@ -87,7 +87,7 @@ import Testing
       try state.apply(log.command([.openGroup(GroupName(name: Bytes("\(number)"), filter: group.filter))]))
     }
     let last = GroupName(name: Bytes("last"), filter: group.filter)
-    #expect(try state.apply(log.command([.openGroup(last), .openGroup(group)])) == [.refused(.overloaded), .done])
+    #expect(try state.apply(log.command([.openGroup(last), .openGroup(group)])) == [.refused(.quotaExceeded), .done])
     #expect(try state.apply(log.command([.acknowledgeGroup(last, [range(1, 2)])])) == [.done])
   }
 

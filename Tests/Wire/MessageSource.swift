@@ -145,7 +145,7 @@ struct MessageSource {
       ShardRequest(
         edge: edge(), ticket: ticket(), .interest(InterestChange(add: filters(atLeast: 1), remove: filters(), restarts: true, seen: offset()))))
     let operations: [ConsumerOperation] = [
-      .list, .show(name: text()), .open(name: "c", filters: filters(atLeast: 1), cursor: cursor()),
+      .show(name: text()), .open(name: "c", filters: filters(atLeast: 1), cursor: cursor()),
       .acknowledge(name: text(), cursor: cursor(), reset: true), .delete(name: "ü"),
     ]
     for operation in operations { requests.append(ShardRequest(edge: edge(), ticket: ticket(), .consumer(operation))) }
@@ -153,6 +153,10 @@ struct MessageSource {
     requests.append(
       ShardRequest(
         edge: edge(), ticket: ticket(), .read(ReadRequest(filters: filters(), start: .after(offset()), maximumBytes: 9, includesDeleted: true))))
+    let selection = OwnedSelection(.keys, owner: Owner("user:ann"), name: Bytes("k"))
+    for operation: OwnedOperation in [.list(OwnedSelection(.sessions), after: Bytes("a"), limit: 7), .remove(selection)] {
+      requests.append(ShardRequest(edge: edge(), ticket: ticket(), .owned(operation)))
+    }
     for operation in groupOperations() { requests.append(ShardRequest(edge: edge(), ticket: ticket(), .group(group(), operation))) }
     for operation in presenceOperations() { requests.append(ShardRequest(edge: edge(), ticket: ticket(), .presence(operation))) }
     for operation in sessionOperations() { requests.append(ShardRequest(edge: edge(), ticket: ticket(), .session(operation))) }
@@ -199,7 +203,7 @@ struct MessageSource {
   mutating func refusals() -> [ShardError] {
     [
       .headMoved(offset()), .topicClosed(offset()), .diskFull, .journalFailed(text()), .damaged(text()), .overloaded, .notLeader(node()),
-      .notLeader(nil), .electing, .noQuorum, .unknownOutcome, .noSuchConsumer, .consumerDiffers, .sessionLost,
+      .notLeader(nil), .electing, .noQuorum, .unknownOutcome, .noSuchConsumer, .consumerDiffers, .sessionLost, .quotaExceeded, .retryTooLate,
     ] + streamRefusals().map { .streamRefused($0) }
   }
 
@@ -252,13 +256,16 @@ struct MessageSource {
       replies.append(.read(ReadReply(shard: shard(), ticket: ticket(), result: .success(page))))
     }
     let consumer = Consumer(name: "c", filters: filters(), cursor: cursor(), created: time(), updated: time())
+    let page = OwnedPage(items: [OwnedItem(id: Bytes("c\0"), consumer: consumer), OwnedItem(id: Bytes("k\0a"))], hasMore: true, removed: 3)
     replies += [
       .read(ReadReply(shard: shard(), ticket: ticket(), result: .failure(.electing))),
       .history(HistoryReply(shard: shard(), ticket: ticket(), result: .success([records(1, from: 9), records(1, from: 4)]))),
       .history(HistoryReply(shard: shard(), ticket: ticket(), result: .failure(.overloaded))),
       .interest(InterestReply(shard: shard(), ticket: ticket(), liveFrom: offset())),
       .interest(InterestReply(shard: shard(), ticket: ticket(), liveFrom: offset(), closed: filters())),
-      .consumer(ConsumerReply(shard: shard(), ticket: ticket(), result: .success([consumer, consumer]))),
+      .consumer(ConsumerReply(shard: shard(), ticket: ticket(), result: .success([consumer]))),
+      .owned(OwnedReply(shard: shard(), ticket: ticket(), result: .success(page))),
+      .owned(OwnedReply(shard: shard(), ticket: ticket(), result: .failure(.electing))),
       .consumer(ConsumerReply(shard: shard(), ticket: ticket(), result: .failure(.noSuchConsumer))),
       .push(FeedPush(shard: shard(), pieces: [], upTo: offset())),
       .push(FeedPush(shard: shard(), pieces: [records(2, from: 5), records(1, from: 12)], upTo: Offset(20))),

@@ -35,6 +35,9 @@ struct NodeMessageTests {
     case .reply(_, .consumer(let reply)):
       guard case .success(let consumers) = reply.result else { return "\(message)" }
       return "\(consumers.map { "\($0.name) \($0.filters.map(\.description)) \($0.cursor) \($0.created) \($0.updated)" })"
+    case .reply(_, .owned(let reply)):
+      guard case .success(let page) = reply.result else { return "\(message)" }
+      return "\(page.removed) \(page.hasMore) \(page.items.map { "\($0.id.array) \($0.consumer.hashValue)" })"
     case .reply(let edge, .stream(let reply)):
       guard case .success(let status?) = reply.result else { return "\(message)" }
       let properties = status.properties.map { "\($0.contentType.array) \($0.timeToLive ?? 0) \(String(describing: $0.expiresAt))" }
@@ -59,6 +62,8 @@ struct NodeMessageTests {
     case .consumer(.open(let name, let filters, let cursor)): "\(name) \(filters.map(\.description)) \(cursor)"
     case .group(let group, let operation): "\(group.name.array) \(group.filter) \(operation)"
     case .stream(let topic): "\(topic)"
+    case .owned(.list(let selection, let after, let limit)): "\(selection.hashValue) \(after.array) \(limit)"
+    case .owned(.remove(let selection)): "\(selection.hashValue)"
     case .consumer, .presence, .session: "\(operation)"
     }
   }
@@ -161,7 +166,8 @@ struct NodeMessageTests {
     let change = ShardRequest(
       edge: EdgeReactorID(1), ticket: Ticket(1),
       .interest(InterestChange(add: [Filter](repeating: filter, count: WireLimits.filters + 1), remove: [])))
-    let long = ShardRequest(edge: EdgeReactorID(1), ticket: Ticket(1), .consumer(.show(name: String(repeating: "n", count: 129))))
+    let longName = String(repeating: "n", count: Consumer.maximumNameLength + 1)
+    let long = ShardRequest(edge: EdgeReactorID(1), ticket: Ticket(1), .consumer(.show(name: longName)))
     let read = ShardRequest(edge: EdgeReactorID(1), ticket: Ticket(1), .read(ReadRequest(filters: [], start: .last(-1), maximumBytes: 1)))
     let group = GroupName(name: Bytes("g"), filter: filter)
     func share(_ operation: GroupOperation, _ group: GroupName) -> NodeMessage {

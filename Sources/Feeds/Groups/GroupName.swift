@@ -1,6 +1,7 @@
 public import Core
 
-/// Identifies a group, which is the members of a shared subscription. The same name with another filter is another group.
+/// Identifies a group, which is the members of a shared subscription. The same name with another filter is another group. The name begins
+/// with the `Owner`.
 public struct GroupName: Hashable, Sendable {
   public let name: Bytes
   public let filter: Filter
@@ -13,8 +14,9 @@ public struct GroupName: Hashable, Sendable {
 
 /// The limits for groups.
 public enum GroupLimits {
-  /// The size of a group's name.
-  public static let nameBytes = 256
+  /// The size of the name that a client chooses, and of the stored name.
+  public static let chosenNameBytes = 256
+  public static let nameBytes = Owner.prefixLength + chosenNameBytes
   /// Groups in one shard.
   public static let perShard = 1000
   /// Messages of one group and shard that are assigned to one edge, and their size. One message may exceed the size.

@@ -27,8 +27,11 @@ public struct PresenceMember: Sendable, Hashable {
 public struct PresenceEntry: Sendable, Hashable {
   public var topic: Topic
   public var member: PresenceMember
+  /// A new member counts towards the quota of this owner.
+  public var owner: Owner
 
-  public init(topic: Topic, member: PresenceMember) {
+  public init(topic: Topic, member: PresenceMember, owner: Owner = .implicit) {
+    self.owner = owner
     self.topic = topic
     self.member = member
   }

@@ -210,6 +210,7 @@ struct RoutedBatch {
   mutating func complete(_ entry: Int, _ result: PublishResult) -> PublishResult? {
     defer { markAnswered(entry) }
     if result.ticket.owner == .router { return nil }
+    if result.outcome == .refused(.retryTooLate) { return PublishResult(ticket: result.ticket, outcome: .refused(.unknownOutcome)) }
     // This broker has written nothing, but an earlier attempt at another broker may have succeeded.
     if isUncertain, result.outcome == .refused(.diskFull) || result.outcome == .refused(.overloaded) {
       return PublishResult(ticket: result.ticket, outcome: .refused(.unknownOutcome))

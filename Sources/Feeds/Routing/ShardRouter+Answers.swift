@@ -22,6 +22,8 @@ extension ShardRouter {
       handleReply(reply, answer.shard.index, answer.ticket, refusal(of: answer.result), from: broker, at: now, into: &output)
     case .consumer(let answer):
       handleReply(reply, answer.shard.index, answer.ticket, refusal(of: answer.result), from: broker, at: now, into: &output)
+    case .owned(let answer):
+      handleReply(reply, answer.shard.index, answer.ticket, refusal(of: answer.result), from: broker, at: now, into: &output)
     case .presence(let answer):
       handleReply(reply, answer.shard.index, answer.ticket, refusal(of: answer.result), from: broker, at: now, into: &output)
     case .session(let answer):
@@ -140,7 +142,7 @@ extension ShardRouter {
       routes[index].markLeaderless(at: now)
       changeLeader(index, to: other(than: broker), into: &output)
     case .journalFailed, .damaged, .unknownOutcome, .diskFull, .headMoved, .topicClosed, .streamRefused, .noSuchConsumer, .consumerDiffers,
-      .sessionLost:
+      .sessionLost, .quotaExceeded, .retryTooLate:
       changeLeader(index, to: other(than: broker), into: &output)
     }
   }
@@ -204,6 +206,7 @@ extension ShardError {
     switch self {
     case .notLeader, .electing, .noQuorum, .unknownOutcome, .journalFailed: true
     case .headMoved, .topicClosed, .streamRefused, .diskFull, .damaged, .overloaded, .noSuchConsumer, .consumerDiffers, .sessionLost: false
+    case .quotaExceeded, .retryTooLate: false
     }
   }
 }

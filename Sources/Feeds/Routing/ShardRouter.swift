@@ -81,7 +81,7 @@ public struct ShardRouter: ~Copyable {
     case .interest(let change):
       if change.restarts { routes[index].changes.removeAll() }
       routes[index].changes.append(request)
-    case .read, .history, .consumer, .presence, .session, .group, .stream: enqueue(request, index, at: now, into: &output)
+    case .read, .history, .consumer, .owned, .presence, .session, .group, .stream: enqueue(request, index, at: now, into: &output)
     }
   }
 

@@ -72,6 +72,9 @@ public struct SessionSave: Hashable, Sendable {
     self.progress = progress
   }
 
+  /// Whether the log and the links accept the parts.
+  public var isStorable: Bool { max(subscriptions?.count ?? 0, progress?.count ?? 0) <= SessionChange.maximumPartLength }
+
   var byteCount: Int { claim.client.count + (subscriptions?.count ?? 0) + (progress?.count ?? 0) + 64 }
 }
 
@@ -119,8 +122,8 @@ public enum SessionChange: Hashable, Sendable {
     }
   }
 
-  /// The maximum size of a client identifier.
-  public static let maximumClientLength = 1024
+  /// The maximum size of a client identifier with its `Owner`.
+  public static let maximumClientLength = Owner.prefixLength + 1024
   /// The maximum size of each of the two stored parts of a session.
   public static let maximumPartLength = 256 << 10
   /// The maximum size of a will, including its topic and properties.

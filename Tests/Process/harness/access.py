@@ -33,11 +33,11 @@ CONNACK_CODES[MQTT_WEBSOCKET], ACK_CODES[MQTT_WEBSOCKET] = CONNACK_CODES[MQTT_5]
 ANSWERS = {"publish": "published", "subscribe": "subscribed", "ack": "pong", "enter": "entered", "watch": "presence"}
 
 
-def create_token(secret, user, lifetime):
-    """Signs a token for a user without any grants of its own. The lifetime is in seconds; a negative one has passed."""
+def create_token(secret, user, lifetime, **claims):
+    """Signs a token for a user, or for none. It has no grants of its own unless `claims` has. The lifetime is in seconds; a negative one has passed."""
     def encode(data):
         return base64.urlsafe_b64encode(data).rstrip(b"=")
-    text = encode(b'{"alg":"HS256"}') + b"." + encode(json.dumps({"sub": user, "exp": time.time() + lifetime}).encode())
+    text = encode(b'{"alg":"HS256"}') + b"." + encode(json.dumps({"exp": time.time() + lifetime, **claims} | ({} if user is None else {"sub": user})).encode())
     return (text + b"." + encode(hmac.digest(secret, text, hashlib.sha256))).decode()
 
 
@@ -203,12 +203,12 @@ class Client:
 
     # -- What the observer does and sees
 
-    def prepare(self, has_consumer):
-        """Sets the topic's value, and remembers the cursor before it. Creates a consumer that has read nothing."""
+    def prepare(self, consumer_owner):
+        """Sets the topic's value, and remembers the cursor before it. With the headers of an owner, creates a consumer that has read nothing."""
         self.cursor = self.node.json(f"/v1/events?topic={self.topic}", self.observer)["cursor"]
         self.node.publish(self.topic, VALUE, self.observer | {"Content-Type": "text/plain"}, "PUT")
-        if has_consumer:
-            self.node.json(f"/v1/events?topic={self.topic}&consumer={self.name}&cursor={self.cursor}&ack=explicit", self.observer)
+        if consumer_owner:
+            self.node.json(f"/v1/events?topic={self.topic}&consumer={self.name}&cursor={self.cursor}&ack=explicit", consumer_owner)
 
     def stored(self):
         """Returns the data of all messages of the topic."""

@@ -168,7 +168,7 @@ extension Route {
   var requiredPrivilege: Permissions.Privilege? {
     switch self {
     case .cluster, .clusterEvents, .metrics, .page(.index): .status
-    case .admin, .consumers, .consumer: .admin
+    case .admin, .consumers, .owned, .removeOwned: .admin
     default: nil
     }
   }

@@ -4,29 +4,41 @@ internal import HTTP
 internal import JSON
 
 extension HTTPSession {
-  func listConsumers(_ connection: Connection, _ options: ResponseOptions) {
-    let sequence = reserveResponse(options)
-    edge.consumers.request(.list, named: nil, connection) { edge, connection, result in
+  /// Calls `then` with the stored name of the consumer that the request names, if the client may use it. Otherwise it responds with a problem.
+  private func withConsumer(_ name: String, _ connection: Connection, _ sequence: UInt32, then: @escaping (EdgeReactor, Connection, String) -> Void) {
+    var query = OwnedQuery(kind: .consumers)
+    if let problem = parse(&query, accepting: ["owner"]) { return respondWithProblem(connection, sequence, problem) }
+    let isAdministrator = !edge.access.isEnforced || connection.isAdministrator
+    if !isAdministrator, let problem = connection.sharingProblem { return respondWithProblem(connection, sequence, problem) }
+    let owner = query.owner ?? connection.owner
+    guard isAdministrator || owner == connection.owner else {
+      return respondWithProblem(connection, sequence, connection.accessProblem("The consumers of other users require the grant 'admin'."))
+    }
+    guard ReadParameters.isConsumerName(name) else { return respondWithProblem(connection, sequence, Problem(ShardError.noSuchConsumer)) }
+    let stored = owner.qualify(name)
+    if isAdministrator { return then(edge, connection, stored) }
+    // A user can have tokens with different grants. Only one that may read the consumer's topics may use it.
+    edge.consumers.request(.show(name: stored), named: stored, connection) { edge, connection, result in
       guard let session = connection.client as? HTTPSession else { return }
-      session.respondWithConsumers(connection, sequence, result.map { $0.sorted { $0.name < $1.name } }, isList: true)
+      guard case .success(let found) = result else { return session.respondWithConsumer(connection, sequence, result) }
+      if let problem = edge.reading.refusal(of: found.flatMap(\.filters), connection) {
+        return session.respondWithProblem(connection, sequence, problem)
+      }
+      then(edge, connection, stored)
     }
   }
 
   func showOrDeleteConsumer(_ connection: Connection, _ options: ResponseOptions, _ name: String) {
     let sequence = reserveResponse(options)
-    guard ReadParameters.isConsumerName(name) else {
-      return respondWithProblem(connection, sequence, Problem(.notFound, "There is no consumer with this name."))
-    }
     let deletes = head.method == .delete
-    edge.consumers.request(deletes ? .delete(name: name) : .show(name: name), named: name, connection) { edge, connection, result in
-      guard let session = connection.client as? HTTPSession else { return }
-      if deletes, case .success = result {
-        edge.access.recordCommand("delete consumer \(name)", by: connection)
+    withConsumer(name, connection, sequence) { edge, connection, stored in
+      edge.consumers.request(deletes ? .delete(name: stored) : .show(name: stored), named: stored, connection) { edge, connection, result in
+        guard let session = connection.client as? HTTPSession else { return }
+        guard deletes, case .success = result else { return session.respondWithConsumer(connection, sequence, result) }
+        if connection.isAdministrator { edge.access.recordCommand("delete consumer \(name) of \(Owner(of: Bytes(stored)))", by: connection) }
         session.sendResponse(connection, sequence) { options, buffer in
           edge.http.appendResponse(.noContent, "application/json", UnsafeRawBufferPointer(start: nil, count: 0), options, into: &buffer) { _ in }
         }
-      } else {
-        session.respondWithConsumers(connection, sequence, result, isList: false)
       }
     }
   }
@@ -63,48 +75,28 @@ extension HTTPSession {
       return respondWithProblem(
         connection, sequence, Problem(.conflict, "This cursor belongs to another cluster. Nothing was acknowledged."))
     }
-    func finish(_ edge: EdgeReactor, _ connection: Connection) {
-      edge.consumers.request(.acknowledge(name: name, cursor: cursor, reset: reset), named: name, connection) { edge, connection, result in
-        guard let session = connection.client as? HTTPSession else { return }
-        session.respondWithConsumers(connection, sequence, result, isList: false)
+    withConsumer(name, connection, sequence) { [reset] edge, connection, stored in
+      edge.consumers.request(.acknowledge(name: stored, cursor: cursor, reset: reset), named: stored, connection) { _, connection, result in
+        (connection.client as? HTTPSession)?.respondWithConsumer(connection, sequence, result)
       }
-    }
-    guard edge.access.isEnforced, !connection.isAdministrator else { return finish(edge, connection) }
-    if let problem = connection.sharingProblem { return respondWithProblem(connection, sequence, problem) }
-    // Only clients that may read the consumer's topics may move its cursor.
-    edge.consumers.request(.show(name: name), named: name, connection) { edge, connection, result in
-      guard let session = connection.client as? HTTPSession else { return }
-      let filters: [Filter] = if case .success(let found) = result { found.flatMap(\.filters) } else { [] }
-      if let problem = edge.reading.refusal(of: filters, connection) { return session.respondWithProblem(connection, sequence, problem) }
-      finish(edge, connection)
     }
   }
 
-  func respondWithConsumers(
-    _ connection: Connection, _ sequence: UInt32, _ result: Result<[Consumer], ShardError>, isList: Bool
-  ) {
+  private func respondWithConsumer(_ connection: Connection, _ sequence: UInt32, _ result: Result<[Consumer], ShardError>) {
     switch result {
     case .failure(let refusal):
       respondWithProblem(connection, sequence, Problem(refusal))
     case .success(let consumers):
       var body = ByteBuffer(capacity: 256)
-      if isList { body.append("{\"consumers\":[") }
-      for (index, consumer) in consumers.enumerated() {
-        if index > 0 { body.append(UInt8(ascii: ",")) }
-        body.append(consumer)
-      }
-      if isList { body.append("]}") }
-      sendResponse(connection, sequence) { options, buffer in
-        body.withUnsafeBytes { edge.http.appendResponse(.ok, "application/json", $0, options, into: &buffer) { _ in } }
-      }
+      for consumer in consumers { body.append(consumer: consumer) }
+      respond(connection, sequence, json: body)
     }
   }
 }
 
 extension ByteBuffer {
-  fileprivate mutating func append(_ consumer: Consumer) {
-    append("{\"name\":")
-    append(jsonText: consumer.name)
+  mutating func append(consumer: Consumer) {
+    beginObject(named: Bytes(consumer.name))
     append(",\"topics\":[")
     for (index, filter) in consumer.filters.enumerated() {
       if index > 0 { append(UInt8(ascii: ",")) }

@@ -167,7 +167,7 @@ extension HTTPSession {
           edge.publishing.enqueue(
             draft, topic: UnsafeRawBufferPointer(rebasing: topics[topic]), type: UnsafeRawBufferPointer(rebasing: head[facts.type]),
             contentType: UnsafeRawBufferPointer(rebasing: head[facts.contentType]),
-            key: UnsafeRawBufferPointer(rebasing: head[facts.key]), payload: payload,
+            key: UnsafeRawBufferPointer(rebasing: head[facts.key]), owner: connection.owner, payload: payload,
             PublishEntry(ticket: ticket, length: 0, expectedHead: facts.expectedHead, wantsAnswer: facts.wantsCommit))
         }
       }
@@ -200,7 +200,7 @@ extension HTTPSession {
       headBytes.withUnsafeBytes { head in
         edge.publishing.enqueue(
           draft, topic: UnsafeRawBufferPointer(rebasing: topics[topic]), type: nothing, contentType: nothing,
-          key: UnsafeRawBufferPointer(rebasing: head[facts.key]), payload: nothing,
+          key: UnsafeRawBufferPointer(rebasing: head[facts.key]), owner: connection.owner, payload: nothing,
           PublishEntry(ticket: edge.ticket(sequence, of: connection), length: 0, expectedHead: facts.expectedHead))
       }
     }

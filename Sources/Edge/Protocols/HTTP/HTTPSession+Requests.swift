@@ -159,7 +159,8 @@ extension HTTPSession {
     case .endSession: endSession(connection, options)
     case .access: explainAccess(connection, options)
     case .durableStream: handleStream(connection, options, body: body)
-    case .consumers: listConsumers(connection, options)
+    case .owned, .consumers: listOwned(connection, options, asConsumers: route == .consumers)
+    case .removeOwned: removeOwned(connection, options)
     case .consumer(let name): showOrDeleteConsumer(connection, options, name)
     case .acknowledge(let name): acknowledge(connection, options, name, body: body)
     case .cluster: respondFromNode(connection, options) { edge.nodeServices.status(for: $0) }

@@ -71,12 +71,14 @@ extension Problem {
       self.init(.unavailable, "The shard is electing a leader. Try again in a moment.")
     case .noQuorum:
       self.init(.unavailable, "The shard has no majority of brokers, so it cannot store messages. Try again when more brokers are reachable.")
-    case .unknownOutcome:
+    case .unknownOutcome, .retryTooLate:
       self.init(.unavailable, "A broker failed, so it is unknown whether the message was stored. Send it again with the same Idempotency-Key.")
     case .noSuchConsumer:
       self.init(.notFound, "There is no consumer with this name.")
     case .consumerDiffers:
       self.init(.conflict, "A consumer with this name reads other topics. Delete it first, or use another name.")
+    case .quotaExceeded:
+      self.init(.forbidden, "You have as many consumers as you may, or the shard has no room for more. Delete consumers that you no longer need.")
     case .sessionLost:
       self.init(.conflict, "The session belongs to another connection.")
     }

@@ -14,10 +14,10 @@ extension ShardError {
   var outcome: PublishOutcome {
     switch self {
     case .headMoved, .topicClosed, .streamRefused, .diskFull, .overloaded, .notLeader, .electing, .noQuorum, .noSuchConsumer, .consumerDiffers,
-      .sessionLost:
+      .sessionLost, .quotaExceeded:
       .refused
     // A failed write may have reached the disk.
-    case .unknownOutcome, .journalFailed, .damaged: .unknown
+    case .unknownOutcome, .retryTooLate, .journalFailed, .damaged: .unknown
     }
   }
 }

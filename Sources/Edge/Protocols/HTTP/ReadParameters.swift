@@ -1,4 +1,5 @@
 internal import Core
+internal import Feeds
 internal import HTTP
 internal import JSON
 internal import Reading
@@ -105,7 +106,7 @@ struct ReadParameters {
   }
 
   static func isConsumerName(_ text: String) -> Bool {
-    (1...128).contains(text.utf8.count)
+    (1...Consumer.maximumChosenNameLength).contains(text.utf8.count)
       && text.utf8.allSatisfy {
         $0.isDigit || ($0 | 0x20 >= UInt8(ascii: "a") && $0 | 0x20 <= UInt8(ascii: "z")) || $0 == UInt8(ascii: ".") || $0 == UInt8(ascii: "_")
           || $0 == UInt8(ascii: "-") || $0 == UInt8(ascii: ":")

@@ -20,6 +20,9 @@ enum Route: Equatable {
   case endSession
   /// Explains whether a client may do something.
   case access
+  /// What clients have created.
+  case owned
+  case removeOwned
   case consumers
   case consumer(String)
   case acknowledge(String)
@@ -84,6 +87,7 @@ extension Route {
     case "/mqtt": return only("GET") { $0 == .get ? .mqttSocket : nil }
     case "/v1/session": return only("POST, DELETE") { $0 == .post ? .session : $0 == .delete ? .endSession : nil }
     case "/v1/access": return get(.access)
+    case "/v1/owned": return only("GET, HEAD, DELETE") { $0 == .get || $0 == .head ? .owned : $0 == .delete ? .removeOwned : nil }
     case "/v1/consumers": return get(.consumers)
     case "/v1/cluster": return get(.cluster)
     case "/v1/cluster/events": return get(.clusterEvents)
@@ -152,7 +156,7 @@ extension Route {
   var requiresCluster: Bool {
     switch self {
     case .publish, .currentValue, .clear, .batch, .events, .eventsQuery, .durableStream, .history, .presence, .webSocket, .mqttSocket, .consumers,
-      .consumer, .acknowledge:
+      .consumer, .acknowledge, .owned, .removeOwned:
       true
     default: false
     }

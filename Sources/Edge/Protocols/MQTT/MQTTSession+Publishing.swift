@@ -30,12 +30,12 @@ extension MQTTService {
   }
 
   func enqueue(
-    _ draft: RecordDraft, topic: Bytes, type: Bytes, contentType: Bytes, key: Bytes, qos: MQTTQoS, _ properties: MQTTProperties, payload: Bytes,
-    _ entry: PublishEntry
+    _ draft: RecordDraft, topic: Bytes, type: Bytes, contentType: Bytes, key: Bytes, owner: @autoclosure () -> Owner, qos: MQTTQoS,
+    _ properties: MQTTProperties, payload: Bytes, _ entry: PublishEntry
   ) {
     withRecordParts(topic: topic, type: type, contentType: contentType, key: key, qos: qos, properties, payload: payload) { parts in
       edge.publishing.enqueue(
-        draft, topic: parts.topic, type: parts.type, contentType: parts.contentType, key: parts.key, properties: parts.properties,
+        draft, topic: parts.topic, type: parts.type, contentType: parts.contentType, key: parts.key, owner: owner(), properties: parts.properties,
         payload: parts.payload, entry)
     }
   }
@@ -109,9 +109,9 @@ extension MQTTPublishOutcome {
       case .diskFull: self = .refusedTemporarily(.quotaExceeded, "The disk is full.")
       case .topicClosed: self = .refused(.implementationSpecificError, "The topic is closed. Publish to another topic.")
       case .streamRefused: self = .refused(.implementationSpecificError, "The durable stream of this topic refused the message.")
-      case .damaged, .headMoved, .noSuchConsumer, .consumerDiffers, .sessionLost:
+      case .damaged, .headMoved, .noSuchConsumer, .consumerDiffers, .sessionLost, .quotaExceeded:
         self = .refusedTemporarily(.unspecifiedError, "The message could not be stored.")
-      case .notLeader, .electing, .noQuorum, .unknownOutcome, .journalFailed, .overloaded: self = .retryLater
+      case .notLeader, .electing, .noQuorum, .unknownOutcome, .retryTooLate, .journalFailed, .overloaded: self = .retryLater
       }
     }
   }
@@ -183,8 +183,8 @@ extension MQTTSession {
     var key = facts.key
     if key.isEmpty, let number, let persistence = self.persistence { key = persistence.idempotencyKey(number) }
     edge.mqtt.enqueue(
-      draft, topic: request.topic, type: facts.type, contentType: request.contentType ?? Bytes(), key: key, qos: request.qos, properties,
-      payload: request.payload, entry)
+      draft, topic: request.topic, type: facts.type, contentType: request.contentType ?? Bytes(), key: key, owner: owner, qos: request.qos,
+      properties, payload: request.payload, entry)
   }
 
   /// Encodes a will as the record that will be published; nil for a system topic.
@@ -202,7 +202,7 @@ extension MQTTSession {
     facts.properties.responseTopic = will.properties.responseTopic
     facts.properties.correlationData = will.properties.correlationData
     // The key ensures that the will is published only once, even if the shard sends it to an edge several times.
-    let key = facts.key.isEmpty ? Bytes("\(edge.generator.next().hexadecimal)\(edge.generator.next().hexadecimal)") : facts.key
+    let key = owner.qualify(facts.key.isEmpty ? Bytes("\(edge.generator.next().hexadecimal)\(edge.generator.next().hexadecimal)") : facts.key)
     var record = ByteBuffer(capacity: 256 + will.payload.count)
     edge.mqtt.withRecordParts(
       topic: will.topic, type: facts.type, contentType: will.properties.contentType ?? Bytes(), key: key, qos: will.qos, facts.properties,

@@ -125,11 +125,11 @@ final class MQTTSession {
     set { cursors = newValue ?? [] }
   }
 
-  /// The session's name without the user. Empty until CONNECT has been accepted.
-  var clientIdentifier: Bytes {
-    let name = sessionName?.bytes ?? Bytes()
-    return name.slice((name.withUnsafeBytes { $0.lastIndex(of: 0) } ?? -1) + 1..<name.count)
-  }
+  /// The session's name without the owner. Empty until CONNECT has been accepted.
+  var clientIdentifier: Bytes { Owner.unqualify(sessionName?.bytes ?? Bytes()) }
+
+  /// The owner of the session, and of its keys and groups. It remains if the client replaces its token.
+  var owner: Owner { Owner(of: sessionName?.bytes ?? Bytes()) }
 
   /// Frees what only a busy client needs.
   func releaseIdleMemory() {

@@ -167,9 +167,10 @@ extension ShardError {
     case .topicClosed: "topic-closed"
     case .streamRefused: "conflict"
     case .diskFull: "disk-full"
-    case .journalFailed, .notLeader, .electing, .noQuorum, .unknownOutcome, .sessionLost: "unavailable"
+    case .journalFailed, .notLeader, .electing, .noQuorum, .unknownOutcome, .retryTooLate, .sessionLost: "unavailable"
     case .damaged: "damaged"
     case .overloaded: "overloaded"
+    case .quotaExceeded: "quota-exceeded"
     case .noSuchConsumer: "no-such-consumer"
     case .consumerDiffers: "consumer-differs"
     }

@@ -141,16 +141,20 @@ extension WebSocketSession {
       }
     }
     let parsedCursor = cursor.flatMap { try? Cursor(parsing: $0) }
-    if name == nil, let id { name = cursors.first { $0.subscriptionID == id.text }?.consumer?.name }
+    let bindings = cursors.filter { name != nil || $0.subscriptionID == id?.text }.compactMap(\.consumer?.name)
+    // The subscription keeps its consumer if the client continues with a token of another owner.
+    let bound = bindings.first { name == nil || Owner.unqualify(Bytes($0)).text == name }
     func refuse(_ code: StaticString, _ detail: String) {
       sendError(connection, OperationError(code: code, detail: detail), id: id, reference: reference)
     }
-    guard let name, ReadParameters.isConsumerName(name), let parsedCursor, parsedCursor.cluster == edge.settings.cluster else {
+    guard let stored = bound ?? name.flatMap({ ReadParameters.isConsumerName($0) ? $0 : nil }), let parsedCursor,
+      parsedCursor.cluster == edge.settings.cluster
+    else {
       return refuse(
         "bad-request", "An acknowledgement requires 'consumer' (or the subscription's 'id') and a 'cursor' of this cluster (or a 'position').")
     }
     // Other consumers can have topics that the client may not read.
-    guard !edge.access.isEnforced || cursors.contains(where: { $0.consumer?.name == name }) else {
+    guard !edge.access.isEnforced || bound != nil else {
       return refuse("forbidden", "You can acknowledge only for consumers that you read as on this connection.")
     }
     guard pending.acknowledgements.count < WebSocketLimits.pendingAcknowledgements else {
@@ -158,7 +162,7 @@ extension WebSocketSession {
     }
     let sequence = edge.requestNumbers.next()
     pending.acknowledgements.append((sequence, id ?? Bytes(), reference ?? Bytes()))
-    edge.consumers.acknowledge(name, parsedCursor, edge.ticket(sequence, of: connection))
+    edge.consumers.acknowledge(stored, parsedCursor, edge.ticket(sequence, of: connection))
   }
 
   func acknowledgeFinished(_ number: UInt32, _ result: Result<[Consumer], ShardError>, _ connection: Connection) {

@@ -67,7 +67,7 @@ extension WebSocketSession {
   /// Subscribes as a durable consumer, from its cursor. The other subscriptions pause until the consumer has been
   /// found.
   func subscribe(as consumer: String, _ parameters: ReadParameters, _ id: Bytes, _ connection: Connection) {
-    guard !self.cursors.contains(where: { $0.consumer?.name == consumer }) else {
+    guard !self.cursors.contains(where: { $0.consumer?.name == connection.owner.qualify(consumer) }) else {
       return sendError(connection, OperationError(code: "id-in-use", detail: "This connection already reads as consumer '\(consumer)'."), id: id)
     }
     pauseSubscriptions(connection)

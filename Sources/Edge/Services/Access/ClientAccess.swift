@@ -1,5 +1,6 @@
 internal import Access
 internal import Core
+internal import Feeds
 internal import HTTP
 internal import Reading
 internal import Security
@@ -12,6 +13,8 @@ final class ClientAccess {
   fileprivate(set) var permissions: Permissions
   fileprivate(set) var limits: UserLimits
   private(set) var isOver = false
+  /// The user of an identity never changes.
+  private(set) lazy var owner = Owner(identity: identity)
   /// Counts what the user does on this node; nil for clients without a name.
   let usage: (any SharedUserUsage)?
   /// The password that the client has signed in with, if the node has checked it.

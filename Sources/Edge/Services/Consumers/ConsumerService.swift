@@ -4,17 +4,22 @@ internal import HTTP
 internal import JSON
 internal import Reading
 
-/// A consumer request that a client waits for, and its completion handler.
+/// A request about consumers, or other things of clients, that a client waits for, and its completion handler.
 final class PendingConsumerRequest {
-  let sequence: UInt32
-  var remaining: Int
-  var consumers: [Consumer] = []
-  let then: (EdgeReactor, Connection, Result<[Consumer], ShardError>) -> Void
+  enum Handler {
+    case consumer((EdgeReactor, Connection, Result<[Consumer], ShardError>) -> Void)
+    case owned(limit: Int, (Connection, Result<OwnedPage, ShardError>) -> Void)
+  }
 
-  init(sequence: UInt32, remaining: Int, then: @escaping (EdgeReactor, Connection, Result<[Consumer], ShardError>) -> Void) {
+  let sequence: UInt32
+  let handler: Handler
+  /// The number of shards that have answered an `OwnedOperation`, and their merged replies.
+  var replies = 0
+  var page = OwnedPage()
+
+  init(sequence: UInt32, _ handler: Handler) {
     self.sequence = sequence
-    self.remaining = remaining
-    self.then = then
+    self.handler = handler
   }
 }
 
@@ -31,52 +36,64 @@ final class ConsumerService: EdgeService {
     Bytes(name).withUnsafeBytes { ShardID(Int(StableHash.of($0) % UInt64(settings.shardCount))) }
   }
 
-  /// Sends a request to the consumer's shard or, without a name, to all shards, and calls `then` with the combined
-  /// result.
+  /// Sends a request to the shard of the consumer with this stored name, and calls `then` with the result.
   func request(
-    _ operation: ConsumerOperation, named name: String?, _ connection: Connection,
+    _ operation: ConsumerOperation, named name: String, _ connection: Connection,
     then: @escaping (EdgeReactor, Connection, Result<[Consumer], ShardError>) -> Void
   ) {
+    ask(shard(ofConsumer: name), beginWaiting(connection, .consumer(then)), .consumer(operation))
+  }
+
+  /// Sends a request to all shards, and calls `then` with the merged result or the first error.
+  func request(_ operation: OwnedOperation, _ connection: Connection, then: @escaping (Connection, Result<OwnedPage, ShardError>) -> Void) {
+    let limit = if case .list(_, _, let limit) = operation { limit } else { 0 }
+    let ticket = beginWaiting(connection, .owned(limit: limit, then))
+    for shard in 0..<settings.shardCount { ask(ShardID(shard), ticket, .owned(operation)) }
+  }
+
+  private func beginWaiting(_ connection: Connection, _ handler: PendingConsumerRequest.Handler) -> Ticket {
     let sequence = edge.requestNumbers.next()
-    let shards = name.map { [shard(ofConsumer: $0)] } ?? (0..<settings.shardCount).map { ShardID($0) }
-    connection.pendingConsumerRequest = PendingConsumerRequest(sequence: sequence, remaining: shards.count, then: then)
+    connection.pendingConsumerRequest = PendingConsumerRequest(sequence: sequence, handler)
     connection.client.setWaiting(true)
-    for shard in shards {
-      ask(shard, edge.ticket(sequence, of: connection), .consumer(operation))
-    }
+    return edge.ticket(sequence, of: connection)
+  }
+
+  private func endWaiting(_ connection: Connection, _ complete: () -> Void) {
+    connection.pendingConsumerRequest = nil
+    connection.client.setWaiting(false)
+    complete()
+    if !connection.isClosed { edge.resumeReading(connection) }
   }
 
   func handle(_ reply: ConsumerReply) {
     guard let connection = edge.connection(of: reply.ticket) else { return }
-    let sequence = reply.ticket.number
-    guard let call = connection.pendingConsumerRequest, call.sequence == sequence else {
-      return connection.client.acknowledgeFinished(sequence, reply.result, connection)
+    guard let call = connection.pendingConsumerRequest, call.sequence == reply.ticket.number, case .consumer(let then) = call.handler else {
+      return connection.client.acknowledgeFinished(reply.ticket.number, reply.result, connection)
     }
-    switch reply.result {
-    case .failure:
-      call.remaining = 0
-    case .success(let consumers):
-      call.consumers += consumers
-      call.remaining -= 1
+    endWaiting(connection) { then(edge, connection, reply.result) }
+  }
+
+  func handle(_ reply: OwnedReply) {
+    guard let connection = edge.connection(of: reply.ticket), let call = connection.pendingConsumerRequest, call.sequence == reply.ticket.number,
+      case .owned(let limit, let then) = call.handler
+    else { return }
+    if case .success(let page) = reply.result {
+      call.page.merge(page, limit: limit)
+      call.replies += 1
+      if call.replies < settings.shardCount { return }
     }
-    guard call.remaining == 0 else { return }
-    connection.pendingConsumerRequest = nil
-    connection.client.setWaiting(false)
-    switch reply.result {
-    case .failure(let refusal): call.then(edge, connection, .failure(refusal))
-    case .success: call.then(edge, connection, .success(call.consumers))
-    }
-    if !connection.isClosed { edge.resumeReading(connection) }
+    endWaiting(connection) { then(connection, reply.result.map { _ in call.page }) }
   }
 
   // MARK: Reading as a consumer
 
-  /// Finds the consumer, or creates it with the start that `parameters` specify.
+  /// Finds the client's own consumer with this name, or creates it with the start that `parameters` specify.
   func open(
     _ name: String, _ parameters: ReadParameters, _ connection: Connection,
     then: @escaping (EdgeReactor, Connection, Result<(consumer: Consumer, isNew: Bool), ConsumerOpenError>) -> Void
   ) {
     if let problem = connection.sharingProblem { return then(edge, connection, .failure(.forbidden(problem))) }
+    let name = connection.owner.qualify(name)
     request(.show(name: name), named: name, connection) { edge, connection, result in
       switch result {
       case .success(let consumers):

@@ -42,6 +42,7 @@ final class PresenceRegistry {
   struct ShardPresence {
     var announcer: PresenceAnnouncer
     var mirror = PresenceMirror()
+    var watches = Quota(count: PresenceLimits.watchedTopics)
   }
 
   static let timerInterval = TimeSpan.milliseconds(100)
@@ -52,6 +53,8 @@ final class PresenceRegistry {
   /// By shard; nil if no client is present on its topics or watches them.
   private(set) var shardStates: [ShardPresence?]
   private(set) var watchers: [Topic: [SlotKey]] = [:]
+  /// A watched topic counts towards the quota of its first watcher.
+  private var firstWatchers: [Topic: Owner] = [:]
   private(set) var holders: [PresenceMemberKey: [SlotKey]] = [:]
   /// How many disconnected connections of a member are still counted. `lingeringUntil` has their deadlines, oldest
   /// first.
@@ -95,7 +98,7 @@ final class PresenceRegistry {
 
   // MARK: Members
 
-  func enter(_ key: PresenceMemberKey, data: Bytes, _ connection: SlotKey, at time: WallTime) {
+  func enter(_ key: PresenceMemberKey, data: Bytes, _ connection: SlotKey, at time: WallTime, owner: Owner = .implicit) {
     holders[key, default: []].append(connection)
     if let count = lingering[key] {
       // The member enters again before it was reported as left.
@@ -103,7 +106,7 @@ final class PresenceRegistry {
       reentered[key, default: 0] += 1
       update(key.topic) { $0.announcer.change(key.topic, key.id, data: data) }
     } else {
-      update(key.topic) { $0.announcer.enter(key.topic, key.id, data: data, since: time) }
+      update(key.topic) { $0.announcer.enter(key.topic, key.id, data: data, since: time, owner: owner) }
     }
   }
 
@@ -145,10 +148,12 @@ final class PresenceRegistry {
 
   // MARK: Watchers
 
-  func watch(_ topic: Topic, _ connection: SlotKey) {
+  func watch(_ topic: Topic, _ connection: SlotKey, owner: Owner = .implicit) {
     watchers[topic, default: []].append(connection)
     guard watchers[topic]?.count == 1 else { return }
+    firstWatchers[topic] = owner
     update(topic) { shard in
+      shard.watches.add(Quota.Amount(count: 1), for: owner)
       shard.announcer.watch(topic)
       shard.mirror.watch(topic)
     }
@@ -159,16 +164,17 @@ final class PresenceRegistry {
     keys.swapAt(index, keys.count - 1)
     keys.removeLast()
     watchers[topic] = keys.isEmpty ? nil : keys
-    guard keys.isEmpty else { return }
+    guard keys.isEmpty, let owner = firstWatchers.removeValue(forKey: topic) else { return }
     update(topic) { shard in
+      shard.watches.remove(Quota.Amount(count: 1), for: owner)
       shard.announcer.unwatch(topic)
       shard.mirror.unwatch(topic)
     }
   }
 
-  /// Whether this reactor can watch the topic without exceeding the limit.
-  func canWatch(_ topic: Topic) -> Bool {
-    watchers[topic] != nil || (shardPresence(of: topic)?.announcer.watchedTopics ?? 0) < PresenceLimits.watchedTopics
+  /// Whether this reactor can watch the topic without exceeding the owner's quota.
+  func canWatch(_ topic: Topic, for owner: Owner) -> Bool {
+    watchers[topic] != nil || shardPresence(of: topic)?.watches.allows(Quota.Amount(count: 1), for: owner) != false
   }
 
   // MARK: Time

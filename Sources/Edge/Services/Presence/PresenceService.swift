@@ -37,7 +37,7 @@ final class PresenceService: EdgeService {
     for topic in options.topicsToEnter + options.topicsToWatch where !connection.allows(.subscribe, topic.bytes) {
       return connection.accessProblem("You may not subscribe to '\(topic)' or see its members.")
     }
-    for topic in options.topicsToWatch where !registry.canWatch(topic) {
+    for topic in options.topicsToWatch where !registry.canWatch(topic, for: connection.owner) {
       return Problem(.unavailable, "This node cannot watch the presence of more topics. Try again later, or connect to another node.")
     }
     return nil
@@ -63,11 +63,11 @@ final class PresenceService: EdgeService {
         registry.update(topic) { $0.announcer.change(topic, id, data: data) }
       } else {
         registry.leave(PresenceMemberKey(topic: topic, id: before), connection.key, until: nil)
-        registry.enter(key, data: data, connection.key, at: host.wallTime)
+        registry.enter(key, data: data, connection.key, at: host.wallTime, owner: connection.owner)
       }
     } else {
       connectionPresence.memberships.append(membership)
-      registry.enter(key, data: data, connection.key, at: host.wallTime)
+      registry.enter(key, data: data, connection.key, at: host.wallTime, owner: connection.owner)
     }
     confirmMember(key)
     scheduleTimer()
@@ -114,7 +114,7 @@ final class PresenceService: EdgeService {
     connection.presence = connectionPresence
     guard !connectionPresence.watches.contains(where: { $0.topic == topic }) else { return }
     connectionPresence.watches.append(ConnectionPresence.Watch(topic: topic))
-    registry.watch(topic, connection.key)
+    registry.watch(topic, connection.key, owner: connection.owner)
     sendPresenceList(topic, connection)
     scheduleTimer()
   }
@@ -158,8 +158,8 @@ final class PresenceService: EdgeService {
   func rejectMember(_ rejection: PresenceRejection) {
     let detail =
       switch rejection.reason {
-      case .topicFull: "'\(rejection.topic)' has reached the maximum of \(PresenceLimits.topicMembers) members per topic. You did not enter it."
-      case .shardFull: "The shard of '\(rejection.topic)' has reached its limit of members or member data. You did not enter the topic."
+      case .topicFull: "'\(rejection.topic)' has \(PresenceLimits.topicMembers) members, or you have used your share of them. You did not enter it."
+      case .shardFull: "The shard of '\(rejection.topic)' has no room for more members of yours, or for their data. You did not enter the topic."
       }
     for slot in registry.reject(PresenceMemberKey(topic: rejection.topic, id: rejection.id)) {
       guard let connection = connections[slot], let connectionPresence = connection.presence,

@@ -1,4 +1,5 @@
 internal import Core
+internal import Feeds
 internal import HTTP
 internal import Security
 
@@ -6,7 +7,7 @@ extension Connection {
   /// Publishes a message of the client. The client's protocol receives the result in `publishFinished`, with the returned number.
   func publish(_ event: EventDraft) -> UInt32 {
     let number = edge.requestNumbers.next()
-    edge.publishing.enqueue(event, edge.ticket(number, of: self))
+    edge.publishing.enqueue(event, owner: owner, edge.ticket(number, of: self))
     return number
   }
 

@@ -124,7 +124,7 @@ struct EventDraft {
       }
       event.isJSON = MediaType.isJSON(0..<value.count, in: value.bytes)
     }
-    guard key.utf8.first != 0 else { return .failure(Problem(.badRequest, "'key' must not begin with U+0000.")) }
+    guard !key.utf8.contains(0) else { return .failure(Problem(.badRequest, "'key' must not contain U+0000.")) }
     guard key.utf8.count <= RequestLimits.keyLength else {
       return .failure(Problem(.badRequest, "'key' can have at most \(RequestLimits.keyLength) bytes."))
     }

@@ -15,6 +15,8 @@ final class PublishingService {
   /// A larger batch is not used again, so that an idle shard keeps little memory.
   private static let largestReused = 4 << 10
   private(set) var hasMessages = false
+  /// Memory for a publisher's key with its owner.
+  private var ownedKey: [UInt8] = []
   /// The last message without a key of its own, until it is acknowledged.
   private var lastPublish: (connection: SlotKey, shard: ShardID, ticket: Ticket, at: Instant)?
   /// The connection whose input is being processed, and when the input arrived.
@@ -51,7 +53,7 @@ final class PublishingService {
   }
 
   /// Adds an event that was received as JSON to its shard's batch.
-  func enqueue(_ event: EventDraft, _ ticket: Ticket, wantsAnswer: Bool = true) {
+  func enqueue(_ event: EventDraft, owner: @autoclosure () -> Owner = .implicit, _ ticket: Ticket, wantsAnswer: Bool = true) {
     var draft = RecordDraft()
     draft.flags = RecordFlags(payload: event.payload.bytes, isJSON: event.isJSON)
     if event.retain { draft.flags.insert(.retain) }
@@ -65,16 +67,18 @@ final class PublishingService {
       event.payload.withUnsafeBytes { payload in
         enqueue(
           draft, topic: UnsafeRawBufferPointer(rebasing: bytes[0..<a]), type: UnsafeRawBufferPointer(rebasing: bytes[a..<b]),
-          contentType: UnsafeRawBufferPointer(rebasing: bytes[b..<c]), key: UnsafeRawBufferPointer(rebasing: bytes[c...]), payload: payload,
+          contentType: UnsafeRawBufferPointer(rebasing: bytes[b..<c]), key: UnsafeRawBufferPointer(rebasing: bytes[c...]), owner: owner(),
+          payload: payload,
           PublishEntry(ticket: ticket, length: 0, expectedHead: event.expectedHead, wantsAnswer: wantsAnswer))
       }
     }
   }
 
-  /// Encodes the message into its shard's batch. It is not encoded again later.
+  /// Encodes the message into its shard's batch. It is not encoded again later. Only a message with a key needs the `owner`.
   func enqueue(
     _ draft: RecordDraft, topic: UnsafeRawBufferPointer, type: UnsafeRawBufferPointer, contentType: UnsafeRawBufferPointer,
-    key: UnsafeRawBufferPointer, properties: UnsafeRawBufferPointer = UnsafeRawBufferPointer(start: nil, count: 0),
+    key: UnsafeRawBufferPointer, owner: @autoclosure () -> Owner = .implicit,
+    properties: UnsafeRawBufferPointer = UnsafeRawBufferPointer(start: nil, count: 0),
     payload: UnsafeRawBufferPointer, _ entry: PublishEntry
   ) {
     let shard = Topic.shard(of: topic, among: batches.count)
@@ -86,8 +90,10 @@ final class PublishingService {
           topic: topic, type: type, contentType: contentType, key: $0, properties: properties, payload: payload, into: &batch.records)
       }
     } else {
-      draft.encode(
-        topic: topic, type: type, contentType: contentType, key: key, properties: properties, payload: payload, into: &batch.records)
+      owner().qualify(key, into: &ownedKey)
+      ownedKey.withUnsafeBytes {
+        draft.encode(topic: topic, type: type, contentType: contentType, key: $0, properties: properties, payload: payload, into: &batch.records)
+      }
     }
     var entry = entry
     entry.length = batch.records.count - before

@@ -30,6 +30,11 @@ extension MQTTSessionService {
       session.releaseUnsavedHoldings()
       markLost(persistence)
       takeOver(persistence.claim.client, upTo: persistence.epoch)
+    case .failure(.quotaExceeded):
+      persistence.saveFailed()
+      session.withChannel(connection) {
+        $0.end(.quotaExceeded, "There is no room to store this session. Use fewer subscriptions, or fewer sessions.", at: now, into: &$1)
+      }
     case .failure:
       // Output that depends on the save keeps waiting. If the client disconnects, its session resumes from the last
       // successful save.
@@ -103,7 +108,8 @@ extension MQTTSessionService {
 
   func willPublished(_ result: PublishResult) {
     guard case .will(let shard, let number)? = registry.complete(result.ticket) else { return }
-    if case .refused = result.outcome { return }
+    // A will that its topic will never accept must go too: the wills of other clients wait behind it.
+    if case .refused(let refusal) = result.outcome, !refusal.isRefusedByTopic { return }
     request(shard, .change(.removeWill(number)), for: .removeWill)
   }
 
@@ -153,6 +159,15 @@ extension MQTTSessionService {
   }
 }
 
+extension ShardError {
+  fileprivate var isRefusedByTopic: Bool {
+    switch self {
+    case .topicClosed, .streamRefused: true
+    default: false
+    }
+  }
+}
+
 extension MQTTSession {
   /// Holds all further output until the session has been saved in its state at the end of this turn.
   func requestSave(_ connection: Connection) {
@@ -187,6 +202,7 @@ extension MQTTSession {
     fill(&save, connection, persistence)
     save.number = persistence.beginSave(at: edge.host.instant)
     sharedSubscriptions.beginSave()
+    guard save.isStorable else { return edge.mqtt.sessions.handleSaveResult(connection.key, persistence.nonce, .failure(.quotaExceeded)) }
     edge.mqtt.sessions.request(persistence.shard, .change(.save(save)), for: .save(connection.key, persistence.nonce))
   }
 

@@ -1,4 +1,3 @@
-internal import Access
 internal import Core
 internal import Security
 internal import Feeds
@@ -55,7 +54,7 @@ final class MQTTSessionService: EdgeService {
       if opening.expiry > 0 { session.publisher = UInt32(truncatingIfNeeded: opened.identity) | 1 }
       session.resumeSession(opened.kept, connection, persistence)
     case .success: preconditionFailure("unexpected reply to opening a session")
-    case .failure(.overloaded):
+    case .failure(.quotaExceeded), .failure(.overloaded):
       // MQTT 3.1.1 has no code for a quota. This one indicates that the client can try again.
       session.rejectConnect(connection, session.channel.version == .v5 ? .quotaExceeded : .serverUnavailable, "The session limit has been reached.")
     case .failure:
@@ -123,9 +122,9 @@ extension MQTTSession {
     }
     let isAssigned = connect.clientIdentifier.isEmpty
     let clientIdentifier = isAssigned ? Bytes("tidings-\(edge.generator.next().hexadecimal)") : connect.clientIdentifier
-    let client = Self.sessionName(of: clientIdentifier, connection.access.identity)
+    let client = connection.owner.qualify(clientIdentifier)
     guard client.count <= SessionChange.maximumClientLength else {
-      return rejectConnect(connection, .clientIdentifierNotValid, "The client identifier and the user name are too long together.")
+      return rejectConnect(connection, .clientIdentifierNotValid, "The client identifier is too long.")
     }
     // An existing connection must close its session before this one opens it.
     edge.mqtt.sessions.takeOver(client)
@@ -147,17 +146,6 @@ extension MQTTSession {
     let opening = SessionOpening(
       client: client, owner: edge.mqtt.sessions.registry.owner, nonce: persistence.nonce, isClean: connect.isCleanStart, expiry: expiry, will: will)
     edge.mqtt.sessions.request(persistence.shard, .change(.open(opening)), for: .open(connection.key, persistence.shard, opening))
-  }
-
-  /// No identifier contains the separator (MQTT 5.0, section 1.5.4).
-  static func sessionName(of client: Bytes, _ identity: Identity) -> Bytes {
-    guard identity.isSignedIn else { return client }
-    let user = identity.user ?? ""
-    var name = ByteBuffer(capacity: user.utf8.count + 1 + client.count)
-    name.append(text: user)
-    name.append(UInt8(0))
-    name.append(client)
-    return name.freeze()
   }
 
   /// `restore` runs after the CONNACK, and before the packets that the client has sent without waiting for it.
@@ -244,8 +232,13 @@ extension MQTTSession {
     let expiry = channel.sessionExpiry
     var save = SessionSave(persistence.claim, number: persistence.nextSaveNumber(), subscriptions: nil, progress: nil)
     if channel.hasReceivedDisconnect { persistence.discardPendingGaps() }
-    let isKept = persistence.isDurable && expiry > 0
+    var isKept = persistence.isDurable && expiry > 0
     if isKept { fill(&save, connection, persistence) }
+    if !save.isStorable {
+      // The session remains as it was last saved.
+      (save.subscriptions, save.progress, isKept) = (nil, nil, false)
+      releaseUnsavedHoldings()
+    }
     let willAction: SessionClosing.WillAction =
       !pending.isWillDue ? .discard : edge.isDraining ? .delay(seconds: edge.settings.mqttDrainWillDelay) : .publish
     edge.mqtt.sessions.markLost(persistence)

@@ -159,11 +159,12 @@ extension MQTTSession {
       edge.access.requestRefused("You may not subscribe to '\(filter)'.", connection)
       return (.notAuthorized, nil)
     }
-    guard shared.group.count <= GroupLimits.nameBytes, sharedSubscriptions.contains(subscription.filter) || hasRoom(for: subscription.filter) else {
+    guard shared.group.count <= GroupLimits.chosenNameBytes, sharedSubscriptions.contains(subscription.filter) || hasRoom(for: subscription.filter)
+    else {
       return (.quotaExceeded, nil)
     }
     // The name is copied, because it outlives the packet that contained it.
-    let name = GroupName(name: shared.group.withUnsafeBytes { Bytes(copying: $0) }, filter: filter)
+    let name = GroupName(name: owner.qualify(shared.group.withUnsafeBytes { Bytes(copying: $0) }), filter: filter)
     let group = edge.mqtt.groups.registry.group(name, shards: ShardID.shards(of: [filter], among: edge.settings.shardCount))
     if sharedSubscriptions[group] == nil { group.join(connection.key) }
     if let persistence = self.persistence, persistence.isDurable { group.expiry = max(group.expiry, persistence.expiry) }

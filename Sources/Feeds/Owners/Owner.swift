@@ -1,0 +1,53 @@
+public import Core
+
+/// Whom something belongs to that a client has created: a user, a token without a user, or all clients that have not signed in.
+///
+/// Edges put the owner and a zero byte before each name that a client chooses: the name of a consumer or of a shared subscription, a client
+/// identifier, an idempotency key. None of these can contain a zero byte. So a client cannot name what belongs to another owner, and a shard
+/// knows from the name whose `Quota` it uses.
+public struct Owner: Hashable, Sendable, CustomStringConvertible {
+  public static let maximumLength = 159
+  /// The most bytes that an owner adds to a name.
+  public static let prefixLength = maximumLength + 1
+
+  /// The only owner of a node without access control. It adds nothing to names.
+  public static let implicit = Owner(bytes: Bytes())
+
+  public let bytes: Bytes
+
+  private init(bytes: Bytes) { self.bytes = bytes }
+
+  /// Returns nil unless the text is printable ASCII and short enough. Other strings can be equal with different bytes.
+  public init?(_ text: String) {
+    guard text.utf8.count <= Self.maximumLength, text.utf8.allSatisfy({ $0 > 0x20 && $0 < 0x7f }) else { return nil }
+    bytes = Bytes(text)
+  }
+
+  /// The owner of a stored name.
+  public init(of name: UnsafeRawBufferPointer) { bytes = Bytes(copying: Owner.split(name).owner) }
+  public init(of name: Bytes) { self = name.withUnsafeBytes { Owner(of: $0) } }
+
+  public var isImplicit: Bool { bytes.isEmpty }
+  public var description: String { bytes.text }
+
+  /// The name under which a shard stores what this owner calls `name`.
+  public func qualify(_ name: Bytes) -> Bytes { isImplicit ? name : Bytes(joining: [bytes, Bytes([0] as [UInt8]), name]) }
+  public func qualify(_ name: String) -> String { isImplicit ? name : "\(self)\0\(name)" }
+
+  /// Replaces the content of `stored`, so that publishing allocates nothing.
+  public func qualify(_ name: UnsafeRawBufferPointer, into stored: inout [UInt8]) {
+    stored.clear()
+    bytes.withUnsafeBytes { stored.append(contentsOf: $0) }
+    if !isImplicit { stored.append(0) }
+    stored.append(contentsOf: name)
+  }
+
+  /// The two parts of a stored name.
+  public static func split(_ name: UnsafeRawBufferPointer) -> (owner: UnsafeRawBufferPointer, name: UnsafeRawBufferPointer) {
+    guard let end = name.prefix(prefixLength).firstIndex(of: 0) else { return (UnsafeRawBufferPointer(start: nil, count: 0), name) }
+    return (UnsafeRawBufferPointer(rebasing: name[..<end]), UnsafeRawBufferPointer(rebasing: name[(end + 1)...]))
+  }
+
+  /// A stored name as the client has chosen it.
+  public static func unqualify(_ name: Bytes) -> Bytes { name.slice(name.count - name.withUnsafeBytes { split($0).name.count }..<name.count) }
+}
