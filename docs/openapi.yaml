@@ -584,14 +584,78 @@ paths:
         "414": {$ref: "#/components/responses/TargetTooLong"}
         "417": {$ref: "#/components/responses/NoSuchExpectation"}
         "431": {$ref: "#/components/responses/HeadTooLarge"}
+  /v1/owned:
+    parameters:
+      - {name: kind, in: query, required: true, schema: {enum: [consumers, sessions, shared-subscriptions, keys]}, example: keys}
+      - $ref: "#/components/parameters/owner"
+      - $ref: "#/components/parameters/ownedName"
+    get:
+      operationId: listOwned
+      tags: [operate]
+      summary: List what clients have created
+      parameters:
+        - $ref: "#/components/parameters/pageLimit"
+        - $ref: "#/components/parameters/pageAfter"
+      responses:
+        "200":
+          description: "One page, ordered by owner and name."
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [items]
+                additionalProperties: false
+                properties:
+                  items:
+                    type: array
+                    items:
+                      type: object
+                      required: [name]
+                      additionalProperties: false
+                      properties:
+                        name: {type: string}
+                        owner: {type: string}
+                        topic: {type: string, description: "The topic of a key, or the filter of a shared subscription."}
+                  next: {type: string, description: "The value of `after` for the next page. The last page has none."}
+        "400": {$ref: "#/components/responses/Malformed"}
+        "403": {$ref: "#/components/responses/Forbidden"}
+        "408": {$ref: "#/components/responses/TooSlow"}
+        "414": {$ref: "#/components/responses/TargetTooLong"}
+        "417": {$ref: "#/components/responses/NoSuchExpectation"}
+        "431": {$ref: "#/components/responses/HeadTooLarge"}
+        "503": {$ref: "#/components/responses/Unavailable"}
+    delete:
+      operationId: removeOwned
+      tags: [operate]
+      summary: Remove what clients have created
+      description: "Requires `owner`. Without access control, `name` is enough."
+      responses:
+        "200":
+          description: The number of removed entries. A shared subscription has one in each shard that stores it.
+          content:
+            application/json:
+              schema: {type: object, required: [removed], additionalProperties: false, properties: {removed: {type: integer, minimum: 0}}}
+        "400": {$ref: "#/components/responses/Malformed"}
+        "403": {$ref: "#/components/responses/Forbidden"}
+        "408": {$ref: "#/components/responses/TooSlow"}
+        "413": {$ref: "#/components/responses/TooLarge"}
+        "414": {$ref: "#/components/responses/TargetTooLong"}
+        "417": {$ref: "#/components/responses/NoSuchExpectation"}
+        "431": {$ref: "#/components/responses/HeadTooLarge"}
+        "503": {$ref: "#/components/responses/Unavailable"}
   /v1/consumers:
     get:
       operationId: listConsumers
       tags: [consumers]
       summary: List all consumers
+      parameters:
+        - $ref: "#/components/parameters/owner"
+        - $ref: "#/components/parameters/ownedName"
+        - $ref: "#/components/parameters/pageLimit"
+        - $ref: "#/components/parameters/pageAfter"
       responses:
         "200":
-          description: "All consumers, ordered by name."
+          description: "One page, ordered by owner and name."
           content:
             application/json:
               schema:
@@ -600,6 +664,7 @@ paths:
                 additionalProperties: false
                 properties:
                   consumers: {type: array, items: {$ref: "#/components/schemas/Consumer"}}
+                  next: {type: string, description: "The value of `after` for the next page. The last page has none."}
         "400": {$ref: "#/components/responses/Malformed"}
         "403": {$ref: "#/components/responses/Forbidden"}
         "408": {$ref: "#/components/responses/TooSlow"}
@@ -610,6 +675,7 @@ paths:
   /v1/consumers/{name}:
     parameters:
       - $ref: "#/components/parameters/consumerInPath"
+      - $ref: "#/components/parameters/owner"
     get:
       operationId: showConsumer
       tags: [consumers]
@@ -642,6 +708,7 @@ paths:
   /v1/consumers/{name}/ack:
     parameters:
       - $ref: "#/components/parameters/consumerInPath"
+      - $ref: "#/components/parameters/owner"
     post:
       operationId: acknowledge
       tags: [consumers]
@@ -912,6 +979,10 @@ components:
       schema: {$ref: "#/components/schemas/Topic"}
       example: orders/42
     consumerInPath: {name: name, in: path, required: true, schema: {$ref: "#/components/schemas/ConsumerName"}, example: billing}
+    owner: {name: owner, in: query, description: "An owner such as `user:ann` or `anonymous`; empty for what was created without access control. Others than the client's own need the grant `admin`.", schema: {type: string, pattern: '^[!-~]{0,159}$'}}
+    ownedName: {name: name, in: query, description: "Only the things with this name, client identifier or key.", schema: {type: string, maxLength: 1024}}
+    pageLimit: {name: limit, in: query, description: The most items in a page., schema: {type: integer, minimum: 1, maximum: 1000, default: 1000}}
+    pageAfter: {name: after, in: query, description: The value of `next` in the previous page., schema: {type: string, pattern: '^[A-Za-z0-9_-]*$'}}
     nodeInPath: {name: node, in: path, required: true, description: A node's name or identity., schema: {type: string, minLength: 1}, example: broker-1}
     Tidings-Event: {name: Tidings-Event, in: header, description: The event type., schema: {type: string, maxLength: 256}, example: created}
     Idempotency-Key: {name: Idempotency-Key, in: header, description: A publish with a key that was already used gets the answer of the first publish. Nothing is published again., schema: {type: string, minLength: 1, maxLength: 256}, example: order-42}
@@ -1210,6 +1281,7 @@ components:
       additionalProperties: false
       properties:
         name: {$ref: "#/components/schemas/ConsumerName"}
+        owner: {type: string, description: Only with access control.}
         topics: {type: array, minItems: 1, items: {$ref: "#/components/schemas/Filter"}}
         cursor: {$ref: "#/components/schemas/Cursor"}
         created: {$ref: "#/components/schemas/Time"}
