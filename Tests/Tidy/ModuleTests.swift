@@ -6,14 +6,15 @@ struct ModuleTests {
   /// The toolchain modules that shell modules may import. Pure modules may import none.
   static let toolchainModules: Set<String> = ["Foundation", "FoundationEssentials", "Glibc", "Synchronization"]
 
-  @Test("Every folder of Sources has a row in the table of modules, or contains only C code")
+  @Test("Every folder of Sources with Swift code has a row in the table of modules, except the client libraries")
   func tableIsComplete() {
     let rows = ModuleTable.here.rows
     #expect(rows.contains { $0.name == "Core" && $0.isPure })
     #expect(rows.contains { $0.name == "tidings" })
     let named = Set(rows.map(\.name))
     let folders = Set(SourceTree.here.files.filter { $0.path.hasPrefix("Sources/") }.map { String($0.path.split(separator: "/")[1]) })
-    for folder in folders.subtracting(named) {
+    // The client libraries are packages of their own.
+    for folder in folders.subtracting(named) where folder != "Clients" {
       #expect(SourceTree.here.swiftFiles(of: folder).isEmpty, "Sources/\(folder) has Swift files and no row in Package.swift")
     }
     #expect(named.isSubset(of: folders), "rows without a folder: \(named.subtracting(folders))")

@@ -1,0 +1,152 @@
+"""The client for asyncio."""
+
+import asyncio
+import dataclasses
+import datetime
+import inspect
+import math
+import secrets
+import ssl
+import urllib.parse
+from collections.abc import AsyncIterable, Sequence
+
+import httpx
+
+from ._errors import TidingsError
+from ._relay import Relay, Relayed, encode
+from ._subscription import AsyncSubscription
+from ._tokens import Token, as_list
+from ._transport import Transport
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class Published:
+    """A message is on disk."""
+
+    position: str
+    cursor: str
+    duplicate: bool
+    """Whether an earlier request with the same key has stored it. That can be an earlier attempt of the same call."""
+
+
+class AsyncClient:
+    """A client for asyncio. Use it on one event loop.
+
+    `urls` are the addresses of nodes of one cluster. `token` is a token, or a function that returns one; `auth` is a user name and a
+    password. `tls` verifies the nodes. A node that does not answer within `timeout` seconds counts as failed. A request is retried for
+    `retry_for` seconds, but a subscription that has started is retried without a limit.
+    """
+
+    def __init__(
+        self, urls: str | Sequence[str], *, token: Token | None = None, auth: tuple[str, str] | None = None,
+        tls: ssl.SSLContext | None = None, timeout: float = 10, retry_for: float = 60,
+    ) -> None:
+        self._transport = Transport(urls, token, auth, tls, timeout, retry_for)
+        self._relays: set[Relay] = set()
+
+    async def __aenter__(self) -> "AsyncClient":
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.aclose()
+
+    async def aclose(self) -> None:
+        """Closes the connections. Relays first tell their readers that they have failed. Calls in progress raise `TidingsError`."""
+        try:
+            await asyncio.gather(*(relay.abort() for relay in self._relays))
+        finally:
+            await self._transport.close()
+
+    async def publish(
+        self, topic: str, data: object, *, type: str | None = None, content_type: str | None = None, key: str | None = None,
+        ttl: float | None = None, retain: bool = False, if_match: str | None = None, close: bool = False,
+    ) -> Published:
+        """Publishes text, bytes, or any other value as JSON, and returns when the message is on disk.
+
+        All attempts use one idempotency key, so the message is stored once. `ttl` is in seconds. `retain` makes the message the topic's
+        current value. `if_match` is the position that the topic's newest message must have, or "0" for none. `close` makes this the
+        topic's last message; with empty text and no type, it only closes the topic.
+        """
+        payload, default_type = encode(data)
+        key = secrets.token_hex(16) if key is None else key
+        headers = {
+            "Content-Type": content_type or default_type, "Idempotency-Key": key, "Tidings-Event": type, "If-Match": if_match,
+            "Tidings-TTL": None if ttl is None else f"{math.ceil(ttl * 1000)}ms", "Tidings-Close": "true" if close else None,
+        }
+        # httpx would resolve the levels `.` and `..`, and publish to another topic.
+        levels = [level.replace(".", "%2E") if level in (".", "..") else urllib.parse.quote(level) for level in topic.split("/")]
+        path = "/v1/topics/" + "/".join(levels)
+        try:
+            return await self._transport.request("PUT" if retain else "POST", path, _decode, body=payload, headers=headers)
+        except TidingsError as error:
+            error.key = key
+            raise
+
+    async def subscribe(
+        self, filters: str | Sequence[str], *, cursor: str | None = None, since: str | datetime.datetime | None = None,
+        last: int | None = None, retained: bool = False, consumer: str | None = None, include_closed: bool = False,
+        timeout: float | None = None,
+    ) -> AsyncSubscription:
+        """Starts a subscription. It receives every message that is published after this call has returned.
+
+        To begin earlier, pass `cursor`, `since` ("earliest", "5m" or a time), `last` (messages per topic) or `retained` (current values
+        first). A `consumer` that exists begins after its last `ack`. `include_closed` also yields the notices `tidings.closed`. With
+        `timeout`, the iteration raises `TimeoutError` after that many seconds without an item, and can be continued.
+        """
+        if isinstance(since, datetime.datetime):
+            since = since.astimezone(datetime.UTC).isoformat(timespec="milliseconds")
+        subscription = AsyncSubscription(self._transport, as_list(filters), consumer, include_closed, timeout)
+        await subscription._start({"cursor": cursor, "since": since, "last": last, "retained": retained})
+        return subscription
+
+    async def relay(self, topic: str, source: AsyncIterable[object], *, type: str | None = None, ttl: float | None = None) -> Relayed:
+        """Publishes what `source` yields, while it does, and then closes the topic and the source.
+
+        Pieces of text that arrive together become one message; `None` and empty pieces are skipped. After `stop(topic)`, the source is
+        cancelled and the last message has the type `stopped`. If the source raises or this call is cancelled, the last message has the
+        type `failed`, and the exception is raised again.
+        """
+        relay = Relay(self, topic, type, ttl)
+        error = None
+        try:
+            try:
+                if await relay.start():
+                    await _read(source, relay)
+            finally:
+                close = getattr(source, "aclose", None) or getattr(source, "close", None)
+                if close and inspect.isawaitable(closing := close()):
+                    await closing
+        except BaseException as caught:
+            error = caught
+        result = await relay.finish(error)
+        if isinstance(result, BaseException):
+            raise result
+        return result
+
+    async def stop(self, topic: str) -> None:
+        """Asks the producer of a topic to stop."""
+        await self.publish(f"{topic}/stop", "")
+
+
+def _decode(response: httpx.Response) -> Published:
+    result = response.json()
+    return Published(result["position"], result["cursor"], result["duplicate"])
+
+
+async def _read(source: AsyncIterable[object], relay: Relay) -> None:
+    """Passes the pieces to the relay. If the relay ends first, this interrupts a source that waits for its next piece."""
+    async def copy() -> None:
+        async for piece in source:
+            if not await relay.write(piece):
+                return
+
+    reader = asyncio.create_task(copy())
+    ended = asyncio.create_task(relay.ended.wait())
+    try:
+        await asyncio.wait([reader, ended], return_when=asyncio.FIRST_COMPLETED)
+    finally:
+        ended.cancel()
+        was_interrupted = reader.cancel()
+        await asyncio.gather(reader, return_exceptions=True)
+    if not was_interrupted:
+        reader.result()

@@ -1,0 +1,42 @@
+"""The exceptions. Each type stands for one thing that the caller can do."""
+
+from typing import Literal
+
+
+class TidingsError(Exception):
+    """A request has failed. The message says why, and what to do."""
+
+    status: int | None = None
+    """The HTTP status, if there was a response."""
+    outcome: Literal["refused", "unknown"] = "refused"
+    """For a publish: `refused` if the message was certainly not stored, `unknown` if it may be stored."""
+    key: str | None = None
+    """For a publish: its idempotency key. Publish again with this key to avoid a duplicate."""
+
+
+class UnavailableError(TidingsError):
+    """No node has accepted the request within `retry_for` seconds. It can succeed later."""
+
+
+class AddressError(TidingsError):
+    """The address is not that of a Tidings node, or its certificate is not trusted."""
+
+
+class AuthenticationError(TidingsError):
+    """The credentials are missing or not valid."""
+
+
+class ForbiddenError(TidingsError):
+    """Neither the token nor a rule allows the request."""
+
+
+class InvalidRequestError(TidingsError):
+    """A topic, filter, cursor or option is not valid, or the message is too large."""
+
+
+class TopicClosedError(TidingsError):
+    """The topic accepts no more messages."""
+
+
+class ConflictError(TidingsError):
+    """The topic has changed since `if_match`, or the consumer exists with other topics."""

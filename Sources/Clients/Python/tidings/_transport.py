@@ -1,0 +1,223 @@
+"""Sends a request until it succeeds, or until it is clear that it cannot."""
+
+import asyncio
+import logging
+import random
+import ssl
+import time
+from collections.abc import Callable, Coroutine, Mapping, Sequence
+from typing import Any, TypeVar
+
+import httpx
+
+from ._errors import (
+    AddressError, AuthenticationError, ConflictError, ForbiddenError, InvalidRequestError, TidingsError, TopicClosedError, UnavailableError,
+)
+from ._tokens import Token, TokenCache, as_list
+
+FIRST_BACKOFF = 0.25  # seconds; the limit of the random delay doubles each time that all nodes have failed
+LONGEST_BACKOFF = 10
+LONGEST_RETRY = 540  # seconds; a node forgets an idempotency key after ten minutes
+
+T = TypeVar("T")
+log = logging.getLogger("tidings")
+
+
+class Transport:
+    """The connections to the nodes. Requests go to one node until it fails, and then to the next."""
+
+    def __init__(
+        self, urls: str | Sequence[str], token: Token | None, auth: tuple[str, str] | None, tls: ssl.SSLContext | None,
+        timeout: float, retry_for: float,
+    ) -> None:
+        self._urls = [_checked_url(url) for url in as_list(urls)]
+        if not self._urls:
+            raise AddressError("There is no address. Pass at least one, such as http://127.0.0.1:8080.")
+        if token is not None and auth is not None:
+            raise ValueError("Pass either token or auth, not both.")
+        if not 0 <= retry_for <= LONGEST_RETRY:
+            raise ValueError(f"retry_for must be 0 to {LONGEST_RETRY} seconds. A later retry could store a message twice.")
+        self._token = TokenCache(token) if callable(token) else token
+        self._timeout = timeout
+        self._retry_for = retry_for
+        # Each subscription occupies a connection. With a limit, subscriptions could block publishes.
+        limits = httpx.Limits(max_connections=None, max_keepalive_connections=100)
+        self._http = httpx.AsyncClient(auth=auth, verify=tls or True, limits=limits)
+        self._current = 0
+        self._has_reached_node = False
+        self._is_closed = False
+        self._tasks: set[asyncio.Task[Any]] = set()
+
+    async def close(self) -> None:
+        self._is_closed = True
+        while self._tasks:
+            # httpx can miss a cancellation while it connects.
+            for task in self._tasks:
+                task.cancel()
+            await asyncio.wait(self._tasks, timeout=0.1)
+        await self._http.aclose()
+
+    async def request(
+        self, method: str, path: str, decode: Callable[[httpx.Response], T], *, body: bytes, headers: Mapping[str, str | None],
+        wait: float = 0, forever: bool = False,
+    ) -> T:
+        """Returns the decoded response. The request must be safe to repeat. `wait` is the time that the node may hold it."""
+        fields = {name.encode(): value.encode() for name, value in headers.items() if value is not None}
+        deadline = time.monotonic() + self._retry_for
+        failures = 0
+        wrong_addresses: set[int] = set()
+        is_uncertain = has_renewed = False
+        try:
+            while True:
+                index, token = self._current, None
+                try:
+                    token = await self._run(self._get_token())
+                    return await self._run(self._send(method, self._urls[index], path, decode, body, fields, token, wait))
+                except (AuthenticationError, ForbiddenError):
+                    if has_renewed or not isinstance(self._token, TokenCache):
+                        raise
+                    self._token.discard(token)
+                    has_renewed = True
+                    continue
+                except (UnavailableError, AddressError) as error:
+                    failure = error
+                is_uncertain |= failure.outcome == "unknown"
+                has_renewed = False
+                failures += 1
+                if isinstance(failure, AddressError):
+                    wrong_addresses.add(index)
+                    # Once a node has answered, this is more likely a proxy that has no node at the moment.
+                    if len(wrong_addresses) == len(self._urls) and not self._has_reached_node:
+                        raise failure
+                if index == self._current:  # Otherwise another request has moved on already.
+                    self._current = (index + 1) % len(self._urls)
+                delay = self._delay(failures, failure)
+                if not forever:
+                    if time.monotonic() >= deadline and failures >= len(self._urls):
+                        last = UnavailableError(f"{failure} Gave up after {self._retry_for:g} s. Check the address and the cluster, and try again.")
+                        last.status = failure.status
+                        raise last from failure.__cause__
+                    delay = max(0, min(delay, deadline - time.monotonic()))
+                log.warning("%s Retrying in %.2f s.", failure, delay)
+                await self._run(asyncio.sleep(delay))
+        except TidingsError as error:
+            if is_uncertain:
+                error.outcome = "unknown"
+            raise
+
+    def _delay(self, failures: int, failure: TidingsError) -> float:
+        """Returns a random delay, so that clients that fail together do not retry together."""
+        # Retry-After says nothing about the other nodes, so they are tried first.
+        if isinstance(failure, _BusyError) and failures % len(self._urls) == 0:
+            return failure.retry_after * random.uniform(1, 2)
+        rounds = min((failures - 1) // len(self._urls), 16)
+        return random.uniform(0, min(LONGEST_BACKOFF, FIRST_BACKOFF * 2**rounds))
+
+    async def _run(self, step: Coroutine[Any, Any, T]) -> T:
+        """Runs a step in its own task, so that `close` can interrupt it without cancelling the caller."""
+        task = asyncio.create_task(step)
+        self._tasks.add(task)
+        task.add_done_callback(self._forget)
+        try:
+            if not self._is_closed:
+                await asyncio.wait([task])
+        finally:
+            task.cancel()
+        if self._is_closed and (not task.done() or task.cancelled()):
+            error = TidingsError("The client is closed. Create a new one.")
+            error.outcome = "unknown"
+            raise error
+        return task.result()
+
+    def _forget(self, task: asyncio.Task[Any]) -> None:
+        self._tasks.discard(task)
+        if not task.cancelled():
+            task.exception()  # Otherwise asyncio logs the error of a step whose caller was cancelled.
+
+    async def _get_token(self) -> str | None:
+        if not isinstance(self._token, TokenCache):
+            return self._token
+        try:
+            return await asyncio.wait_for(self._token.get(), self._timeout)
+        except (OSError, httpx.HTTPError) as error:
+            raise UnavailableError(f"The token function has failed: {error!r}.") from error
+
+    async def _send(
+        self, method: str, url: str, path: str, decode: Callable[[httpx.Response], T], body: bytes, headers: dict[bytes, bytes],
+        token: str | None, wait: float,
+    ) -> T:
+        if token is not None:
+            headers = headers | {b"Authorization": b"Bearer " + token.strip().encode()}
+        timeout = httpx.Timeout(self._timeout, read=self._timeout + wait)
+        try:
+            response = await self._http.request(method, url + path, content=body, headers=headers, timeout=timeout)
+        except httpx.InvalidURL:
+            raise InvalidRequestError("The topic is too long. Use a shorter one.") from None
+        except httpx.LocalProtocolError:
+            # The original error would show the token.
+            raise InvalidRequestError("A key, type or token is empty or contains a line break or outer spaces. Remove them.") from None
+        except (httpx.RequestError, OSError) as cause:
+            if "CERTIFICATE_VERIFY_FAILED" in str(cause) or "WRONG_VERSION_NUMBER" in str(cause):
+                raise AddressError(f"TLS with {url} has failed: {cause}. Check the address, or pass the node's CA in tls.") from cause
+            error = UnavailableError(f"No answer from {url}: {cause!r}.")
+            if not isinstance(cause, (httpx.ConnectError, httpx.ConnectTimeout)):
+                error.outcome = "unknown"
+            raise error from cause
+        try:
+            if not response.is_success:
+                raise _error(url, path, response)
+            result = decode(response)
+        except (ValueError, LookupError, TypeError) as cause:
+            wrong = _not_a_node(url, response)
+            wrong.outcome = "unknown"
+            raise wrong from cause
+        self._has_reached_node = True
+        return result
+
+
+class _BusyError(UnavailableError):
+    retry_after = 0
+
+
+def _checked_url(text: str) -> str:
+    try:
+        url = httpx.URL(text)
+        if url.scheme in ("http", "https") and url.host and not (url.userinfo or url.query or url.fragment) and (url.port or 0) < 65536:
+            return text.rstrip("/")
+    except httpx.InvalidURL:
+        pass
+    # The message does not repeat the address, which may contain a password.
+    raise AddressError("An address is not valid. Write it like http://127.0.0.1:8080, and pass credentials in token or auth.")
+
+
+def _not_a_node(url: str, response: httpx.Response) -> TidingsError:
+    return AddressError(f"{url} answers with status {response.status_code}, but it is not a Tidings node. Check the address.")
+
+
+def _error(url: str, path: str, response: httpx.Response) -> TidingsError:
+    """Returns the exception for a response of a node, or of a proxy in front of it."""
+    status = response.status_code
+    problem = response.json() if response.headers.get("Content-Type", "").startswith("application/problem+json") else {}
+    detail = problem.get("detail") or f"{response.reason_phrase}."
+    error: TidingsError
+    if status in (408, 425, 429) or (status >= 500 and status not in (501, 505)):
+        error = UnavailableError(f"{url} answers with status {status}: {detail}")
+        if (seconds := response.headers.get("Retry-After", "")).isdecimal() and int(seconds) > 0:
+            error = _BusyError(*error.args)
+            error.retry_after = int(seconds)
+        if status >= 500 and problem.get("outcome") != "refused":
+            error.outcome = "unknown"
+    elif status == 401:
+        error = AuthenticationError(f"{detail} Check the client's token or auth.")
+    elif status == 403:
+        error = ForbiddenError(f"{detail} Check the topic, the token and the node's access rules.")
+    elif status == 409 and path.startswith("/v1/topics/"):
+        error = TopicClosedError(detail)
+    elif status in (409, 412):
+        error = ConflictError(detail)
+    elif status == 413 or (problem and (status != 404 or path.startswith("/v1/consumers/"))):
+        error = InvalidRequestError(detail)
+    else:
+        error = _not_a_node(url, response)
+    error.status = status
+    return error
