@@ -17,6 +17,7 @@ ADDRESS = "127.0.0.1:8080"  # as written in the documentation; replaced by the a
 MQTT_PORT = "1883"  # replaced in the same way
 PAGE_PORT = "8000"  # of the web server for pages
 EXAMPLES = ROOT / "docs" / "examples"
+PYTHON_CLIENT = ROOT / "Sources" / "Clients" / "Python"
 TIMEOUT = 60  # seconds to wait for a command's output
 
 
@@ -150,6 +151,8 @@ class Document:
         return plain | {
             "PATH": f"{BINARY.parent}:/usr/bin:/bin:{os.environ['PATH']}",
             "TIDINGS_HTTP": f"127.0.0.1:{self.port}", "TIDINGS_URL": f"http://127.0.0.1:{self.port}",
+            # These two have the effect of installing the Python library.
+            "PYTHONPATH": str(PYTHON_CLIENT), "PYTEST_PLUGINS": "tidings.pytest_plugin",
         }
 
     def start(self, command):

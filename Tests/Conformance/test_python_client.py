@@ -1,0 +1,412 @@
+"""The Python library publishes and subscribes: resuming, gaps, duplicates, back-off, refusals and tokens."""
+
+import asyncio
+import concurrent.futures
+import datetime
+import http.server
+import os
+import pathlib
+import signal
+import ssl
+import subprocess
+import sys
+import tempfile
+import time
+import unittest
+import unittest.mock
+
+from harness.documents import PYTHON_CLIENT
+from harness.node import BINARY, Node, free_port, until
+from support.node import NodeTest
+from support.python_client import PATIENCE, Retries, data, lossy_proxy, serve, take, tidings
+
+
+class ClientTest(NodeTest):
+    def setUp(self):
+        self.retries = Retries(self)
+        self.client = self.connect(self.node.url)
+
+    def connect(self, urls, **options):
+        return self.enterContext(tidings.Client(urls, **options))
+
+    def subscribe(self, filters, **options):
+        return self.client.subscribe(filters, timeout=PATIENCE, **options)
+
+    def stored(self, topic):
+        return [event.get("data") for event in self.node.json(f"/v1/events?topic={topic}&since=earliest")["events"]]
+
+    def refusal(self, kind, function, *arguments, **options):
+        """Returns the error, and checks that the library has not retried."""
+        with self.assertRaises(kind) as caught:
+            function(*arguments, **options)
+        self.assertEqual(self.retries.records, [])
+        return caught.exception
+
+
+class PublishingTests(ClientTest):
+    def test_values(self):
+        """Python: text, bytes and JSON arrive unchanged, on exactly the given topic"""
+        topics = ["values/a b", "values/../x", "values/./é?&%2F", "values//", "values/a.b"]
+        values = ["line\u2028\r\n é", b"\xff\x00", {"cups": [2, None]}, None, ""]
+        subscription = self.subscribe("values/#")
+        results = [self.client.publish(topic, value, type="größe") for topic, value in zip(topics, values)]
+        received = {item.position: (item.topic, item.data, item.type) for item in take(subscription, 5)}
+        self.assertEqual([received[result.position] for result in results], [(*pair, "größe") for pair in zip(topics, values)])
+
+    def test_options(self):
+        """Python: a publish can have a key, a condition, a content type and a time to live"""
+        first = self.client.publish("options", "<a/>", key="k", if_match="0", content_type="text/xml")
+        again = self.client.publish("options", "<a/>", key="k", if_match="0")
+        self.assertEqual((first.duplicate, again.duplicate, again.position), (False, True, first.position))
+        self.refusal(tidings.ConflictError, self.client.publish, "options", "b", if_match="0")
+        self.client.publish("options", "short-lived", if_match=first.position, ttl=0.05)
+        until(lambda: self.stored("options") == ["<a/>"], PATIENCE, "the message to expire")
+        message = next(self.subscribe("options", since=datetime.datetime.now() - datetime.timedelta(minutes=5)))
+        self.assertEqual(message.content_type, "text/xml")
+        self.assertLess(abs(message.time.timestamp() - time.time()), 300)
+
+    def test_duplicate(self):
+        """Python: a publish whose response is lost is repeated and stored once"""
+        losses = iter([True, True])
+        client = self.connect(lossy_proxy(self, self.node, lambda _: next(losses, False)))
+        self.assertTrue(client.publish("duplicate", "once").duplicate)
+        self.assertEqual((self.stored("duplicate"), len(self.retries.records)), (["once"], 2))
+
+    def test_outcome(self):
+        """Python: a publish that gives up says whether the message may be stored, and has the key to repeat it"""
+        nowhere = f"http://127.0.0.1:{free_port()}"
+        for urls, outcome in [(nowhere, "refused"), ([lossy_proxy(self, self.node, lambda _: True), nowhere], "unknown")]:
+            with self.assertRaisesRegex(tidings.UnavailableError, f"{nowhere}.*Check the address") as caught:
+                self.connect(urls, retry_for=0).publish("outcome", "once")
+            self.assertEqual(caught.exception.outcome, outcome)
+        self.assertTrue(self.client.publish("outcome", "once", key=caught.exception.key).duplicate)
+
+    def test_backoff(self):
+        """Python: the delays between attempts are random, and their limit doubles"""
+        async def fail():
+            async with tidings.AsyncClient(f"http://127.0.0.1:{free_port()}") as client:
+                calls = [asyncio.create_task(client.publish("backoff", "")) for _ in range(40)]
+                await asyncio.to_thread(until, lambda: sum(len(each) >= 3 for each in attempts.values()) == 40, PATIENCE, "three attempts")
+            return await asyncio.gather(*calls, return_exceptions=True)
+
+        attempts = {}
+        self.retries.emit = lambda record: attempts.setdefault(asyncio.current_task(), []).append((time.monotonic(), record.args[1]))
+        for error in asyncio.run(fail()):
+            self.assertIn("The client is closed", str(error))
+        for attempt, limit in enumerate([0.25, 0.5, 1]):
+            delays = [each[attempt][1] for each in attempts.values()]
+            self.assertTrue(0 <= min(delays) < limit / 2 < max(delays) <= limit, delays)
+        for each in attempts.values():
+            for (failed, delay), (failed_again, _) in zip(each, each[1:]):
+                self.assertGreaterEqual(failed_again - failed, delay - 0.001)
+
+    def test_invalid(self):
+        """Python: a request that cannot succeed fails at once, with the reason"""
+        for reason, function, arguments, options in [
+            (r"\+|wildcard", self.client.publish, ("a/+", ""), {}),
+            ("topic", self.client.publish, ("", ""), {}),
+            ("line break", self.client.publish, ("a", ""), {"type": "a\nb"}),
+            ("large", self.client.publish, ("a", bytes(8_000_000)), {}),
+            ("#", self.client.subscribe, ("a/#/b",), {}),
+            ("cursor", self.client.subscribe, ("a",), {"cursor": "nonsense"}),
+            ("only one", self.client.subscribe, ("a",), {"last": 1, "since": "5m"}),
+        ]:
+            with self.subTest(reason):
+                error = self.refusal(tidings.InvalidRequestError, function, *arguments, **options)
+                self.assertRegex(str(error), reason)
+                self.assertEqual(error.outcome, "refused")
+
+    def test_wrong_address(self):
+        """Python: an address that is not a node fails at once, unless another address is one"""
+        class Website(http.server.BaseHTTPRequestHandler):
+            def do_POST(self):
+                self.rfile.read(int(self.headers["Content-Length"]))
+                self.send_error(int(self.path.split("/")[1]))
+
+            def log_message(self, *_):
+                pass
+
+        website = serve(self, http.server.HTTPServer(("127.0.0.1", 0), Website))
+        for url in ["127.0.0.1:8080", "http://ann:secret@127.0.0.1", "http://127.0.0.1:99999", []]:
+            self.assertNotIn("secret", str(self.refusal(tidings.AddressError, tidings.Client, url)))
+        for url in [f"{website}/200", f"{website}/404", f"{self.node.url}/prefix"]:
+            self.refusal(tidings.AddressError, self.connect(url).publish, "address", "lost")
+            self.refusal(tidings.AddressError, self.connect(url).subscribe, "address")
+        self.connect([f"{website}/404", f"{website}/502", self.node.url]).publish("address", "found")
+        self.assertEqual(self.stored("address"), ["found"])
+
+    def test_threads_and_fork(self):
+        """Python: threads share a client, and a forked process continues to use it"""
+        with concurrent.futures.ThreadPoolExecutor(4) as pool:
+            list(pool.map(lambda number: self.client.publish("shared", number), range(20)))
+        if (child := os.fork()) == 0:
+            try:
+                signal.alarm(PATIENCE)
+                self.client.publish("shared", 20)
+                self.client.close()
+            finally:
+                os._exit(0)
+        os.waitpid(child, 0)
+        self.client.publish("shared", 21)
+        self.assertEqual((sorted(self.stored("shared")), self.retries.records), (list(range(22)), []))
+
+    def test_after_main_thread(self):
+        """Python: a thread can use a client after the main thread has ended, and the process then exits"""
+        program = f"""if True:
+            import threading, tidings
+            client = tidings.Client("http://localhost:{self.port}", token=lambda: "ignored")
+            threading.Thread(target=lambda: (threading.main_thread().join(), client.publish("late", "stored"))).start()"""
+        done = subprocess.run([sys.executable, "-B", "-c", program], cwd=PYTHON_CLIENT, capture_output=True, text=True, timeout=PATIENCE)
+        self.assertEqual((done.stderr, self.stored("late")), ("", ["stored"]))
+
+
+class SubscribingTests(ClientTest):
+    def test_resume(self):
+        """Python: the cursor of each item resumes exactly after it, in the middle of a response and across shards"""
+        for number in range(12):
+            self.client.publish(f"resume/{number % 5}", number, close=number == 8)
+        subscription = self.subscribe("resume/#", since="earliest")
+        start = subscription.cursor
+        items = take(subscription, 12)
+        self.assertEqual(subscription.cursor, items[-1].cursor)
+        self.assertGreater(len({item.position.split(".")[0] for item in items}), 1)
+        self.client.publish("resume/0", "end")
+        for index, cursor in enumerate([start, *(item.cursor for item in items)]):
+            rest = take(self.subscribe("resume/#", cursor=cursor), 13 - index)
+            self.assertCountEqual(data(rest), [*data(items[index:]), "end"])
+
+    def test_lost_responses(self):
+        """Python: a subscription receives each message once although responses are lost"""
+        losses = iter([True, False] * 4)
+        client = self.connect(lossy_proxy(self, self.node, lambda _: next(losses, False)))
+        subscription = client.subscribe("lossy", timeout=PATIENCE)
+        for number in range(4):
+            self.client.publish("lossy", number)
+            self.assertEqual(next(subscription).data, number)
+        self.assertEqual(len(self.retries.records), 4)
+
+    def test_start(self):
+        """Python: a subscription starts with new messages, the last ones or the current values"""
+        for number in range(4):
+            self.client.publish(f"start/{number % 2}", number, retain=True)
+        new, last, current = self.subscribe("start/0"), self.subscribe("start/0", last=1), self.subscribe("start/+", retained=True)
+        self.client.publish("start/0", 4)
+        self.assertEqual((next(new).data, data(take(last, 2))), (4, [2, 4]))
+        first, second, live = take(current, 3)
+        self.assertEqual(({first.data, second.data}, live.data, first.retained, live.retained), ({2, 3}, 4, True, False))
+        self.assertCountEqual(data(take(self.subscribe("start/+", retained=True, cursor=first.cursor), 2)), [2, 3])
+        self.assertEqual(next(self.subscribe("start/+", retained=True, cursor=second.cursor)).data, 4)
+
+    def test_foreign_gap(self):
+        """Python: a gap is an item, and only the cursor after it passes it"""
+        self.client.publish("gap", "first")
+        subscription = self.subscribe("gap", cursor="v1~000000000000~3.7")
+        self.assertEqual(subscription.cursor, "v1~000000000000~3.7")
+        gap, message = take(subscription, 2)
+        self.assertEqual((type(gap), gap.reason, message.data), (tidings.Gap, "foreign", "first"))
+        self.assertEqual(next(self.subscribe("gap", cursor=gap.cursor)), message)
+
+    def test_closed(self):
+        """Python: a subscription ends after the last message of its topics, and a closed topic refuses messages"""
+        live, notified = self.subscribe(["closed/1", "closed/2"]), self.subscribe("closed/+", include_closed=True)
+        self.client.publish("closed/1", "last", close=True)
+        self.assertEqual(next(live).data, "last")
+        self.assertEqual([(item.data, item.type) for item in take(notified, 2)], [("last", None), (None, "tidings.closed")])
+        self.client.publish("closed/2", "", close=True)
+        self.assertEqual(list(live), [])
+        (last,) = self.subscribe("closed/1", since="earliest")
+        self.assertEqual((last.data, list(self.subscribe("closed/1", cursor=last.cursor)), list(self.subscribe("closed/1"))), ("last", [], []))
+        self.refusal(tidings.TopicClosedError, self.client.publish, "closed/1", "too late")
+
+    def test_slow(self):
+        """Python: a slow subscriber fetches nothing while it is busy, and then receives everything in order"""
+        responses = []
+        client = self.connect(lossy_proxy(self, self.node, responses.append))
+        subscription = client.subscribe("slow", timeout=PATIENCE)
+        self.client.publish("slow", "first")
+        next(subscription)
+        before = len(responses)
+        batch = "\n".join(f'{{"topic":"slow","data":[{number},"{"x" * 300}"]}}' for number in range(2_500))
+        self.assertEqual(self.fetch("POST", "/v1/publish", {"Content-Type": "application/x-ndjson"}, batch).json()["published"], 2_500)
+        self.assertEqual(len(responses), before)
+        self.assertEqual([item.data[0] for item in take(subscription, 2_500)], list(range(2_500)))
+
+    def test_consumer(self):
+        """Python: a consumer delivers again exactly what was not acknowledged"""
+        subscription = self.subscribe("bills", consumer="billing:1")
+        for number in range(4):
+            self.client.publish("bills", number)
+        items = take(subscription, 4)
+        self.client.publish("bills", 4)
+        self.assertEqual(next(subscription).data, 4)
+        subscription.ack(items[1])
+        self.assertEqual(data(take(self.subscribe("bills", consumer="billing:1"), 3)), [2, 3, 4])
+        self.refusal(tidings.ConflictError, self.subscribe, "others", consumer="billing:1")
+        self.refusal(ValueError, self.subscribe("bills").ack, items[0])
+        self.node.request("DELETE", "/v1/consumers/billing:1")
+        self.refusal(tidings.InvalidRequestError, subscription.ack, items[2])
+
+    def test_interruptions(self):
+        """Python: a subscription continues after a timeout or a cancellation, and fails when its client is closed"""
+        async def run():
+            async with tidings.AsyncClient(self.node.url) as client:
+                impatient = await client.subscribe("quiet", timeout=0.05)
+                with self.assertRaisesRegex(TimeoutError, "quiet"):
+                    await anext(impatient)
+                subscription = await client.subscribe("quiet", timeout=PATIENCE)
+                for number in range(10):
+                    waiting = asyncio.ensure_future(anext(subscription))
+                    for _ in range(number * 3):  # Each round cancels at a later step of the request.
+                        await asyncio.sleep(0)
+                    self.assertTrue(waiting.cancel())
+                    await client.publish("quiet", number)
+                    self.assertEqual(((await anext(subscription)).data, waiting.cancelled()), (number, True))
+                waiting = asyncio.ensure_future(anext(subscription))
+                await client.publish("elsewhere", "")
+            with self.assertRaisesRegex(tidings.TidingsError, "The client is closed"):
+                await waiting
+            self.assertEqual(asyncio.all_tasks(), {asyncio.current_task()})
+        asyncio.run(run())
+
+
+class AccessTests(ClientTest):
+    SECRET = "new secret " * 4 + "\n" + "old secret " * 4 + "\n"
+
+    @classmethod
+    def setUpClass(cls):
+        cls.folder = folder = pathlib.Path(cls.enterClassContext(tempfile.TemporaryDirectory()))
+        (folder / "secret").write_text(cls.SECRET)
+        (folder / "rules").write_text("user ann publish ann/#\nuser limited messages 1/s\nclaim role=staff publish staff\n")
+        subprocess.run([BINARY, "passwd", folder / "passwords", "ann"], input=b"correct horse", check=True, capture_output=True)
+        subprocess.run([BINARY, "certificate", "--out", folder], check=True, capture_output=True)
+        cls.https = f"127.0.0.1:{free_port()}"
+        cls.options = (
+            "--jwt-secret-file", folder / "secret", "--access", folder / "rules", "--password-file", folder / "passwords",
+            "--https", cls.https, "--certificate", folder / "node.pem", "--key", folder / "node-key.pem")
+        super().setUpClass()
+
+    def token(self, user="bob", **options):
+        return tidings.create_token(self.SECRET, user, **options)
+
+    def test_refusal(self):
+        """Python: a token allows what it names, and refused credentials fail at once"""
+        bob = self.connect(self.node.url, token=self.token(publish="bob/#", subscribe=["bob/1"], claims={"role": "staff"}))
+        bob.publish("bob/1", "mine")
+        bob.publish("staff", "")
+        self.assertEqual(next(bob.subscribe("bob/1", last=1)).data, "mine")
+        self.refusal(tidings.ForbiddenError, bob.publish, "ann/1", "")
+        self.refusal(tidings.ForbiddenError, bob.subscribe, "bob/#")
+        for token in [None, "nonsense", self.token(publish="#", expires_in=-600), tidings.create_token("x" * 32, "bob", publish="#")]:
+            self.refusal(tidings.AuthenticationError, self.connect(self.node.url, token=token).publish, "bob/1", "")
+
+    def test_tls(self):
+        """Python: a client signs in with a password over TLS, and refuses a certificate that it does not trust"""
+        options = {"urls": f"https://{self.https}", "auth": ("ann", "correct horse")}
+        self.connect(**options, tls=ssl.create_default_context(cafile=self.folder / "ca.pem")).publish("ann/1", "")
+        self.refusal(tidings.AddressError, self.connect(**options).publish, "ann/1", "")
+
+    def test_renewal(self):
+        """Python: a token is renewed before it expires, and a waiting subscription outlives several tokens"""
+        def token():
+            issued.append(time.time())
+            return self.token(publish="renewal", subscribe="renewal", claims={"exp": time.time() + 2})
+
+        issued = []
+        client = self.connect(self.node.url, token=token)
+        subscription = client.subscribe("renewal", timeout=PATIENCE)
+        with concurrent.futures.ThreadPoolExecutor() as pool:
+            received = pool.submit(lambda: data(subscription))
+            # Nothing is published until the first token has expired under the waiting request.
+            until(lambda: time.time() > issued[0] + 2.2, PATIENCE, "the first token to expire")
+            count = 0
+            while len(issued) < 3:
+                client.publish("renewal", count)
+                count += 1
+                time.sleep(0.05)  # Sets the rate of messages.
+            client.publish("renewal", "", close=True)
+            self.assertEqual(received.result(), list(range(count)))
+
+    def test_renewal_is_early(self):
+        """Python: a token is reused, and replaced before the node has to refuse it"""
+        tokens = [self.token(subscribe="early") for _ in range(2)]
+        client = self.connect(self.node.url, token=tokens.pop)
+        client.subscribe("early")
+        client.subscribe("early")
+        self.assertEqual(len(tokens), 1)
+        # The node accepts the first token for ten minutes, so only the library's clock can be the reason.
+        with unittest.mock.patch("time.time", return_value=time.time() + 550):
+            client.subscribe("early")
+        self.assertEqual(tokens, [])
+
+    def test_new_grant(self):
+        """Python: after a refusal, the client asks for a new token once"""
+        async def token():
+            calls.append(None)
+            return self.token(subscribe=rooms)
+
+        async def run():
+            async with tidings.AsyncClient(self.node.url, token=token) as client:
+                await asyncio.gather(*(client.subscribe("rooms/1") for _ in range(5)))
+                self.assertEqual(len(calls), 1)
+                rooms.append("rooms/2")
+                await client.subscribe("rooms/2")
+                with self.assertRaises(tidings.ForbiddenError):
+                    await client.subscribe("rooms/3")
+                self.assertEqual(len(calls), 3)
+
+        calls, rooms = [], ["rooms/1"]
+        asyncio.run(run())
+
+    def test_token_function(self):
+        """Python: a token function is called again after a network error, but not after other errors"""
+        def token():
+            if errors:
+                raise errors.pop()
+            return self.token(publish="function")
+
+        errors = [ConnectionError(), KeyError()]
+        client = self.connect(self.node.url, token=token)
+        self.refusal(KeyError, client.publish, "function", "")
+        client.publish("function", "")
+        self.assertEqual(len(self.retries.records), 1)
+
+    def test_revocation(self):
+        """Python: a waiting subscription fails when its user is revoked"""
+        subscription = self.connect(self.node.url, token=lambda: self.token("eve", subscribe="a")).subscribe("a", timeout=PATIENCE)
+        with open(self.folder / "rules", "a") as rules:
+            rules.write("revoke user eve\n")
+        with self.assertRaisesRegex(tidings.AuthenticationError, "revoked"):
+            next(subscription)
+
+    def test_rate_limit(self):
+        """Python: a client beyond its limit waits as long as Retry-After says"""
+        client = self.connect(self.node.url, token=self.token("limited", publish="limited"))
+        until(lambda: client.publish("limited", "") and self.retries.records, PATIENCE, "the limit")
+        self.assertIn("429", self.retries.records[0].getMessage())
+        self.assertGreaterEqual(self.retries.delays[0], 1)
+
+    def test_relay(self):
+        """Python: a relay that may not subscribe to its stop topic fails before it reads its source, and tells its readers"""
+        client = self.connect(self.node.url, token=self.token(publish="run", subscribe="run"))
+        self.refusal(tidings.ForbiddenError, client.relay, "run", ["unread"])
+        self.assertEqual([item.type for item in client.subscribe("run", since="earliest", timeout=PATIENCE)], ["failed"])
+
+
+class RetentionTests(unittest.TestCase):
+    def test_expired_gap(self):
+        """Python: a subscriber that retention has overtaken receives a gap, and then the remaining messages"""
+        with Node("--shards", "1", "--retention", "1s") as node, tidings.Client(node.url) as client:
+            subscription = client.subscribe("old", timeout=PATIENCE)
+            client.publish("old", "gone")
+
+            def is_deleted():  # Retention deletes whole segments, and only after further messages.
+                client.publish("filler", "x" * 500_000)
+                return node.json("/v1/cluster")["shards"][0]["first"] > 2
+            until(is_deleted, PATIENCE, "retention to delete the first message")
+            client.publish("old", "kept")
+            self.assertEqual(next(subscription).reason, "expired")
+            self.assertEqual(next(item for item in subscription if isinstance(item, tidings.Message)).data, "kept")
+
+
+if __name__ == "__main__":
+    unittest.main()
