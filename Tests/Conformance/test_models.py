@@ -3,16 +3,22 @@
 import http.server
 import json
 import os
+import pathlib
+import queue
+import socket
 import subprocess
+import tempfile
 import threading
 import unittest
+import urllib.request
 
-from harness.documents import blocks
+from harness.documents import PYTHON_CLIENT, blocks
 from harness.node import ROOT
 from support import tools
 from support.node import NodeTest
+from support.python_client import PATIENCE, data, serve, tidings
 
-REQUIREMENTS = ("openai==3.74.1", "anthropic==2.24.0", "requests==2.34.2")
+REQUIREMENTS = ("openai==3.74.1", "anthropic==2.24.0", "httpx==0.29.0", "fastapi==0.168.5", "uvicorn==0.58.0")
 WORDS = ["Six times ", "", "seven ", "is ", "42 – of course."]
 ANSWER = "".join(WORDS)
 
@@ -54,13 +60,18 @@ class FakeModel(http.server.BaseHTTPRequestHandler):
     """Answers like the servers of OpenAI and Anthropic, as far as their clients need it."""
 
     def do_POST(self):
-        self.rfile.read(int(self.headers["Content-Length"]))
+        question = json.loads(self.rfile.read(int(self.headers["Content-Length"])))["messages"][0]["content"]
         self.send_response(200)
         self.send_header("Content-Type", "text/event-stream")
         self.end_headers()
         for kind, data in self.openai() if "completions" in self.path else self.anthropic():
             event = f"event: {kind}\n" if kind else ""
             self.wfile.write(f"{event}data: {data if isinstance(data, str) else json.dumps(data)}\n\n".encode())
+            if question == "Think forever":
+                self.server.hang_ups.put(self.rfile.read())
+                return
+            if question == "Wait for me":
+                self.server.may_continue.wait(PATIENCE)
 
     def openai(self):
         frame = {"id": "1", "object": "chat.completion.chunk", "created": 1, "model": "fake"}
@@ -85,16 +96,56 @@ class FakeModel(http.server.BaseHTTPRequestHandler):
 
 
 class ModelTests(NodeTest):
+    def start_model(self):
+        """Returns the fake model, and the Python and the environment of programs that use it."""
+        server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), FakeModel)
+        server.hang_ups, server.may_continue = queue.SimpleQueue(), threading.Event()
+        url = serve(self, server)
+        environment = os.environ | {
+            "OPENAI_BASE_URL": f"{url}/v1", "OPENAI_API_KEY": "x", "ANTHROPIC_BASE_URL": url, "ANTHROPIC_API_KEY": "x",
+            "PYTHONPATH": str(PYTHON_CLIENT)}
+        return server, tools.installed("model-clients", *REQUIREMENTS) / "bin" / "python", environment
+
+    def test_application(self):
+        """With the FastAPI application, an answer survives a reload, stop hangs up on the model, and a shutdown tells the readers"""
+        model, python, environment = self.start_model()
+        folder = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory()))
+        (recipe,) = [block for block in blocks(ROOT / "docs" / "models.md") if block.words == ["app.py"]]
+        (folder / "app.py").write_text("\n".join(recipe.lines).replace("127.0.0.1:8080", self.node.address))
+        # Requests wait at this socket until the application has started.
+        with socket.create_server(("127.0.0.1", 0)) as listener:
+            url = f"http://127.0.0.1:{listener.getsockname()[1]}/answers"
+            command = [python, "-m", "uvicorn", "app:app", "--fd", str(listener.fileno()), "--log-level", "critical"]
+            application = self.enterContext(subprocess.Popen(command, cwd=folder, env=environment, pass_fds=[listener.fileno()]))
+        self.addCleanup(application.kill)
+        client = self.enterContext(tidings.Client(self.node.url))
+
+        def ask(question):
+            """Returns the topic, and a subscription that has received the first word."""
+            request = urllib.request.Request(url, json.dumps({"question": question}).encode(), {"Content-Type": "application/json"})
+            with urllib.request.urlopen(request, timeout=60) as response:
+                topic = json.load(response)["topic"]
+            page = client.subscribe(topic, since="earliest", timeout=PATIENCE)
+            self.assertEqual(next(page).data, WORDS[0])
+            return topic, page
+
+        topic, page = ask("Wait for me")
+        reloaded = client.subscribe(topic, since="earliest", timeout=PATIENCE)
+        model.may_continue.set()
+        self.assertEqual(("".join(data(reloaded)), WORDS[0] + "".join(data(page))), (ANSWER, ANSWER))
+
+        topic, page = ask("Think forever")
+        client.stop(topic)
+        self.assertEqual(([message.type for message in page], model.hang_ups.get(timeout=PATIENCE)), (["stopped"], b""))
+
+        topic, page = ask("Think forever")
+        application.terminate()
+        self.assertEqual([message.type for message in page], ["failed"])
+
     def test_recipes(self):
         """The answer of each client arrives on its topic, which is then closed"""
-        server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), FakeModel)
-        threading.Thread(target=server.serve_forever, daemon=True).start()
-        self.addCleanup(server.server_close)
-        self.addCleanup(server.shutdown)
-        url = f"http://127.0.0.1:{server.server_port}"
-        environment = os.environ | {"OPENAI_BASE_URL": f"{url}/v1", "OPENAI_API_KEY": "x", "ANTHROPIC_BASE_URL": url, "ANTHROPIC_API_KEY": "x"}
-        python = tools.installed("model-clients", *REQUIREMENTS) / "bin" / "python"
-        recipes = [block for block in blocks(ROOT / "docs" / "models.md") if block.kind == "python"]
+        _, python, environment = self.start_model()
+        recipes = [block for block in blocks(ROOT / "docs" / "models.md") if block.kind == "python" and not block.words]
         self.assertEqual(len(recipes), 2)
         for topic, recipe in zip(("runs/42", "runs/43"), recipes):
             with self.subTest(recipe.location):
