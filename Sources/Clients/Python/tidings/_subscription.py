@@ -130,7 +130,7 @@ class _Page:
 
 def _decode(response: httpx.Response) -> _Page:
     """Decodes the response to a poll. It only has the cursor of its end, so the cursors of its items are calculated backwards."""
-    page = {"events": [], "cursor": response.headers["Tidings-Cursor"]} if response.status_code == 204 else response.json()
+    page: Any = {"events": [], "cursor": response.headers["Tidings-Cursor"]} if response.status_code == 204 else response.json()
     cursor = page["cursor"]
     version, cluster, *positions = cursor.split("~")
     by_shard = {position.split(".")[0]: position for position in positions}
