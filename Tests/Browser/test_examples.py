@@ -53,7 +53,7 @@ class ExampleTests(BrowserTestCase):
             pages[0].navigate(address)
             example.kill_node()
             pages[1].until('document.getElementById("link").className === "waiting"')
-            until(lambda: "trying again" in example.text(output), 20, "the model to report the lost connection")
+            until(lambda: "Retrying" in example.text(output), 20, "the model to report the lost connection")
             example.restart_node()
             for page in pages:
                 page.until(f'({ANSWERS})[0]?.state === "Complete"', 40)
