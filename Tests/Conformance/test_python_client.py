@@ -240,7 +240,8 @@ class SubscribingTests(ClientTest):
         self.client.publish("bills", 4)
         self.assertEqual(next(subscription).data, 4)
         subscription.ack(items[1])
-        self.assertEqual(data(take(self.subscribe("bills", consumer="billing:1"), 3)), [2, 3, 4])
+        for _ in range(2):  # Reading alone acknowledges nothing.
+            self.assertEqual(data(take(self.subscribe("bills", consumer="billing:1"), 3)), [2, 3, 4])
         self.refusal(tidings.ConflictError, self.subscribe, "others", consumer="billing:1")
         self.refusal(ValueError, self.subscribe("bills").ack, items[0])
         self.node.request("DELETE", "/v1/consumers/billing:1")
