@@ -2,7 +2,8 @@
 ///
 /// Keys can have a numeric scope, so that one table serves all nodes of a trie. The table uses open addressing with
 /// linear probing. Insertion, lookup and removal are expected O(1). Iteration follows the order of insertion until the
-/// first removal. A removal moves the last entry to the index of the removed one, so the order stays deterministic.
+/// first removal. A removal moves the last entry to the index of the removed one, so the order never depends on the random
+/// key of the hash.
 public struct ByteKeyTable<Value> {
   @usableFromInline struct Entry {
     @usableFromInline var scope: UInt32
@@ -46,10 +47,6 @@ public struct ByteKeyTable<Value> {
   @inlinable public var count: Int { entries.count }
   @inlinable public var isEmpty: Bool { entries.isEmpty }
 
-  @inlinable static func hash(_ key: UnsafeRawBufferPointer, _ scope: UInt32) -> UInt64 {
-    StableHash.of(key, seed: UInt64(scope))
-  }
-
   @inlinable func slot(of key: UnsafeRawBufferPointer, scope: UInt32, hash: UInt64) -> Int? {
     guard !slots.isEmpty else { return nil }
     let mask = slots.count - 1
@@ -76,7 +73,7 @@ public struct ByteKeyTable<Value> {
 
   /// Returns the index of the entry with this key. It is valid until the next removal.
   @inlinable public func index(of key: UnsafeRawBufferPointer, scope: UInt32 = 0) -> Int? {
-    guard !isEmpty, let slotIndex = slot(of: key, scope: scope, hash: Self.hash(key, scope)) else { return nil }
+    guard !isEmpty, let slotIndex = slot(of: key, scope: scope, hash: KeyedHash.of(key, scope: scope)) else { return nil }
     return slots[slotIndex].number - 1
   }
 
@@ -103,7 +100,7 @@ public struct ByteKeyTable<Value> {
     _ key: UnsafeRawBufferPointer, scope: UInt32 = 0, default value: @autoclosure () -> Value
   ) -> (index: Int, inserted: Bool) {
     if lastIndex < entries.count, isEntry(lastIndex, key, scope: scope) { return (lastIndex, false) }
-    let hash = Self.hash(key, scope)
+    let hash = KeyedHash.of(key, scope: scope)
     lastIndex = slot(of: key, scope: scope, hash: hash).map { slots[$0].number - 1 } ?? entries.count
     if lastIndex < entries.count { return (lastIndex, false) }
     if (entries.count + 1) * 4 > slots.count * 3 { rehash(slotCount: Swift.max(16, slots.count * 2)) }
@@ -132,7 +129,7 @@ public struct ByteKeyTable<Value> {
 
   /// Removes the entry with this key. The last entry moves to its index.
   @discardableResult public mutating func remove(_ key: UnsafeRawBufferPointer, scope: UInt32 = 0) -> Value? {
-    guard let slotIndex = slot(of: key, scope: scope, hash: Self.hash(key, scope)) else { return nil }
+    guard let slotIndex = slot(of: key, scope: scope, hash: KeyedHash.of(key, scope: scope)) else { return nil }
     let index = slots[slotIndex].number - 1
     clearSlot(slotIndex)
     let removed = entries[index]
@@ -140,7 +137,7 @@ public struct ByteKeyTable<Value> {
     let last = entries.count - 1
     if index != last {
       let moved = entries[last]
-      let hash = withKey(at: last) { Self.hash($0, moved.scope) }
+      let hash = withKey(at: last) { KeyedHash.of($0, scope: moved.scope) }
       let mask = slots.count - 1
       var movedIndex = Int(truncatingIfNeeded: hash) & mask
       while slots[movedIndex].number != last + 1 { movedIndex = (movedIndex + 1) & mask }

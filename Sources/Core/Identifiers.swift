@@ -5,7 +5,8 @@ public struct Offset: Hashable, Comparable, Sendable, CustomStringConvertible {
 
   public static let zero = Offset(0)
   public static func < (a: Offset, b: Offset) -> Bool { a.value < b.value }
-  public var next: Offset { Offset(value + 1) }
+  /// No log reaches the highest offset, but a client can put it into a cursor. It is its own successor.
+  public var next: Offset { value == .max ? self : Offset(value &+ 1) }
   public func advanced(by count: Int) -> Offset { Offset(value + UInt64(count)) }
   public var description: String { String(value) }
 }

@@ -39,7 +39,7 @@ public enum Prefetch {
     @inlinable public mutating func add(topicsOf entries: UnsafeRawBufferPointer) {
       for record in RecordSequence(trusting: entries) where record.kind == .record {
         guard hashes.count < Self.maximumCount else { return }
-        let hash = ByteKeyTable<Void>.hash(record.topic, 0)
+        let hash = KeyedHash.of(record.topic)
         if hash != hashes.last { hashes.append(hash) }
       }
     }

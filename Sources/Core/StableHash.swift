@@ -1,6 +1,7 @@
 /// A fast hash that is the same in every process, on every machine and in every version.
 ///
-/// It assigns topics to shards. Never change it: a different hash would move every topic to another shard.
+/// It assigns topics to shards. Never change it: a different hash would move every topic to another shard. Everybody can compute its collisions,
+/// so tables use `KeyedHash`.
 public enum StableHash {
   @usableFromInline static let first: UInt64 = 0xa076_1d64_78bd_642f
   @usableFromInline static let second: UInt64 = 0xe703_7ed1_a0b4_28db
@@ -11,17 +12,20 @@ public enum StableHash {
   }
 
   @inlinable public static func of(_ bytes: UnsafeRawBufferPointer, seed: UInt64 = 0) -> UInt64 {
-    var hash = seed ^ first
+    mix(fold(bytes, from: seed ^ first, by: second) ^ UInt64(truncatingIfNeeded: bytes.count), first)
+  }
+
+  @inlinable @inline(__always) static func fold(_ bytes: UnsafeRawBufferPointer, from start: UInt64, by factor: UInt64) -> UInt64 {
+    var hash = start
     var rest = bytes.count
     // An empty buffer can have no address. The loops below do not read from it then.
     var at = bytes.baseAddress ?? UnsafeRawPointer(emptyBytesAddress)
     while rest >= 8 {
-      hash = mix(hash ^ UInt64(littleEndian: at.loadUnaligned(as: UInt64.self)), second)
+      hash = mix(hash ^ UInt64(littleEndian: at.loadUnaligned(as: UInt64.self)), factor)
       at += 8
       rest &-= 8
     }
-    hash = mix(hash ^ tail(at, count: rest), second)
-    return mix(hash ^ UInt64(truncatingIfNeeded: bytes.count), first)
+    return mix(hash ^ tail(at, count: rest), factor)
   }
 
   /// Reads up to seven bytes as a little-endian number. The reads overlap instead of looping.

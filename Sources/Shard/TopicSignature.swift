@@ -26,7 +26,7 @@ struct TopicSignature {
         if level.first == UInt8(ascii: "+") || level.first == UInt8(ascii: "#") { continue }
         let field: UInt64 = (1 << TopicSignature.bitsPerLevel - 1) << (number * TopicSignature.bitsPerLevel)
         mask |= field
-        bits |= StableHash.of(level) & field
+        bits |= KeyedHash.of(level) & field
       }
     }
 

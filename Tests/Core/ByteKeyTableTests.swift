@@ -107,7 +107,7 @@ struct ByteKeyTableTests {
     for number in 0..<1000 {
       withUnsafeBytes(of: number) { key in
         if number < count { table.insert(key, default: number) }
-        wanted.hashes.append(StableHash.of(key, seed: 0))
+        wanted.hashes.append(KeyedHash.of(key))
       }
     }
     var found: [Int] = []

@@ -1,3 +1,5 @@
+import Core
+
 /// A set of packet identifiers that uses two to four bytes for each. It is a hash table with linear probing, in which 0
 /// marks an empty slot, because 0 is not a valid identifier. All operations are O(1) on average.
 struct MQTTIdentifierSet {
@@ -54,10 +56,9 @@ struct MQTTIdentifierSet {
 
   /// Returns the slot where the search for an identifier begins.
   ///
-  /// Clients use consecutive identifiers, which would form one long run in neighbouring slots and make each removal
-  /// slow. Multiplying by 2¹⁶ divided by the golden ratio distributes them evenly.
+  /// Clients choose the identifiers. Those that form one long run in neighbouring slots would make each search slow.
   private func preferredSlot(_ identifier: UInt16) -> Int {
-    Int((UInt32(identifier &* 40503) << 16) >> (32 - UInt32(slots.count.trailingZeroBitCount)))
+    withUnsafeBytes(of: identifier) { Int(truncatingIfNeeded: KeyedHash.of($0)) } & (slots.count - 1)
   }
 
   private mutating func grow() {

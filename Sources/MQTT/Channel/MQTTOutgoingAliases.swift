@@ -30,7 +30,7 @@ struct MQTTOutgoingAliases {
 
   /// Selects an alias for `topic`, existing or new. Does not change anything.
   func selectAlias(_ topic: RawSpan) -> Choice {
-    let hash = topic.withUnsafeBytes { StableHash.of($0) }
+    let hash = topic.withUnsafeBytes { KeyedHash.of($0) }
     for index in 0..<hashes.count where hashes[index] == hash {
       let isSame = slots[index].topic.withUnsafeBytes { known in topic.withUnsafeBytes { known.elementsEqual($0) } }
       if isSame { return Choice(alias: UInt16(index + 1), isKnown: true, hash: hash) }
