@@ -25,6 +25,9 @@ public struct UserUsage: Sendable {
   /// The messages that the user may publish now. A batch can make it negative; then the user must wait longer.
   private var messages = 0.0
   private var updatedAt: Instant?
+  /// The memory that the user's clients hold for their filters and their unsent output.
+  public var filterBytes = 0
+  public var outputBytes = 0
 
   public init() {}
 

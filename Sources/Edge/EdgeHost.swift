@@ -28,6 +28,8 @@ public protocol EdgeHost: AnyObject {
   /// How the client has identified itself when it connected, for example with a certificate; nil if it has not.
   func credentials(of socket: ClientSocket) -> Credentials?
   func isEncrypted(_ socket: ClientSocket) -> Bool
+  /// The protocol that the client has chosen in its TLS handshake (ALPN); nil if it has named none.
+  func applicationProtocol(of socket: ClientSocket) -> String?
   /// Closes the sending direction.
   func finishSending(_ socket: ClientSocket)
   /// The number of sent bytes that the client has not received yet.
@@ -37,6 +39,19 @@ public protocol EdgeHost: AnyObject {
 
   /// Changes how many clients of a kind the node has, over all its event loops, and returns the new number.
   func changeClientCount(_ count: ClientCount, by change: Int) -> Int
+
+  /// A number that reveals nothing about the others. A node takes it from the system's generator, the simulator from its seed.
+  func randomNumber() -> UInt64
+}
+
+/// The only source of randomness of an edge. Clients see some of its numbers, and others are secrets.
+struct HostGenerator: RandomNumberGenerator {
+  let host: any EdgeHost
+
+  func next() -> UInt64 { host.randomNumber() }
+
+  /// Returns a number in `0 ..< bound`.
+  func below(_ bound: Int) -> Int { Int((host.randomNumber() >> 11) % UInt64(bound)) }
 }
 
 extension EdgeHost {
@@ -44,6 +59,7 @@ extension EdgeHost {
   public func requestTurn(at deadline: Instant) { _ = schedule(TimerKey(PollToken(kind: EdgeReactor.turnTimer).rawValue), at: deadline) }
   public func credentials(of socket: ClientSocket) -> Credentials? { nil }
   public func isEncrypted(_ socket: ClientSocket) -> Bool { false }
+  public func applicationProtocol(of socket: ClientSocket) -> String? { nil }
 }
 
 /// Identifies the socket of a client. On a node, this is a file descriptor.
@@ -76,10 +92,12 @@ public struct SocketEvents: OptionSet, Sendable {
   public static let peerFinished = SocketEvents(rawValue: 0x2000)
 }
 
-/// The clients that a node counts over all its event loops.
+/// What a node counts about its clients, over all its event loops.
 public enum ClientCount: Int, CaseIterable, Sendable {
   case connections
   /// Connections beyond the limit that are only accepted for a health check.
   case reservedConnections
   case mqttClients
+  /// The bytes that the clients without a user hold together; see `MemoryBudgets`.
+  case anonymousFilterBytes, anonymousOutputBytes
 }

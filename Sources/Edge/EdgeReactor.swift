@@ -35,6 +35,7 @@ public final class EdgeReactor {
   let fanout: Fanout
   let webSockets = WebSocketService()
   // Set at the end of `init`. They are not `lazy`, which would cost a call for each use.
+  private(set) var memory: MemoryBudgets!
   private(set) var access: AccessService!
   private(set) var reading: ReadingService!
   private(set) var consumers: ConsumerService!
@@ -66,7 +67,7 @@ public final class EdgeReactor {
   /// What the sweep has found so far, and the last complete result.
   var sweptGauges = ClientGauges()
   var lastGauges = ClientGauges()
-  var generator: SeededGenerator
+  var generator: HostGenerator
   /// For building output whose length is needed first. Never used across calls.
   var scratch = ByteBuffer(capacity: 4096)
   /// Memory for the output of the next client that receives a page of old messages. New memory of this size would come from the kernel each time.
@@ -76,10 +77,7 @@ public final class EdgeReactor {
   /// The maximum number of reads per connection and turn, so that a fast sender does not delay others.
   static let readsPerTurn = 8
 
-  public init(
-    edge: EdgeReactorID, settings: EdgeSettings, host: any EdgeHost, seed: UInt64, nodeServices: any NodeServices,
-    shards: any ShardTransport
-  ) {
+  public init(edge: EdgeReactorID, settings: EdgeSettings, host: any EdgeHost, nodeServices: any NodeServices, shards: any ShardTransport) {
     id = edge
     self.settings = settings
     let sockets = EdgeSockets(host)
@@ -89,10 +87,11 @@ public final class EdgeReactor {
     self.nodeServices = nodeServices
     fanout = Fanout(host: sockets, cluster: settings.cluster, shardCount: settings.shardCount, limits: settings.fanout)
     fanout.renderer.isCursorTooFar = settings.faults.contains(.cursorTooFar)
-    generator = SeededGenerator(seed: seed)
+    generator = HostGenerator(host: host)
     let key = EdgeKey(edge: generator.next(), for: settings.retriesPublishes ? .retryAndOrder : .order)
     publishing = PublishingService(shardCount: settings.shardCount, key: key)
-    access = AccessService(self, seed: ~seed)
+    memory = MemoryBudgets(self)
+    access = AccessService(self)
     reading = ReadingService(self)
     consumers = ConsumerService(self)
     http = HTTPService(self)
@@ -134,7 +133,7 @@ public final class EdgeReactor {
       if !connection.isClosed { read(connection) }
       if events.contains(.hangup), !connection.isClosed { connection.client.clientDisconnected(connection) }
     }
-    if events.contains(.error), !connection.isClosed { close(connection) }
+    if events.contains(.error), !connection.isClosed { connection.client.socketFailed(connection) }
   }
 
   public func timerFired(_ timer: TimerKey) {
@@ -243,6 +242,8 @@ public final class EdgeReactor {
       flushWrites()
     }
     if http2.flush() { flushWrites() }
+    reading.bytesThisTurn = 0
+    memory.disconnectOverdrawn()
     if !connectionsToRead.isEmpty {
       let again = connectionsToRead
       connectionsToRead.removeAll(keepingCapacity: true)
@@ -254,7 +255,7 @@ public final class EdgeReactor {
   }
 
   /// Until when publishes wait for those of other clients. The node may stop soon after it begins to drain.
-  private var publishWaitEnd: Instant? { isDraining ? nil : publishing.returning.waitEnd(at: now) }
+  private var publishWaitEnd: Instant? { isDraining || publishing.isFull ? nil : publishing.returning.waitEnd(at: now) }
 
   private func requestTurnForPublishes() {
     guard let end = publishWaitEnd else { return host.requestImmediateTurn() }

@@ -27,6 +27,8 @@ public struct EdgeSettings: Sendable {
   public var maximumMessage = 1 << 20
   /// The maximum number of connections of the node. Further connections receive 503 and are closed.
   public var maximumConnections = 1_000_000
+  /// The memory for the filters of one user's clients on this node, and again for their unsent output; see `MemoryBudgets`.
+  public var userMemory = 128 << 20
   public var mqtt = MQTTChannelSettings()
   /// Whether the node serves MQTT, also over WebSocket.
   public var servesMQTT = true
@@ -93,6 +95,8 @@ package enum RequestLimits {
   /// Bytes that may be queued for a connection that does not receive its responses. Beyond this, no more requests are
   /// read.
   static let queuedResponseBytes = 1 << 20
+  /// Bytes of records that a WebSocket or a split body has published without a result. Beyond this, its input waits.
+  static let unansweredBytes = 2 << 20
   /// Bytes of an event type, a content type, and an idempotency key.
   static let typeLength = 256
   static let contentTypeLength = 256

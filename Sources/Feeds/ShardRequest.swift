@@ -58,6 +58,12 @@ public final class PublishBatch: @unchecked Sendable {
   /// The journal appends a footer to the records. With this much room, it need not copy them.
   public static let footerRoom = 64
 
+  /// The most bytes of records in a batch, unless it has only one record. Edges build no larger batch, and nodes accept none from each other.
+  public static let maximumBytes = 4 << 20
+  public static let maximumRecords = maximumBytes / RecordLayout.headerSize
+
+  public static func isWithinLimit(bytes: Int, records: Int) -> Bool { bytes <= maximumBytes || records == 1 }
+
   public init(capacity: Int = 0) {
     records = ByteBuffer(capacity: capacity > 0 ? capacity + PublishBatch.footerRoom : 0)
     entries = []

@@ -48,6 +48,9 @@ public final class HTTP2Server {
   private var nextStream: Int32 = 1
   /// Streams that the client has omitted last. It must not open them any more.
   private var omittedStreams: Range<Int32> = 0..<0
+  /// Streams whose response is complete while their request is not, and since when.
+  private var answeredEarly: [(stream: Int32, at: Instant)] = []
+  private var isFinishing = false
   private var resets = 0
   private var resetsCountedAt = Instant.zero
   /// When the current input arrived.
@@ -126,6 +129,20 @@ public final class HTTP2Server {
   /// The application has taken this many bytes, so the client may send as many more.
   public func consume(_ count: Int, of stream: Int32) { nghttp2_session_consume(session, stream, count) }
 
+  /// How many bytes of the response the client accepts on this stream now.
+  public func sendWindow(of stream: Int32) -> Int { max(0, Int(nghttp2_session_get_stream_remote_window_size(session, stream))) }
+
+  /// Cancels the requests that were answered before `time` and have not ended yet (RFC 9113, section 8.1). Call this regularly.
+  ///
+  /// They are not cancelled at once, because some clients, such as curl, then discard the response.
+  public func cancelRequests(answeredBefore time: Instant) {
+    while let first = answeredEarly.first, first.at < time { cancel(answeredEarly.removeFirst().stream) }
+  }
+
+  private func cancel(_ stream: Int32) {
+    nghttp2_submit_rst_stream(session, UInt8(NGHTTP2_FLAG_NONE.rawValue), stream, UInt32(NGHTTP2_NO_ERROR.rawValue))
+  }
+
   /// Ends a stream whose response is not complete.
   public func reset(_ stream: Int32) {
     nghttp2_submit_rst_stream(session, UInt8(NGHTTP2_FLAG_NONE.rawValue), stream, UInt32(NGHTTP2_INTERNAL_ERROR.rawValue))
@@ -133,6 +150,8 @@ public final class HTTP2Server {
 
   /// Asks the client to send further requests over another connection. The current ones are completed.
   public func finish() {
+    isFinishing = true
+    cancelRequests(answeredBefore: Instant(nanoseconds: .max))
     let last = nghttp2_session_get_last_proc_stream_id(session)
     nghttp2_submit_goaway(session, UInt8(NGHTTP2_FLAG_NONE.rawValue), last, UInt32(NGHTTP2_NO_ERROR.rawValue), nil, 0)
   }
@@ -183,10 +202,8 @@ public final class HTTP2Server {
     let isResponseComplete =
       frame.hd.flags & UInt8(NGHTTP2_FLAG_END_STREAM.rawValue) != 0
       && (frame.hd.type == UInt8(NGHTTP2_DATA.rawValue) || frame.hd.type == UInt8(NGHTTP2_HEADERS.rawValue))
-    // Nobody reads the rest of the request (RFC 9113, section 8.1).
-    if isResponseComplete, nghttp2_session_get_stream_remote_close(session, stream) == 0 {
-      nghttp2_submit_rst_stream(session, UInt8(NGHTTP2_FLAG_NONE.rawValue), stream, UInt32(NGHTTP2_NO_ERROR.rawValue))
-    }
+    guard isResponseComplete, nghttp2_session_get_stream_remote_close(session, stream) == 0 else { return }
+    if isFinishing { cancel(stream) } else { answeredEarly.append((stream, time)) }
   }
 
   private func countReset() {
@@ -199,6 +216,7 @@ public final class HTTP2Server {
 
   fileprivate func streamEnded(_ stream: Int32, _ code: UInt32) {
     requests[stream] = nil
+    answeredEarly.removeAll { $0.stream == stream }
     handler.streamClosed(stream, isReset: code != UInt32(NGHTTP2_NO_ERROR.rawValue))
   }
 

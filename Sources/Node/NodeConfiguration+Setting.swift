@@ -64,6 +64,7 @@ extension NodeConfiguration {
       authentication = try NodeConfiguration.choice(text, option, at: location)
       isAuthenticationExplicit = true
     case "origins": origins = try NodeConfiguration.origins(text, at: location)
+    case "user-memory": userMemoryBytes = try OptionValue.size(text, in: ServeOption.Bounds.userMemoryBytes, of: location)
     case "reader-buffer": readerBufferBytes = try OptionValue.size(text, in: ServeOption.Bounds.readerBufferBytes, of: location)
     case "write-timeout": writeTimeout = try OptionValue.duration(text, in: ServeOption.Bounds.writeTimeout, of: location)
     case "heartbeat": heartbeat = try OptionValue.duration(text, in: ServeOption.Bounds.heartbeat, of: location)

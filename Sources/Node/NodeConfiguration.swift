@@ -83,6 +83,7 @@ public struct NodeConfiguration: Sendable {
   public var origins = OriginPolicy()
   /// The maximum number of bytes buffered for one subscriber.
   public var readerBufferBytes = 256 << 10
+  public var userMemoryBytes = 128 << 20
   /// How long a client can read nothing while data waits for it.
   public var writeTimeout = TimeSpan.seconds(60)
   public var heartbeat = TimeSpan.seconds(15)

@@ -49,6 +49,7 @@ extension ServeOption {
     static let connections = 1...10_000_000
     static let messageBytes = 1024...64 << 20
     static let readerBufferBytes = 16 << 10...64 << 20
+    static let userMemoryBytes = 1 << 20...1 << 40
     static let writeTimeout = TimeSpan.seconds(1)...TimeSpan.seconds(24 * 3600)
     static let heartbeat = TimeSpan.seconds(1)...TimeSpan.seconds(600)
     static let keepAlive = TimeSpan.seconds(1)...TimeSpan.seconds(0xffff)
@@ -131,6 +132,8 @@ extension ServeOption {
     ServeOption(
       "origins", "ORIGIN,…", .list, default: "same origin and loopback",
       "origins whose web pages can read and publish; '*' for all"),
+    ServeOption(
+      "user-memory", "SIZE", .size(Bounds.userMemoryBytes), default: "128MiB", "memory for one user's filters, and again for its unsent output"),
     ServeOption(
       "reader-buffer", "SIZE", .size(Bounds.readerBufferBytes), default: "256KiB",
       "data buffered per subscriber; slower subscribers read from the log"),

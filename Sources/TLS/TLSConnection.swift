@@ -37,6 +37,8 @@ public final class TLSConnection {
   public private(set) var isResumed = false
   /// How the client has identified itself; nil if it has sent no certificate.
   public private(set) var clientCertificate: ClientCertificate?
+  /// The protocol that both sides have agreed on (ALPN); nil if the client has named none. Only servers know it.
+  public private(set) var applicationProtocol: String?
 
   /// The server's side of a new connection.
   public init(_ context: TLSServerContext, _ records: TLSRecords) {
@@ -99,6 +101,10 @@ public final class TLSConnection {
     isEstablished = records.output.withUnsafeBytes { layer.start(after: connection, lastOutput: UnsafeRawBufferPointer(rebasing: $0[start...])) }
     guard isEstablished else { return (rest, .failed(failure())) }
     isResumed = SSL_session_reused(connection) == 1
+    var name: UnsafePointer<UInt8>?
+    var length: UInt32 = 0
+    SSL_get0_alpn_selected(connection, &name, &length)
+    if length > 0 { applicationProtocol = String(decoding: UnsafeBufferPointer(start: name, count: Int(length)), as: UTF8.self) }
     if SSL_get_verify_result(connection) == X509_V_OK { clientCertificate = SSL_get0_peer_certificate(connection).map(ClientCertificate.init) }
     return (rest, .open)
   }

@@ -99,6 +99,7 @@ extension ShardRequest {
 extension ByteBuffer {
   fileprivate mutating func append(_ batch: PublishBatch) throws(WireError) {
     try append(count: batch.entries.count, atMost: WireLimits.publishes)
+    guard PublishBatch.isWithinLimit(bytes: batch.records.count, records: batch.entries.count) else { throw .tooLong }
     for entry in batch.entries {
       append(
         (entry.wantsAnswer ? wantsAnswer : 0) | (entry.expectedHead != nil ? hasCondition : 0) | (entry.continuesRequest ? continuesRequest : 0))
@@ -206,6 +207,7 @@ extension FieldReader<WireError> {
           ticket: ticket, length: 0, expectedHead: head, wantsAnswer: flags & wantsAnswer != 0, continuesRequest: flags & continuesRequest != 0))
     }
     let drafts = try rest(of: payload)
+    guard PublishBatch.isWithinLimit(bytes: drafts.count, records: count) else { throw .tooLong }
     try drafts.withUnsafeBytes { memory throws(WireError) in
       var at = 0
       for index in entries.indices {

@@ -28,7 +28,7 @@ public enum WireLimits {
   /// The size of one heartbeat.
   public static let heartbeatBytes = 64
   /// Records in one batch of publishes, and thus results in one reply.
-  public static let publishes = 65_536
+  public static let publishes = PublishBatch.maximumRecords
   /// Filters that one interest change adds or removes, and filters of one read.
   public static let filters = 1024
   /// Filters of one consumer.

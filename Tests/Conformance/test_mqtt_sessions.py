@@ -4,7 +4,7 @@ import json
 import time
 
 from harness.node import until
-from support.mqtt import PUBACK, PUBCOMP, PUBLISH, PUBREC, PUBREL, V5, V31, V311, VERSIONS, ack, connack, disconnect, publish
+from support.mqtt import PUBACK, PUBCOMP, PUBLISH, PUBREC, PUBREL, V5, V31, V311, VERSIONS, ack, connack, connect, disconnect, publish, subscribe, unsubscribe
 from support.mqtt_node import MQTTTest
 
 # How a client requests a persistent session, by version.
@@ -43,6 +43,27 @@ class Sessions(MQTTTest):
         self.assertEqual(self.client("expiring", clean=False, session_expiry=1).connack.present, 0)
         time.sleep(0.2)
         self.assertEqual(self.client("expiring", clean=False, session_expiry=1).connack.present, 1)
+
+    def test_disconnect_before_suback(self):
+        """A client that sends DISCONNECT without waiting for SUBACK or UNSUBACK has changed its session, and misses no later message"""
+        publisher = self.publisher()
+        for version in (V311, V5):
+            for case in ("alone", "after a message", "with CONNECT"):
+                with self.subTest(version=version, case=case):
+                    name = f"hasty/{version}/{case}"
+                    first = publish("elsewhere", b"x", version=version) if case == "after a message" else b""
+                    if case == "with CONNECT":
+                        client, first = self.raw_connection(version), connect(f"{name}-{version}", version, **PERSISTENT[version])
+                    else:
+                        client = self.kept(name, version, 0)
+                    client.send(first + subscribe(1, (f"{name}/#", 1), version=version) + disconnect())
+                    client.read_to_end()
+                    publisher.publish(f"{name}/a", b"missed", 1)
+                    client = self.kept(name, version, 1)
+                    self.assertEqual(client.receive().payload, b"missed")
+                    client.send(publish("elsewhere", b"x", version=version) + unsubscribe(2, f"{name}/#", version=version) + disconnect())
+                    client.read_to_end()
+                    self.assertEqual(list(self.kept(name, version, 1).unsubscribe(f"{name}/#")), [0x11] if version == V5 else [])
 
     def test_expires(self):
         """A session ends after its expiry interval [MQTT-3.1.2-23]"""

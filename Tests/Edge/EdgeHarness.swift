@@ -34,8 +34,7 @@ final class EdgeHarness: ShardTransport {
     var settings = EdgeSettings(
       cluster: EdgeHarness.cluster, node: EdgeHarness.node, nodeName: "test", version: "0.0.0", shardCount: count)
     change(&settings)
-    edge = EdgeReactor(
-      edge: EdgeReactorID(0), settings: settings, host: loop, seed: 7, nodeServices: pages, shards: self)
+    edge = EdgeReactor(edge: EdgeReactorID(0), settings: settings, host: loop, nodeServices: pages, shards: self)
     pages.edge = edge
   }
 

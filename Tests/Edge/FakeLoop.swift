@@ -24,6 +24,10 @@ final class FakeLoop: EdgeHost {
 
   func changeClientCount(_ count: ClientCount, by change: Int) -> Int { clientCounts.change(count, by: change) }
 
+  private var generator = SeededGenerator(seed: 7)
+
+  func randomNumber() -> UInt64 { generator.next() }
+
   func watch(_ socket: ClientSocket, for connection: PollToken) -> Bool {
     watchedCount += 1
     return (try? poller.add(FileDescriptor(socket.rawValue), connection, .connection)) != nil

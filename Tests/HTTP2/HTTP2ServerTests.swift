@@ -133,12 +133,14 @@ struct HTTP2ServerTests {
     #expect(application.requests.keys.sorted() == [3])
   }
 
-  @Test("A response can come before the end of the request, which is then cancelled without an error")
+  @Test("A response can come before the end of the request, which is cancelled later without an error")
   func earlyResponse() {
     send(RawHTTP2Client.start + RawHTTP2Client.request("POST", "/", on: 1, isLast: false))
     server.respond(on: 1, status: 413, [], hasBody: false)
+    #expect(frames().filter { $0.stream == 1 }.map(\.kind) == [.headers])
+    server.cancelRequests(answeredBefore: .zero + .seconds(1))
     let answer = frames().filter { $0.stream == 1 }
-    #expect(answer.map(\.kind) == [.headers, .reset])
+    #expect(answer.map(\.kind) == [.reset])
     #expect(answer.last?.number() == 0)
     #expect(server.isOpen)
   }

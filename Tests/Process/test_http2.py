@@ -49,6 +49,21 @@ class HTTP2Tests(unittest.TestCase):
             self.assertEqual(self.curl("/v1/topics/h2/large")[1], large.read_text())
             self.assertEqual(self.curl("/v1/topics/h2/large", "-T", str(large), "-H", "Content-Length:", "-H", "X-Unused: 1")[0], 200)
 
+    def test_too_large(self):
+        """curl sees why its upload is refused, and the node does not cancel the request while the client reads the response"""
+        with tempfile.NamedTemporaryFile() as large:
+            large.write(b"x" * (3 << 20))
+            large.flush()
+            self.assertEqual(self.curl("/v1/topics/h2/large", "-T", large.name)[0], 413)
+        client = self.connect()
+        stream = client.state.get_next_available_stream_id()
+        head = {":method": "POST", ":scheme": "http", ":authority": "localhost", ":path": "/v1/topics/h2/large", "content-length": str(3 << 20)}
+        client.state.send_headers(stream, list(head.items()))
+        client.socket.sendall(client.state.data_to_send())
+        self.assertIn("413", client.body(stream))
+        client.body(client.request("/healthz"))
+        self.assertEqual(client.state.open_outbound_streams, 1)
+
     def test_websocket(self):
         """A WebSocket shares the connection with requests (RFC 8441)"""
         client = self.connect()

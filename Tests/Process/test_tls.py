@@ -204,6 +204,18 @@ class TLSTest(unittest.TestCase):
                 with self.assertRaises(ssl.SSLError):
                     node.connect(context, port=port)
 
+    def test_the_named_protocol_counts(self):
+        """The protocol that a client has named decides how its bytes are read, whatever they are"""
+        with SecureNode(self.folder) as node:
+            def answer(protocol, request):
+                context = node.context()
+                context.set_alpn_protocols([protocol])
+                with node.connect(context) as connection:
+                    connection.sendall(request)
+                    return connection.recv(65536)
+            self.assertNotIn(b"HTTP/1.1", answer("h2", b"GET /healthz HTTP/1.1\r\nHost: localhost\r\n\r\n"))
+            self.assertIn(b"HTTP/1.1", answer("http/1.1", b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"))
+
     def test_old_versions_and_ciphers_are_refused(self):
         """Old versions and ciphers are refused"""
         with SecureNode(self.folder) as node:

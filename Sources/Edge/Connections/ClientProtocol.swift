@@ -45,6 +45,10 @@ protocol ClientProtocol: AnyObject {
   func inputEnded(_ connection: Connection)
   /// The client has closed the connection completely.
   func clientDisconnected(_ connection: Connection)
+  /// Nothing can be sent or received any longer.
+  func socketFailed(_ connection: Connection)
+  /// The memory that it holds for the client besides the connection's output, where that can be much more than the client has sent.
+  var heldBytes: Int { get }
 
   // MARK: Closing
 
@@ -137,6 +141,8 @@ extension ClientProtocol {
   func inputHandled(_ connection: Connection) {}
   func inputEnded(_ connection: Connection) { connection.edge.close(connection) }
   func clientDisconnected(_ connection: Connection) {}
+  func socketFailed(_ connection: Connection) { connection.edge.close(connection) }
+  var heldBytes: Int { 0 }
 
   func finishOutput(_ connection: Connection) {}
   func drain(_ connection: Connection) { connection.edge.closeWhenSent(connection) }

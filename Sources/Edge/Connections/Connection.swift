@@ -101,6 +101,8 @@ struct OutputQueue: ~Copyable {
     enum Owner {
       case arena(EventFormat, chunk: Int)
       case body(SharedBody)
+      /// The connection's own output, which a shared body follows.
+      case own(Bytes)
     }
 
     /// The part of `piece` from `sent` on. The caller has retained `piece`.
@@ -115,6 +117,12 @@ struct OutputQueue: ~Copyable {
       count = body.bytes.count
       owner = .body(body)
     }
+
+    init(own bytes: Bytes) {
+      start = bytes.readPointer
+      count = bytes.count
+      owner = .own(bytes)
+    }
   }
 
   var sharedSegments: [SharedSegment] = []
@@ -128,13 +136,20 @@ struct OutputQueue: ~Copyable {
     return total
   }
 
+  /// The memory that no other client shares. A buffer of the size of the event loop's spare one counts only as far as it is used.
+  var ownBytes: Int {
+    var total = own.capacity > Self.largestSpare ? own.capacity : own.count
+    for segment in sharedSegments { if case .own(let bytes) = segment.owner { total += bytes.count } }
+    return total
+  }
+
   /// Queues a body after everything that is already queued.
   mutating func append(_ body: SharedBody) {
     if own.count > sent {
       own.removeFirst(sent)
       var before = ByteBuffer()
       swap(&before, &own)
-      sharedSegments.append(SharedSegment(SharedBody(before.freeze())))
+      sharedSegments.append(SharedSegment(own: before.freeze().compacted))
     } else {
       own.removeAll()
     }

@@ -42,7 +42,7 @@ extension EdgeReactor {
       return
     }
     connection.mayReadMore = false
-    for _ in 0..<Self.readsPerTurn {
+    for _ in 0..<Self.readsPerTurn where !publishing.isFull {
       switch host.receive(from: connection.socket, into: readBuffer) {
       case .bytes(let count, let mayHaveMore):
         connection.lastActive = now
@@ -135,6 +135,7 @@ extension EdgeReactor {
       if let audience = connection.audience { audience.members[connection.memberIndex].isStalled = true }
       return
     }
+    memory.recount(connection)
     if connection.closesWhenSent {
       finishSending(connection)
       return
@@ -255,6 +256,7 @@ extension EdgeReactor {
   func close(_ connection: Connection) {
     guard !connection.isClosed else { return }
     connection.isClosed = true
+    memory.recount(connection)
     detach(connection)
     for segment in connection.output.sharedSegments { release(segment) }
     connection.output.sharedSegments.removeAll()

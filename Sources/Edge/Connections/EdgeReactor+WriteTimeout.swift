@@ -10,6 +10,7 @@ extension EdgeReactor {
     connection.isBlocked = true
     if connection.progress == nil { blockedConnections.append(connection.key) }
     connection.progress = (now, connection.progress?.unacknowledgedBytes ?? 0)
+    memory.count(connection)
   }
 
   /// Runs once a second.

@@ -49,10 +49,10 @@ struct MQTTActionOrder {
     held.removeAll()
   }
 
-  /// Handles the end of the connection. Waiting messages are still published. Waiting subscriptions are discarded,
-  /// because they have no subscriber.
-  mutating func end(into output: inout MQTTChannelOutput) {
-    held.removeAll { !$0.isMessage }
+  /// Handles the end of the connection. Waiting messages are still published. Waiting changes of subscriptions are discarded,
+  /// unless a session remains to which they apply.
+  mutating func end(keepsRequests: Bool, into output: inout MQTTChannelOutput) {
+    if !keepsRequests { held.removeAll { !$0.isMessage } }
     releaseAll(into: &output)
   }
 

@@ -95,7 +95,8 @@ extension MQTTChannel {
 
   private mutating func markClosed(into output: inout MQTTChannelOutput) {
     phase = .closed
-    activity?.order.end(into: &output)
+    let keepsRequests = hasReceivedDisconnect && sessionExpiry > 0
+    activity?.order.end(keepsRequests: keepsRequests, into: &output)
     guard case .some(let dueWill) = will else { return }
     will = .none
     // The will is due after its delay or at the end of the session, whichever is earlier (section 3.1.3.2.2).

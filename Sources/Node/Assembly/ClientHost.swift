@@ -60,6 +60,8 @@ final class ClientHost: EdgeHost {
 
   func isEncrypted(_ socket: ClientSocket) -> Bool { secureSockets?.contains(FileDescriptor(socket.rawValue)) ?? false }
 
+  func applicationProtocol(of socket: ClientSocket) -> String? { secureSockets?.applicationProtocol(of: FileDescriptor(socket.rawValue)) }
+
   func receive(from socket: ClientSocket, into target: UnsafeMutableRawBufferPointer) -> ClientInput {
     let descriptor = FileDescriptor(socket.rawValue)
     if let secureSockets, secureSockets.contains(descriptor) { return secureSockets.receive(from: descriptor, into: target) }
@@ -106,6 +108,11 @@ final class ClientHost: EdgeHost {
   }
 
   func changeClientCount(_ count: ClientCount, by change: Int) -> Int { counts.change(count, by: change) }
+
+  func randomNumber() -> UInt64 {
+    var generator = SystemRandomNumberGenerator()
+    return generator.next()
+  }
 }
 
 /// The clients of all event loops of a node.
@@ -114,6 +121,8 @@ final class ClientCounts: Sendable {
   private let reservedConnections = Atomic<Int>(0)
   private let currentMQTTClients = Atomic<Int>(0)
   private let highestMQTTClients = Atomic<Int>(0)
+  private let anonymousFilterBytes = Atomic<Int>(0)
+  private let anonymousOutputBytes = Atomic<Int>(0)
   private let completeHandshakes = Atomic<Int>(0)
   private let resumedHandshakes = Atomic<Int>(0)
   private let failedHandshakes = Atomic<Int>(0)
@@ -150,6 +159,8 @@ final class ClientCounts: Sendable {
     switch count {
     case .connections: return connections.add(change, ordering: .relaxed).newValue
     case .reservedConnections: return reservedConnections.add(change, ordering: .relaxed).newValue
+    case .anonymousFilterBytes: return anonymousFilterBytes.add(change, ordering: .relaxed).newValue
+    case .anonymousOutputBytes: return anonymousOutputBytes.add(change, ordering: .relaxed).newValue
     case .mqttClients:
       let clients = currentMQTTClients.add(change, ordering: .relaxed).newValue
       highestMQTTClients.max(clients, ordering: .relaxed)

@@ -98,7 +98,7 @@ struct MetricsPage {
       .counter("tidings_readers_fell_behind_total", "Times that a subscriber fell behind and continued from its cursor."),
       sum { $0.edge.counters.fellBehind })
     writer.write(
-      .counter("tidings_write_timeouts_total", "Clients disconnected because they accepted no data for --write-timeout."),
+      .counter("tidings_write_timeouts_total", "Clients disconnected because they accepted no data for --write-timeout, or exceeded --user-memory."),
       sum { $0.edge.counters.writeTimeouts })
     writer.write(.counter("tidings_gaps_total", "Gaps reported to subscribers."), sum { $0.edge.counters.gaps })
     writer.write(.counter("tidings_shard_reads_total", "Reads sent to shards."), sum { $0.edge.counters.reads })

@@ -81,9 +81,7 @@ final class NodeReactor: ReactorApplication {
     let mailbox = loop.mailbox
     plan.sharedState.register(mailbox, at: index)
     if let store = plan.store, plan.hasCluster { broker = makeBroker(store, mailbox) }
-    edge = EdgeReactor(
-      edge: EdgeReactorID(UInt32(index)), settings: plan.edge, host: clientHost,
-      seed: plan.seed &+ UInt64(index), nodeServices: self, shards: self)
+    edge = EdgeReactor(edge: EdgeReactorID(UInt32(index)), settings: plan.edge, host: clientHost, nodeServices: self, shards: self)
     if let cluster = plan.clusterPlan {
       routing = EdgeRouting(shards: plan.shardCount, seed: plan.seed &+ 77 &* UInt64(index)) { [unowned self] in send($0) }
       if broker != nil { routing?.brokerConnected(plan.node) }

@@ -70,6 +70,8 @@ final class SecureSockets {
 
   func clientCertificate(of socket: FileDescriptor) -> ClientCertificate? { session(of: socket)?.connection.clientCertificate }
 
+  func applicationProtocol(of socket: FileDescriptor) -> String? { session(of: socket)?.connection.applicationProtocol }
+
   // MARK: Receiving
 
   func receive(from socket: FileDescriptor, into target: UnsafeMutableRawBufferPointer) -> ClientInput {

@@ -52,11 +52,10 @@ final class EdgeProcess: ShardTransport {
   /// Requests about sessions whose replies are checked.
   var sessionRequests: [Ticket: SessionChange] = [:]
 
-  init(host: SimulatedHost, settings: EdgeSettings, seed: UInt64, routerSeed: UInt64) {
+  init(host: SimulatedHost, settings: EdgeSettings, routerSeed: UInt64) {
     self.host = host
     router = ShardRouter(shards: settings.shardCount, seed: routerSeed)
-    reactor = EdgeReactor(
-      edge: EdgeReactorID(0), settings: settings, host: host, seed: seed, nodeServices: services, shards: self)
+    reactor = EdgeReactor(edge: EdgeReactorID(0), settings: settings, host: host, nodeServices: services, shards: self)
     services.edge = reactor
   }
 
@@ -100,8 +99,8 @@ extension SimulatedCluster {
     log("edge \(edge.index) starts")
     edge.clocks.start(at: now, plan.clockFaults)
     for broker in edge.links.indices { edge.links[broker] = EdgeLink() }
-    let host = SimulatedHost(self, edge)
-    edge.process = EdgeProcess(host: host, settings: edgeSettings, seed: random.next(), routerSeed: random.next())
+    let host = SimulatedHost(self, edge, seed: random.next())
+    edge.process = EdgeProcess(host: host, settings: edgeSettings, routerSeed: random.next())
     queue.add(.edgeTick, at: now, target: edge.index, slot: Int(edge.incarnation))
     wake(edge, at: now)
   }

@@ -16,16 +16,20 @@ final class SimulatedHost: EdgeHost {
   var accepts: [SimulatedSocket] = []
   var events: [(token: PollToken, events: SocketEvents)] = []
   private var counts = [Int](repeating: 0, count: ClientCount.allCases.count)
+  private var generator: SeededGenerator
 
   /// Error numbers of Linux.
   private static let brokenPipe: Int32 = 32
 
-  init(_ cluster: SimulatedCluster, _ edge: SimulatedEdge) {
+  init(_ cluster: SimulatedCluster, _ edge: SimulatedEdge, seed: UInt64) {
+    generator = SeededGenerator(seed: seed)
     self.cluster = cluster
     self.edge = edge
     instant = cluster.time
     timers = TimerWheel(now: cluster.time)
   }
+
+  func randomNumber() -> UInt64 { generator.next() }
 
   func beginTurn(at now: Instant, wall: WallTime) {
     instant = now

@@ -67,6 +67,38 @@ struct PublishingServiceTests {
     #expect(sent == nil)
   }
 
+  @Test("No batch exceeds the limit that links have, unless it is a single record, and the messages keep their order")
+  func limit() {
+    let sizes = [1, 3 << 20, 2 << 20, 1, 5 << 20, 1, 1]
+    for (number, size) in sizes.enumerated() {
+      service.enqueue(EventDraft(topic: topic(in: 0), payload: Bytes([UInt8](repeating: 0xff, count: size))), ticket(UInt32(number)))
+    }
+    #expect(service.isFull)
+    var sent: [[UInt32]] = []
+    service.flush(at: .zero) { _, batch in
+      #expect(PublishBatch.isWithinLimit(bytes: batch.records.count, records: batch.entries.count))
+      sent.append(batch.entries.map(\.ticket.number))
+    }
+    #expect(sent == [[0, 1], [2, 3], [4], [5, 6]])
+    #expect(!service.isFull)
+  }
+
+  @Test("The records of one request stay in one batch")
+  func requests() {
+    let payload = Bytes([UInt8](repeating: 0xff, count: 1 << 20))
+    for number: UInt32 in 0..<5 {
+      let entry = PublishEntry(ticket: ticket(number), length: 0, continuesRequest: number > 2)
+      service.enqueue(RecordDraft(), topic: Bytes(topic(in: 0)), contentType: Bytes(), payload: payload, entry)
+    }
+    var sent: [[UInt32]] = []
+    service.flush(at: .zero) { _, batch in
+      let lengths = batch.records.withUnsafeBytes { RecordSequence(trusting: $0).map(\.length) }
+      #expect(lengths == batch.entries.map(\.length))
+      sent.append(batch.entries.map(\.ticket.number))
+    }
+    #expect(sent == [[0, 1], [2, 3, 4]])
+  }
+
   @Test("A message keeps its publisher's key, and all others get distinct keys for retries")
   func keys() {
     for key in ["", "mine", ""] { publish(1, in: 0, key: key) }

@@ -90,7 +90,7 @@ enum StreamCursor {
   /// The longest random step, in intervals.
   private static let longestStep = 180
 
-  static func next(after last: UInt64?, at time: WallTime, _ generator: inout SeededGenerator) -> UInt64 {
+  static func next(after last: UInt64?, at time: WallTime, _ generator: inout HostGenerator) -> UInt64 {
     let current = UInt64(max(0, time.milliseconds - epoch) / interval)
     guard let last, last >= current, last < .max - UInt64(longestStep) else { return current }
     return last + 1 + UInt64(generator.below(longestStep))

@@ -21,11 +21,14 @@ final class BodyPublisher {
   static let longestPause = TimeSpan.seconds(600)
   /// The maximum number of turns whose messages are not stored yet. Then no more of the body is read.
   private static let maximumWaiting = 16
+  /// The most that a record has besides its topic and its payload.
+  private static let largestOverhead = RecordLayout.headerSize + RequestLimits.typeLength + RequestLimits.contentTypeLength + EdgeKey.retryLength
   /// The event type that tells subscribers that the producer has gone before the end.
   static let interruptedType = Bytes("tidings.interrupted")
 
   private let split: Split
   private let topic: Bytes
+  private let shard: ShardID
   private let type: Bytes
   private let contentType: Bytes
   private let isJSON: Bool
@@ -38,11 +41,16 @@ final class BodyPublisher {
 
   /// The beginning of a line, or what arrived in this turn.
   private var pending = ByteBuffer()
+  /// Input that waits until earlier messages are stored. A single line feed becomes a record with the whole topic.
+  private var unsplit = Bytes()
   private var events = SSEDecoder()
-  /// The message that is published next. One message is kept, because only the last one of a turn needs an answer.
+  /// The message that is published next. One message is kept, because only the last one of a batch needs an answer.
   private var next: (type: Bytes, payload: Bytes)?
-  /// The numbers of the messages that wait for an answer.
-  private var waiting = Queue<UInt32>()
+  /// The messages that wait for an answer, each with the bytes of the records that its answer covers.
+  private var waiting = Queue<(number: UInt32, bytes: Int)>()
+  /// The bytes of all records without an answer, and of those that follow the last one in `waiting`.
+  private var unansweredBytes = 0
+  private var uncoveredBytes = 0
   private(set) var messages = 0
   private(set) var problem: Problem?
   private(set) var hasEnded = false
@@ -55,6 +63,7 @@ final class BodyPublisher {
     self.edge = edge
     self.split = split
     self.topic = topic
+    shard = topic.withUnsafeBytes { Topic.shard(of: $0, among: edge.settings.shardCount) }
     self.response = response
     type = Bytes(copying: head.extracting(headers.type))
     let sent = headers.contentType
@@ -68,33 +77,36 @@ final class BodyPublisher {
   }
 
   /// Whether the rest of the body must wait.
-  var isFull: Bool { waiting.count >= BodyPublisher.maximumWaiting }
+  var isFull: Bool { !hasRoom || !unsplit.isEmpty }
+  private var hasRoom: Bool { waiting.count < BodyPublisher.maximumWaiting && unansweredBytes < RequestLimits.unansweredBytes }
   var isComplete: Bool { hasEnded && waiting.isEmpty }
 
   // MARK: Splitting
 
   func receive(_ piece: RawSpan, _ connection: Connection) {
     guard problem == nil else { return }
+    var offset = 0
     switch split {
     case .chunks:
       if pending.count + piece.byteCount > largestChunk { publishChunk(connection) }
       pending.append(piece)
+      offset = piece.byteCount
     case .lines:
-      var start = 0
       piece.withUnsafeBytes { bytes in
-        while let end = bytes[start...].firstIndex(of: UInt8(ascii: "\n")) {
-          pending.append(UnsafeRawBufferPointer(rebasing: bytes[start..<end]))
-          publishLine(connection)
-          start = end + 1
+        while offset < bytes.count, problem == nil, hasRoom {
+          let end = bytes[offset...].firstIndex(of: UInt8(ascii: "\n")) ?? bytes.count
+          pending.append(UnsafeRawBufferPointer(rebasing: bytes[offset..<end]))
+          offset = min(end + 1, bytes.count)
+          if end < bytes.count { publishLine(connection) }
         }
-        pending.append(UnsafeRawBufferPointer(rebasing: bytes[start...]))
       }
     case .events:
       piece.withUnsafeBytes { bytes in
-        var offset = 0
-        while problem == nil {
+        while problem == nil, hasRoom {
           switch events.next(bytes, &offset) {
-          case .needMore: return
+          case .needMore:
+            offset = bytes.count
+            return
           case .retry: continue
           case .event: events.withEvent { _, type, data in publish(Bytes(copying: data), type: Bytes(copying: type), connection) }
           case .tooBig: fail(Problem(.contentTooLarge, "An event is larger than --max-message."))
@@ -102,11 +114,23 @@ final class BodyPublisher {
         }
       }
     }
-    if split == .lines, pending.count > edge.settings.maximumMessage { fail(Problem(.contentTooLarge, "A line is larger than --max-message.")) }
+    unsplit = Bytes(copying: piece.extracting(offset..<piece.byteCount))
+    if split == .lines, pending.count > edge.settings.maximumMessage { fail(Self.lineTooLarge) }
+  }
+
+  private static var lineTooLarge: Problem { Problem(.contentTooLarge, "A line is larger than --max-message.") }
+
+  /// Continues with the input that waits.
+  func resume(_ connection: Connection) {
+    guard !unsplit.isEmpty, hasRoom else { return }
+    let rest = unsplit
+    receive(rest.bytes, connection)
+    flush(connection)
   }
 
   private func publishLine(_ connection: Connection) {
     if pending.count > 0, pending.bytes.byte(at: pending.count - 1) == UInt8(ascii: "\r") { pending.truncate(to: pending.count - 1) }
+    guard pending.count <= edge.settings.maximumMessage else { return fail(Self.lineTooLarge) }
     publish(Bytes(copying: pending.bytes), type: type, connection)
     pending.removeAll()
   }
@@ -138,7 +162,9 @@ final class BodyPublisher {
       return fail(connection.accessProblem("You may no longer publish to this topic."))
     }
     if let problem = connection.rateProblem() { return fail(problem) }
-    publishNext(connection, wantsAnswer: false)
+    // If the two messages get into different batches, the shard can refuse the first one alone.
+    let both = 2 * (topic.count + Self.largestOverhead) + payload.count + (next?.payload.count ?? 0)
+    publishNext(connection, wantsAnswer: !edge.publishing.hasRoom(for: both, in: shard))
     next = (type, payload)
     messages += 1
   }
@@ -156,10 +182,13 @@ final class BodyPublisher {
   private func send(_ draft: RecordDraft, type: Bytes, _ contentType: Bytes, _ payload: Bytes, _ connection: Connection, wantsAnswer: Bool) {
     var draft = draft
     draft.timeToLiveMilliseconds = timeToLive
+    let bytes = RecordLayout.headerSize + topic.count + type.count + contentType.count + payload.count
+    unansweredBytes += bytes
+    uncoveredBytes += bytes
     var ticket = Ticket.none
     if wantsAnswer {
       let number = edge.requestNumbers.next()
-      waiting.append(number)
+      waiting.append((number, exchange(&uncoveredBytes, with: 0)))
       ticket = edge.ticket(number, of: connection)
     }
     edge.publishing.enqueue(
@@ -197,8 +226,8 @@ final class BodyPublisher {
 
   /// Handles the result of a message. Returns false if it belongs to another request.
   func receive(_ outcome: PublishResult.Outcome, _ number: UInt32, _ shard: ShardID) -> Bool {
-    guard let index = waiting.index(ofRequest: number, { $0 }) else { return false }
-    waiting.remove(at: index)
+    guard let index = waiting.index(ofRequest: number, { $0.number }) else { return false }
+    unansweredBytes -= waiting.remove(at: index).bytes
     switch outcome {
     case .accepted(let offset, let time), .duplicate(let offset, let time): newest = (shard, offset, time)
     case .refused(let error): fail(Problem(ofPublish: error))
@@ -249,6 +278,18 @@ extension HTTPSession {
     let publisher = BodyPublisher(edge, kind ?? .lines, to: topic, facts, closes: closes, span, response: response)
     bodyPublisher = publisher
     return publisher
+  }
+
+  /// Handles the result of a message. Returns false if it belongs to another request.
+  func continueBody(after outcome: PublishResult.Outcome, _ number: UInt32, _ shard: ShardID, _ connection: Connection) -> Bool {
+    guard let publisher = bodyPublisher else { return false }
+    let wasFull = publisher.isFull
+    guard publisher.receive(outcome, number, shard) else { return false }
+    publisher.resume(connection)
+    finishPublishingBody(connection)
+    // The decoder may have stopped just before the end of the body, which needs no further input.
+    if wasFull, bodyPublisher != nil, !publisher.isFull { edge.receive(UnsafeMutableRawBufferPointer(start: nil, count: 0), on: connection) }
+    return true
   }
 
   /// Responds when everything is stored, or when the rest of the body is no longer wanted.

@@ -20,6 +20,7 @@ final class HTTPService: EdgeService {
   private let renderer: EventRenderer
   private let sockets: EdgeSockets
   var sharedValues = SharedValues()
+  private var pages: [WebPage: SharedBody] = [:]
   /// Subscribers of the cluster status.
   var statusSubscribers: [SlotKey] = []
   /// Only for the fault `longPollsConfused`.
@@ -30,6 +31,12 @@ final class HTTPService: EdgeService {
     streamProtocols = EventFormat.allCases.map { EventStreamProtocol($0, edge.fanout[$0].transport) }
     (renderer, sockets) = (edge.fanout.renderer, edge.host)
     limits = HTTPLimits(body: edge.settings.maximumMessage)
+  }
+
+  func body(of page: WebPage) -> SharedBody {
+    let body = pages[page] ?? SharedBody(Bytes(page.bytes))
+    pages[page] = body
+    return body
   }
 
   /// Returns whether the type is JSON, or nil if it is not valid.

@@ -19,12 +19,13 @@ extension HTTPSession: ClientProtocol {
   func receive(_ input: UnsafeMutableRawBufferPointer, from connection: Connection) -> Int {
     if !hasReceivedInput, input.count >= 4 {
       hasReceivedInput = true
-      if !connection.socket.isStream, input.starts(with: "PRI ".utf8) { return startHTTP2(input, connection) }
+      let isHTTP2 = edge.host.applicationProtocol(of: connection.socket).map { $0 == "h2" } ?? input.starts(with: "PRI ".utf8)
+      if isHTTP2, !connection.socket.isStream { return startHTTP2(input, connection) }
     }
     return decode(UnsafeRawBufferPointer(input).bytes, connection)
   }
 
-  /// The client has begun with the preface of HTTP/2 (RFC 9113, section 3.4).
+  /// The client has chosen HTTP/2 with ALPN or, without that, has begun with its preface (RFC 9113, section 3).
   private func startHTTP2(_ input: UnsafeMutableRawBufferPointer, _ connection: Connection) -> Int {
     let client = HTTP2Session(edge)
     edge.clearTimer(connection)
@@ -35,8 +36,11 @@ extension HTTPSession: ClientProtocol {
 
   func isInputPaused(_ connection: Connection) -> Bool {
     isPaused || isSigningIn || (hasFinalRequest && bodyPublisher == nil) || bodyPublisher?.isFull == true
-      || connection.output.pendingBytes > RequestLimits.queuedResponseBytes
+      || connection.output.pendingBytes + renderedBytes > RequestLimits.queuedResponseBytes
   }
+
+  /// The fields of an HTTP/2 request can be much larger than their compressed form.
+  var heldBytes: Int { headBytes.count + renderedBytes }
 
   func setWaiting(_ isWaiting: Bool) { isPaused = isWaiting }
 

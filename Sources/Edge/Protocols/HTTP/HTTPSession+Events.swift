@@ -15,7 +15,7 @@ extension HTTPSession {
     {
       return respondWithProblem(connection, reserveResponse(options), problem)
     }
-    if let problem = edge.reading.refusal(of: parameters.filters, connection) {
+    if let problem = edge.reading.refusal(of: parameters.filters, connection) ?? edge.memory.refusal(ofFilters: parameters.weight, connection) {
       return respondWithProblem(connection, reserveResponse(options), problem)
     }
     let fields = head.fields

@@ -107,12 +107,16 @@ extension HTTPSession {
   }
 
   func respondWithWebPage(_ connection: Connection, _ options: ResponseOptions, _ page: WebPage) {
-    let bytes = page.bytes
-    let tag = "\"\(edge.settings.version)-\(CRC32C.of(bytes.span.bytes))\""
+    let shared = edge.http.body(of: page)
+    let bytes = shared.bytes
+    let tag = "\"\(edge.settings.version)-\(CRC32C.of(bytes.bytes))\""
     let known =
       head.first(.ifNoneMatch).map { HTTPService.containsTag(headSpan.text($0), String(tag.dropFirst().dropLast())) } ?? false
     let sequence = reserveResponse(options)
-    sendResponse(connection, sequence) { options, buffer in
+    sendResponse(connection, sequence, body: known || options.isHead ? nil : shared) { options, buffer in
+      var options = options
+      // The body follows from memory that all clients share.
+      options.isHead = true
       bytes.withUnsafeBytes { body in
         edge.http.appendResponse(
           known ? .notModified : .ok, page.type,

@@ -61,7 +61,7 @@ enum RequestValueParser {
 extension HTTPSession {
   func publishFinished(_ number: UInt32, _ shard: ShardID, _ outcome: PublishResult.Outcome, _ connection: Connection) {
     guard let index = pendingIndex(number) else {
-      if bodyPublisher?.receive(outcome, number, shard) == true { return finishPublishingBody(connection) }
+      if continueBody(after: outcome, number, shard, connection) { return }
       if streamRequest?.receive(outcome, number) != true { finishItem(number, shard, outcome, connection) }
       return
     }

@@ -23,6 +23,7 @@ extension HTTPSession {
         headBytes.removeAll()
         headBytes.append(rest.extracting(0..<consumed))
         body.removeAll()
+        if consumed > MemoryBudgets.streamOutputAllowance { edge.memory.count(connection) }
         offset += consumed
         headArrived(connection)
         if connection.isClosed { return offset }
@@ -213,6 +214,7 @@ extension HTTPSession {
       if let body { connection.output.own.append(body.bytes) }
       pendingResponses[index].state = .rendered
       renderedResponses[sequence] = connection.output.own.withUnsafeBytes { Bytes(copying: UnsafeRawBufferPointer(rebasing: $0[start...])) }
+      renderedBytes += connection.output.own.count - start
       return connection.output.own.truncate(to: start)
     }
     if let body { connection.output.append(body) }
@@ -231,7 +233,10 @@ extension HTTPSession {
     sending: while let response = pendingResponses.first {
       switch response.state {
       case .waiting: break sending
-      case .rendered: if let bytes = renderedResponses.removeValue(forKey: response.number) { connection.output.own.append(bytes) }
+      case .rendered:
+        guard let bytes = renderedResponses.removeValue(forKey: response.number) else { break }
+        renderedBytes -= bytes.count
+        connection.output.own.append(bytes)
       case .published(let shard, let offset, let time, let isDuplicate):
         appendPublishResponse(response, Position(shard, offset), time, isDuplicate: isDuplicate, connection)
       }

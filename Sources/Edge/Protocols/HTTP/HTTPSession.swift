@@ -36,6 +36,7 @@ final class HTTPSession {
   /// The parts of pending responses that have memory of their own, by number. Most responses to publishes have none.
   var pendingOrigins: [UInt32: Bytes] = [:]
   var renderedResponses: [UInt32: Bytes] = [:]
+  var renderedBytes = 0
   /// Set if the request in `head` has published a message.
   var lastPublish: RepeatablePublish?
   /// Batches whose messages have not all been published yet.

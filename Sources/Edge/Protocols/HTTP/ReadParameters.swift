@@ -8,6 +8,7 @@ internal import Reading
 /// errors name the parameter.
 struct ReadParameters {
   var filters: [Filter] = []
+  private(set) var weight = 0
   var start = ReadQuery.Start.latest
   var hasStart = false
   var consumer: String?
@@ -42,7 +43,10 @@ struct ReadParameters {
       }
       do throws(TopicError) {
         let filter = try Filter(value)
-        if !filters.contains(filter) { filters.append(filter) }
+        guard !filters.contains(filter) else { return nil }
+        filters.append(filter)
+        weight += filter.weight
+        guard weight <= MemoryBudgets.connectionFilterBytes else { return MemoryBudgets.tooManyFilters }
       } catch {
         return Problem(.badRequest, "topic: \(error.description).")
       }

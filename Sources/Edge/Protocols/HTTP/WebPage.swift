@@ -1,5 +1,5 @@
 /// The static files that a node serves to browsers. They load nothing from other servers.
-enum WebPage: Equatable {
+enum WebPage: Hashable {
   /// The dashboard and its files.
   case index, script, messages, style
   /// The client library for any web page.

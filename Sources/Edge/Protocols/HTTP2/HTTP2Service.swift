@@ -50,6 +50,8 @@ final class EdgeSockets: EdgeHost {
   func requestImmediateTurn() { host.requestImmediateTurn() }
   func requestTurn(at deadline: Instant) { host.requestTurn(at: deadline) }
   func changeClientCount(_ count: ClientCount, by change: Int) -> Int { host.changeClientCount(count, by: change) }
+  func randomNumber() -> UInt64 { host.randomNumber() }
+  func applicationProtocol(of socket: ClientSocket) -> String? { socket.isStream ? nil : host.applicationProtocol(of: socket) }
 
   func watch(_ socket: ClientSocket, for connection: PollToken) -> Bool {
     guard socket.isStream else { return host.watch(socket, for: connection) }

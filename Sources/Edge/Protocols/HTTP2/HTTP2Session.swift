@@ -9,7 +9,7 @@ internal import HTTP2
 ///   socket ◀─ HTTP2Server ◀─ frames ─── HTTP2Stream ◀─ HTTP/1.1 ──┘
 /// ```
 final class HTTP2Session: ClientProtocol {
-  /// Output that waits for the socket. Beyond this, the streams must wait.
+  /// Output that waits for the socket, and output that waits in all streams together. Beyond either, the streams must wait.
   static let maximumOutput = 256 << 10
   /// How often a connection with streams is checked.
   static let watchInterval = TimeSpan.seconds(5)
@@ -18,6 +18,8 @@ final class HTTP2Session: ClientProtocol {
   /// Set when the session begins, because the server needs the session.
   private(set) var server: HTTP2Server!
   private(set) var streams: [Int32: HTTP2Stream] = [:]
+  /// The output that waits in all streams.
+  var bytesInStreams = 0
   private var key: SlotKey?
   private var isFromLoopback = false
   /// Whether the timer is set to `watchInterval`.
@@ -63,6 +65,8 @@ final class HTTP2Session: ClientProtocol {
       edge.counters.writeTimeouts += 1
       abort(stream)
     }
+    server.cancelRequests(answeredBefore: now + TimeSpan(nanoseconds: -HTTP2Session.watchInterval.nanoseconds))
+    schedule()
     let idle = now - connection.lastActive
     if streams.isEmpty, idle >= edge.settings.idleTimeout { drain(connection) }
     isWatching = isBusy
@@ -193,7 +197,11 @@ extension HTTP2Session: HTTP2StreamHandler {
   }
 
   func takeOutput(of number: Int32, into target: UnsafeMutableRawBufferPointer) -> (count: Int, isEnd: Bool) {
-    streams[number]?.takeOutput(into: target) ?? (0, true)
+    guard let stream = streams[number] else { return (0, true) }
+    let output = stream.takeOutput(into: target)
+    // The edge is done with the stream. The rest of the request, if there is any, is discarded.
+    if output.isEnd, !stream.isAbandoned { events.append((stream, .error)) }
+    return output
   }
 }
 

@@ -8,6 +8,8 @@ internal import HTTP2
 final class HTTP2Stream {
   /// Output that waits until the client accepts more. Beyond this, the edge must wait.
   static let maximumOutput = 64 << 10
+  /// The same while the client accepts nothing on this stream, or the other streams have too much.
+  static let minimumOutput = 1 << 10
 
   let number: Int32
   /// The session forgets the stream when it has ended, but the edge may use it a little longer.
@@ -54,6 +56,8 @@ final class HTTP2Stream {
     if isHead { decoder.expect(responseTo: .head) }
   }
 
+  deinit { session.bytesInStreams -= pendingOutput }
+
   // MARK: Input
 
   func receive(into target: UnsafeMutableRawBufferPointer) -> ClientInput {
@@ -63,6 +67,7 @@ final class HTTP2Stream {
     input.withUnsafeBytes { target.copyMemory(from: UnsafeRawBufferPointer(rebasing: $0[..<count])) }
     input.removeFirst(count)
     if input.isEmpty {
+      input.removeAll(keepingCapacity: false)
       session.consumed(takeUnreadBytes(), of: self)
     }
     return .bytes(count, mayHaveMore: count < readable || hasInputEnded)
@@ -98,14 +103,23 @@ final class HTTP2Stream {
 
   private var pendingOutput: Int { output.count - outputStart }
 
+  /// The stream copies only what the client can soon receive. The rest stays with the edge, which shares it or counts it against a budget.
+  private var outputLimit: Int {
+    guard session.bytesInStreams < HTTP2Session.maximumOutput else { return Self.minimumOutput }
+    return min(max(session.server.sendWindow(of: number), Self.minimumOutput), Self.maximumOutput)
+  }
+
   /// Converts a part of the response. Returns how many bytes were accepted; nil if the stream has ended.
   func send(_ bytes: UnsafeRawBufferPointer) -> Int? {
     guard !hasOutputEnded else { return nil }
-    guard pendingOutput < HTTP2Stream.maximumOutput else {
+    let (before, limit) = (pendingOutput, outputLimit)
+    guard before < limit else {
       isBlocked = true
       return 0
     }
-    let count = min(bytes.count, HTTP2Stream.maximumOutput)
+    defer { session.bytesInStreams += pendingOutput - before }
+    output.removeFirst(exchange(&outputStart, with: 0))
+    let count = min(bytes.count, limit - before)
     undecoded.append(UnsafeRawBufferPointer(rebasing: bytes[..<count]))
     var all = ByteBuffer()
     swap(&all, &undecoded)
@@ -171,6 +185,7 @@ final class HTTP2Stream {
       target.copyMemory(from: UnsafeRawBufferPointer(start: output.readPointer + outputStart, count: count))
       outputStart += count
       takenBytes += count
+      session.bytesInStreams -= count
     }
     if pendingOutput == 0 {
       output.removeAll(keepingCapacity: false)
@@ -192,5 +207,5 @@ final class HTTP2Stream {
 
   /// Whether the response has begun but not ended.
   var isIncomplete: Bool { !hasOutputEnded }
-  var acceptsOutput: Bool { pendingOutput < HTTP2Stream.maximumOutput / 2 }
+  var acceptsOutput: Bool { pendingOutput < outputLimit / 2 }
 }

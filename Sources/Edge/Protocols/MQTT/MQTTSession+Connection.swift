@@ -29,8 +29,13 @@ extension MQTTSession: ClientProtocol {
   }
 
   func isInputPaused(_ connection: Connection) -> Bool {
-    channel.isPaused || isThrottled || connection.output.pendingBytes > RequestLimits.queuedResponseBytes
+    channel.isPaused || isThrottled || isClosing || connection.output.pendingBytes > RequestLimits.queuedResponseBytes
   }
+
+  /// Whether the client has sent DISCONNECT, and the connection only remains to complete its subscriptions.
+  private var isClosing: Bool { channel.hasReceivedDisconnect && pending.closesAt != nil }
+
+  func socketFailed(_ connection: Connection) { if !isClosing { edge.close(connection) } }
 
   func outputSent(_ connection: Connection) { resumeSharedDelivery() }
 
@@ -53,6 +58,7 @@ extension MQTTSession: ClientProtocol {
   }
 
   func timerFired(_ connection: Connection) {
+    if let end = pending.closesAt, edge.host.instant >= end { return closeMQTT(connection) }
     // The client cannot prove that it is alive while its input waits.
     if isThrottled { return edge.setTimer(connection, after: .seconds(1)) }
     withChannel(connection) { $0.tick(at: edge.host.instant, into: &$1) }
@@ -67,7 +73,7 @@ extension MQTTSession: ClientProtocol {
   }
 
   func scheduleMQTTTimer(_ connection: Connection) {
-    let deadlines = [channel.deadline, pending.readRetryAt].compactMap(\.self)
+    let deadlines = [channel.deadline, pending.readRetryAt, pending.closesAt].compactMap(\.self)
     guard let deadline = deadlines.min() else { return edge.setTimer(connection, after: edge.settings.mqttIdleCheckInterval) }
     edge.setTimer(connection, after: max(deadline - edge.host.instant, .milliseconds(1)))
   }
@@ -186,7 +192,7 @@ extension MQTTSession {
     case .refusedConnect(let client, let reason, let text): edge.nodeServices.report(MQTTRejection(.connect, of: client, reason, text))
     // The will is sent to the shard when the session is closed. The client may have lost the permission since it has connected.
     case .will(let will, _): pending.isWillDue = connection.allows(.publish, will.topic)
-    case .close: closeMQTT(connection)
+    case .close: closeAfterSubscribing(connection)
     }
   }
 
@@ -200,6 +206,18 @@ extension MQTTSession {
       return withChannel(connection) { $0.refuse(.serverUnavailable, "This node is not part of a cluster yet.", at: edge.host.instant, into: &$1) }
     }
     signIn(connect, connection)
+  }
+
+  /// How long the end of a connection can wait for its subscriptions. After that, they are stored without a start.
+  private static let longestClosing = TimeSpan.seconds(5)
+
+  /// A stored session must know where its subscriptions start, so that it receives the messages that follow the DISCONNECT.
+  private func closeAfterSubscribing(_ connection: Connection) {
+    guard channel.hasReceivedDisconnect, channel.sessionExpiry > 0, !pending.subscribes.isEmpty, connection.isMQTT else {
+      return closeMQTT(connection)
+    }
+    pending.closesAt = edge.host.instant + Self.longestClosing
+    scheduleMQTTTimer(connection)
   }
 
   /// Closes the connection after the channel's last output has been sent.

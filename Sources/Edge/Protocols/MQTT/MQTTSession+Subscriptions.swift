@@ -40,6 +40,8 @@ extension MQTTSession {
     var sysFilters: [Filter]?
     defer { if let sysFilters { subscribeToSysTopics(sysFilters, connection) } }
     var groups: [SharedGroup] = []
+    let before = subscriptions.reduce(0) { $0 + $1.filter.weight }
+    var added = 0
     for subscription in request.subscriptions {
       if let share = joinGroup(subscription, request.identifier, connection) {
         codes.append(share.code)
@@ -57,9 +59,12 @@ extension MQTTSession {
       }
       // Subscriptions without a SUBACK yet count as well.
       let known = subscriptions.firstIndex { $0.filter == filter }
-      guard known != nil || hasRoom(for: filter.bytes) else {
-        codes.append(.quotaExceeded)
-        continue
+      if known == nil {
+        guard hasRoom(for: filter.bytes), edge.memory.refusal(ofFilters: added + filter.weight, to: before, connection) == nil else {
+          codes.append(.quotaExceeded)
+          continue
+        }
+        added += filter.weight
       }
       codes.append(MQTTReasonCode(granted: subscription.qos))
       // It replaces the one with the same filter ([MQTT-3.8.4-3]).
@@ -182,6 +187,10 @@ extension MQTTSession {
       resumeSharedDelivery()
       releaseIdleMemory()
     }
+    guard pending.closesAt != nil else { return }
+    // The reader first delivers the current values that it holds, in this turn.
+    pending.closesAt = edge.host.instant + .milliseconds(1)
+    scheduleMQTTTimer(connection)
   }
 
   // MARK: Reading

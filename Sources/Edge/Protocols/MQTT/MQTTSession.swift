@@ -84,9 +84,12 @@ final class MQTTSession {
     var lingering: UInt8 = 0
     /// Whether the connection ended without DISCONNECT, so that the will must be published.
     var isWillDue = false
+    /// Set while the end of the connection waits for the start of the subscriptions that preceded DISCONNECT.
+    var closesAt: Instant?
 
     var isUnused: Bool {
       signIn == nil && subscribes.isEmpty && readRetryAt == nil && backlog.isEmpty && dropped == nil && lingering == 0 && !isWillDue
+        && closesAt == nil
     }
   }
 

@@ -9,7 +9,11 @@ enum WebSocketLimits {
   static let subscriptions = 256
   static let pendingPublishes = 1024
   static let pendingAcknowledgements = 1024
+  /// The subscription changes that wait for an earlier one. With this many, or this many bytes of them, no further one is accepted.
   static let deferredOperations = 256
+  static let deferredBytes = 1 << 20
+  /// Bytes of an `id` or a `ref`.
+  static let nameLength = 256
   /// The maximum message size on `/v1/echo`, which is for protocol tests. External test suites send up to 16 MiB.
   static let echoMessage = 32 << 20
 }
@@ -54,13 +58,15 @@ extension WebSocketSession: NotifyingProtocol {
         return bytes.count
       }
       guard !connection.isClosed, connection.client === self else { return bytes.count }
-      if isSigningIn { return offset }
+      if isInputPaused(connection) { return offset }
     }
   }
 
   func isInputPaused(_ connection: Connection) -> Bool {
-    isSigningIn || connection.output.pendingBytes > RequestLimits.queuedResponseBytes
+    isSigningIn || isWaitingForResults || connection.output.pendingBytes > RequestLimits.queuedResponseBytes
   }
+
+  var heldBytes: Int { pending.deferredBytes }
 
   private func echo(_ message: WebSocketMessage, _ connection: Connection) {
     if isCompressed {
@@ -130,7 +136,10 @@ extension WebSocketSession: NotifyingProtocol {
 
   func publishFinished(_ number: UInt32, _ shard: ShardID, _ outcome: PublishResult.Outcome, _ connection: Connection) {
     guard let index = pending.publishes.index(ofRequest: number, { $0.sequence }) else { return }
-    let reference = pending.publishes.remove(at: index).reference
+    let finished = pending.finishPublish(at: index)
+    let reference = finished.reference
+    // Reading resumes when the response has been sent.
+    if isWaitingForResults { isWaitingForResults = pending.isFull }
     switch outcome {
     case .accepted(let offset, let time), .duplicate(let offset, let time):
       var isDuplicate = false

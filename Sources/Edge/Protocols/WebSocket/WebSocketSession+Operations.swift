@@ -35,15 +35,15 @@ extension WebSocketSession {
         reference = Bytes(copying: text.extracting(member.value))
       }
     }
-    if let id, id.count > 256 { return sendError(connection, OperationError(code: "bad-message", detail: "'id' exceeds 256 bytes.")) }
-    if let reference, reference.count > 256 { return sendError(connection, OperationError(code: "bad-message", detail: "'ref' exceeds 256 bytes.")) }
+    guard isShort(id, "id", connection), isShort(reference, "ref", connection) else { return }
     // Subscriptions change one at a time.
     if connection.reader != nil || isOpeningConsumer, operation == "subscribe" || operation == "unsubscribe" {
-      guard pending.deferredOperations.count < WebSocketLimits.deferredOperations else {
+      guard pending.deferredOperations.count < WebSocketLimits.deferredOperations, pending.deferredBytes < WebSocketLimits.deferredBytes else {
         return connection.closeWebSocket(.policyViolation, "too many operations at once")
       }
       pending.deferredOperations.append(Bytes(copying: text))
-      return
+      pending.deferredBytes += text.byteCount
+      return edge.memory.count(connection)
     }
     switch operation {
     case "subscribe": try subscribe(text, id, connection)
@@ -73,6 +73,13 @@ extension WebSocketSession {
     }
   }
 
+  /// Reports an error if a name that the client has chosen is too long to be kept.
+  private func isShort(_ value: Bytes?, _ name: String, _ connection: Connection) -> Bool {
+    guard let value, value.count > WebSocketLimits.nameLength else { return true }
+    sendError(connection, OperationError(code: "bad-message", detail: "'\(name)' exceeds \(WebSocketLimits.nameLength) bytes."))
+    return false
+  }
+
   func handlePublish(_ text: RawSpan, _ reference: Bytes?, _ connection: Connection) {
     switch EventDraft.decode(text, 0..<text.byteCount, isLine: false) {
     case .failure(let problem):
@@ -95,7 +102,7 @@ extension WebSocketSession {
       return sendError(connection, OperationError(code: "overloaded", detail: problem.detail), reference: reference)
     }
     let number = connection.publish(event)
-    pending.publishes.append(WebSocketSession.PendingPublish(sequence: number, reference: reference ?? Bytes()))
+    isWaitingForResults = pending.begin(PendingPublish(sequence: number, reference: reference ?? Bytes(), payloadBytes: event.payload.count))
   }
 
   /// Handles a binary frame: the members of the operation as JSON on the first line, and the payload after it.
@@ -115,6 +122,7 @@ extension WebSocketSession {
     } catch {
       return sendError(connection, OperationError(code: "bad-json", detail: "The first line is not JSON: \(error.description)."))
     }
+    guard isShort(reference, "ref", connection) else { return }
     switch EventDraft.decode(head, 0..<head.byteCount, isLine: true) {
     case .failure(let problem):
       sendError(connection, OperationError(code: "bad-request", detail: problem.detail), reference: reference)

@@ -59,6 +59,9 @@ extension WebSocketSession {
       return sendError(
         connection, OperationError(code: "too-many", detail: "A connection can have at most \(WebSocketLimits.subscriptions) subscriptions."), id: id)
     }
+    if let problem = edge.memory.refusal(ofFilters: parameters.weight, to: cursors.reduce(0) { $0 + $1.filters.weight }, connection) {
+      return sendError(connection, OperationError(code: "too-many", detail: problem.detail), id: id)
+    }
     if let consumer = parameters.consumer { return subscribe(as: consumer, parameters, id, connection) }
     resumeSubscriptions(
       cursors + [edge.reading.makeCursor(for: ReadQuery(filters: parameters.filters, start: parameters.start), subscription: name)], connection)
@@ -127,6 +130,8 @@ extension WebSocketSession {
     while !pending.deferredOperations.isEmpty, connection.reader == nil, !isOpeningConsumer, !connection.isClosed {
       guard connection.client === self else { return }
       let text = pending.deferredOperations.removeFirst()
+      pending.deferredBytes -= text.count
+      edge.memory.recount(connection)
       do throws(JSONError) {
         try handleOperation(text.bytes, connection)
       } catch {

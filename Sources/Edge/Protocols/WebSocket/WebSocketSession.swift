@@ -9,19 +9,37 @@ final class WebSocketSession {
     var sequence: UInt32
     /// The client's ID of the publish, as JSON; empty if it gave none.
     var reference: Bytes
+    var payloadBytes: Int
   }
 
   /// Operations that are not complete.
   struct Pending: UsuallyUnused {
     var publishes = Queue<PendingPublish>()
+    /// The size of their payloads. A compressed message can be a thousand times as large as its input.
+    var payloadBytes = 0
     /// The client receives a response only if they fail.
     var acknowledgements: [(sequence: UInt32, id: Bytes, reference: Bytes)] = []
     /// Operations that arrived while a subscription was being set up, in order.
     var deferredOperations: [Bytes] = []
+    var deferredBytes = 0
     /// The client's ID of an `auth` that waits for its result.
     var signInReference: Bytes?
 
     var isUnused: Bool { publishes.isEmpty && acknowledgements.isEmpty && deferredOperations.isEmpty && signInReference == nil }
+    var isFull: Bool { payloadBytes >= RequestLimits.unansweredBytes }
+
+    /// Returns `isFull`.
+    mutating func begin(_ publish: PendingPublish) -> Bool {
+      publishes.append(publish)
+      payloadBytes += publish.payloadBytes
+      return isFull
+    }
+
+    mutating func finishPublish(at index: Int) -> PendingPublish {
+      let publish = publishes.remove(at: index)
+      payloadBytes -= publish.payloadBytes
+      return publish
+    }
   }
 
   final class Input {
@@ -37,6 +55,8 @@ final class WebSocketSession {
   let isEcho: Bool
   /// Whether an `auth` waits for its result. Further input waits too, so that operations run with the new rights.
   var isSigningIn = false
+  /// Whether further input waits until publishes have their results.
+  var isWaitingForResults = false
   /// Whether a consumer is being found or created for a subscription. Meanwhile nothing is delivered.
   var isOpeningConsumer = false
   /// The subscriptions, with the start of each.

@@ -40,11 +40,10 @@ final class AccessService: EdgeService {
   /// How long to wait before asking an application again that did not answer.
   static let retryDelay = TimeSpan.seconds(5)
 
-  init(_ edge: EdgeReactor, seed: UInt64) {
+  init(_ edge: EdgeReactor) {
     self.edge = edge
-    var generator = SeededGenerator(seed: seed)
     var key = ByteBuffer(capacity: 32)
-    for _ in 0..<4 { key.append(littleEndian: generator.next()) }
+    for _ in 0..<4 { key.append(littleEndian: edge.generator.next()) }
     digestKey = key.freeze()
     control = edge.settings.access
     if let control { everybody = ClientAccess(.anonymous, control.policy.permissions(of: .anonymous)) }

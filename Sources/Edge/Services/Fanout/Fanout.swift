@@ -92,6 +92,10 @@ final class Fanout {
     return audience
   }
 
+  func hasAudience(_ format: EventFormat, _ filters: [Filter]) -> Bool {
+    distinctAudiences.contains(Audience(format, filters, index: 0, shards: singleShards[0], now: .zero))
+  }
+
   /// Adds a reader that will join `audience`.
   func addReader(to audience: Audience, _ reader: SlotKey) {
     audience.readers.append(reader)
@@ -132,6 +136,7 @@ final class Fanout {
     if audience.shards.count > 1 { audiencesOfSeveralShards -= 1 }
     audiences[audience.index] = nil
     dirty.removeAll { $0 == audience.index }
+    audience.isDirty = false
     vacantAudiences.append(audience.index)
   }
 

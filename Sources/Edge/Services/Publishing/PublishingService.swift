@@ -2,8 +2,13 @@ internal import Core
 internal import Feeds
 internal import JSON
 
-/// Collects the messages that clients publish, one batch for each shard. They are sent at the end of the turn, unless more are about to arrive.
+/// Collects the messages that clients publish, in batches for each shard. They are sent at the end of the turn, unless more are about to arrive.
+///
+/// All protocols add their records here, so no batch exceeds `PublishBatch.maximumBytes`.
 final class PublishingService {
+  /// With this many bytes of records, the event loop reads no more input until they are sent. Records can be much larger than their input.
+  static let bytesPerTurn = 2 * PublishBatch.maximumBytes
+
   /// Creates the keys of messages that have none.
   private var edgeKey: EdgeKey
   /// The last batch of each shard. It is used again when the router and the shard no longer need it.
@@ -14,9 +19,13 @@ final class PublishingService {
   private static let largestReservation = 64 << 10
   /// A larger batch is not used again, so that an idle shard keeps little memory.
   private static let largestReused = 4 << 10
-  private(set) var hasMessages = false
   /// Memory for a publisher's key with its owner.
   private var ownedKey: [UInt8] = []
+  /// Batches that had no room for the next record, oldest first.
+  private var fullBatches: [(shard: ShardID, batch: PublishBatch)] = []
+  private var unsentBytes = 0
+  var hasMessages: Bool { unsentBytes > 0 }
+  var isFull: Bool { unsentBytes >= Self.bytesPerTurn }
   /// The last message without a key of its own, until it is acknowledged.
   private var lastPublish: (connection: SlotKey, shard: ShardID, ticket: Ticket, at: Instant)?
   /// The connection whose input is being processed, and when the input arrived.
@@ -43,7 +52,8 @@ final class PublishingService {
   /// Sends all messages.
   func flush(at now: Instant, _ send: (ShardID, PublishBatch) -> Void) {
     returning.messagesSent(at: now)
-    hasMessages = false
+    unsentBytes = 0
+    if !fullBatches.isEmpty { for (shard, batch) in exchange(&fullBatches, with: []) { send(shard, batch) } }
     for index in batches.indices where sentSizes[index] == nil {
       let batch = batches[index]
       sentSizes[index] = (min(batch.records.count, Self.largestReservation), batch.entries.count)
@@ -82,7 +92,9 @@ final class PublishingService {
     payload: UnsafeRawBufferPointer, _ entry: PublishEntry
   ) {
     let shard = Topic.shard(of: topic, among: batches.count)
-    let batch = batch(for: shard)
+    let keyLength = key.isEmpty ? EdgeKey.retryLength : key.count
+    let length = RecordLayout.headerSize + topic.count + type.count + contentType.count + keyLength + properties.count + payload.count
+    let batch = batch(for: shard, adding: length, entry)
     let before = batch.records.count
     if key.isEmpty {
       edgeKey.withNext(followsOtherShard: followsOtherShard(shard, entry.ticket)) {
@@ -130,23 +142,46 @@ final class PublishingService {
 
   /// Adds a record that is already encoded.
   func enqueue(encoded record: UnsafeRawBufferPointer, to shard: ShardID, _ entry: PublishEntry) {
-    let batch = batch(for: shard)
+    let batch = batch(for: shard, adding: record.count, entry)
     batch.records.append(record)
     batch.entries.append(entry)
   }
 
-  /// The batch to which a message for this shard is added.
-  func batch(for shard: ShardID) -> PublishBatch {
+  /// Whether records of this size join the shard's earlier ones in one batch. A shard refuses each batch on its own.
+  func hasRoom(for bytes: Int, in shard: ShardID) -> Bool {
+    (sentSizes[shard.index] == nil ? batches[shard.index].records.count : 0) + bytes <= PublishBatch.maximumBytes
+  }
+
+  /// The batch to which a record of at most `length` bytes is added.
+  private func batch(for shard: ShardID, adding length: Int, _ entry: PublishEntry) -> PublishBatch {
     hasReceivedMessage = true
-    if let size = sentSizes[shard.index] { beginBatch(for: shard.index, like: size) }
+    unsentBytes += length
+    if let size = sentSizes[shard.index] {
+      beginBatch(for: shard.index, like: size)
+    } else if !hasRoom(for: length, in: shard) {
+      replaceFullBatch(of: shard, before: entry)
+    }
     return batches[shard.index]
+  }
+
+  /// The records of one request stay together, so those that precede `entry` move to the new batch. The protocol has checked that they fit.
+  private func replaceFullBatch(of shard: ShardID, before entry: PublishEntry) {
+    let (full, next) = (batches[shard.index], PublishBatch())
+    let kept = entry.continuesRequest ? full.entries.lastIndex { !$0.continuesRequest } ?? 0 : full.entries.count
+    guard kept > 0 else { return }
+    next.entries = Array(full.entries[kept...])
+    let keptBytes = next.entries.reduce(full.records.count) { $0 - $1.length }
+    full.records.withUnsafeBytes { next.records.append(UnsafeRawBufferPointer(rebasing: $0[keptBytes...])) }
+    full.records.truncate(to: keptBytes)
+    full.entries.removeLast(next.entries.count)
+    fullBatches.append((shard, full))
+    batches[shard.index] = next
   }
 
   private func beginBatch(for index: Int, like size: (bytes: Int, entries: Int)) {
     if !isKnownUniquelyReferenced(&batches[index]) { batches[index] = PublishBatch() }
     batches[index].restart(bytes: max(Self.smallestReservation, size.bytes), entries: max(8, size.entries))
     sentSizes[index] = nil
-    hasMessages = true
   }
 
   /// The shard has answered, so the publisher's next message cannot overtake this one.

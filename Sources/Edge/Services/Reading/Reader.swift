@@ -18,6 +18,8 @@ final class Reader: LogReader {
   let goal: Goal
   /// The audience that the reader will join; nil for a poll, which keeps no filters alive.
   var audience: Audience? { didSet { followsFeeds = audience != nil } }
+  /// The format of its audience, until it has one.
+  var wantedFormat: EventFormat?
   /// Whether the reader is in `readersWithPages`, and its progress when it was last checked there.
   var isPageWatched = false
   var watchedProgress: UInt64 = 0

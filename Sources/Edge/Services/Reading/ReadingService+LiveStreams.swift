@@ -119,7 +119,7 @@ extension ReadingService {
       if audience.isEmpty {
         if let since = audience.emptySince {
           let isOver = now - since >= settings.audienceLinger || audience.filters.count > Self.maximumLingeringFilters
-          if isOver || fanout.areClosed(audience.filters) { fanout.removeAudience(audience) }
+          if isOver || edge.memory.isCharged(audience) || fanout.areClosed(audience.filters) { remove(audience) }
         } else {
           audience.emptySince = now
         }

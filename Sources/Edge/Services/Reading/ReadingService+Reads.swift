@@ -4,6 +4,9 @@ internal import Reading
 
 /// Sends the reads of readers to the shards, and returns the pages.
 extension ReadingService {
+  /// Further pages wait with the old ones. Each is copied for its client, and the budgets are only enforced between turns.
+  private static let bytesPerTurn = 8 << 20
+
   func send(_ read: LogReader.Read, for connection: Connection) -> UInt32 {
     let number = edge.requestNumbers.next()
     let ticket = edge.ticket(number, of: connection)
@@ -42,8 +45,9 @@ extension ReadingService {
   }
 
   private func deliverOrQueue(_ reply: ReadReply) {
-    guard case .success(let page) = reply.result, page.upTo < page.committed, !page.pieces.isEmpty else { return deliverReadReply(reply) }
-    oldPages.append(reply)
+    guard case .success(let page) = reply.result, !page.pieces.isEmpty else { return deliverReadReply(reply) }
+    bytesThisTurn += page.byteCount
+    if page.upTo < page.committed || bytesThisTurn > Self.bytesPerTurn { oldPages.append(reply) } else { deliverReadReply(reply) }
   }
 
   /// Delivers as much of `oldPages` as this turn allows.
@@ -89,6 +93,7 @@ extension ReadingService {
       }
       reader.receive(page, forRead: reply.ticket.number, connection)
       if reader.heldBytes > 0 { watchPages(of: reader, connection) }
+      edge.memory.count(connection)
     }
   }
 

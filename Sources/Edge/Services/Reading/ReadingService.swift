@@ -23,6 +23,11 @@ final class ReadingService: EdgeService {
   /// Pages for clients that are more than a page behind. They are delivered after the live messages of a turn. A client reads no further meanwhile.
   var oldPages = Queue<ReadReply>()
   var catchUpBudget: CatchUpBudget
+  /// The bytes of the pages that have arrived in this turn.
+  var bytesThisTurn = 0
+  /// The weight of the filters of all audiences, and what it was after the abandoned ones were last removed.
+  var audienceWeight = 0
+  var usedAudienceWeight = 0
   /// Messages from the shards that were not delivered yet.
   var pushes = PushSequencer()
   var isPushTimerSet = false
@@ -56,19 +61,12 @@ extension ReadingService {
     start(Reader(goal: .subscribe(format), cursors: [makeCursor(for: query)]), on: connection, format: format)
   }
 
-  /// Attaches the reader to the connection and starts it.
+  /// Attaches the reader to the connection. It starts at the end of the turn, so that many changes of subscriptions create only one audience.
   func start(_ reader: Reader, on connection: Connection, format: EventFormat) {
     connection.reader = reader
-    let filters = Set(reader.filters).sorted { $0.bytes.precedes($1.bytes) }
     switch reader.goal {
-    case .subscribe, .poll(_, waits: true):
-      let audience = fanout.audience(format, filters, now: now)
-      audience.emptySince = nil
-      fanout.addReader(to: audience, connection.key)
-      reader.isInReaderList = true
-      reader.audience = audience
-    case .poll, .currentValue, .resolveStart:
-      break
+    case .subscribe, .poll(_, waits: true): reader.wantedFormat = format
+    case .poll, .currentValue, .resolveStart: break
     }
     scheduleReader(of: connection)
   }
@@ -101,6 +99,7 @@ extension ReadingService {
       index += 1
     }
     readersToAdvance.clear()
+    if audienceWeight > 2 * usedAudienceWeight + Self.lingeringWeight { removeAbandonedAudiences() }
   }
 
   /// The feed of `shard` has advanced: readers that wait for it may continue.
@@ -117,6 +116,9 @@ extension ReadingService {
 
   /// Advances the reader as far as possible without waiting.
   private func advance(_ reader: Reader, of connection: Connection) {
+    if let format = reader.wantedFormat, !findAudience(format, for: reader, connection) {
+      return connection.client.readFailed(.overloaded, reader, connection)
+    }
     // Nothing is read for a connection with a full socket. The reader keeps its cursor and continues when the socket
     // drains.
     guard !reader.isWaitingForPages, !reader.isParked, !connection.isBlocked, !connection.isFull, connection.client.canRead(connection) else {

@@ -232,6 +232,11 @@ extension MQTTSession {
     let expiry = channel.sessionExpiry
     var save = SessionSave(persistence.claim, number: persistence.nextSaveNumber(), subscriptions: nil, progress: nil)
     if channel.hasReceivedDisconnect { persistence.discardPendingGaps() }
+    if channel.hasReceivedDisconnect, !pending.subscribes.isEmpty {
+      // The client does not wait for their SUBACKs, so it expects them in its session.
+      for subscribe in pending.subscribes { confirm(subscribe.filters) }
+      persistence.hasUnsavedSubscriptions = true
+    }
     var isKept = persistence.isDurable && expiry > 0
     if isKept { fill(&save, connection, persistence) }
     if !save.isStorable {

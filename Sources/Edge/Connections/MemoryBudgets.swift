@@ -1,0 +1,158 @@
+internal import Access
+internal import Core
+internal import HTTP
+internal import Reading
+
+/// Limits the memory that clients can make a node hold with little input: for their filters, and for output that they do not accept.
+///
+/// Each connection has an allowance, which most never exceed. What exceeds it counts against the budget of its user on this node. All clients
+/// without a user share one budget.
+///
+/// ```
+///   filters   counted for as long as their audience exists     budget used up: further subscriptions are refused
+///   output    counted for as long as the client holds it up    budget used up: the most stalled connections are closed
+/// ```
+final class MemoryBudgets: EdgeService {
+  /// The weight of all filters of one connection.
+  static let connectionFilterBytes = 16 << 20
+  private static let filterAllowance = 64 << 10
+  /// This is enough for a subscriber that catches up.
+  private static let outputAllowance = 512 << 10
+  /// A stream of HTTP/2 costs a client only a few bytes, so it gets less.
+  private static let streamFilterAllowance = 16 << 10
+  static let streamOutputAllowance = 4 << 10
+
+  private enum Kind { case filters, output }
+
+  private struct Charge {
+    /// Nil for clients without a user.
+    let user: (any SharedUserUsage)?
+    let bytes: Int
+    /// Later charges have higher numbers.
+    let number: Int
+  }
+
+  unowned(unsafe) let edge: EdgeReactor
+  /// By the index of the audience. The user who creates an audience pays for it, and others join for free.
+  private var filterCharges: [Int: Charge] = [:]
+  private var outputCharges: [SlotKey: Charge] = [:]
+  private var lastNumber = 0
+  /// The users whose output has exceeded their budget in this turn.
+  private var overdrawn: [(any SharedUserUsage)?] = []
+
+  init(_ edge: EdgeReactor) { self.edge = edge }
+
+  /// Changes what a user holds on all event loops, and returns the new number.
+  @discardableResult private func change(_ kind: Kind, of user: (any SharedUserUsage)?, by bytes: Int) -> Int {
+    guard let user else { return host.changeClientCount(kind == .filters ? .anonymousFilterBytes : .anonymousOutputBytes, by: bytes) }
+    return user.update { (usage: inout UserUsage) -> Int in
+      if kind == .filters { usage.filterBytes += bytes } else { usage.outputBytes += bytes }
+      return kind == .filters ? usage.filterBytes : usage.outputBytes
+    }
+  }
+
+  private func makeCharge(_ bytes: Int, for connection: Connection) -> Charge {
+    lastNumber += 1
+    return Charge(user: connection.access.usage, bytes: bytes, number: lastNumber)
+  }
+
+  // MARK: Filters
+
+  static var tooManyFilters: Problem {
+    Problem(
+      .badRequest,
+      "The filters of a connection may take \(ByteSize.text(connectionFilterBytes)) of memory. Use fewer filters with wildcards, or fewer levels.")
+  }
+
+  private func excess(ofFilters weight: Int, _ connection: Connection) -> Int {
+    max(0, weight - (connection.socket.isStream ? Self.streamFilterAllowance : Self.filterAllowance))
+  }
+
+  /// Returns why a connection whose filters have the weight `current` may not add filters with the weight `added`, or nil.
+  func refusal(ofFilters added: Int, to current: Int = 0, _ connection: Connection) -> Problem? {
+    guard current + added <= Self.connectionFilterBytes else { return Self.tooManyFilters }
+    let more = excess(ofFilters: current + added, connection) - excess(ofFilters: current, connection)
+    guard more > 0 else { return nil }
+    let user = connection.access.usage
+    var missing = change(.filters, of: user, by: 0) + more - settings.userMemory
+    // Abandoned audiences are removed as soon as their memory is needed.
+    if missing > 0 {
+      for (index, charge) in filterCharges where charge.user === user && fanout.audiences[index]?.isEmpty == true { missing -= charge.bytes }
+    }
+    guard missing > 0 else { return nil }
+    return Problem(.tooManyRequests, "The filters of your connections have used up --user-memory. End other subscriptions, or use fewer filters.")
+  }
+
+  /// Whether the budget of the connection's user covers a new audience whose filters have this weight.
+  func covers(filters weight: Int, of connection: Connection) -> Bool {
+    let bytes = excess(ofFilters: weight, connection)
+    return bytes == 0 || change(.filters, of: connection.access.usage, by: 0) + bytes <= settings.userMemory
+  }
+
+  func charge(_ audience: Audience, weight: Int, to connection: Connection) {
+    let bytes = excess(ofFilters: weight, connection)
+    guard bytes > 0 else { return }
+    filterCharges[audience.index] = makeCharge(bytes, for: connection)
+    change(.filters, of: connection.access.usage, by: bytes)
+  }
+
+  func isCharged(_ audience: Audience) -> Bool { filterCharges[audience.index] != nil }
+
+  func release(_ audience: Audience) {
+    if let charge = filterCharges.removeValue(forKey: audience.index) { change(.filters, of: charge.user, by: -charge.bytes) }
+  }
+
+  // MARK: Output
+
+  /// Counts what the node holds for a client. Call it when that may have grown, and cannot be sent at once.
+  func count(_ connection: Connection) {
+    let allowance = connection.socket.isStream ? Self.streamOutputAllowance : Self.outputAllowance
+    let bytes = connection.isClosed ? 0 : connection.heldBytes - allowance
+    if let old = outputCharges.removeValue(forKey: connection.key) { change(.output, of: old.user, by: -old.bytes) }
+    guard bytes > 0 else { return }
+    let charge = makeCharge(bytes, for: connection)
+    outputCharges[connection.key] = charge
+    guard change(.output, of: charge.user, by: bytes) > settings.userMemory else { return }
+    if !overdrawn.contains(where: { $0 === charge.user }) { overdrawn.append(charge.user) }
+  }
+
+  /// Call this when what the node holds for a client may have shrunk.
+  @inline(__always) func recount(_ connection: Connection) {
+    if !outputCharges.isEmpty, outputCharges[connection.key] != nil { count(connection) }
+  }
+
+  /// Closes connections of the users that exceed their budgets, beginning with those that have accepted nothing for the longest time.
+  func disconnectOverdrawn() {
+    guard !overdrawn.isEmpty else { return }
+    for user in exchange(&overdrawn, with: []) {
+      let charges = outputCharges.filter { $0.value.user === user }.sorted { $0.value.number < $1.value.number }
+      // One connection remains, so that a response that is larger than the budget can be sent. Freeing more than necessary makes the search rare.
+      for (key, _) in charges.dropLast() where change(.output, of: user, by: 0) > settings.userMemory / 8 * 7 {
+        guard let connection = connections[key] else { continue }
+        counters.writeTimeouts += 1
+        connection.discardsOutput = true
+        edge.close(connection)
+      }
+    }
+  }
+}
+
+extension Filter {
+  /// About the memory that a cluster with 16 shards needs for a subscription to this filter.
+  ///
+  /// Every shard keeps a filter with wildcards, with a node for each level. Only one shard keeps any other filter, as a whole.
+  var weight: Int {
+    guard hasWildcard else { return 512 + 2 * bytes.count }
+    let levels = 1 + bytes.withUnsafeBytes { $0.count(where: { $0 == UInt8(ascii: "/") }) }
+    return 16 * (128 + bytes.count + 128 * levels)
+  }
+}
+
+extension [Filter] {
+  var weight: Int { reduce(0) { $0 + $1.weight } }
+}
+
+extension Connection {
+  /// The memory that the node holds for this client alone until the client accepts more.
+  fileprivate var heldBytes: Int { output.ownBytes + client.heldBytes + (reader.map { $0.heldBytes + $0.events.count } ?? 0) }
+}

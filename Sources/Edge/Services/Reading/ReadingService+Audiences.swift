@@ -1,0 +1,41 @@
+internal import Core
+internal import Reading
+
+/// Creates and removes audiences. Their filters take memory here and in the shards, so they count against a budget.
+extension ReadingService {
+  /// Abandoned audiences wait for returning subscribers. They may weigh this much more than the audiences that are in use.
+  static let lingeringWeight = 8 << 20
+
+  /// Adds the reader to the audience of its filters. Returns false if that needs a new one, and the budget of the client's user is used up.
+  func findAudience(_ format: EventFormat, for reader: Reader, _ connection: Connection) -> Bool {
+    let filters = Set(reader.filters).sorted { $0.bytes.precedes($1.bytes) }
+    let weight = filters.weight
+    if !edge.memory.covers(filters: weight, of: connection), !fanout.hasAudience(format, filters) {
+      // The client may have left an audience for this one.
+      removeAbandonedAudiences()
+      guard edge.memory.covers(filters: weight, of: connection) else { return false }
+    }
+    let count = fanout.audienceCount
+    let audience = fanout.audience(format, filters, now: now)
+    if fanout.audienceCount > count {
+      audienceWeight += weight
+      edge.memory.charge(audience, weight: weight, to: connection)
+    }
+    audience.emptySince = nil
+    fanout.addReader(to: audience, connection.key)
+    (reader.audience, reader.wantedFormat, reader.isInReaderList) = (audience, nil, true)
+    return true
+  }
+
+  func remove(_ audience: Audience) {
+    audienceWeight -= audience.filters.weight
+    usedAudienceWeight = min(usedAudienceWeight, audienceWeight)
+    edge.memory.release(audience)
+    fanout.removeAudience(audience)
+  }
+
+  func removeAbandonedAudiences() {
+    for index in fanout.audiences.indices { if let audience = fanout.audiences[index], audience.isEmpty { remove(audience) } }
+    usedAudienceWeight = audienceWeight
+  }
+}
