@@ -366,6 +366,7 @@ paths:
         "413": {$ref: "#/components/responses/TooLarge"}
         "414": {$ref: "#/components/responses/TargetTooLong"}
         "417": {$ref: "#/components/responses/NoSuchExpectation"}
+        "429": {$ref: "#/components/responses/TooMany"}
         "431": {$ref: "#/components/responses/HeadTooLarge"}
         "500": {$ref: "#/components/responses/Damaged"}
         "503": {$ref: "#/components/responses/Unavailable"}
@@ -1118,7 +1119,7 @@ components:
           schema: {$ref: "#/components/schemas/Problem"}
           example: {type: about:blank, title: Internal Server Error, status: 500, detail: "The requested messages are in a damaged part of the shard's log. See the node's log for details."}
     TooMany:
-      description: "The user has reached one of its limits. Only on nodes with access rules."
+      description: "The user has reached one of its limits, or its filters have used up --user-memory."
       headers: {Retry-After: {$ref: "#/components/headers/Retry-After"}}
       content:
         application/problem+json:
