@@ -92,7 +92,8 @@ final class PublishingService {
     payload: UnsafeRawBufferPointer, _ entry: PublishEntry
   ) {
     let shard = Topic.shard(of: topic, among: batches.count)
-    let keyLength = key.isEmpty ? EdgeKey.retryLength : key.count
+    if !key.isEmpty { owner().qualify(key, into: &ownedKey) }
+    let keyLength = key.isEmpty ? EdgeKey.retryLength : ownedKey.count
     let length = RecordLayout.headerSize + topic.count + type.count + contentType.count + keyLength + properties.count + payload.count
     let batch = batch(for: shard, adding: length, entry)
     let before = batch.records.count
@@ -102,7 +103,6 @@ final class PublishingService {
           topic: topic, type: type, contentType: contentType, key: $0, properties: properties, payload: payload, into: &batch.records)
       }
     } else {
-      owner().qualify(key, into: &ownedKey)
       ownedKey.withUnsafeBytes {
         draft.encode(topic: topic, type: type, contentType: contentType, key: $0, properties: properties, payload: payload, into: &batch.records)
       }
