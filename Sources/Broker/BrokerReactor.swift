@@ -75,7 +75,7 @@ public final class BrokerReactor {
     self.shards = shards
     self.store = store
     self.settings = settings
-    isTimeUsable = settings.initialHolders == nil
+    isTimeUsable = !settings.isClustered
     self.seed = seed
     self.postToSelf = postToSelf
     self.postToEdge = postToEdge
@@ -108,12 +108,9 @@ public final class BrokerReactor {
     replicaSettings.retention = settings.retention
     replicaSettings.topicRetention = settings.topicRetention
     replicaSettings.recentTailBytes = settings.recentTailBytes
-    if let holders = settings.initialHolders {
-      replicaSettings.members = Membership(voters: isNewHere ? [] : holders(id))
-    } else {
-      replicaSettings.presenceSettling = .zero
-    }
-    replicaSettings.membersMayHaveChanged = settings.initialHolders != nil
+    replicaSettings.members = Membership(voters: isNewHere ? [] : settings.firstVoters(id))
+    replicaSettings.isClustered = settings.isClustered
+    if !settings.isClustered { replicaSettings.presenceSettling = .zero }
     var journal = settings.journal
     if isNewHere { journal.allowsNewLog = true }
     let replica: ShardReplica

@@ -14,9 +14,10 @@ public struct BrokerSettings: Sendable {
   /// The edge on the same reactor.
   public var ownEdge = EdgeReactorID(0)
 
-  /// The brokers that initially hold a shard. Nil on a standalone node, which holds all shards. Returns no brokers if
-  /// the members must be read from the disk or come from the shard's leader.
-  public var initialHolders: (@Sendable (ShardID) -> [NodeID])?
+  public var isClustered = false
+  /// The voters with which a shard of this data directory was created, until they are stored with the shard. A replica without any takes its members
+  /// from its disk, or waits for its leader.
+  public var firstVoters: @Sendable (ShardID) -> [NodeID] = { _ in [] }
 
   public init() {}
 }

@@ -5,12 +5,20 @@ extension DataDirectory {
   public enum StateFile: String, Sendable {
     /// The promise or cluster that this node agreed to while the cluster was formed.
     case formation = "birth"
-    /// All initial shards were created. If one of them is empty later, data was lost.
+    /// All initial shards were created. If one of them is empty later, data was lost. It contains a `ShardOrigin`.
     case shardsCreated = "made"
     /// The shards stored here, once they differ from the initial ones.
     case heldShards = "holds"
     /// The incarnation of the last start. The next start uses a higher one, even if the clock went back.
     case incarnation = "life"
+  }
+
+  /// Where the shards of a directory take their members from.
+  public enum ShardOrigin: String, Sendable {
+    /// The node has always been standalone, so it is the only member of every shard.
+    case standalone = "standalone\n"
+    /// Each shard has its members on disk, or gets them from its leader.
+    case cluster = "cluster\n"
   }
 
   /// Returns nil if the file was never written.

@@ -11,7 +11,7 @@ public import Journal
 /// identity    the identity of this node
 /// lock        the process that uses the directory
 /// birth       what this node agreed to while the cluster was formed
-/// made        exists once all initial shards were created
+/// made        exists once all initial shards were created; says whether the node has always been standalone
 /// holds       the shards stored here
 /// life        the incarnation of the last start
 /// shards/0/…  one journal per shard

@@ -13,6 +13,17 @@ extension JournalLog {
     emit(.snapshot(stored), [.replace(.snapshot(snapshot.offset), header: header, body: snapshot.body)], into: &output)
   }
 
+  /// Writes the state before the first entry into a journal that has just been opened and has no intact snapshot. It is durable on return.
+  public mutating func writeFirstSnapshot(_ body: Bytes, to disk: inout some Disk & ~Copyable) throws(DiskError) {
+    let snapshot = Snapshot(offset: .zero, body: body)
+    try disk.perform(.replace(.snapshot(.zero), header: SnapshotFile.header(of: snapshot), body: body))
+    snapshots = [StoredSnapshot(snapshot)]
+    damagedSnapshots.removeAll { $0 == .zero }
+  }
+
+  /// Whether the log was reset to a snapshot, and still lacks entries that the snapshot covers.
+  public var isBeingFilled: Bool { next <= fillTarget }
+
   mutating func snapshotWritten(_ snapshot: StoredSnapshot, into output: inout JournalOutput) {
     snapshotInFlight = nil
     if snapshots.last?.offset == snapshot.offset { snapshots.removeLast() }

@@ -42,6 +42,13 @@ extension JournalLog {
     if recovery.damage == nil { try recovery.prepareForWriting(&disk) }
     return recovery.openedJournal()
   }
+
+  /// Stands in for a journal that cannot be opened. It is empty, and never uses the disk.
+  public static func unavailable(_ error: DiskError, settings: JournalSettings) -> JournalLog {
+    var log = JournalLog(settings: settings, segments: [Segment(first: Offset(1))], snapshots: [])
+    log.failure = error
+    return log
+  }
 }
 
 extension Recovery {

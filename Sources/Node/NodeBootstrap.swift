@@ -177,23 +177,8 @@ final class NodeBootstrap {
     let listeners = try bindListeners()
     let clusterPlan = configuration.isClustered ? try clusterPlan(record) : nil
     var broker = brokerSettings()
-    var heldShards: HeldShards?
-    if configuration.isClustered, let placement = initialPlacement(record), let store {
-      if case .formed(let certificate) = record { replicas = certificate.settings.replicas }
-      let isFirst: Bool
-      (heldShards, isFirst) = try openHeldShards(store, placement)
-      // Only the first start uses the initial placement. After that, the members of each shard are on disk. If they are not,
-      // they may have changed, and the shard's leader reports them. The disk of a node that was standalone has only later
-      // changes, so the first member is the node itself.
-      broker.initialHolders = { isFirst ? placement.brokers(of: $0) : placement.isStandalone ? [placement.members[0]] : [] }
-    }
-    if let store {
-      do throws(DataDirectoryError) {
-        broker.journal.allowsNewLog = try store.directory.read(.shardsCreated) == nil
-      } catch {
-        throw NodeStartError(event: "data-directory", message: error.description)
-      }
-    }
+    if configuration.isClustered, case .formed(let certificate) = record { replicas = certificate.settings.replicas }
+    let heldShards = cluster == nil ? nil : try prepareShards(record, &broker)
     let shards = cluster == nil ? configuration.shards : identity.shards
     var edge = edgeSettings(cluster ?? ClusterID(0), shards: shards)
     edge.retriesPublishes = configuration.isClustered
@@ -223,23 +208,33 @@ final class NodeBootstrap {
     return record
   }
 
-  /// Which brokers stored which shard at first: the brokers that formed the cluster, or only this node if it was standalone.
-  /// nil if the node has no cluster.
-  private func initialPlacement(_ record: ClusterFormationRecord) -> InitialPlacement? {
-    guard identity.cluster != nil else { return nil }
-    if case .formed(let certificate) = record { return InitialPlacement(certificate) }
-    return InitialPlacement(alone: identity.node)
-  }
-
-  /// The shards that are stored here, and whether this is the first start as part of a cluster.
-  private func openHeldShards(_ store: BrokerStore, _ placement: InitialPlacement) throws(NodeStartError) -> (HeldShards, isFirst: Bool) {
+  /// Decides which members the shards start with. Only the formation record and the record of a standalone directory name any, and only until the
+  /// shards have stored them. A broker that has joined a cluster has neither. Returns the shards of a broker in a cluster.
+  private func prepareShards(_ record: ClusterFormationRecord, _ broker: inout BrokerSettings) throws(NodeStartError) -> HeldShards? {
+    guard let store else { return nil }
+    let node = identity.node
     do throws(DataDirectoryError) {
-      let isFirst = try store.directory.read(.shardsCreated) == nil
-      let all = (0..<identity.shards).map { ShardID($0) }
-      return (try store.openHeldShards(initial: all.filter { placement.brokers(of: $0).contains(identity.node) }), isFirst)
+      let made = try store.directory.read(.shardsCreated)
+      broker.journal.allowsNewLog = made == nil
+      broker.isClustered = configuration.isClustered
+      if !configuration.isClustered || made == DataDirectory.ShardOrigin.standalone.rawValue {
+        broker.firstVoters = { _ in [node] }
+      } else if made == nil, case .formed(let certificate) = record {
+        let placement = InitialPlacement(certificate)
+        broker.firstVoters = { placement.brokers(of: $0) }
+      }
+      if configuration.isClustered {
+        return try store.openHeldShards(initial: (0..<identity.shards).map { ShardID($0) }.filter { broker.firstVoters($0).contains(node) })
+      }
+      if try store.directory.read(.heldShards) == nil { return nil }
     } catch {
       throw NodeStartError(event: "data-directory", message: error.description)
     }
+    throw NodeStartError(
+      event: "data-directory",
+      message: "This data directory belongs to a broker of a cluster, and may lack messages that the other brokers have. Nothing was changed."
+        + " Start the node with --cluster or --join as before, or read its messages with 'tidings export'.",
+      fields: ["path": LogValue(configuration.dataDirectory)], isConfiguration: true)
   }
 
   private func bindListeners() throws(NodeStartError) -> [[ClientListener]] {

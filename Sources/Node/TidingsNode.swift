@@ -85,7 +85,9 @@ public enum TidingsNode {
     }
     if plan.hasCluster, let store = plan.store {
       do throws(DataDirectoryError) {
-        if try store.directory.read(.shardsCreated) == nil { try store.directory.write(.shardsCreated, "yes\n") }
+        // The shards have stored their members when they were opened. From now on, these can change.
+        let origin: DataDirectory.ShardOrigin = plan.configuration.isClustered ? .cluster : .standalone
+        if try store.directory.read(.shardsCreated) != origin.rawValue { try store.directory.write(.shardsCreated, origin.rawValue) }
       } catch {
         log.error("data-directory", error.description)
         stopAll(plan, threads)

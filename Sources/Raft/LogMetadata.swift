@@ -65,7 +65,7 @@ public struct LogMetadata: Hashable, Sendable {
     }
   }
 
-  init(base: LogPosition, runs: [TermRun], membership: Membership) {
+  public init(base: LogPosition = .zero, runs: [TermRun] = [], membership: Membership) {
     self.base = base
     self.runs = runs
     self.membership = membership

@@ -82,6 +82,12 @@ struct MembershipHistory: Sendable {
     return false
   }
 
+  /// Returns the offset of the membership that ended the node's vote, or 0 if it votes now or in no known membership.
+  func endOfVote(of node: NodeID) -> Offset {
+    guard let index = changes.lastIndex(where: { $0.membership.isVoter(node) }), index + 1 < changes.count else { return .zero }
+    return changes[index + 1].at
+  }
+
   /// Removes old memberships, but keeps the one at `base`.
   mutating func compact(upTo base: Offset) {
     while changes.count > 1, changes[1].at <= base { changes.removeFirst() }

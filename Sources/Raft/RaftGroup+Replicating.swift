@@ -9,7 +9,7 @@ extension RaftGroup {
       let next = followers[index].next
       guard next <= log.last || isProbe else { return }
       let previous = Offset(next.value - 1)
-      let needsState = erasedUpTo > .zero && previous == .zero && !followers[index].hasSnapshot
+      let needsState = previous == .zero && !followers[index].hasSnapshot && (erasedUpTo > .zero || mayHaveVoted(followers[index].node))
       guard !needsState, let previousTerm = log.term(at: previous) else { return beginSnapshot(index, into: &output) }
       var entries = Bytes()
       var last = previous
@@ -21,6 +21,13 @@ extension RaftGroup {
       }
       sendAppend(entries, after: LogPosition(offset: previous, term: previousTerm), last: last, to: index, into: &output)
     }
+  }
+
+  /// Whether the log may name this learner as a voter, from before it lost its data. While it copies the log, it would take such a membership for
+  /// the current one, and could elect itself. So it starts with a newer snapshot, which shows it that its log is incomplete.
+  private func mayHaveVoted(_ node: NodeID) -> Bool {
+    // After a restart, the memberships before the snapshot are unknown.
+    !membership.isVoter(node) && max(snapshot ?? .zero, memberships.endOfVote(of: node)) > .zero
   }
 
   private mutating func sendAppend(

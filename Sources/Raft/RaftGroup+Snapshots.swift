@@ -11,7 +11,7 @@ struct IncomingSnapshot {
 /// Sending a snapshot to a follower that needs entries from before the start of the log (§5.3).
 extension RaftGroup {
   mutating func beginSnapshot(_ index: Int, into output: inout RaftOutput) {
-    guard let state = snapshot, state >= log.base.offset else {
+    guard let state = snapshot, state >= max(log.base.offset, memberships.endOfVote(of: followers[index].node)) else {
       output.facts.append(.snapshotNeeded(followers[index].node))
       // The reply to a later heartbeat triggers the next attempt.
       followers[index].probedAt = clock

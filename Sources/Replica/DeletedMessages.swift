@@ -8,7 +8,7 @@ public struct DeletedMessages {
   private var streams = StreamTable()
 
   public init(_ snapshot: Snapshot?) {
-    if let snapshot, let known = ReplicaSnapshot(decoding: snapshot.body) { streams = known.state.streams }
+    if let snapshot, case .success(let known) = ReplicaSnapshot.decode(snapshot.body) { streams = known.state.streams }
   }
 
   /// Adds the deletions among the entries after the snapshot.

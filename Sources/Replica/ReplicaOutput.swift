@@ -66,6 +66,8 @@ public enum ReplicaFact: Sendable, Equatable {
   case journalFailed(String)
   /// The shard cannot be served completely. The text gives the cause.
   case damaged(String)
+  /// The files could not be read when the replica was opened. It refuses every request.
+  case unreadable(String)
   /// This replica was away for so long that its log cannot be continued. It copies the log of the others.
   case outdated(String)
   case full

@@ -5,11 +5,11 @@ public import Raft
 /// The settings of a replica.
 public struct ReplicaSettings: Sendable {
   public var shard: ShardID
-  /// The members of the shard if the disk does not contain them: when the shard is created, or after damage. There are no voters if the replica
-  /// has yet to learn about its shard.
+  /// The members with which the shard was created. There are no voters unless the owner knows that they have never changed: the replica then takes
+  /// them from its disk, or waits for its leader.
   public var members: Membership
-  /// The members may have changed since the shard was created. If the disk is damaged and does not contain them, `members` is then not used.
-  public var membersMayHaveChanged = false
+  /// Whether the members can change. The replica then stores `members` when it is opened, and no longer needs them afterwards.
+  public var isClustered = false
   public var raft: RaftSettings
   /// If false, a publish counts as stored at the end of its turn, and is written to the disk afterwards.
   public var waitsForDisk = true
@@ -21,6 +21,8 @@ public struct ReplicaSettings: Sendable {
   public var recentTailBytes = 4 << 20
   /// The size of one read from the disk.
   public var readChunkBytes = 256 << 10
+  /// Pages of current values have at least this size, because each one takes a search through the shard's topics.
+  public var smallestValuesPageBytes = 256 << 10
   /// A page is returned after this many bytes were examined, regardless of the matches.
   public var examinedBytesPerRead = 4 << 20
   /// The maximum number of records that one request for the last messages or for a history returns.
@@ -56,8 +58,6 @@ public struct ReplicaSettings: Sendable {
   /// How much of the log is examined in one tick to erase deleted messages.
   public var examinedBytesPerErasure = 1 << 20
 
-  /// The maximum size of a snapshot from a leader.
-  public var maximumSnapshotBytes = 1 << 30
   /// After this time, a new leader has received the announcements of all edges. Zero if there are no other nodes.
   public var presenceSettling = TimeSpan.seconds(5)
 

@@ -25,8 +25,18 @@ struct ReplicaSnapshot {
     buffer.append(littleEndian: checksum)
   }
 
-  /// Nil if the bytes are not exactly one snapshot.
-  init?(decoding body: Bytes) {
+  /// The snapshot of a shard without entries, which records its first members.
+  static func first(of members: Membership) -> Bytes {
+    var body = ByteBuffer()
+    begin(LogMetadata(membership: members), into: &body)
+    var encoder = SnapshotEncoder(ShardState())
+    _ = encoder.encode(into: &body, limit: .max)
+    end(&body)
+    return body.freeze()
+  }
+
+  /// Fails if the bytes are not exactly one snapshot.
+  static func decode(_ body: Bytes) -> Result<ReplicaSnapshot, ShardStateError> {
     let found = body.withUnsafeBytes { all -> (LogMetadata, Int)? in
       guard all.count >= 8 else { return nil }
       let sealed = UnsafeRawBufferPointer(rebasing: all[..<(all.count - 4)])
@@ -37,10 +47,9 @@ struct ReplicaSnapshot {
       else { return nil }
       return (outline, 4 + count)
     }
-    guard let (outline, end) = found else { return nil }
+    guard let (outline, end) = found else { return .failure(.malformedSnapshot("its checksum or its header is wrong")) }
     do throws(ShardStateError) {
-      state = try ShardState(snapshot: body.slice(end..<body.count - 4))
-    } catch { return nil }
-    self.outline = outline
+      return .success(ReplicaSnapshot(outline: outline, state: try ShardState(snapshot: body.slice(end..<body.count - 4))))
+    } catch { return .failure(error) }
   }
 }

@@ -3,16 +3,16 @@ public import Journal
 internal import Raft
 internal import Shard
 
-/// Why a shard cannot be opened.
+/// Why a node must not start with this shard. Other problems stop only the shard itself.
 public enum ReplicaOpenError: Error, Sendable, CustomStringConvertible {
   case disk(DiskError)
-  /// The log contains data that this release cannot apply. The text gives details.
-  case state(String)
+  /// A newer release has written the log or the snapshot. The text gives details.
+  case newerRelease(String)
 
   public var description: String {
     switch self {
     case .disk(let error): "\(error)"
-    case .state(let text): text
+    case .newerRelease(let text): text
     }
   }
 }
@@ -22,13 +22,31 @@ extension ShardReplica {
   /// ticks.
   ///
   /// The damaged log of a single replica is opened up to the damage. It can be read and not written. If there are other replicas, the log is copied
-  /// from them.
+  /// from them. If the files cannot be read at all, the replica refuses every request.
   public static func open(
     _ settings: ReplicaSettings, journal: JournalSettings, disk: inout some Disk & ~Copyable, seed: UInt64, at now: Instant,
     into output: inout ReplicaOutput
   ) throws(ReplicaOpenError) -> ShardReplica {
     var journal = journal
     if !settings.waitsForDisk { journal.claimsDurability = false }
+    do throws(ReplicaOpenError) {
+      return try recover(settings, journal: journal, disk: &disk, seed: seed, at: now, into: &output)
+    } catch {
+      guard case .disk(let cause) = error, cause.kind == .failed || cause.kind == .missing else { throw error }
+      let group = RaftGroup(settings.raft, hardState: HardState(), log: LogSummary(membership: Membership(voters: [])), seed: seed, at: now)
+      var replica = ShardReplica(
+        settings: settings, log: JournalLog.unavailable(cause, settings: journal), group: group, state: ShardState(), tail: RecentTail(limit: 0),
+        seed: seed, at: now)
+      replica.failure = "\(cause)"
+      output.facts.append(.unreadable("\(cause)"))
+      return replica
+    }
+  }
+
+  private static func recover(
+    _ settings: ReplicaSettings, journal: JournalSettings, disk: inout some Disk & ~Copyable, seed: UInt64, at now: Instant,
+    into output: inout ReplicaOutput
+  ) throws(ReplicaOpenError) -> ShardReplica {
     var opening: OpenedJournal
     do throws(DiskError) {
       opening = try JournalLog.open(disk: &disk, settings: journal)
@@ -41,10 +59,21 @@ extension ShardReplica {
       throw error
     } catch ReplayError.disk(let error) {
       throw .disk(error)
+    } catch ReplayError.damage(let damage) {
+      history.damage = history.damage ?? "\(damage)"
     } catch {
       history.damage = history.damage ?? "\(error)"
     }
-    if settings.membersMayHaveChanged, history.damage != nil, opening.snapshot == nil { history.summary.clearMembership() }
+    if settings.isClustered, opening.snapshot == nil {
+      if history.damage != nil {
+        history.summary.clearMembership()
+      } else if !settings.members.voters.isEmpty {
+        do throws(DiskError) {
+          try opening.log.writeFirstSnapshot(ReplicaSnapshot.first(of: settings.members), to: &disk)
+        } catch { throw .disk(error) }
+        history.summary.snapshot = .zero
+      }
+    }
     return ShardReplica(
       settings, verdict, opening.hardState, opening.log, history, seed: seed, at: now, into: &output)
   }
@@ -63,40 +92,27 @@ extension ShardReplica {
     newestMessage = committed
     output.commits += history.commits
     output.facts.append(.opened(verdict, first: first, committed: committed))
-    begin(damage: history.damage, isVoteLost: isLost, isFresh: verdict == .fresh, into: &output)
+    begin(damage: history.damage, isVoteLost: isLost, into: &output)
   }
 
-  private mutating func begin(damage: String?, isVoteLost: Bool, isFresh: Bool, into output: inout ReplicaOutput) {
+  private mutating func begin(damage: String?, isVoteLost: Bool, into output: inout ReplicaOutput) {
     if let divergence = log.divergence {
       return restoreDivergence(divergence, into: &output)
-    } else if isOnlyReplica {
+    } else if isOnlyReplica || (!settings.isClustered && group.membership.voters.isEmpty) {
       // A single replica can lose its vote without consequences, but not its data.
       if let damage {
         failure = damage
         output.facts.append(.damaged(damage))
         return
       }
-      if isFresh, settings.membersMayHaveChanged { storeMembers(into: &output) }
     } else if let damage {
       return beginRepair(damage, into: &output)
     } else if isVoteLost {
       return beginRepair("the record of term and vote is missing or damaged", into: &output)
-    } else if isFresh, !settings.members.members.isEmpty {
-      storeMembers(into: &output)
     }
     // A single replica need not wait for messages from others.
     if isOnlyReplica { group.tick(at: clock, into: &consensus) }
     processEvents(into: &output)
-  }
-
-  /// Stores the members, so that the replica knows them after the next start, regardless of what it has received by then.
-  private mutating func storeMembers(into output: inout ReplicaOutput) {
-    var body = ByteBuffer()
-    ReplicaSnapshot.begin(group.logMetadata(at: .zero), into: &body)
-    var encoder = SnapshotEncoder(state)
-    _ = encoder.encode(into: &body, limit: .max)
-    ReplicaSnapshot.end(&body)
-    log.writeSnapshot(Snapshot(offset: .zero, body: body.freeze()), into: &output.disk)
   }
 }
 
@@ -124,13 +140,23 @@ private struct LogReplay {
     summary = LogSummary(membership: settings.members, time: WallTime(milliseconds: 0))
     defer { summary.provenCommitted = opening.log.provenCommitted }
     guard let snapshot = opening.snapshot else { return }
-    guard let known = ReplicaSnapshot(decoding: snapshot.body) else {
-      // Its checksum is correct, so the snapshot is not damaged and must not be replaced.
-      throw .state("the snapshot of offset \(snapshot.offset) was written by a newer release of Tidings: start that release")
+    switch ReplicaSnapshot.decode(snapshot.body) {
+    case .success(let known):
+      state = known.state
+      summary = LogSummary(
+        known.outline, of: snapshot.offset, first: opening.log.first, last: Offset(opening.log.next.value - 1), time: state.time)
+    case .failure(let problem):
+      summary.clearMembership()
+      try stop(at: problem)
     }
-    state = known.state
-    summary = LogSummary(
-      known.outline, of: snapshot.offset, first: opening.log.first, last: Offset(opening.log.next.value - 1), time: state.time)
+  }
+
+  /// Data of a newer release is not damaged, and must not be replaced.
+  private mutating func stop(at problem: ShardStateError) throws(ReplicaOpenError) {
+    switch problem {
+    case .unknownCommandVersion, .unknownCommand, .unknownSnapshotVersion: throw .newerRelease("\(problem)")
+    default: damage = "\(problem)"
+    }
   }
 
   mutating func replay(_ entries: Bytes) throws(ReplicaOpenError) {
@@ -158,7 +184,7 @@ private struct LogReplay {
     } else {
       enqueue(appended)
     }
-    while let oldest = queue.first, oldest.last <= limit {
+    while damage == nil, let oldest = queue.first, oldest.last <= limit {
       try apply(oldest)
       queuedBytes -= oldest.cost
       _ = queue.removeFirst()
@@ -180,7 +206,7 @@ private struct LogReplay {
       }
       return nil
     }
-    if let problem { throw .state("\(problem)") }
+    if let problem { return try stop(at: problem) }
     outcomes.removeAll(keepingCapacity: true)
     // Perhaps no replica has applied these entries before: a leader applies a batch only when all of it is committed, and may stop before that.
     if reportsCommits { commits.append(appended.bytes) }

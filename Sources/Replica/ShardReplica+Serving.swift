@@ -1,5 +1,6 @@
 internal import Core
 internal import Feeds
+internal import Journal
 internal import Presence
 internal import Raft
 internal import Shard
@@ -7,8 +8,8 @@ internal import Shard
 /// Which replica answers which requests. Only the leader handles publishes, consumers and feeds. If no leader is known, any replica with the log
 /// answers single reads. Committed messages remain valid, but other replicas may have newer ones.
 extension ShardReplica {
-  /// Whether this is the only replica.
-  var isOnlyReplica: Bool { group.membership.voters == [settings.node] && !group.membership.isJoint }
+  /// Whether this is the only replica. The memberships in a log that is being copied are history, and do not count.
+  var isOnlyReplica: Bool { group.membership.voters == [settings.node] && !group.membership.isJoint && !log.isBeingFilled }
 
   /// The state is newer than the log: the replica has received a snapshot, and the entries before it are in transit.
   var isBackfilling: Bool { lastAppended < state.applied }
@@ -21,7 +22,10 @@ extension ShardReplica {
   /// Whether no other replica can have more committed entries. A cursor beyond the end was then never issued.
   var knowsNewestOffset: Bool { isOnlyReplica || (isServing && group.hasLease(at: clock)) }
 
-  var readRefusal: ShardError { .notLeader(group.leader == settings.node ? nil : group.leader) }
+  var readRefusal: ShardError {
+    if let failure, !settings.isClustered, group.membership.voters.isEmpty { return .damaged(failure) }
+    return .notLeader(group.leader == settings.node ? nil : group.leader)
+  }
 
   mutating func beginServing(into output: inout ReplicaOutput) {
     isServing = true

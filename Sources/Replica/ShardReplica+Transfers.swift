@@ -78,10 +78,6 @@ extension ShardReplica {
     guard let received = incoming?.bytes.count, incoming!.mark == piece.mark, received == piece.position else {
       return group.snapshotInstallFailed(piece.mark)
     }
-    guard received + piece.bytes.count <= settings.maximumSnapshotBytes else {
-      incoming = nil
-      return group.snapshotInstallFailed(piece.mark)
-    }
     incoming!.bytes.append(piece.bytes)
     guard piece.isLast, let snapshot = incoming.take() else { return }
     install(snapshot, into: &output)
@@ -91,7 +87,7 @@ extension ShardReplica {
   private mutating func install(_ snapshot: consuming ReceivedSnapshot, into output: inout ReplicaOutput) {
     let mark = snapshot.mark
     let body = snapshot.bytes.freeze()
-    guard let known = ReplicaSnapshot(decoding: body), known.state.applied == mark.state else {
+    guard case .success(let known) = ReplicaSnapshot.decode(body), known.state.applied == mark.state else {
       return group.snapshotInstallFailed(mark)
     }
     installing = (mark, known.state)

@@ -188,7 +188,7 @@ public struct ShardReplica: ~Copyable {
     if failure == nil {
       group.wallTime = wall
       group.erasedUpTo = state.deletions.erasable?.upperBound ?? .zero
-      group.mayLead = isTimeUsable || isOnlyReplica
+      group.mayLead = (isTimeUsable && !log.isBeingFilled) || isOnlyReplica
       if repair == nil { group.tick(at: now, into: &consensus) } else { requestRepair(at: now, into: &output) }
       promoteLearners(into: &output)
     }

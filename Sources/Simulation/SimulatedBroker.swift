@@ -102,6 +102,7 @@ extension SimulatedCluster {
   func replicaSettings(_ broker: SimulatedBroker, _ shard: Int) -> ReplicaSettings {
     var settings = ReplicaSettings(shard: ShardID(shard), node: broker.node)
     settings.members = initialMembers.contains(broker.node) ? initialMembers : Membership(voters: [])
+    settings.isClustered = true
     settings.reportsCommits = true
     settings.faults = plan.replicaFaults
     settings.raft.faults = plan.raftFaults
@@ -166,12 +167,18 @@ extension SimulatedCluster {
           replicaSettings(broker, shard), journal: journalSettings(isCreated: host.isCreated), disk: &directory, seed: random.next(),
           at: broker.monotonicTime(now), into: &output))
     } catch {
-      if case .disk(let problem) = error, problem.kind == .noSpace || problem.kind == .failed {
+      if case .disk(let problem) = error, problem.kind == .noSpace {
         host.hasFailed = true
         log("broker \(broker.index) cannot open shard \(shard): \(problem)")
         return
       }
       throw CheckError("broker \(broker.index) cannot open shard \(shard): \(error)")
+    }
+    if case .unreadable(let reason)? = output.facts.last {
+      host.process = nil
+      host.hasFailed = true
+      output.removeAll()
+      return log("broker \(broker.index) cannot open shard \(shard): \(reason)")
     }
     broker.writer.attach(shard, directory)
     host.committed = host.query { $0.committed } ?? .zero

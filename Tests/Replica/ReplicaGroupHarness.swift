@@ -19,6 +19,7 @@ final class ReplicaGroupHarness {
     var output = ReplicaOutput()
     /// The disk does nothing.
     var isStalled = false
+    var hasStarted = false
 
     init(_ node: NodeID) { self.node = node }
     var isUp: Bool { query { _ in true } ?? false }
@@ -63,7 +64,10 @@ final class ReplicaGroupHarness {
 
   func start(_ member: Member) throws {
     var settings = ReplicaSettings(shard: Harness.shard, node: member.node)
-    settings.members = founders.contains(member.node) ? founders : Membership(voters: [])
+    settings.isClustered = true
+    // As on a node, only the first start knows the founders.
+    settings.members = founders.contains(member.node) && !member.hasStarted ? founders : Membership(voters: [])
+    member.hasStarted = true
     change(&settings)
     member.replica = try ShardReplica.open(
       settings, journal: Harness.smallJournal, disk: &member.disk, seed: random.next(), at: now, into: &member.output)

@@ -123,6 +123,11 @@ final class NodePlan: Sendable {
       log.error(
         "damaged", "Part of the log of shard \(shard) is damaged. See 'Damage' in docs/operations.md.",
         ["shard": number, "error": LogValue(reason)])
+    case .unreadable(let reason):
+      log.error(
+        "unreadable",
+        "The files of shard \(shard) cannot be read, so this node serves only its other shards. Check the disk and the folder shards/\(shard),"
+          + " then restart the node. See 'Damage' in docs/operations.md.", ["shard": number, "error": LogValue(reason)])
     case .outdated(let reason):
       log.info(
         "outdated", "This broker has returned to shard \(shard) after a long time. It copies the whole log from the other brokers.",

@@ -39,7 +39,8 @@ extension ReplicaFact {
   /// Whether it changes more in the status than numbers.
   var changesStatus: Bool {
     switch self {
-    case .becameLeader, .steppedDown, .leaderChanged, .membershipChanged, .journalFailed, .damaged, .outdated, .full, .spaceAvailable, .rebuilding,
+    case .becameLeader, .steppedDown, .leaderChanged, .membershipChanged, .journalFailed, .damaged, .unreadable, .outdated, .full, .spaceAvailable,
+      .rebuilding,
       .repaired, .disputed, .diverged, .leaderContradictsItself:
       true
     case .opened, .membersUnreachable, .snapshotWritten, .snapshotRefused, .trimmed, .erased, .snapshotInstalled, .closed: false

@@ -76,20 +76,10 @@ final class ClusterSockets: Sendable {
 struct InitialPlacement: Sendable {
   let members: [NodeID]
   let replicas: Int
-  /// Whether this is the data directory of a standalone node.
-  let isStandalone: Bool
 
   init(_ certificate: ClusterDefinition) {
     members = certificate.members
     replicas = min(certificate.settings.replicas, certificate.members.count)
-    isStandalone = false
-  }
-
-  /// Creates the placement of a standalone node.
-  init(alone node: NodeID) {
-    members = [node]
-    replicas = 1
-    isStandalone = true
   }
 
   /// The voters of a shard. The first one should become the leader.
