@@ -80,6 +80,8 @@ public enum ShardError: Error, Sendable, Equatable {
   case journalFailed(String)
   /// The requested data is in a damaged part of the log. The text says where.
   case damaged(String)
+  /// The request exceeds a limit of what a shard can store. The text says which. Nothing was appended.
+  case invalid(String)
   /// Too many requests are waiting.
   case overloaded
   /// This replica does not lead the shard. The given node does, as far as the replica knows. Nothing was appended.
@@ -118,6 +120,8 @@ public struct ReadReply: Sendable {
     public var gap: ReadGap?
     /// True if `pieces` contains current values and not a range of the log.
     public var isCurrentValues: Bool
+    /// Further current values follow those of this page. `ReadStart.values` reads them.
+    public var hasMoreValues = false
     /// The page comes from a replica that is not the leader, because no leader is known. Other replicas may have newer messages.
     public var isBehind: Bool
     /// Nothing that matches the filters can follow, because they name only topics that are closed.

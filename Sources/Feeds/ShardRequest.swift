@@ -113,6 +113,9 @@ public enum ReadStart: Sendable, Hashable {
   case last(Int)
   /// With the current (retained) value of every matching topic, then with everything after them.
   case current
+  /// With the remaining current values, after a page that did not contain all. `upTo` is that of the first page. Values that were replaced since then
+  /// are left out, because their replacements follow in the log.
+  case values(after: Offset, upTo: Offset)
 }
 
 /// Requests the messages that match the filters, from a start on and up to a maximum size.
@@ -178,6 +181,8 @@ public struct Consumer: Sendable, Hashable {
   /// The maximum length of the name that a client chooses, and of the stored name, which begins with the owner.
   public static let maximumChosenNameLength = 128
   public static let maximumNameLength = Owner.prefixLength + maximumChosenNameLength
+  /// The maximum number of filters.
+  public static let maximumFilters = 256
 
   public var name: String
   public var filters: [Filter]

@@ -17,8 +17,8 @@ extension LogReader {
         case .atEnd: break
         case .waiting: isWaiting = true
         case .deliverPushes: readable.append(index)
-        case .deliverPage(_, _, isCurrentValues: true):
-          deliverHeldPage(0, index, upTo: nil, client)
+        case .deliverValues:
+          deliverValues(0, index, client)
           return .waiting
         case .deliverPage:
           readable.append(index)

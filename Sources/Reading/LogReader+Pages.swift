@@ -14,6 +14,7 @@ extension LogReader {
     let (_, aligned, isProbe) = pendingReads.remove(at: index)
     let (cursorIndex, shardIndex) = (aligned.cursorIndex, aligned.shardIndex)
     cursors[cursorIndex].shardCursors[shardIndex].isLast = page.isLast
+    if page.isCurrentValues { return receiveValues(page, cursorIndex, shardIndex, client) }
     if let start = cursors[cursorIndex].shardCursors[shardIndex].start {
       resolve(start, page, cursorIndex, shardIndex)
       if let foreign = cursors[cursorIndex].foreignCursor {
@@ -30,12 +31,10 @@ extension LogReader {
       cursors[cursorIndex].shardCursors[shardIndex].isAtEnd = true
       return client.continueReading()
     }
-    if !page.isCurrentValues {
-      _ = client.announceStart()
-      if mergesShards {
-        cursors[cursorIndex].shardCursors[shardIndex].heldPage = page
-        return client.continueReading()
-      }
+    _ = client.announceStart()
+    if mergesShards {
+      cursors[cursorIndex].shardCursors[shardIndex].heldPage = page
+      return client.continueReading()
     }
     deliver(page, aligned, client)
   }
@@ -65,7 +64,7 @@ extension LogReader {
   }
 
   /// A page has arrived whose read had to find out the start.
-  private func resolve(_ start: ReadStart, _ page: ReadReply.Page, _ cursorIndex: Int, _ shardIndex: Int) {
+  final func resolve(_ start: ReadStart, _ page: ReadReply.Page, _ cursorIndex: Int, _ shardIndex: Int) {
     // The cursor stays before the records until they have been written.
     let offset = page.isCurrentValues ? page.upTo : LogReader.firstOffset(page).map { Offset($0.value - 1) } ?? page.upTo
     cursors[cursorIndex].shardCursors[shardIndex].phase = .ready
@@ -88,10 +87,7 @@ extension LogReader {
       // The last messages of each topic are not a contiguous range, so they cannot be read again by offset.
       cursors[cursorIndex].shardCursors[shardIndex].heldPage = page
       return true
-    case .current:
-      if hasSubscriptions { cursors[cursorIndex].shardCursors[shardIndex].heldPage = page }
-      return hasSubscriptions
-    case .latest, .after: return false
+    case .latest, .after, .current, .values: return false
     }
   }
 
@@ -119,21 +115,17 @@ extension LogReader {
   private func deliverRecords(of page: ReadReply.Page, _ aligned: AlignedCursors, _ client: any ReaderClient) -> Bool {
     for piece in page.pieces {
       let goesOn = piece.withUnsafeBytes { bytes in
-        if !page.isCurrentValues, cursors.count == 1, client.deliverAll(bytes, aligned) { return true }
+        if cursors.count == 1, client.deliverAll(bytes, aligned) { return true }
         for record in RecordSequence(trusting: bytes) {
-          if page.isCurrentValues {
-            client.deliverCurrent(record, aligned.shard)
-          } else {
-            if let ceiling = aligned.ceiling, record.offset > ceiling { break }
-            guard deliver(record, aligned, client) else { return false }
-            move(aligned, to: record.offset)
-          }
+          if let ceiling = aligned.ceiling, record.offset > ceiling { break }
+          guard deliver(record, aligned, client) else { return false }
+          move(aligned, to: record.offset)
         }
         return true
       }
       if !goesOn { return false }
     }
-    let end = page.isCurrentValues ? page.upTo : min(page.upTo, aligned.ceiling ?? page.upTo)
+    let end = min(page.upTo, aligned.ceiling ?? page.upTo)
     if offset(of: aligned) < end { move(aligned, to: end) }
     return true
   }

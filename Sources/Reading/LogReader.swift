@@ -81,7 +81,7 @@ open class LogReader {
   /// The size of the pages that were read and not delivered completely.
   public final var heldBytes: Int {
     cursors.reduce(0) { sum, cursor in
-      cursor.shardCursors.reduce(sum) { $0 + ($1.heldPage?.byteCount ?? 0) }
+      cursor.shardCursors.reduce(sum) { $0 + ($1.heldPage?.byteCount ?? 0) + ($1.values?.pieces.reduce(0) { $0 + $1.count } ?? 0) }
     }
   }
 
@@ -89,7 +89,9 @@ open class LogReader {
   public final func dropPages() { for index in cursors.indices where pendingReads.isEmpty { cursors[index].dropPages() } }
 
   /// Increases with every message.
-  public final var progress: UInt64 { cursors.reduce(0) { sum, cursor in cursor.shardCursors.reduce(sum) { $0 &+ $1.offset.value } } }
+  public final var progress: UInt64 {
+    cursors.reduce(0) { sum, cursor in cursor.shardCursors.reduce(sum) { $0 &+ $1.offset.value &+ ($1.values?.after.value ?? 0) } }
+  }
 
   /// Whether the offset in every shard is known.
   public final var isResolved: Bool { cursors.allSatisfy { cursor in cursor.shardCursors.allSatisfy { $0.phase == .ready } } }
@@ -109,6 +111,11 @@ open class LogReader {
   /// space, or something that the reader waited for has happened.
   public final func advance(for client: any ReaderClient) -> Outcome {
     guard pendingReads.isEmpty, !client.isFull, !requestNextStart(client) else { return .waiting }
+    // A client must not get a cursor before it has all current values.
+    if !hasSubscriptions, let index = cursors.first?.shardCursors.firstIndex(where: { $0.values != nil }) {
+      deliverValues(0, index, client)
+      return limitReached ? .responseFull : .waiting
+    }
     _ = client.announceStart()
     let outcome = advanceShards(client)
     if case .caughtUp = outcome { _ = client.announceStart() }
@@ -208,7 +215,10 @@ open class LogReader {
     switch nextStep(aligned, client) {
     case .atEnd: return .atEnd
     case .waiting: return .waiting
-    case .deliverPage(let cursorIndex, let shardIndex, _):
+    case .deliverValues(let cursorIndex, let shardIndex):
+      deliverValues(cursorIndex, shardIndex, client)
+      return .stopped
+    case .deliverPage(let cursorIndex, let shardIndex):
       deliverHeldPage(cursorIndex, shardIndex, upTo: aligned.ceiling, client)
       return .stopped
     case .deliverPushes:
@@ -226,7 +236,8 @@ open class LogReader {
     /// The feed or the shard must advance first.
     case waiting
     /// A page that one of the cursors holds.
-    case deliverPage(cursorIndex: Int, shardIndex: Int, isCurrentValues: Bool)
+    case deliverPage(cursorIndex: Int, shardIndex: Int)
+    case deliverValues(cursorIndex: Int, shardIndex: Int)
     /// Recently pushed messages.
     case deliverPushes
     case read(ReadStart)
@@ -234,12 +245,13 @@ open class LogReader {
 
   /// Decides what to do next, and moves the cursors past what contains no messages.
   final func nextStep(_ aligned: AlignedCursors, _ client: any ReaderClient) -> NextStep {
+    if let (cursorIndex, shardIndex) = aligned.first(where: { cursors[$0.cursorIndex].shardCursors[$0.shardIndex].values != nil }) {
+      return .deliverValues(cursorIndex: cursorIndex, shardIndex: shardIndex)
+    }
     if let (cursorIndex, shardIndex) = aligned.first(where: { cursors[$0.cursorIndex].shardCursors[$0.shardIndex].heldPage != nil }),
       let page = cursors[cursorIndex].shardCursors[shardIndex].heldPage
     {
-      guard !page.isCurrentValues, page.pieces.allSatisfy(\.isEmpty) else {
-        return .deliverPage(cursorIndex: cursorIndex, shardIndex: shardIndex, isCurrentValues: page.isCurrentValues)
-      }
+      guard page.pieces.allSatisfy(\.isEmpty) else { return .deliverPage(cursorIndex: cursorIndex, shardIndex: shardIndex) }
       cursors[cursorIndex].shardCursors[shardIndex].finishPage()
     }
     let current = cursors[aligned.cursorIndex].shardCursors[aligned.shardIndex]

@@ -13,6 +13,22 @@ public struct ReadQuery {
     /// The current values first, then all later messages.
     case current
     case cursor(Cursor)
+    /// The current values after a position, in the order of shards and offsets. Then all messages after the cursor.
+    case remainingValues(Cursor, after: Position)
+
+    /// A poll that ends among the current values appends this and the position of the last one to its cursor.
+    public static let valuesMark = "~values~"
+
+    /// Parses a cursor as a client has received it.
+    public init(cursor text: String) throws(CursorError) {
+      let parts = text.split(separator: "~", omittingEmptySubsequences: false)
+      guard parts.count >= 4, "~\(parts[parts.count - 2])~" == Self.valuesMark else {
+        self = .cursor(try Cursor(parsing: text))
+        return
+      }
+      let last = try Cursor(parsing: "\(parts[0])~\(parts[1])~\(parts[parts.count - 1])").positions[0]
+      self = .remainingValues(try Cursor(parsing: parts.dropLast(2).joined(separator: "~")), after: last)
+    }
   }
 
   public init(filters: [Filter], start: Start) {

@@ -22,8 +22,8 @@ public protocol ReaderClient: AnyObject {
   /// Delivers several complete records in one step, for the only subscription, and moves its cursor. Returns false, and writes nothing, if the client
   /// needs them one at a time.
   func deliverAll(_ records: UnsafeRawBufferPointer, _ cursors: LogReader.AlignedCursors) -> Bool
-  /// Delivers a current value to a new subscription.
-  func deliverCurrent(_ record: RecordView, _ shard: ShardID)
+  /// Delivers a current value to a new subscription. Returns false, and writes nothing, if the client accepts no more now.
+  func deliverCurrent(_ record: RecordView, _ shard: ShardID) -> Bool
   func report(_ gap: SubscriptionGap)
   /// Tells the client where its new subscriptions start, if that is known and the client must be told. Returns whether it was.
   func announceStart() -> Bool

@@ -40,23 +40,30 @@ extension LogReader {
         case .time(let time): phase = .start(.time(time))
         case .last(let count): phase = .start(.last(count))
         case .current: phase = .start(.current)
-        case .cursor(let cursor) where cursor.cluster == cluster:
+        case .cursor(let cursor) where cursor.cluster == cluster, .remainingValues(let cursor, _) where cursor.cluster == cluster:
           offset = cursor[shard]
           phase = .ready
         case .cursor: phase = .start(.earliest)
+        case .remainingValues: phase = .start(.current)
         }
         return ShardCursor(shard: shard, filters: query.filters.matching(shard, among: shardCount), offset: offset, phase: phase)
       }
       self.init(filters: query.filters, subscriptionID: subscriptionID, shardCursors: shardCursors)
+      if case .remainingValues(let cursor, let last) = query.start, cursor.cluster == cluster {
+        for index in shardCursors.indices where shardCursors[index].shard >= last.shard {
+          self.shardCursors[index].values = PendingValues(after: shardCursors[index].shard == last.shard ? last.offset : .zero)
+        }
+      }
       guard case .cursor(let cursor) = query.start else { return }
       isResumed = cursor.cluster == cluster
       if !isResumed { foreignCursor = cursor.description }
     }
 
-    /// Removes the pages that can be read again. Current values, and the last messages of each topic, cannot.
+    /// Removes the pages that can be read again. The last messages of each topic cannot.
     public mutating func dropPages() {
       for index in shardCursors.indices {
-        guard let page = shardCursors[index].heldPage, !page.isCurrentValues, shardCursors[index].offset >= startOffsets[index] else { continue }
+        shardCursors[index].values?.dropIfIncomplete()
+        guard shardCursors[index].heldPage != nil, shardCursors[index].offset >= startOffsets[index] else { continue }
         shardCursors[index].heldPage = nil
         shardCursors[index].isAtEnd = false
       }
@@ -73,9 +80,21 @@ extension LogReader {
     public var isAtEnd = false
     /// Whether nothing can follow the last page, because its topics are closed.
     public var isLast = false
+    /// One word for both, because they are rare.
+    @OnDemand private var held: (page: ReadReply.Page?, values: PendingValues?)?
+
     /// A page that was read and not delivered completely: the other shards do not know their start yet, or the messages are
     /// being merged.
-    @OnDemand public var heldPage: ReadReply.Page?
+    public var heldPage: ReadReply.Page? {
+      get { held?.page }
+      set { held = newValue == nil && values == nil ? nil : (newValue, values) }
+    }
+
+    /// The current values that the client has yet to receive. They come before all messages after `offset`.
+    public var values: PendingValues? {
+      get { held?.values }
+      set { held = newValue == nil && heldPage == nil ? nil : (heldPage, newValue) }
+    }
 
     public init(shard: ShardID, filters: [Filter], offset: Offset, phase: Phase = .ready) {
       self.shard = shard
@@ -100,6 +119,20 @@ extension LogReader {
       offset = max(offset, page.upTo)
       isAtEnd = page.upTo >= page.committed
     }
+  }
+
+  /// How far the current values of one shard have been delivered. They are read page by page, in the order of their offsets.
+  public struct PendingValues {
+    /// The offset of the last value that was delivered.
+    public internal(set) var after: Offset
+    var pieces: [Bytes] = []
+    /// Whether the shard has values after those in `pieces`.
+    var hasMore = true
+
+    public init(after: Offset) { self.after = after }
+
+    /// A last page is kept, so that a few values are exactly those at the subscription's start.
+    mutating func dropIfIncomplete() { if hasMore { pieces = [] } }
   }
 
   public enum Phase: Equatable {

@@ -2,7 +2,7 @@ internal import Core
 internal import Feeds
 internal import Shard
 
-/// The commands of one turn, which become one entry of the log. Acknowledgements of the same consumer are merged, so that frequent
+/// The commands of one turn, which usually become one entry of the log. Acknowledgements of the same consumer are merged, so that frequent
 /// acknowledgements by many subscribers need only one small entry.
 struct CommandBatch {
   private(set) var commands: [ShardCommand] = []
@@ -13,13 +13,9 @@ struct CommandBatch {
   private var mergeable: [String: Int] = [:]
 
   var isEmpty: Bool { commands.isEmpty }
-  var isFull: Bool { commands.count == ShardCommand.maximumPerEntry || byteCount >= CommandBatch.maximumBytes }
-  /// The size of the session changes, which can be large. Above the maximum, the commands become an entry.
-  private var byteCount = 0
-  static let maximumBytes = 1 << 20
+  var isFull: Bool { commands.count >= ShardCommand.maximumPerEntry }
 
   mutating func add(_ command: ShardCommand, _ requester: CommandRequester?) {
-    if case .session(let change) = command { byteCount += change.byteCount }
     commands.append(command)
     requesters.append(requester.map { [$0] } ?? [])
     switch command {

@@ -14,13 +14,7 @@ extension ShardReplica {
     case .show(let name):
       // A client that acknowledges and then requests the consumer must see its acknowledgement.
       let lookup = ConsumerLookup(name: name, requester: requester)
-      if !commandBatch.isEmpty {
-        commandBatch.lookups.append(lookup)
-      } else if !queue.isEmpty {
-        queue.append(PendingAppend(first: lastAppended, last: lastAppended, bytes: Bytes(), cost: 0, pendingReplies: .lookup(lookup)))
-      } else {
-        answer(lookup, into: &output)
-      }
+      if commandBatch.isEmpty { answerAfterPendingAppends(lookup, into: &output) } else { commandBatch.lookups.append(lookup) }
     case .open(let name, let filters, let cursor):
       addCommand(.openConsumer(name: name, filters: filters, cursor: cursor), requester, wall: wall, into: &output)
     case .acknowledge(let name, let cursor, let isReset):
@@ -36,6 +30,11 @@ extension ShardReplica {
     answer(lookup.requester, state.consumers[lookup.name].map { .success(.consumers([$0])) } ?? .failure(.noSuchConsumer), into: &output)
   }
 
+  private mutating func answerAfterPendingAppends(_ lookup: ConsumerLookup, into output: inout ReplicaOutput) {
+    guard !queue.isEmpty else { return answer(lookup, into: &output) }
+    queue.append(PendingAppend(first: lastAppended, last: lastAppended, bytes: Bytes(), cost: 0, pendingReplies: .lookup(lookup)))
+  }
+
   mutating func addCommand(_ command: ShardCommand, _ requester: CommandRequester, wall: WallTime, into output: inout ReplicaOutput) {
     if commandBatch.isFull { appendCommands(wall: wall, into: &output) }
     if let refusal = appendRefusal ?? (pendingBytes > settings.maximumPendingBytes ? .overloaded : nil) {
@@ -45,21 +44,29 @@ extension ShardReplica {
     }
   }
 
-  /// Appends the collected commands as one entry.
+  /// Appends the collected commands in as few entries as possible. Refuses those that could not be read again.
   mutating func appendCommands(wall: WallTime, into output: inout ReplicaOutput) {
     guard !commandBatch.isEmpty else { return }
     let (commands, requesters, lookups) = commandBatch.removeAll()
-    if let refusal = appendRefusal {
-      refuse(.commands(requesters), refusal, into: &output)
-      for lookup in lookups { answer(lookup, into: &output) }
-      return
+    var next = 0
+    while next < commands.count {
+      if let refusal = appendRefusal {
+        refuse(.commands(Array(requesters[next...])), refusal, into: &output)
+        break
+      }
+      var entry = CommandEntry()
+      var waiting: [[CommandRequester]] = []
+      while next < commands.count, !entry.isFull {
+        if let refusal = entry.add(commands[next]) {
+          refuse(.commands([requesters[next]]), refusal, into: &output)
+        } else {
+          waiting.append(requesters[next])
+        }
+        next += 1
+      }
+      if entry.count > 0 { appendNonMessage(.command, body: entry.body, waiting, wall: wall, into: &output) }
     }
-    var body = ByteBuffer(capacity: 256)
-    ShardCommand.encode(commands, into: &body)
-    appendNonMessage(.command, body: body, requesters, wall: wall, into: &output)
-    for lookup in lookups {
-      queue.append(PendingAppend(first: lastAppended, last: lastAppended, bytes: Bytes(), cost: 0, pendingReplies: .lookup(lookup)))
-    }
+    for lookup in lookups { answerAfterPendingAppends(lookup, into: &output) }
   }
 
   /// Appends one entry that is not a message.

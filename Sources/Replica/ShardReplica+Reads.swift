@@ -45,11 +45,22 @@ extension ShardReplica {
     case .last(let count):
       continueRead(.chain(lastMessagesRead(request, for: requester, count)), wall: wall, into: &output)
     case .current:
-      let page = ReadReply.Page(
-        pieces: state.topics.currentValues(matching: request.filters, at: wall), upTo: committed, committed: committed,
-        isCurrentValues: true, isBehind: isNonLeader, isLast: state.topics.areClosed(request.filters))
-      answer(requester, .success(page), into: &output)
+      answer(requester, .success(currentValues(request, after: .zero, upTo: committed, wall: wall)), into: &output)
+    case .values(let after, let upTo):
+      guard upTo <= committed || knowsNewestOffset else { return answer(requester, .failure(readRefusal), into: &output) }
+      answer(requester, .success(currentValues(request, after: after, upTo: min(upTo, committed), wall: wall)), into: &output)
     }
+  }
+
+  /// One page of the current values that were set after one offset and up to another.
+  private mutating func currentValues(_ request: ReadRequest, after: Offset, upTo: Offset, wall: WallTime) -> ReadReply.Page {
+    let limit = max(request.maximumBytes, settings.smallestValuesPageBytes)
+    let found = state.topics.currentValues(matching: request.filters, at: wall, after: after, upTo: upTo, maximumBytes: limit)
+    var page = ReadReply.Page(
+      pieces: found.values, upTo: upTo, committed: committed, isCurrentValues: true, isBehind: isNonLeader,
+      isLast: upTo == committed && state.topics.areClosed(request.filters))
+    page.hasMoreValues = found.hasMore
+    return page
   }
 
   mutating func history(_ request: HistoryRequest, for requester: Requester, wall: WallTime, into output: inout ReplicaOutput) {

@@ -43,8 +43,7 @@ extension ByteBuffer {
   }
 
   mutating func append(ranges: [OffsetRange]) {
-    precondition(ranges.count <= GroupLimits.doneRanges, "too many offset ranges")
-    append(littleEndian: UInt16(ranges.count))
+    append(littleEndian: UInt16(clamping: ranges.count))
     for range in ranges {
       append(littleEndian: range.first.value)
       append(littleEndian: range.last.value)

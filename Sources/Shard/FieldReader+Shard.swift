@@ -30,7 +30,7 @@ extension FieldReader<FormatError> {
   @_lifetime(self: copy self)
   mutating func filters() throws(FormatError) -> [Filter] {
     let count = Int(try u16())
-    guard count <= ShardCommand.maximumFilters else { throw FormatError(reason: "too many filters: \(count)") }
+    guard count <= Consumer.maximumFilters else { throw FormatError(reason: "too many filters: \(count)") }
     var filters: [Filter] = []
     for _ in 0..<count { filters.append(try filter()) }
     return filters
@@ -52,16 +52,18 @@ extension FieldReader<FormatError> {
     for _ in 0..<count {
       let position = Position(try shard(), Offset(try u64()))
       if let last = positions.last, last.shard >= position.shard { throw FormatError(reason: "cursor positions out of order") }
+      // So the union of any cursors is within the limit as well.
+      guard position.shard.index < Cursor.maximumPositions else { throw FormatError(reason: "no cluster has shard \(position.shard)") }
       positions.append(position)
     }
     return Cursor(cluster: cluster, positions: positions)
   }
 }
 
+/// The encoders check no limits. What exceeds one does not decode, so `CommandEntry` refuses it.
 extension ByteBuffer {
   mutating func append(field bytes: UnsafeRawBufferPointer) {
-    precondition(bytes.count <= 0xffff, "a field is longer than 65,535 bytes")
-    append(littleEndian: UInt16(bytes.count))
+    append(littleEndian: UInt16(clamping: bytes.count))
     append(bytes)
   }
 

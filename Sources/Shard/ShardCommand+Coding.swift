@@ -1,5 +1,5 @@
 public import Core
-internal import Feeds
+public import Feeds
 
 // The body of one entry is u8 version, u16 count, then u8 kind and the fields of each command. Text is u16 length and UTF-8. A cursor is
 // u64 cluster and u16 count, then u16 shard and u64 offset each. A session change is u32 length and the encoding of `Feeds`. Numbers are
@@ -23,7 +23,7 @@ extension ShardCommand {
     case removeOwned = 21
   }
 
-  /// Appends the body of one entry that contains `commands`.
+  /// Appends the body of one entry that contains `commands`, without checking them. A leader uses `CommandEntry`.
   public static func encode(_ commands: [ShardCommand], into buffer: inout ByteBuffer) {
     precondition(commands.count <= maximumPerEntry, "too many commands for one entry")
     buffer.append(version)
@@ -31,12 +31,12 @@ extension ShardCommand {
     for command in commands { command.encode(into: &buffer) }
   }
 
-  private func encode(into buffer: inout ByteBuffer) {
+  fileprivate func encode(into buffer: inout ByteBuffer) {
     switch self {
     case .openConsumer(let name, let filters, let cursor):
       buffer.append(Kind.openConsumer.rawValue)
       buffer.append(field: name)
-      buffer.append(littleEndian: UInt16(filters.count))
+      buffer.append(littleEndian: UInt16(clamping: filters.count))
       for filter in filters { buffer.append(field: filter.bytes) }
       buffer.append(cursor: cursor)
     case .acknowledge(let name, let cursor, let reset):
@@ -65,11 +65,10 @@ extension ShardCommand {
       buffer.append(group: group)
       buffer.append(ranges: ranges)
     case .claimGroup(let group, let session, let offsets):
-      precondition(offsets.count <= GroupLimits.offsets, "too many offsets in a claim")
       buffer.append(Kind.claimGroup.rawValue)
       buffer.append(group: group)
       buffer.append(littleEndian: session)
-      buffer.append(littleEndian: UInt16(offsets.count))
+      buffer.append(littleEndian: UInt16(clamping: offsets.count))
       for offset in offsets { buffer.append(littleEndian: offset.value) }
     case .removeOwned(let selection):
       buffer.append(Kind.removeOwned.rawValue)
@@ -106,7 +105,7 @@ extension ShardCommand {
     }
   }
 
-  private static func decodeOne(_ reader: inout FieldReader<FormatError>) throws -> ShardCommand {
+  fileprivate static func decodeOne(_ reader: inout FieldReader<FormatError>) throws -> ShardCommand {
     let number = try reader.u8()
     guard let kind = Kind(rawValue: number) else { throw ShardStateError.unknownCommand(number) }
     switch kind {
@@ -139,6 +138,43 @@ extension ShardCommand {
       return .closeGroup(try reader.group())
     case .extendGroupExpiry:
       return .extendGroupExpiry(try reader.group(), seconds: try reader.u32())
+    }
+  }
+}
+
+/// The body of an entry that a leader is about to append. It contains only commands that every replica can decode, and is small enough to be
+/// replicated.
+public struct CommandEntry: ~Copyable {
+  /// An entry accepts no more commands when it has this size.
+  public static let fullBytes = 256 << 10
+
+  public private(set) var body = ByteBuffer(capacity: 256)
+  public private(set) var count = 0
+
+  public init() { ShardCommand.encode([], into: &body) }
+
+  public var isFull: Bool { count == ShardCommand.maximumPerEntry || body.count >= Self.fullBytes }
+
+  /// Adds the command, or returns why it cannot be stored. The decoder itself decides, so the two cannot disagree about a limit.
+  public mutating func add(_ command: ShardCommand) -> ShardError? {
+    let start = body.count
+    command.encode(into: &body)
+    if let reason = body.withUnsafeBytes({ Self.decodingProblem(UnsafeRawBufferPointer(rebasing: $0[start...])) }) {
+      body.truncate(to: start)
+      return .invalid(reason)
+    }
+    count += 1
+    body.store(littleEndian: UInt16(count), at: 1)
+    return nil
+  }
+
+  private static func decodingProblem(_ bytes: UnsafeRawBufferPointer) -> String? {
+    var reader = FieldReader<FormatError>(bytes.bytes)
+    do {
+      _ = try ShardCommand.decodeOne(&reader)
+      return reader.isAtEnd ? nil : "a list is too long"
+    } catch {
+      return (error as? FormatError)?.reason ?? "\(error)"
     }
   }
 }

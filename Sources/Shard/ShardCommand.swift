@@ -30,8 +30,6 @@ public enum ShardCommand: Sendable, Hashable {
   public static let topicsPerSweep = 50_000
   /// The maximum number of commands in one entry.
   public static let maximumPerEntry = 1024
-  /// The maximum number of filters of one consumer.
-  public static let maximumFilters = 256
 }
 
 /// The result of one command. An entry has one for each of its commands, in order.

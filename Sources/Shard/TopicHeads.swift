@@ -239,16 +239,27 @@ extension TopicHeads {
 
   /// The current values that match any of `filters` and have not expired at `now`, in order of offset.
   public func currentValues(matching filters: [Filter], at now: WallTime) -> [Bytes] {
-    var found: [Bytes]
-    if retained.count * Self.signaturesPerMatch < table.count, filters.contains(where: \.hasWildcard) {
-      found = retained.filter { record in !record.isEmpty && withExtendedLifetime(record) { filters.contains { $0.matches(record.recordView.topic) } }
+    currentValues(matching: filters, at: now, after: .zero, upTo: Offset(.max), maximumBytes: .max).values
+  }
+
+  /// The first of these values within a range of offsets: as many as fit into `maximumBytes`, and at least one.
+  public func currentValues(
+    matching filters: [Filter], at now: WallTime, after: Offset, upTo: Offset, maximumBytes: Int
+  ) -> (values: [Bytes], hasMore: Bool) {
+    var page = ValuePage(after: after, upTo: upTo, maximumBytes: maximumBytes)
+    // Once a page is full, the offset alone rules out most values, which is cheaper than any search by name.
+    let isSparse = retained.count * Self.signaturesPerMatch < table.count
+    if isSparse || after > .zero, filters.contains(where: \.hasWildcard) {
+      for value in retained where !value.isEmpty && page.wants(value, at: now) {
+        if withExtendedLifetime(value, { filters.contains { $0.matches(value.recordView.topic) } }) { page.add(value) }
       }
     } else {
-      found = indices(matching: filters) { $0.retained != 0 }?.compactMap(retainedValue(at:)) ?? []
+      for index in indices(matching: filters, where: { $0.retained != 0 }) ?? [] {
+        if let value = retainedValue(at: index), page.wants(value, at: now) { page.add(value) }
+      }
     }
-    found.removeAll { $0.recordView.isExpired(at: now) }
-    found.sort { $0.recordView.offset < $1.recordView.offset }
-    return found
+    page.trim()
+    return (page.values, page.hasMore)
   }
 }
 

@@ -8,6 +8,7 @@ private enum Part: UInt8 {
   case diskFull = 2
   case journalFailed = 3
   case damaged = 4
+  case invalid = 40
   case overloaded = 5
   case notLeader = 6
   case electing = 7
@@ -46,6 +47,9 @@ extension ByteBuffer {
       append(reason: text)
     case .damaged(let text):
       append(Part.damaged.rawValue)
+      append(reason: text)
+    case .invalid(let text):
+      append(Part.invalid.rawValue)
       append(reason: text)
     case .overloaded: append(Part.overloaded.rawValue)
     case .notLeader(let leader):
@@ -90,6 +94,7 @@ extension FieldReader<WireError> {
     case .diskFull: return .diskFull
     case .journalFailed: return .journalFailed(try text(atMost: WireLimits.reason))
     case .damaged: return .damaged(try text(atMost: WireLimits.reason))
+    case .invalid: return .invalid(try text(atMost: WireLimits.reason))
     case .overloaded: return .overloaded
     case .notLeader: return .notLeader(try boolean() ? try node() : nil)
     case .electing: return .electing

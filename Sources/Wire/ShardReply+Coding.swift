@@ -4,7 +4,7 @@ internal import Feeds
 // u8 part, then
 //   1 published      u32 count, then u64 ticket, u8 outcome, and either u64 offset and i64 time or an error, each
 //   2 read           u64 ticket   u8 1 and an error, or u8 0 and a page:
-//                      u64 up to   u64 committed   u8 flags (1 current values, 2 not from the leader, 4 last)   u8 has gap, the gap   records
+//                      u64 up to   u64 committed   u8 flags (1 current values, 2 not from the leader, 4 last, 8 more values)   u8 has gap, the gap   records
 //   3 history        u64 ticket   u8 1 and an error, or u8 0, u32 count and the records
 //   4 interest       u64 ticket   u64 live from   the closed filters, if there are any
 //   5 consumer       u64 ticket   u8 1 and an error, or u8 0, u32 count and the consumers
@@ -45,13 +45,14 @@ private enum Outcome: UInt8 {
 private let isCurrentValues: UInt8 = 1
 private let isBehind: UInt8 = 2
 private let isLast: UInt8 = 4
+private let hasMoreValues: UInt8 = 8
 
 extension ShardReply {
   func encode(into buffer: inout ByteBuffer) throws(WireError) {
     switch self {
     case .published(_, let results):
       buffer.append(Part.published.rawValue)
-      try buffer.append(count: results.count, atMost: WireLimits.publishes)
+      try buffer.append(count: results.count, atMost: WireLimits.elements)
       for result in results { buffer.append(result) }
     case .read(let reply):
       buffer.append(Part.read, reply.ticket)
@@ -146,7 +147,8 @@ extension ByteBuffer {
   fileprivate mutating func append(_ page: ReadReply.Page) {
     append(page.upTo)
     append(page.committed)
-    append((page.isCurrentValues ? isCurrentValues : 0) | (page.isBehind ? isBehind : 0) | (page.isLast ? isLast : 0))
+    let values = (page.isCurrentValues ? isCurrentValues : 0) | (page.hasMoreValues ? hasMoreValues : 0)
+    append(values | (page.isBehind ? isBehind : 0) | (page.isLast ? isLast : 0))
     append(boolean: page.gap != nil)
     if let gap = page.gap { append(gap) }
     for piece in page.pieces { append(piece) }
@@ -208,7 +210,7 @@ extension FieldReader<WireError> {
 
   @_lifetime(self: copy self)
   private mutating func results() throws(WireError) -> [PublishResult] {
-    let count = try count(atMost: WireLimits.publishes, size: 10)
+    let count = try count(atMost: WireLimits.elements, size: 10)
     var results: [PublishResult] = []
     results.reserveCapacity(count)
     for _ in 0..<count {
@@ -229,13 +231,15 @@ extension FieldReader<WireError> {
     let upTo = try offset()
     let committed = try offset()
     let flags = try u8()
-    guard flags <= isCurrentValues | isBehind | isLast else { throw .unknownPart(flags) }
+    guard flags <= isCurrentValues | isBehind | isLast | hasMoreValues else { throw .unknownPart(flags) }
     let gap = try boolean() ? try gap() : nil
     let records = try rest(of: payload)
     try RecordValidator.validateAll(records, isAscending: false)
-    return ReadReply.Page(
+    var page = ReadReply.Page(
       pieces: records.isEmpty ? [] : [records], upTo: upTo, committed: committed, gap: gap, isCurrentValues: flags & isCurrentValues != 0,
       isBehind: flags & isBehind != 0, isLast: flags & isLast != 0)
+    page.hasMoreValues = flags & hasMoreValues != 0
+    return page
   }
 
   @_lifetime(self: copy self)

@@ -36,6 +36,7 @@ private enum Start: UInt8 {
   case time = 4
   case last = 5
   case current = 6
+  case values = 7
 }
 
 private enum Operation: UInt8 {
@@ -60,7 +61,7 @@ extension ShardRequest {
     case .read(let request):
       try buffer.append(request.start)
       try buffer.append(number: request.maximumBytes, atMost: WireLimits.pageBytes)
-      try buffer.append(request.filters, atMost: WireLimits.filters)
+      try buffer.append(request.filters, atMost: WireLimits.elements)
     case .history(let request):
       try buffer.append(name: request.topic.bytes)
       buffer.append(boolean: request.before != nil)
@@ -123,6 +124,10 @@ extension ByteBuffer {
       append(Start.last.rawValue)
       try append(number: count, atMost: WireLimits.historyRecords)
     case .current: append(Start.current.rawValue)
+    case .values(let after, let upTo):
+      append(Start.values.rawValue)
+      append(after)
+      append(upTo)
     }
   }
 
@@ -171,7 +176,7 @@ extension FieldReader<WireError> {
     case .read, .readDeleted:
       let start = try start()
       let maximumBytes = try self.number(atMost: WireLimits.pageBytes)
-      let filters = try filters(atMost: WireLimits.filters)
+      let filters = try filters(atMost: WireLimits.elements)
       return .read(ReadRequest(filters: filters, start: start, maximumBytes: maximumBytes, includesDeleted: part == .readDeleted))
     case .history:
       let topic = try topic()
@@ -233,6 +238,7 @@ extension FieldReader<WireError> {
     case .time: return .time(try time())
     case .last: return .last(try self.number(atMost: WireLimits.historyRecords))
     case .current: return .current
+    case .values: return .values(after: try clientOffset(), upTo: try clientOffset())
     }
   }
 

@@ -9,15 +9,10 @@ public enum WireLimits {
   public static let pageBytes = 8 << 20
   /// Additional space in a frame: the topic, key and properties of the largest record, and the fields of the message.
   public static let overheadBytes = 1 << 20
-  /// The longest frame if published messages have at most 1 MiB.
-  public static let frame = frame(largestMessage: 1 << 20)
-  /// The longest possible frame, for any maximum message size of a cluster.
-  public static let longestFrame = RecordView.maximumLength + overheadBytes
-
-  /// The longest frame if published messages have at most this size.
-  public static func frame(largestMessage bytes: Int) -> Int {
-    min(max(pageBytes, bytes) + overheadBytes, longestFrame)
-  }
+  /// The longest frame. It does not depend on `--max-message`, which can differ between nodes and can be lowered while larger messages are stored.
+  public static let frame = RecordView.maximumLength + overheadBytes
+  /// The limit of lists that only the length of their frame bounds: the results of one commit, and the filters of one read.
+  public static let elements = frame
 
   /// Shards in a cluster.
   public static let shards = PlacementLimits.shards
@@ -27,12 +22,12 @@ public enum WireLimits {
   public static let heartbeats = 2 * shards
   /// The size of one heartbeat.
   public static let heartbeatBytes = 64
-  /// Records in one batch of publishes, and thus results in one reply.
+  /// Records in one batch of publishes.
   public static let publishes = PublishBatch.maximumRecords
-  /// Filters that one interest change adds or removes, and filters of one read.
+  /// Filters that one interest change adds or removes, and filters of one presence query.
   public static let filters = 1024
   /// Filters of one consumer.
-  public static let consumerFilters = 256
+  public static let consumerFilters = Consumer.maximumFilters
   /// Consumers in the reply to a request about a consumer. Lists are an `OwnedPage`.
   public static let consumers = 1
   public static let consumerName = Consumer.maximumNameLength

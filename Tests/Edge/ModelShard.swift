@@ -185,6 +185,7 @@ final class ModelShard {
     }
     switch request.start {
     case .latest: return ReadReply.Page(pieces: [], upTo: committed, committed: committed)
+    case .values: preconditionFailure("this model returns all current values in one page")
     case .current:
       let values = retained.values.filter { record in request.filters.contains { $0.matches(record) } }
       return ReadReply.Page(

@@ -56,7 +56,8 @@ import Testing
       let shards = Set((0..<chance.below(4)).map { _ in UInt16(chance.below(256)) }).sorted()
       let shardCursors = shards.map { shard in
         let began = UInt64(chance.identifier())
-        return MQTTSessionProgress.ShardCursor(shard: shard, start: began, offset: began + token(&chance), needsCurrentValues: chance.flag())
+        return MQTTSessionProgress.ShardCursor(
+          shard: shard, start: began, offset: began + token(&chance), valuesAfter: chance.flag() ? began / 2 : nil)
       }
       progress.cursors.append(
         MQTTSessionProgress.SubscriptionCursor(subscriptions: (0..<chance.below(4)).map { _ in chance.below(300) }, shardCursors: shardCursors))
@@ -86,10 +87,10 @@ import Testing
     progress.unreleased = [MQTTSessionProgress.Unreleased(packetIdentifier: 5, number: 299, isAccepted: true)]
     progress.inFlight = [MQTTSessionState.InFlight(packetIdentifier: 4, token: 8, qos: .exactlyOnce, isReceived: true)]
     progress.backlog = [6]
-    let shardCursor = MQTTSessionProgress.ShardCursor(shard: 3, start: 128, offset: 129, needsCurrentValues: true)
+    let shardCursor = MQTTSessionProgress.ShardCursor(shard: 3, start: 128, offset: 129, valuesAfter: 5)
     progress.cursors = [MQTTSessionProgress.SubscriptionCursor(subscriptions: [0], shardCursors: [shardCursor])]
     let more = wire(
-      1, 2, 1, 0xac, 2, 1, 5, 0, 1, 0xab, 2, 1, 4, 0, 3, 8, 0, 0, 0, 0, 0, 0, 0, 1, 6, 0, 0, 0, 0, 0, 0, 0, 1, 1, 0, 1, 7, 0x80, 1, 1)
+      1, 2, 1, 0xac, 2, 1, 5, 0, 1, 0xab, 2, 1, 4, 0, 3, 8, 0, 0, 0, 0, 0, 0, 0, 1, 6, 0, 0, 0, 0, 0, 0, 0, 1, 1, 0, 1, 7, 0x80, 1, 1, 5)
     #expect(SessionStateTests.encoded(progress) == more)
     #expect(try SessionStateTests.progress(more) == progress)
     progress.gaps = [MQTTSessionProgress.Gap(reason: 1, shard: 2, from: 130, to: 4, skipped: 9)]

@@ -76,7 +76,7 @@ final class ReadingWorld: ReaderClient {
     case .after(let offset): start = Int(offset.value)
     case .latest: return ReadReply.Page(pieces: [], upTo: end, committed: end)
     case .earliest: start = expired[shard]
-    case .time, .last, .current: preconditionFailure("no test reads from this start")
+    case .time, .last, .current, .values: preconditionFailure("no test reads from this start")
     }
     var gap: ReadGap?
     if start < expired[shard] {
@@ -122,7 +122,7 @@ final class ReadingWorld: ReaderClient {
   }
 
   func deliverAll(_ records: UnsafeRawBufferPointer, _ cursors: LogReader.AlignedCursors) -> Bool { false }
-  func deliverCurrent(_ record: RecordView, _ shard: ShardID) {}
+  func deliverCurrent(_ record: RecordView, _ shard: ShardID) -> Bool { true }
   func report(_ gap: SubscriptionGap) { if let part = gap.shardGap { gaps.append(ReadGapInShard(shard: part.shard, gap: part.gap)) } }
   func announceStart() -> Bool { false }
   func continueReading() {}

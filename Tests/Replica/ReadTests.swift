@@ -29,6 +29,27 @@ import Testing
     return (harness, seen)
   }
 
+  @Test("Current values come in pages, oldest first. One that is replaced meanwhile is left to the log")
+  func valuePages() throws {
+    let harness = try Harness { $0.smallestValuesPageBytes = 0 }
+    func set(_ number: Int, _ payload: String) {
+      harness.publish([Draft("t/\(number)", payload, flags: .retain)])
+      harness.settle()
+    }
+    for number in (0..<30).reversed() { set(number, "\(number)") }
+    var page = try harness.page(.current, ["t/+"], maximumBytes: 300)
+    var found = Seen.all(page.pieces)
+    let start = page.upTo
+    set(3, "new")
+    while page.hasMoreValues {
+      page = try harness.page(.values(after: Offset(try #require(found.last).offset), upTo: start), ["t/+"], maximumBytes: 300)
+      #expect(page.byteCount <= 300 && page.upTo == start)
+      found += Seen.all(page.pieces)
+    }
+    #expect(found.map(\.payload) == (0..<30).reversed().filter { $0 != 3 }.map { "\($0)" })
+    #expect(Seen.all(try harness.page(.after(start), ["t/+"]).pieces).map(\.payload) == ["new"])
+  }
+
   @Test("Pages of any size add up to the whole log, from memory and from the disk")
   func pages() throws {
     let (harness, log) = try filled()

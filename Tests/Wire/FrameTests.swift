@@ -53,12 +53,8 @@ struct FrameTests {
     #expect(step([16, 0, 0, 0, 3, 0, 0, 0x10]) == .refused(.outOfBounds))
   }
 
-  @Test("The longest frame depends on the maximum message size of the cluster, up to the largest record")
-  func limits() {
-    #expect(WireLimits.frame == 9 << 20)
-    #expect(WireLimits.frame(largestMessage: 64 << 20) == 65 << 20)
-    #expect(WireLimits.frame(largestMessage: 1 << 40) == WireLimits.longestFrame)
-  }
+  @Test("A frame can carry the largest record, whatever the maximum message size of a node is")
+  func limits() { #expect(WireLimits.frame > RecordView.maximumLength) }
 
   @Test("A heartbeat is within its limit even with the largest numbers")
   func heartbeats() throws {

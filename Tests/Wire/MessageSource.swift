@@ -132,7 +132,9 @@ struct MessageSource {
   }
 
   mutating func requests() -> [ShardRequest] {
-    let starts: [ReadStart] = [.after(Offset(.max)), .latest, .earliest, .time(time()), .last(10), .current]
+    let starts: [ReadStart] = [
+      .after(Offset(.max)), .latest, .earliest, .time(time()), .last(10), .current, .values(after: Offset(7), upTo: Offset(.max)),
+    ]
     var requests: [ShardRequest] = [.publish(batch(0), from: edge()), .publish(batch(3), from: edge())]
     for start in starts {
       requests.append(ShardRequest(edge: edge(), ticket: ticket(), .read(ReadRequest(filters: filters(), start: start, maximumBytes: 4096))))

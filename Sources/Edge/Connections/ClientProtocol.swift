@@ -85,7 +85,7 @@ protocol ClientProtocol: AnyObject {
   /// See `ReaderClient.deliverAll`.
   func deliverAll(_ records: UnsafeRawBufferPointer, _ cursors: Reader.AlignedCursors, for reader: Reader, _ connection: Connection) -> Bool
   /// Delivers a current value to a new subscription.
-  func deliverCurrent(_ record: RecordView, _ shard: ShardID, for reader: Reader, _ connection: Connection)
+  func deliverCurrent(_ record: RecordView, _ shard: ShardID, for reader: Reader, _ connection: Connection) -> Bool
   /// Reports that some messages of a subscription no longer exist. `shardGap` is nil if the whole cursor is not valid here.
   func report(_ gap: SubscriptionGap, _ reader: Reader, _ connection: Connection)
   /// Tells the client where its new subscriptions start, as soon as that is known. Returns false if there is nothing to tell.
@@ -160,7 +160,7 @@ extension ClientProtocol {
     set {}
   }
   func canRead(_ connection: Connection) -> Bool { true }
-  func deliverCurrent(_ record: RecordView, _ shard: ShardID, for reader: Reader, _ connection: Connection) {}
+  func deliverCurrent(_ record: RecordView, _ shard: ShardID, for reader: Reader, _ connection: Connection) -> Bool { true }
   func deliver(_ record: RecordView, _ cursors: Reader.AlignedCursors, for reader: Reader, _ connection: Connection) -> Bool { true }
   func deliverAll(_ records: UnsafeRawBufferPointer, _ cursors: Reader.AlignedCursors, for reader: Reader, _ connection: Connection) -> Bool { false }
   func report(_ gap: SubscriptionGap, _ reader: Reader, _ connection: Connection) {}

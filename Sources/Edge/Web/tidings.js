@@ -530,10 +530,13 @@ class Client {
     const waiting = [...this.subscriptions].filter((subscription) => !subscription.received && !without(subscription));
     await Promise.all(waiting.map(async (subscription) => {
       try {
-        const answer = await this.ask(subscription.filters, subscription.start, stream);
-        if (!this.subscriptions.has(subscription)) return;
-        if (answer.gap) subscription.options.onGap?.(answer.gap, subscription);
-        for (const event of answer.events) subscription.notify(readable(event));
+        let answer;
+        do {
+          answer = await this.ask(subscription.filters, answer ? { cursor: answer.cursor } : subscription.start, stream);
+          if (!this.subscriptions.has(subscription)) return;
+          if (answer.gap) subscription.options.onGap?.(answer.gap, subscription);
+          for (const event of answer.events) subscription.notify(readable(event));
+        } while (answer.cursor.includes("~values~")); // More current values follow.
         subscription.moveTo(new Cursor(answer.cursor));
         if (answer.closed) subscription.endAll();
       } catch (error) {

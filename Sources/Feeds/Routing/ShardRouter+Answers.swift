@@ -128,7 +128,7 @@ extension ShardRouter {
       if !routes[index].refusedBy.contains(leader) { routes[index].nextAttemptAt = now }
       remember(broker, index)
       changeLeader(index, to: leader, into: &output)
-    case .electing, .overloaded: break
+    case .electing, .overloaded, .invalid: break
     case .noQuorum:
       remember(broker, index)
       // If all connected brokers report this, waiting does not help.
@@ -205,6 +205,7 @@ extension ShardError {
   var isRetryable: Bool {
     switch self {
     case .notLeader, .electing, .noQuorum, .unknownOutcome, .journalFailed: true
+    case .invalid: false
     case .headMoved, .topicClosed, .streamRefused, .diskFull, .damaged, .overloaded, .noSuchConsumer, .consumerDiffers, .sessionLost: false
     case .quotaExceeded, .retryTooLate: false
     }

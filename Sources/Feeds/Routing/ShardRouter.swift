@@ -97,7 +97,8 @@ public struct ShardRouter: ~Copyable {
   }
 
   private mutating func refusal(of bytes: Int, _ index: Int, at now: Instant) -> ShardError? {
-    if routes[index].heldBytes + bytes > settings.maximumHeldBytes {
+    // A single message can be larger than the limit.
+    if routes[index].heldBytes > 0, routes[index].heldBytes + bytes > settings.maximumHeldBytes {
       counters.overloads += 1
       return .overloaded
     }

@@ -89,8 +89,7 @@ extension ByteBuffer {
   }
 
   private mutating func append(client: Bytes) {
-    precondition(client.count <= SessionChange.maximumClientLength, "client identifier too long")
-    append(littleEndian: UInt16(client.count))
+    append(littleEndian: UInt16(clamping: client.count))
     append(client.bytes)
   }
 

@@ -74,8 +74,6 @@ public struct SessionSave: Hashable, Sendable {
 
   /// Whether the log and the links accept the parts.
   public var isStorable: Bool { max(subscriptions?.count ?? 0, progress?.count ?? 0) <= SessionChange.maximumPartLength }
-
-  var byteCount: Int { claim.client.count + (subscriptions?.count ?? 0) + (progress?.count ?? 0) + 64 }
 }
 
 /// The client has disconnected.
@@ -111,16 +109,6 @@ public enum SessionChange: Hashable, Sendable {
   case expire(SessionClaim)
   /// A due will was published.
   case removeWill(UInt64)
-
-  /// The approximate size of the encoded change.
-  public var byteCount: Int {
-    switch self {
-    case .open(let opening): opening.client.count + (opening.will?.record.count ?? 0) + 64
-    case .save(let save): save.byteCount
-    case .close(let closing): closing.save.byteCount
-    case .ownerLost, .expire, .removeWill: 64
-    }
-  }
 
   /// The maximum size of a client identifier with its `Owner`.
   public static let maximumClientLength = Owner.prefixLength + 1024

@@ -6,7 +6,7 @@ public import Core
 //   in flight   u16 identifier, u8 flags (1 QoS 2, 2 received), u64 token
 //   backlog     u64 token
 //   cursors     count and numbers of subscriptions; count of shard cursors, and for each: shard << 1 | needs current values,
-//               start, offset - start
+//               start, offset - start, and if it needs current values the offset of the last one that was sent
 //   gaps        only in version 2, which is used only if there are gaps: u8 reason, shard, from, to, 0 or 1 + skipped
 
 private let version: UInt8 = 1
@@ -39,9 +39,10 @@ extension MQTTSessionProgress {
       for subscription in cursor.subscriptions { buffer.append(number: UInt64(subscription)) }
       buffer.append(number: UInt64(cursor.shardCursors.count))
       for shardCursor in cursor.shardCursors {
-        buffer.append(number: UInt64(shardCursor.shard) << 1 | (shardCursor.needsCurrentValues ? 1 : 0))
+        buffer.append(number: UInt64(shardCursor.shard) << 1 | (shardCursor.valuesAfter != nil ? 1 : 0))
         buffer.append(number: shardCursor.start)
         buffer.append(number: shardCursor.offset - shardCursor.start)
+        if let after = shardCursor.valuesAfter { buffer.append(number: after) }
       }
     }
     guard !gaps.isEmpty else { return }
@@ -154,7 +155,8 @@ extension FieldReader<MQTTSessionDecodeError> {
       let start = try number()
       let (offset, isTooMuch) = start.addingReportingOverflow(try number())
       guard head >> 1 <= UInt64(UInt16.max), !isTooMuch else { throw .invalidValue }
-      let shardCursor = MQTTSessionProgress.ShardCursor(shard: UInt16(head >> 1), start: start, offset: offset, needsCurrentValues: head & 1 == 1)
+      let valuesAfter = head & 1 == 1 ? try number() : nil
+      let shardCursor = MQTTSessionProgress.ShardCursor(shard: UInt16(head >> 1), start: start, offset: offset, valuesAfter: valuesAfter)
       guard cursor.shardCursors.last.map({ $0.shard < shardCursor.shard }) ?? true else { throw .invalidValue }
       cursor.shardCursors.append(shardCursor)
     }

@@ -36,14 +36,14 @@ public struct MQTTSessionProgress: Hashable, Sendable {
     public var start: UInt64
     /// The offset up to which everything was read.
     public var offset: UInt64
-    /// Whether the current values of the topics (retained messages) must still be sent, before all other messages.
-    public var needsCurrentValues: Bool
+    /// The current values (retained messages) after this offset must still be sent, before all other messages. Nil if none remain.
+    public var valuesAfter: UInt64?
 
-    public init(shard: UInt16, start: UInt64, offset: UInt64, needsCurrentValues: Bool) {
+    public init(shard: UInt16, start: UInt64, offset: UInt64, valuesAfter: UInt64?) {
       self.shard = shard
       self.start = start
       self.offset = offset
-      self.needsCurrentValues = needsCurrentValues
+      self.valuesAfter = valuesAfter
     }
   }
 

@@ -74,10 +74,8 @@ final class ClusterService: LinkHost, GossipHost {
       cluster: plan.hasCluster ? plan.cluster : nil, node: plan.node, incarnation: cluster.incarnation, roles: cluster.roles,
       shards: plan.hasCluster ? UInt16(plan.shardCount) : 0, replicas: plan.hasCluster ? UInt8(plan.replicas) : 0,
       name: plan.configuration.name)
-    var settings = LinkSettings()
-    settings.frameLimit = WireLimits.frame(largestMessage: plan.configuration.maximumMessageBytes)
     links = LinkPort(
-      settings: settings, secret: cluster.secret, own: hello, loop: loop, host: self, random: ClusterService.randomBytes)
+      settings: LinkSettings(), secret: cluster.secret, own: hello, loop: loop, host: self, random: ClusterService.randomBytes)
     if cluster.isBroker {
       formation = ClusterFormation(id: plan.node, settings: cluster.formationSettings, record: cluster.formationRecord, seed: plan.seed, at: loop.now)
     }

@@ -71,7 +71,7 @@ extension HTTPSession {
     guard let cursor else {
       return respondWithProblem(connection, sequence, Problem(.badRequest, "The body must be {\"cursor\":\"…\"}."))
     }
-    guard cursor.cluster == edge.settings.cluster else {
+    guard edge.consumers.isFromThisCluster(cursor) else {
       return respondWithProblem(
         connection, sequence, Problem(.conflict, "This cursor belongs to another cluster. Nothing was acknowledged."))
     }

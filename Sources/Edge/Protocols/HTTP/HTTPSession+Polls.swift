@@ -40,9 +40,11 @@ extension HTTPSession {
     return true
   }
 
-  func deliverCurrent(_ record: RecordView, _ shard: ShardID, for reader: Reader, _ connection: Connection) {
+  func deliverCurrent(_ record: RecordView, _ shard: ShardID, for reader: Reader, _ connection: Connection) -> Bool {
     if startingStream != nil { return startStream(connection).deliverCurrent(record, shard, for: reader, connection) }
-    append(record, shard, isCurrent: true, reader)
+    reader.limitReached = reader.eventCount > 0 && reader.events.count + record.length > RequestLimits.bytesPerResponse
+    if !reader.limitReached { append(record, shard, isCurrent: true, reader) }
+    return !reader.limitReached
   }
 
   private func append(_ record: RecordView, _ shard: ShardID, isCurrent: Bool, _ reader: Reader) {
@@ -104,6 +106,7 @@ extension HTTPSession {
   private func sendPollResponse(_ reader: Reader, _ shards: [ShardID], _ offsets: [Offset], _ connection: Connection) {
     var cursor = ByteBuffer(capacity: 64)
     edge.fanout.renderer.appendCursor(shards, offsets, namingAll: true, into: &cursor)
+    if let position = reader.valuesPosition { cursor.append(text: ReadQuery.Start.valuesMark + position.description) }
     var waits = false
     if case .poll(_, let does) = reader.goal { waits = does }
     let isEmpty = reader.eventCount == 0 && reader.gap == nil && !reader.hasEnded

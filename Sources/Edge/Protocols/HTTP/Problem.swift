@@ -65,6 +65,8 @@ extension Problem {
       retryAfterSeconds = nil
     case .damaged:
       self.init(.internalError, "The requested messages are in a damaged part of the shard's log. See the node's log for details.")
+    case .invalid(let reason):
+      self.init(.badRequest, "The request cannot be stored: \(reason). Nothing was changed.")
     case .overloaded:
       self.init(.unavailable, "Too many messages are waiting to be written. Slow down and try again.")
     case .notLeader, .electing:

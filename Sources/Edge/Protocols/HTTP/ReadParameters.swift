@@ -26,7 +26,7 @@ struct ReadParameters {
     case ago(TimeSpan)
   }
 
-  private var cursor: Cursor?
+  private var cursor: ReadQuery.Start?
   private var since: Since?
   private var last: Int?
 
@@ -52,7 +52,7 @@ struct ReadParameters {
       }
     case "cursor", "lastEventId", "lastEventID", "last-event-id":
       if value.isEmpty { return nil }
-      do throws(CursorError) { cursor = try Cursor(parsing: value) } catch { return Problem(.badRequest, "\(error.description).") }
+      do throws(CursorError) { cursor = try ReadQuery.Start(cursor: value) } catch { return Problem(.badRequest, "\(error.description).") }
     case "since":
       switch value {
       case "latest": since = .start(.latest)
@@ -206,12 +206,12 @@ struct ReadParameters {
       return Problem(.badRequest, "Add topic=FILTER at least once. '+' matches one level, '#' all remaining levels.")
     }
     if let lastEventID, !lastEventID.isEmpty {
-      do throws(CursorError) { cursor = try Cursor(parsing: lastEventID) } catch {
+      do throws(CursorError) { cursor = try ReadQuery.Start(cursor: lastEventID) } catch {
         return Problem(.badRequest, "Last-Event-ID: \(error.description).")
       }
     }
     if let cursor {
-      start = .cursor(cursor)
+      start = cursor
       hasStart = true
       return nil
     }

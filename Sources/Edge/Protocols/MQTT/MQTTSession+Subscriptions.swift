@@ -203,8 +203,9 @@ extension MQTTSession {
     deliver(record, cursors.shard, isCurrent: false, connection)
   }
 
-  func deliverCurrent(_ record: RecordView, _ shard: ShardID, for reader: Reader, _ connection: Connection) {
+  func deliverCurrent(_ record: RecordView, _ shard: ShardID, for reader: Reader, _ connection: Connection) -> Bool {
     deliverCurrent(record, shard, connection)
+    return true
   }
 
   func report(_ gap: SubscriptionGap, _ reader: Reader, _ connection: Connection) {

@@ -24,7 +24,7 @@ extension MQTTSessionPersistence {
       shardCursors.append(
         MQTTSessionProgress.ShardCursor(
           shard: shardCursor.shard.value, start: began.value, offset: offset.value,
-          needsCurrentValues: shardCursor.heldPage?.isCurrentValues == true || shardCursor.phase != .ready))
+          valuesAfter: shardCursor.values?.after.value))
     }
     return MQTTSessionProgress.SubscriptionCursor(subscriptions: numbers, shardCursors: shardCursors.sorted { $0.shard < $1.shard })
   }

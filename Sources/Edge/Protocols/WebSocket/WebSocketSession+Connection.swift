@@ -164,7 +164,7 @@ extension ShardError {
   /// Whether retrying is pointless.
   var isPermanent: Bool {
     switch self {
-    case .journalFailed, .damaged: true
+    case .journalFailed, .damaged, .invalid: true
     default: false
     }
   }
@@ -178,6 +178,7 @@ extension ShardError {
     case .diskFull: "disk-full"
     case .journalFailed, .notLeader, .electing, .noQuorum, .unknownOutcome, .retryTooLate, .sessionLost: "unavailable"
     case .damaged: "damaged"
+    case .invalid: "bad-request"
     case .overloaded: "overloaded"
     case .quotaExceeded: "quota-exceeded"
     case .noSuchConsumer: "no-such-consumer"

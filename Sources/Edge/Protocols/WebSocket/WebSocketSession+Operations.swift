@@ -156,7 +156,7 @@ extension WebSocketSession {
       sendError(connection, OperationError(code: code, detail: detail), id: id, reference: reference)
     }
     guard let stored = bound ?? name.flatMap({ ReadParameters.isConsumerName($0) ? $0 : nil }), let parsedCursor,
-      parsedCursor.cluster == edge.settings.cluster
+      edge.consumers.isFromThisCluster(parsedCursor)
     else {
       return refuse(
         "bad-request", "An acknowledgement requires 'consumer' (or the subscription's 'id') and a 'cursor' of this cluster (or a 'position').")

@@ -106,8 +106,12 @@ final class ConsumerService: EdgeService {
       case .failure(.noSuchConsumer):
         guard !parameters.filters.isEmpty else { return then(edge, connection, .failure(.missingTopics)) }
         switch parameters.start {
-        case .last, .current: return then(edge, connection, .failure(.unsupportedStart))
+        case .last, .current, .remainingValues: return then(edge, connection, .failure(.unsupportedStart))
         default: break
+        }
+        guard parameters.filters.count <= Consumer.maximumFilters else {
+          let reason = "a consumer can have at most \(Consumer.maximumFilters) filters; use wildcards or several consumers"
+          return then(edge, connection, .failure(.rejected(.invalid(reason))))
         }
         edge.consumers.create(name, parameters, connection, then: then)
       case .failure(let refusal):
@@ -146,6 +150,10 @@ final class ConsumerService: EdgeService {
   func bind(_ consumer: ConsumerBinding, to connection: Connection) {
     connection.consumer = consumer
     if consumer.acknowledgesAutomatically { scheduleAcknowledgements(for: connection) }
+  }
+
+  func isFromThisCluster(_ cursor: Cursor) -> Bool {
+    cursor.cluster == settings.cluster && cursor.positions.allSatisfy { $0.shard.index < settings.shardCount }
   }
 
   func scheduleAcknowledgements(for connection: Connection) {

@@ -46,10 +46,11 @@ extension StreamingProtocol {
   }
 
   /// A current value has no position in the log, so a stream that breaks here starts again from the beginning.
-  func deliverCurrent(_ record: RecordView, _ shard: ShardID, for reader: Reader, _ connection: Connection) {
+  func deliverCurrent(_ record: RecordView, _ shard: ShardID, for reader: Reader, _ connection: Connection) -> Bool {
     let edge = connection.edge
     edge.fanout[format].encoder.appendMessage(record, shard, at: edge.time(of: record, shard), isCurrent: true, into: &connection.output.own)
     edge.scheduleWrite(connection)
+    return true
   }
 
   func report(_ gap: SubscriptionGap, _ reader: Reader, _ connection: Connection) {

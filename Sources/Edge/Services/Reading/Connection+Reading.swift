@@ -22,7 +22,9 @@ extension Connection: ReaderClient {
     reader.map { client.deliverAll(records, cursors, for: $0, self) } ?? false
   }
 
-  func deliverCurrent(_ record: RecordView, _ shard: ShardID) { if let reader { client.deliverCurrent(record, shard, for: reader, self) } }
+  func deliverCurrent(_ record: RecordView, _ shard: ShardID) -> Bool {
+    reader.map { client.deliverCurrent(record, shard, for: $0, self) } ?? false
+  }
 
   func report(_ gap: SubscriptionGap) {
     guard let reader, !reader.onlyFindsStart, !edge.settings.faults.contains(.gapsNotReported) else { return }

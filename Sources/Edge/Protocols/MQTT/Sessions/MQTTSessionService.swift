@@ -213,7 +213,8 @@ extension MQTTSession {
       for saved in kept.shardCursors {
         guard let index = cursor.shardCursors.firstIndex(where: { $0.shard.value == saved.shard }) else { continue }
         cursor.shardCursors[index].offset = Offset(saved.offset)
-        cursor.shardCursors[index].phase = saved.needsCurrentValues ? .start(.current) : .ready
+        cursor.shardCursors[index].phase = .ready
+        cursor.shardCursors[index].values = saved.valuesAfter.map { Reader.PendingValues(after: Offset($0)) }
         cursor.startOffsets[index] = Offset(saved.start)
       }
       if !cursor.filters.isEmpty { cursors.append(cursor) }

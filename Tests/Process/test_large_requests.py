@@ -1,0 +1,127 @@
+"""Whatever a node accepts can be stored, sent between nodes and read again. Everything else is refused with a reason."""
+
+import concurrent.futures
+import json
+import pathlib
+import unittest
+
+from harness.cluster import Cluster
+from harness.mqtt import Client, ClusterTestCase
+from harness.node import Node
+from harness.sse import SSEStream
+from harness.websocket import WebSocket
+
+JSON = {"Content-Type": "application/json"}
+
+
+def create_consumer(node, name, topics):
+    status, _, body = node.request("POST", "/v1/events", json.dumps({"consumer": name, "topics": topics}), JSON, timeout=30)
+    return status, json.loads(body)
+
+
+class StandaloneTests(unittest.TestCase):
+    def test_consumer_with_many_topics(self):
+        """A consumer can have 256 topics. One with more is refused, and the node starts again"""
+        with Node() as node:
+            status, problem = create_consumer(node, "wide", [f"t/{number}" for number in range(257)])
+            self.assertEqual(status, 400, problem)
+            self.assertIn("at most 256 filters", problem["detail"])
+            self.assertEqual(create_consumer(node, "wide", [f"t/{number}" for number in range(256)])[0], 200)
+            node.kill()
+            self.assertEqual(len(node.start().json("/v1/consumers/wide")["topics"]), 256)
+
+    def test_cursor_with_unknown_shards(self):
+        """An acknowledgement that names shards which do not exist is refused, and the node starts again"""
+        with Node() as node:
+            cursor = create_consumer(node, "c", ["t"])[1]["cursor"]
+            for first in 100, 1000:
+                forged = "~".join(cursor.split("~")[:2] + [f"{shard}.1" for shard in range(first, first + 600)])
+                self.assertEqual(node.request("POST", "/v1/consumers/c/ack", json.dumps({"cursor": forged}), JSON)[0], 409)
+            self.assertEqual(node.terminate(), 0)
+            self.assertEqual(node.start().json("/v1/consumers/c")["cursor"], cursor)
+
+    def test_unreadable_shard(self):
+        """If the files of one shard cannot be read, the other shards serve, and the log says what to do"""
+        with Node() as node:
+            shards = {f"t/{number}": int(node.publish(f"t/{number}", "kept")["cursor"].split("~")[2].split(".")[0]) for number in range(8)}
+            broken = shards["t/0"]
+            self.assertEqual(node.terminate(), 0)
+            # The node cannot write this file when a folder has its name.
+            mark = pathlib.Path(node.data, "shards", str(broken), "durable.mark")
+            mark.unlink()
+            mark.mkdir()
+            node.start()
+            self.assertIn(f"Check the disk and the folder shards/{broken}", node.log())
+            for topic, shard in shards.items():
+                self.assertEqual(node.get(f"/v1/events?topic={topic}&since=earliest")[0], 500 if shard == broken else 200)
+                self.assertEqual(node.request("POST", f"/v1/topics/{topic}", b"more")[0], 503 if shard == broken else 200)
+            self.assertEqual(node.terminate(), 0)
+            mark.rmdir()
+            self.assertEqual([event["data"] for event in node.start().json("/v1/events?topic=t/0&since=earliest")["events"]], ["kept"])
+
+
+class BetweenNodesTests(unittest.TestCase):
+    def test_many_consumers_at_once(self):
+        """Eighty large consumers that are created at the same time are all replicated"""
+        with Cluster(edges=1, options=("--shards", "1")) as cluster, concurrent.futures.ThreadPoolExecutor(80) as pool:
+            edge, topics = cluster.edges[0], [f"{number}/{'x' * 600}" for number in range(256)]
+            answers = list(pool.map(lambda number: create_consumer(edge, f"c{number}", topics), range(80)))
+            self.assertEqual([status for status, _ in answers], [200] * 80, [answer for answer in answers if answer[0] != 200][:1])
+            edge.publish("after", "stored")
+
+    def test_larger_than_the_other_nodes_accept(self):
+        """A message that an edge accepts is replicated and delivered, even if the brokers have a smaller --max-message"""
+        with Cluster(edges=1, options=("--shards", "1"), edge_options=("--max-message", "20MiB")) as cluster:
+            cluster.edges[0].publish("large", b"x" * (17 << 20), method="PUT")
+            self.assertEqual(len(cluster.brokers[0].get("/v1/topics/large")[2]), 17 << 20)
+
+
+class CurrentValueTests(ClusterTestCase):
+    """More current values in one shard than a message between nodes should carry."""
+
+    COUNT = 2500
+
+    @classmethod
+    def setUpClass(cls):
+        super().setUpClass()
+        cls.edge = cls.cluster.edges[0]
+        cls.topics = [f"v/{{one}}/{number}" for number in range(cls.COUNT)] + [f"v/spread/{number}" for number in range(300)]
+        for start in range(0, len(cls.topics), 200):
+            batch = [{"topic": topic, "data": "x" * 4000, "retain": True} for topic in cls.topics[start:start + 200]]
+            status, _, body = cls.edge.request("POST", "/v1/publish", json.dumps(batch), JSON)
+            assert status == 200, body
+
+    def test_sse(self):
+        """A stream gets all current values, and only then its first cursor"""
+        stream = SSEStream(self.edge.port, "topic=v/%23&retained=true&format=json")
+        self.addCleanup(stream.close)
+        count = 0
+        while stream.event()[0] is None:
+            count += 1
+        self.assertEqual(count, len(self.topics))
+
+    def test_polls(self):
+        """Polls get the current values in several responses, each value once"""
+        found, query, responses = [], "retained=true", 0
+        while events := (response := self.edge.json(f"/v1/events?topic=v/%23&{query}"))["events"]:
+            self.assertTrue(all(event["retained"] for event in events))
+            found += [event["topic"] for event in events]
+            query, responses = "cursor=" + response["cursor"], responses + 1
+        self.assertCountEqual(found, self.topics)
+        self.assertGreater(responses, 10)
+
+    def test_websocket(self):
+        """A WebSocket subscription gets each current value once, and then the messages that were published meanwhile"""
+        socket = WebSocket(self.edge.port)
+        self.addCleanup(socket.close)
+        socket.subscribe("v/{one}/#", "marker/{one}", retained=True)
+        self.edge.publish("marker/{one}", "last")
+        found = [socket.message()["topic"] for _ in range(self.COUNT + 1)]
+        self.assertEqual(found, self.topics[:self.COUNT] + ["marker/{one}"])
+
+    def test_mqtt(self):
+        """An MQTT client gets its SUBACK and all retained messages, with QoS 0 and 1"""
+        for qos in 0, 1:
+            client = Client(self.ports[0]).subscribe("v/#", qos)
+            self.addCleanup(client.close)
+            self.assertCountEqual([client.message().topic for _ in self.topics], self.topics)
