@@ -87,7 +87,7 @@ public struct PublishEntry: Sendable {
   public var expectedHead: Offset?
   /// False if the publisher does not wait. Then no answer is sent.
   public var wantsAnswer: Bool
-  /// The message belongs to the same request as the previous one, and is refused if that one is.
+  /// The message belongs to the same request as the previous one. They must reach the shard in one batch.
   public var continuesRequest: Bool
 
   public init(ticket: Ticket, length: Int, expectedHead: Offset? = nil, wantsAnswer: Bool = true, continuesRequest: Bool = false) {
@@ -123,14 +123,11 @@ public struct ReadRequest: Sendable {
   public var filters: [Filter]
   public var start: ReadStart
   public var maximumBytes: Int
-  /// Also messages of topics that were deleted. A fork begins with messages of another stream, which may no longer exist.
-  public var includesDeleted: Bool
 
-  public init(filters: [Filter], start: ReadStart, maximumBytes: Int, includesDeleted: Bool = false) {
+  public init(filters: [Filter], start: ReadStart, maximumBytes: Int) {
     self.filters = filters
     self.start = start
     self.maximumBytes = maximumBytes
-    self.includesDeleted = includesDeleted
   }
 }
 

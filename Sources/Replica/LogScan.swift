@@ -20,7 +20,6 @@ struct LogScan {
   /// Messages before this time are skipped.
   var notBefore = WallTime(milliseconds: .min)
   let maximumBytes: Int
-  let includesDeleted: Bool
   /// Whether the scan starts where a full page has ended.
   var followsFullPage = false
   var gap: ReadGap?
@@ -42,7 +41,6 @@ struct LogScan {
     ticket = requester.ticket
     filters = FilterSet(request.filters)
     maximumBytes = request.maximumBytes
-    includesDeleted = request.includesDeleted
     position = start
   }
 
@@ -88,7 +86,8 @@ struct LogScan {
 
   @inline(__always) private mutating func isVisible(_ entry: RecordView, _ streams: StreamTable, _ wall: WallTime) -> Bool {
     guard entry.time >= notBefore, !entry.isSilent else { return false }
-    if streams.hasDeletions, !includesDeleted, entry.offset <= streams.start(of: entry.topic) { return false }
+    if streams.hasDeletions, entry.offset <= streams.start(of: entry.topic) { return false }
+    if streams.isIncomplete(entry.offset) { return false }
     if previousOfFirst == nil { previousOfFirst = entry.previous }
     return !entry.isExpired(at: wall)
   }

@@ -15,7 +15,7 @@ extension ShardReplica {
   mutating func advance(_ scan: inout LogScan, wall: WallTime) -> ReadStep {
     while scan.position < committed {
       if scan.isFull || scan.examined >= settings.examinedBytesPerRead { return .done }
-      if !scan.includesDeleted, hasNothing(after: scan.position, for: scan.filters) {
+      if hasNothing(after: scan.position, for: scan.filters) {
         scan.position = committed
         return .done
       }
@@ -99,7 +99,7 @@ extension ShardReplica {
   /// Reads back along the matching topics, for a subscriber that is far behind, if that costs less than examining everything since. A client that was
   /// away from a busy log for a day then costs only as much as its few messages.
   mutating func sparseRead(_ scan: LogScan, _ request: ReadRequest, for requester: Requester) -> TopicChainRead? {
-    guard scan.gap == nil, !scan.includesDeleted, scan.position >= beforeFirst, committed > scan.position else { return nil }
+    guard scan.gap == nil, scan.position >= beforeFirst, committed > scan.position else { return nil }
     guard !scan.followsFullPage else { return nil }
     let span = committed.value - scan.position.value
     let limit = min(Int(clamping: span / settings.scannedEntriesPerRecord), settings.maximumSparseRecords)

@@ -70,44 +70,52 @@ extension ShardReplica {
       guard let base = memory.baseAddress else { return 0 }
       var from = 0
       var to = 0
-      var refusedRequest: ShardError?
-      for entry in entries {
+      // The records before `from` that share the decision about the last record of their request.
+      var (parts, partBytes) = (0, 0)
+      for (index, entry) in entries.enumerated() {
         precondition(entry.length >= RecordLayout.headerSize && entry.length <= memory.count - from, "the lengths in the batch are wrong")
         let record = RecordView(trusting: base + from)
         precondition(record.length == entry.length, "the lengths in the batch are wrong")
-        if !entry.continuesRequest { refusedRequest = nil }
-        if let refusal = refusedRequest {
-          if entry.wantsAnswer { results.append(PublishResult(ticket: entry.ticket, outcome: .refused(refusal))) }
-          from += entry.length
+        from += entry.length
+        if StreamChange.partIndex(of: record) == parts, index + 1 < entries.count, entries[index + 1].continuesRequest {
+          parts += 1
+          partBytes += entry.length
           continue
         }
-        let decision = gate.admit(record, expectedHead: entry.expectedHead, at: offset, time: stamped, over: &stateStorage.state)
-        switch decision {
-        case .accept(let previous):
-          if from != to { (base + to).copyMemory(from: base + from, byteCount: entry.length) }
-          if !settings.topicRetention.isEmpty { settings.topicRetention.limitTimeToLive(ofRecordAt: base + to) }
-          RecordStamp(offset: offset, previous: previous, time: stamped, term: group.term).stamp(base + to)
-          if entry.wantsAnswer { results.append(PublishResult(ticket: entry.ticket, outcome: .accepted(offset, stamped))) }
-          to += entry.length
-          offset = offset.next
+        let last = Offset(offset.value + UInt64(parts))
+        let outcome: PublishResult.Outcome
+        switch gate.admit(record, parts: parts, expectedHead: entry.expectedHead, at: last, time: stamped, over: &stateStorage.state) {
+        case .accept(var previous):
+          let length = partBytes + entry.length
+          if from - length != to { (base + to).copyMemory(from: base + from - length, byteCount: length) }
+          while offset <= last {
+            if !settings.topicRetention.isEmpty { settings.topicRetention.limitTimeToLive(ofRecordAt: base + to) }
+            RecordStamp(offset: offset, previous: previous, time: stamped, term: group.term).stamp(base + to)
+            to += RecordView(trusting: base + to).length
+            (previous, offset) = (offset, offset.next)
+          }
+          outcome = .accepted(last, stamped)
         case .duplicate(let use):
           counters.duplicates += 1
-          if entry.wantsAnswer { results.append(PublishResult(ticket: entry.ticket, outcome: .duplicate(use.offset, use.time))) }
+          outcome = .duplicate(use.offset, use.time)
         case .retryTooLate:
           counters.refused += 1
-          if entry.wantsAnswer { results.append(PublishResult(ticket: entry.ticket, outcome: .refused(.retryTooLate))) }
+          outcome = .refused(.retryTooLate)
         case .headMoved(let head):
           counters.refused += 1
-          if entry.wantsAnswer { results.append(PublishResult(ticket: entry.ticket, outcome: .refused(.headMoved(head)))) }
-        case .closed(let last):
+          outcome = .refused(.headMoved(head))
+        case .closed(let newest):
           counters.refused += 1
-          if entry.wantsAnswer { results.append(PublishResult(ticket: entry.ticket, outcome: .refused(.topicClosed(last)))) }
+          outcome = .refused(.topicClosed(newest))
         case .streamRefused(let refusal):
           counters.refused += 1
-          if case .alreadyAppended = refusal {} else { refusedRequest = .streamRefused(refusal) }
-          if entry.wantsAnswer { results.append(PublishResult(ticket: entry.ticket, outcome: .refused(.streamRefused(refusal)))) }
+          outcome = .refused(.streamRefused(refusal))
         }
-        from += entry.length
+        for part in index - parts..<index where entries[part].wantsAnswer {
+          results.append(PublishResult(ticket: entries[part].ticket, outcome: outcome))
+        }
+        if entry.wantsAnswer { results.append(PublishResult(ticket: entry.ticket, outcome: outcome)) }
+        (parts, partBytes) = (0, 0)
       }
       precondition(from == memory.count, "the lengths in the batch are wrong")
       return to

@@ -81,7 +81,7 @@ extension ShardReplica {
     chain.after = request.topic.bytes.withUnsafeBytes { state.streams.start(of: $0) }
     if head > .zero, limit > 0 {
       if let before = request.before { chain.before = before }
-      if chain.before <= head, chain.before >= log.first {
+      if chain.before <= head, chain.before >= log.first, !state.streams.isIncomplete(chain.before) {
         chain.probe = (request.topic, head)
         chain.push(TopicChainRead.Step(offset: chain.before, remaining: limit))
       } else if chain.before > log.first {

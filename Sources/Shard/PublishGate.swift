@@ -50,20 +50,24 @@ public struct PublishGate {
   ///
   /// The key is checked before everything else. A publisher that repeats a successful conditional publish, or the one that has closed the
   /// topic, therefore learns that it succeeded.
+  ///
+  /// The decision also applies to the `parts` records before this one, which belong to the same request to a durable stream.
   public mutating func admit(
-    _ record: RecordView, expectedHead: Offset?, at offset: Offset, time: WallTime, over state: inout ShardState
+    _ record: RecordView, parts: Int = 0, expectedHead: Offset?, at offset: Offset, time: WallTime, over state: inout ShardState
   ) -> Decision {
     if let use = earlierUse(ofKeyIn: record, at: time, over: &state) { return .duplicate(use) }
     if let key = EdgeKey.parts(ofRetryKey: record.key), state.keys.edges.isForgotten(key) { return .retryTooLate }
     let topic = record.topic
     let changesStream = StreamChange.isIn(record)
     if changesStream {
-      if let refusal = changeStream(record, at: offset, time, over: &state) { return .streamRefused(refusal) }
+      if let refusal = changeStream(record, parts: parts, at: offset, time, over: &state) { return .streamRefused(refusal) }
       if record.isSilent {
         newer.last = offset
         noteKey(of: record, at: offset, time)
         return .accept(previous: .zero)
       }
+    } else if parts > 0 {
+      return .streamRefused(.incomplete)
     } else if isClosed(topic, over: &state) {
       return .closed(newest(topic, over: &state))
     }
@@ -131,17 +135,17 @@ public struct PublishGate {
 
   /// Changes the durable stream of the topic, as the state will when the record is committed. Returns why this is refused, or nil.
   private mutating func changeStream(
-    _ record: RecordView, at offset: Offset, _ time: WallTime, over state: inout ShardState
+    _ record: RecordView, parts: Int, at offset: Offset, _ time: WallTime, over state: inout ShardState
   ) -> StreamRefusal? {
-    guard let change = StreamChange(record) else { preconditionFailure("the record has an invalid stream change") }
+    guard let change = StreamChange(record), change.action != .part, Int(change.index) == parts, parts == 0 || !record.flags.contains(.noMessage)
+    else { return .incomplete }
     let topic = record.topic
-    let known = stream(topic, over: &state)
-    if known == nil, state.streams.count + newer.streams.count >= StreamTable.maximumCount { return .tooMany }
-    var stream = known ?? DurableStream()
+    var stream = self.stream(topic, over: &state) ?? DurableStream()
     let newest = newest(topic, over: &state)
     let refusal = stream.refusal(of: change, record, hasMessages: newest > .zero, isClosed: isClosed(topic, over: &state), at: time)
     if let refusal { return refusal }
-    stream.perform(change, record, newest: newest, at: offset, time)
+    if case .create = change.action, !state.streams.hasRoom(for: change.owner) { return .tooManyStreams }
+    stream.perform(change, record, newest: newest, at: Offset(offset.value - UInt64(parts))...offset, time)
     newer.streams.set(topic, stream)
     if change.deletesMessages {
       newer.heads.set(topic, .zero)

@@ -46,6 +46,7 @@ public struct ShardState {
   public mutating func apply(_ entry: RecordView, outcomes: inout [CommandOutcome]) throws(ShardStateError) {
     let offset = entry.offset
     guard offset == applied.next else { throw .outOfOrder(expected: applied.next, found: offset) }
+    if streams.endsWithinRequest { abandonRequest(unlessContinuedBy: entry) }
     switch entry.kind {
     case .record:
       applyRecord(entry, offset)
@@ -65,6 +66,7 @@ public struct ShardState {
 
   @inline(__always) private mutating func applyRecord(_ record: RecordView, _ offset: Offset) {
     if StreamChange.isIn(record) {
+      guard StreamChange.partIndex(of: record) == nil else { return streams.requests.add(record) }
       changeStream(record, offset)
     } else if streams.count > 0 {
       streams.note(record, newest: topics.newest(record.topic))
@@ -82,19 +84,25 @@ public struct ShardState {
     guard let change = StreamChange(record) else { return }
     let head = topics.head(record.topic)
     var start = Offset.zero
-    var isReleased = false
+    let parts = streams.requests.complete()
     streams.update(record.topic) { stream in
       start = stream.start
-      let wasNeeded = stream.isStillNeeded
-      stream.perform(change, record, newest: head?.newest ?? .zero, at: offset, record.time)
-      isReleased = wasNeeded && !stream.isStillNeeded
+      stream.perform(change, record, newest: head?.newest ?? .zero, at: (parts?.offsets.lowerBound ?? offset)...offset, record.time)
     }
     if change.deletesMessages {
       deletions.add(bytes: head?.bytes ?? 0, after: start, at: offset, record.time)
       topics.delete(record.topic)
-    } else if isReleased {
-      deletions.add(bytes: 0, after: .zero, at: offset, record.time)
+    } else if let parts {
+      topics.add(parts, before: record)
+      messages += parts.count
     }
+  }
+
+  private mutating func abandonRequest(unlessContinuedBy entry: RecordView) {
+    guard let parts = streams.requests.abandon(unlessContinuedBy: entry) else { return }
+    let first = parts.offsets.lowerBound.value
+    for index in 0..<parts.count { nonMessages.append(Offset(first + index)) }
+    deletions.add(bytes: parts.bytes, after: Offset(first - 1), at: entry.offset, entry.time)
   }
 
   /// Streams that have expired at `time`, among the next `limit` ones.
@@ -119,14 +127,13 @@ public struct ShardState {
   public func stream(_ topic: UnsafeRawBufferPointer, at time: WallTime) -> StreamStatus? {
     let stream = streams[topic]
     let newest = topics.newest(topic)
-    if let stream, stream.isStillNeeded {
-      return StreamStatus(
-        properties: stream.properties, isClosed: false, isStillNeeded: true, forks: stream.forks, start: stream.start, newest: .zero)
+    if let stream, stream.isDeletedWithForks {
+      return StreamStatus(properties: nil, isClosed: false, forks: stream.forks, start: stream.start, newest: .zero)
     }
     guard stream?.properties != nil ? !stream!.hasExpired(at: time) : newest > .zero else { return nil }
     let isClosed = topics.isClosed(topic)
     return StreamStatus(
-      properties: stream?.properties, isClosed: isClosed, forks: stream?.forks ?? [], start: stream?.start ?? .zero,
+      properties: stream?.properties, isClosed: isClosed, start: stream?.start ?? .zero,
       newest: isClosed ? stream?.newestBeforeClose ?? newest : newest, isRenewalDue: stream?.isRenewalDue(at: time) ?? false)
   }
 
@@ -141,7 +148,7 @@ public struct ShardState {
     case .session(let change):
       return sessions.perform(change, at: time, applied.next)
     case .forgetTopics(let first):
-      if sweepAt == 0 { streams.forget(before: first) { [topics] in topics.newest($0) >= first } }
+      if sweepAt == 0 { streams.forget(before: first) { [topics] in topics.newest($0) } }
       sweepAt = topics.forget(
         before: first, from: sweepAt, limit: ShardCommand.topicsPerSweep, newest: &forgottenUpTo)
       return .done

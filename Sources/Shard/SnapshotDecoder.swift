@@ -89,6 +89,8 @@ public struct SnapshotDecoder: ~Copyable {
     case .stream:
       let topic = try reader.copiedField()
       guard state.streams.restore(topic, try DurableStream(&reader)) else { throw ShardStateError.malformedSnapshot("duplicate stream") }
+    case .incomplete:
+      state.streams.requests = try IncompleteRequests(&reader, applied: state.applied)
     case .deletions:
       let waiting = Deletions.Waiting(
         first: Offset(try reader.u64()), last: Offset(try reader.u64()), bytes: try reader.u64(), since: try reader.time())

@@ -47,6 +47,8 @@ public struct SnapshotEncoder {
         section = .topics(index + 1)
       case .streams(let index):
         guard index < state.streams.count else {
+          let requests = state.streams.requests
+          if !requests.isEmpty { SnapshotEncoder.writeItem(.incomplete, into: &buffer) { requests.encode(into: &$0) } }
           section = .keys(nil)
           continue
         }

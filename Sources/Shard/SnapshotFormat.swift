@@ -7,6 +7,7 @@ internal import Core
 /// topic        name, u64 newest, u32 count, u64 bytes, i64 time, the record of the current value if any; old topics lack bytes and time
 /// closed       the name of a closed topic; after the topic
 /// stream       topic, see DurableStream+Coding
+/// incomplete   see IncompleteRequests; only if there are any
 /// key          u32 length and name, u64 offset, i64 time; oldest first
 /// forgotten    u64 edge, u64 number, i64 time of the newest removed key of an edge; after the keys
 /// consumer     name, filters, cursor, i64 created, i64 updated
@@ -41,5 +42,6 @@ enum SnapshotFormat {
     case group = 16
     case will = 17
     case forgotten = 18
+    case incomplete = 24
   }
 }

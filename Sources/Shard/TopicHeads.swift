@@ -35,6 +35,11 @@ public struct TopicHeads {
       if count < Head.maximumCount { bits += 1 }
     }
 
+    mutating func add(_ parts: IncompleteRequests.Parts) {
+      bytes &+= parts.bytes
+      bits += UInt32(min(parts.count, UInt64(Head.maximumCount - count)))
+    }
+
     mutating func close() { bits |= Head.closedBit }
   }
 
@@ -96,6 +101,12 @@ public struct TopicHeads {
       // Copied, so that one small value does not keep a whole batch in memory.
       setRetained(Bytes(copying: record.encoded), at: index)
     }
+  }
+
+  /// Counts the other messages of the request that ends with this record, which is applied next.
+  mutating func add(_ parts: IncompleteRequests.Parts, before record: RecordView) {
+    let index = insert(record.topic, Head(newest: .zero, time: record.time, count: 0, bytes: 0)).index
+    table[at: index].add(parts)
   }
 
   @inline(__always) private mutating func insert(_ topic: UnsafeRawBufferPointer, _ head: @autoclosure () -> Head) -> (index: Int, inserted: Bool) {

@@ -10,7 +10,6 @@ internal import Feeds
 //   6 presence  u64 ticket   see Presence+Coding
 //   7 session   u64 ticket   see Session+Coding
 //   8 stream    u64 ticket   topic
-//   9 read that includes deleted messages, like 2
 //  48 group     u64 ticket   see Group+Coding
 //  49 owned     u64 ticket   see Owned+Coding
 // Filters are u32 count, then u16 length and the text each. A cursor is u64 cluster, u32 count, then u16 shard and u64 offset each.
@@ -24,7 +23,6 @@ private enum Part: UInt8 {
   case presence = 6
   case session = 7
   case stream = 8
-  case readDeleted = 9
   case group = 48
   case owned = 49
 }
@@ -84,7 +82,7 @@ extension ShardRequest {
   private var part: Part {
     switch operation {
     case .publish: .publish
-    case .read(let request): request.includesDeleted ? .readDeleted : .read
+    case .read: .read
     case .history: .history
     case .interest: .interest
     case .consumer: .consumer
@@ -173,11 +171,11 @@ extension FieldReader<WireError> {
   private mutating func operation(_ part: Part) throws(WireError) -> ShardRequest.Operation {
     switch part {
     case .publish: throw .unknownPart(part.rawValue)
-    case .read, .readDeleted:
+    case .read:
       let start = try start()
       let maximumBytes = try self.number(atMost: WireLimits.pageBytes)
       let filters = try filters(atMost: WireLimits.elements)
-      return .read(ReadRequest(filters: filters, start: start, maximumBytes: maximumBytes, includesDeleted: part == .readDeleted))
+      return .read(ReadRequest(filters: filters, start: start, maximumBytes: maximumBytes))
     case .history:
       let topic = try topic()
       let before = try boolean() ? try clientOffset() : nil

@@ -1,17 +1,16 @@
 internal import Core
 internal import Feeds
 
-// The status of a stream is u8 exists, then u8 flags (1 closed, 2 properties, 4 still needed, 8 renewal due), u64 start, u64 newest; u32 count and the names of its
+// The status of a stream is u8 exists, then u8 flags (1 closed, 2 properties, 4 renewal due), u64 start, u64 newest; u32 count and the names of its
 // forks; and its content type and properties. A refusal is u8 part, and a u64 for some.
 
 private let isClosed: UInt8 = 1
 private let hasProperties: UInt8 = 2
-private let isStillNeeded: UInt8 = 4
-private let isRenewalDue: UInt8 = 8
+private let isRenewalDue: UInt8 = 4
 
 private enum Part: UInt8 {
   case notFound = 1
-  case stillNeeded = 2
+  case deletedWithForks = 2
   case sameExists = 3
   case otherExists = 13
   case expired = 4
@@ -22,19 +21,19 @@ private enum Part: UInt8 {
   case newerEpoch = 9
   case epochStartsAtZero = 10
   case sequenceGap = 11
-  case tooMany = 12
+  case tooManyStreams = 12
+  case tooManyProducers = 14
+  case incomplete = 15
 }
 
 extension ByteBuffer {
   mutating func append(_ status: StreamStatus?) throws(WireError) {
     append(boolean: status != nil)
     guard let status else { return }
-    append(
-      (status.isClosed ? isClosed : 0) | (status.properties != nil ? hasProperties : 0) | (status.isStillNeeded ? isStillNeeded : 0)
-        | (status.isRenewalDue ? isRenewalDue : 0))
+    append((status.isClosed ? isClosed : 0) | (status.properties != nil ? hasProperties : 0) | (status.isRenewalDue ? isRenewalDue : 0))
     append(status.start)
     append(status.newest)
-    try append(count: status.forks.count, atMost: StreamOrigin.maximumForks)
+    try append(count: status.forks.count, atMost: StreamLimits.rememberedForks)
     for name in status.forks { try append(name: name) }
     guard let properties = status.properties else { return }
     append(counted: properties.contentType)
@@ -45,7 +44,7 @@ extension ByteBuffer {
     let (part, value): (Part, UInt64?) =
       switch refusal {
       case .notFound: (.notFound, nil)
-      case .stillNeeded: (.stillNeeded, nil)
+      case .deletedWithForks: (.deletedWithForks, nil)
       case .alreadyExists(let isSame): (isSame ? .sameExists : .otherExists, nil)
       case .expired: (.expired, nil)
       case .closed: (.closed, nil)
@@ -55,7 +54,9 @@ extension ByteBuffer {
       case .newerEpoch(let epoch): (.newerEpoch, epoch)
       case .epochStartsAtZero: (.epochStartsAtZero, nil)
       case .sequenceGap(let expected): (.sequenceGap, expected)
-      case .tooMany: (.tooMany, nil)
+      case .tooManyStreams: (.tooManyStreams, nil)
+      case .tooManyProducers: (.tooManyProducers, nil)
+      case .incomplete: (.incomplete, nil)
       }
     append(part.rawValue)
     if let value { append(littleEndian: value) }
@@ -67,12 +68,11 @@ extension FieldReader<WireError> {
   mutating func streamStatus() throws(WireError) -> StreamStatus? {
     guard try boolean() else { return nil }
     let flags = try u8()
-    guard flags <= isClosed | hasProperties | isStillNeeded | isRenewalDue else { throw .unknownPart(flags) }
+    guard flags <= isClosed | hasProperties | isRenewalDue else { throw .unknownPart(flags) }
     let start = try offset()
     var status = StreamStatus(properties: nil, isClosed: flags & isClosed != 0, start: start, newest: try offset())
-    status.isStillNeeded = flags & isStillNeeded != 0
     status.isRenewalDue = flags & isRenewalDue != 0
-    for _ in 0..<(try count(atMost: StreamOrigin.maximumForks, size: 3)) { status.forks.append(try topic().bytes) }
+    for _ in 0..<(try count(atMost: StreamLimits.rememberedForks, size: 3)) { status.forks.append(try topic().bytes) }
     guard flags & hasProperties != 0 else { return status }
     let contentType = try counted()
     status.properties = try StreamProperties(&self, contentType: contentType)
@@ -86,7 +86,7 @@ extension FieldReader<WireError> {
     guard let part = Part(rawValue: number) else { throw .unknownPart(number) }
     switch part {
     case .notFound: return .notFound
-    case .stillNeeded: return .stillNeeded
+    case .deletedWithForks: return .deletedWithForks
     case .sameExists: return .alreadyExists(isSame: true)
     case .otherExists: return .alreadyExists(isSame: false)
     case .expired: return .expired
@@ -97,7 +97,9 @@ extension FieldReader<WireError> {
     case .newerEpoch: return .newerEpoch(try u64())
     case .epochStartsAtZero: return .epochStartsAtZero
     case .sequenceGap: return .sequenceGap(expected: try u64())
-    case .tooMany: return .tooMany
+    case .tooManyStreams: return .tooManyStreams
+    case .tooManyProducers: return .tooManyProducers
+    case .incomplete: return .incomplete
     }
   }
 }

@@ -170,6 +170,35 @@ class BasicTests(StreamTest):
         self.assertEqual(sorted(self.text(path).replace("><", "> <").split()), sorted(texts))
 
 
+class ExtremeTests(StreamTest):
+    def test_large_numbers(self):
+        """No number in a request is too large for an answer"""
+        path = self.create(body="a")
+        for number in (10**10, 2**53 - 1, 2**63 - 1, 2**63, 2**64 - 200, 2**64 - 1, 2**64):
+            self.read(path, 400, timeout=number)
+            self.assertRegex(self.read(path, offset="-1", live="long-poll", cursor=number)["Stream-Cursor"], r"^\d+$")
+            self.call("PUT", self.path(), {**TEXT, "Stream-TTL": str(number)}, status=400)
+        self.read(path, 400, offset="9999999999999999_9999999999999999")
+        self.read(self.create({**TEXT, "Stream-TTL": str(2**32 - 1)}))
+        self.call("HEAD", self.create({**TEXT, "Stream-Expires-At": "9999-12-31T23:59:59-23:59"}), status=200)
+        self.append(path, "b", status=200, Producer_Id="p", Producer_Epoch=2**53 - 1, Producer_Seq=0)
+        self.append(path, "c", status=403, Producer_Id="p", Producer_Epoch=0, Producer_Seq=2**53 - 1)
+
+
+class ClosedTopicTests(StreamTest):
+    def test_closed_after_deletion(self):
+        """A topic that is deleted and then closed without a message is an empty, closed stream"""
+        path = self.path()
+        topic = path.removeprefix("/v1/streams/")
+        self.publish(topic, "a")
+        self.call("DELETE", path, status=204)
+        self.publish(topic, "", [("Tidings-Close", "true")])
+        for method in ("HEAD", "GET"):
+            response = self.call(method, path, status=200)
+            self.assertEqual((response.body, response["Stream-Closed"]), (b"", "true"))
+        self.call("PUT", path, TEXT, "b", 409)
+
+
 class JSONTests(StreamTest):
     def test_messages(self):
         """Each element of an array is one message, and each read returns an array"""
@@ -204,6 +233,20 @@ class JSONTests(StreamTest):
         self.append(path, "[4]", JSON, Stream_Seq="5")
         self.append(path, "[5,6,7]", JSON, 409, Stream_Seq="5")
         self.assertEqual(self.text(path), "[1,4]")
+
+    def test_too_large(self):
+        """An array is refused if it has too many messages, or if their records would be too large"""
+        self.assert_problem(self.append(self.create(JSON), json.dumps([0] * 10_001), JSON, None), 413)
+        path = self.create(JSON, path=self.path().ljust(1000, "x"))
+        self.assert_problem(self.append(path, json.dumps([0] * 5000), JSON, None), 413)
+        self.assertEqual(self.text(path), "[]")
+
+    def test_pages(self):
+        """A response never ends in the middle of an array that was appended together"""
+        path = self.create(JSON)
+        for _ in range(3):
+            self.append(path, json.dumps(["x" * 7000] * 100), JSON)
+        self.assertEqual(len(self.read(path).json()), 200)
 
 
 class ClosingTests(StreamTest):
@@ -269,6 +312,13 @@ class ProducerTests(StreamTest):
         self.send(path, "b", 1, 0, 200)
         self.assertEqual(self.send(path, "x", 0, 1, 403)["Producer-Epoch"], "1")
         self.assertEqual(self.text(path), "ab")
+
+    def test_many_producers(self):
+        """A producer is remembered however many others write after it"""
+        path = self.create()
+        for number in range(300):
+            self.send(path, "a", 0, 0, 200, f"p{number}")
+        self.send(path, "a", 0, 0, 204, "p0")
 
     def test_arrays(self):
         """A repeated array has no effect, whatever it contains"""

@@ -1,9 +1,13 @@
 """The Durable Streams protocol: forks."""
 
 import concurrent.futures
+import json
+import pathlib
+import re
 import time
 import unittest
 
+from harness.node import until
 from support.durable_streams import JSON, START, TEXT, Events, StreamTest
 
 
@@ -114,7 +118,7 @@ class ForkTests(StreamTest):
         self.assertEqual(stream.next()[1], "afork")
 
     def test_deleted_source(self):
-        """The data of a deleted stream remains while a fork needs it, and nobody can use its name"""
+        """A fork keeps its data when its source is deleted, and the name of the source is reserved meanwhile"""
         first = self.create(body="a")
         second = self.fork(first, body="b")
         third = self.fork(second, body="c")
@@ -130,6 +134,51 @@ class ForkTests(StreamTest):
         for path in (first, second):
             self.read(path, 404)
             self.create(path=path)
+
+    def test_forced_deletion(self):
+        """A forced deletion frees the name although there are forks"""
+        for is_deleted_before in (False, True):
+            source = self.create(body="a")
+            path = self.fork(source)
+            if is_deleted_before:
+                self.call("DELETE", source, status=204)
+            self.call("DELETE", source, status=204, force="true")
+            self.read(source, 404)
+            self.create(body="b", path=source)
+            self.assertEqual(self.text(path), "a")
+
+    def test_deleted_while_forking(self):
+        """A fork whose source is deleted at the same time has all the data, or does not exist"""
+        with concurrent.futures.ThreadPoolExecutor(2) as pool:
+            for _ in range(30):
+                source, path = self.create(body="a"), self.path()
+                forking = pool.submit(self.call, "PUT", path, {"Stream-Forked-From": source})
+                pool.submit(self.call, "DELETE", source, status=204).result()
+                is_created = forking.result().status == 201
+                response = self.read(path, 200 if is_created else 404)
+                self.assertTrue(response.body == b"a" or not is_created)
+
+    def test_too_large(self):
+        """A fork inherits up to 4 MiB, so only the beginning of a larger stream can be forked"""
+        source = self.create()
+        offsets = [self.append(source, str(number) * 1_000_000)["Stream-Next-Offset"] for number in range(5)]
+        path = self.path()
+        self.assert_problem(self.fork(source, 413, path=path), 413)
+        self.read(path, 404)
+        self.fork(source, path=path, Stream_Fork_Offset=offsets[3], Stream_Fork_Sub_Offset=2)
+        self.assertEqual(self.text(path, offset=offsets[3]), "44")
+
+    def test_many_large_forks(self):
+        """Large forks at the same time are created whole or refused, and the memory for them is free again afterwards"""
+        source = self.create()
+        for _ in range(4):
+            self.append(source, "x" * 1_000_000)
+        paths = [self.path() for _ in range(24)]
+        with concurrent.futures.ThreadPoolExecutor(len(paths)) as pool:
+            statuses = list(pool.map(lambda path: self.call("PUT", path, {"Stream-Forked-From": source}).status, paths))
+        for path, status in zip(paths, statuses):
+            self.assertIn((status, self.call("HEAD", path)["Stream-Next-Offset"]), [(201, self.end(source)), (429, None), (503, None)])
+        self.fork(source)
 
     def test_refused_fork(self):
         """A fork that was refused does not keep its source"""
@@ -148,6 +197,67 @@ class ForkTests(StreamTest):
         self.assertEqual(self.call("HEAD", self.fork(source))["Stream-Expires-At"], expiry)
         own = self.call("HEAD", self.fork(source, Stream_TTL=60))
         self.assertEqual((own["Stream-TTL"], own["Stream-Expires-At"]), ("60", None))
+
+
+class NestedForkTests(StreamTest):
+    fork = ForkTests.fork
+
+    def test_long_names(self):
+        """Forks with long names can be nested deeply, and all offsets of their sources remain valid"""
+        path, offsets = self.create(body="x"), []
+        for _ in range(70):
+            offsets.append(self.end(path))
+            path = self.fork(path, body="x", path=self.path().ljust(1020, "n"))
+        self.assertEqual([len(self.text(path, offset=offset)) for offset in offsets], list(range(70, 0, -1)))
+
+
+class SubOffsetTests(StreamTest):
+    fork = ForkTests.fork
+
+    def test_large_source(self):
+        """A sub-offset at the beginning of a large stream reads only the beginning"""
+        source = self.create()
+        for _ in range(20):
+            self.append(source, "x" * 1_000_000)
+        def peak():
+            return int(re.search(r"VmHWM:\s*(\d+) kB", pathlib.Path(f"/proc/{self.node.process.pid}/status").read_text())[1]) * 1024
+        before = peak()
+        with concurrent.futures.ThreadPoolExecutor(10) as pool:
+            paths = list(pool.map(lambda _: self.fork(source, Stream_Fork_Offset=START, Stream_Fork_Sub_Offset=2), range(10)))
+        self.assertLess(peak() - before, 60_000_000)
+        self.assertEqual(self.text(paths[0]), "xx")
+
+    def test_too_many_messages(self):
+        """The messages of a sub-offset and those of the body count together"""
+        messages = json.dumps([0] * 5001)
+        self.assert_problem(self.fork(self.create(JSON, messages), 413, messages, Stream_Fork_Offset=START, Stream_Fork_Sub_Offset=5001), 413)
+
+    def test_inherited_requests(self):
+        """In a fork of a fork, the sub-offset counts the messages of the source's request"""
+        source = self.create(JSON, "[1,2]")
+        offset = self.end(source)
+        self.append(source, "[3,4]", JSON)
+        path = self.fork(source, body="[5]")
+        self.assertEqual(self.text(self.fork(path, Stream_Fork_Offset=offset, Stream_Fork_Sub_Offset=1)), "[1,2,3]")
+        self.fork(path, 400, Stream_Fork_Offset=START, Stream_Fork_Sub_Offset=3)
+        self.fork(path, 400, Stream_Fork_Offset=offset, Stream_Fork_Sub_Offset=3)
+
+
+class CircularForkTests(StreamTest):
+    fork = ForkTests.fork
+
+    def test_forks_of_each_other(self):
+        """Two deleted streams that were forks of each other do not exist"""
+        first = self.create({**TEXT, "Stream-TTL": "1"}, "a")
+        second = self.fork(first, Stream_TTL=3600)
+        until(lambda: self.call("HEAD", first).status == 404, 10, "the first stream to expire")
+        self.fork(second, path=first)
+        self.call("DELETE", second, status=204)
+        self.fork(first, 409, path=second)
+        self.call("DELETE", first, status=204)
+        for path in (first, second):
+            self.read(path, 404)
+            self.create(path=path)
 
 
 if __name__ == "__main__":

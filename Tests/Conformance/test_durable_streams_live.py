@@ -68,6 +68,15 @@ class LiveTests(StreamTest):
             self.assertEqual((response.body, response["Stream-Next-Offset"]), (b"b", self.end(path)))
             self.assertEqual(response["Content-Type"], "text/plain")
 
+    def test_long_poll_tag(self):
+        """A long-poll that has waited has the same ETag as one that finds the data immediately"""
+        path = self.create(body="a")
+        offset = self.end(path)
+        appended = self.later(self.append, path, "b")
+        waited = self.read(path, offset=offset, live="long-poll")
+        appended.result()
+        self.assertEqual(waited["ETag"], self.read(path, offset=offset, live="long-poll")["ETag"])
+
     def test_long_poll_without_data(self):
         """A long-poll without new data ends in time, with the offset to continue from, and the connection can be used again"""
         path = self.create()
@@ -106,6 +115,28 @@ class LiveTests(StreamTest):
         control = stream.control()
         self.assertEqual((control["streamClosed"], control["streamNextOffset"]), (True, self.end(path)))
         self.assertIsNone(stream.next(), "the response goes on after the end of the stream")
+
+    def test_cursor_of_events(self):
+        """The cursor of server-sent events is greater than the client's, and never decreases"""
+        path = self.create()
+        stream = self.events(path, offset="now", cursor=10**12)
+        first = int(stream.control()["streamCursor"])
+        self.append(path, "a")
+        stream.next()
+        self.assertTrue(10**12 < first <= int(stream.control()["streamCursor"]))
+
+    def test_divided_character(self):
+        """A character whose bytes are appended one by one arrives whole, also if the client connects again in between"""
+        path = self.create()
+        streams = []
+        for byte in "😀".encode():
+            streams.append(self.events(path, offset=self.end(path)))
+            streams[-1].control()
+            self.append(path, bytes([byte]))
+            if len(streams) < 4:
+                for stream in streams:
+                    self.assertEqual(stream.control()["streamNextOffset"], self.end(path))
+        self.assertEqual([stream.next() for stream in streams], [("data", "😀")] * 4)
 
     def test_events_of_closed_stream(self):
         """At the end of a closed stream, one event says so"""

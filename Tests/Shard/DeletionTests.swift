@@ -13,7 +13,7 @@ import Testing
     log.record(topic, flags: .noMessage, change: StreamChange(action))
   }
 
-  @Test("The disk needs all messages that were not deleted, and those that forks of a deleted stream need")
+  @Test("The disk needs all messages that were not deleted, and none of a deleted stream that has forks")
   func needed() throws {
     var log = LogWriter()
     var state = ShardState()
@@ -35,9 +35,8 @@ import Testing
     let source = log.record("s")
     try state.apply(source)
     try state.apply(change(&log, "s", .fork(into: Bytes("f"))))
-    try state.apply(change(&log, "s", .delete))
     #expect(isNeeded(source, state))
-    try state.apply(change(&log, "s", .release(fork: Bytes("f"))))
+    try state.apply(change(&log, "s", .delete))
     #expect(!isNeeded(source, state))
   }
 

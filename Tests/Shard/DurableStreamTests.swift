@@ -40,15 +40,13 @@ import Testing
       case 3: .purge
       case 4: .renew
       case 5: .fork(into: names[random.below(2)])
-      case 6: .release(fork: names[random.below(2)])
       default: .append
       }
     var change = StreamChange(action)
     guard action == .append else { return (change, .noMessage) }
     if random.below(2) == 0 {
       change.producer = StreamProducer(name: names[random.below(2)], epoch: UInt64(random.below(2)), sequence: UInt64(random.below(4)))
-      change.index = UInt16(random.below(2))
-      change.isLast = random.below(2) == 0
+      change.owner = names[random.below(2)]
     }
     if random.below(4) == 0 { change.sequence = Bytes("\(random.below(5))") }
     return (change, random.below(12) == 0 ? .close : [])
@@ -120,6 +118,84 @@ import Testing
     #expect(state.streams.count == 1)
     try state.apply(log.command([.forgetTopics(before: Offset(2))]))
     #expect(state.streams.count == 0)
+  }
+
+  @Test("A stream that is still read is forgotten with its messages, so that it never looks like an empty one")
+  func forgottenWithMessages() throws {
+    var log = LogWriter()
+    var state = ShardState()
+    try state.apply(log.record("a", change: StreamChange(.create(StreamProperties(contentType: Bytes("text/plain"), timeToLive: 60)))))
+    try state.apply(log.record("a", flags: .noMessage, change: StreamChange(.renew)))
+    try state.apply(log.command([.forgetTopics(before: Offset(2))]))
+    #expect(state.streams.count == 0)
+  }
+
+  @Test("A stream lives for its whole time to live after every read, also if the read is not recorded", arguments: [1, 8, 3600, UInt32.max])
+  func timeToLive(seconds: UInt32) {
+    var stream = DurableStream()
+    stream.properties = StreamProperties(contentType: Bytes("text/plain"), timeToLive: seconds)
+    let span = Int64(seconds) * 1000
+    for read in stride(from: 0, to: span, by: Int(span / 1000)) where !stream.isRenewalDue(at: WallTime(milliseconds: read)) {
+      #expect(!stream.hasExpired(at: WallTime(milliseconds: read + span)))
+    }
+    #expect(stream.hasExpired(at: WallTime(milliseconds: span + min(span / 16, 10_000))))
+  }
+
+  @Test("An owner with too many producers is refused until some have been idle for an hour, and other owners are not affected")
+  func producerLimit() throws {
+    var log = LogWriter()
+    var pipeline = Pipeline()
+    try pipeline.state.apply(log.record("a", change: StreamChange(.create(StreamProperties(contentType: Bytes("text/plain"))))))
+    func append(_ owner: String, _ producer: Int) -> StreamChange {
+      var change = StreamChange(.append, producer: StreamProducer(name: Bytes("\(producer)"), epoch: 0, sequence: 0))
+      change.owner = Bytes(owner)
+      return change
+    }
+    func refusal(_ owner: String, _ producer: Int) throws -> StreamRefusal? {
+      var attempt = log
+      if case .streamRefused(let refusal) = pipeline.offer(attempt.record("a", change: append(owner, producer)), time: log.time) { return refusal }
+      log = attempt
+      try pipeline.commit(.max)
+      return nil
+    }
+    for producer in 0..<StreamLimits.producersPerOwner { try pipeline.state.apply(log.record("a", change: append("x", producer))) }
+    pipeline.state = try ShardState(snapshot: pipeline.state.snapshot())
+    let refusals = [try refusal("x", -1), try refusal("x", 0), try refusal("y", 0)]
+    #expect(refusals == [.tooManyProducers, .alreadyAppended(0), nil])
+    log.time.milliseconds += StreamLimits.producerSeconds * 1000
+    let later = [try refusal("x", -1), try refusal("y", 0)]
+    #expect(later == [nil, .alreadyAppended(0)])
+    #expect(pipeline.state.streams.table[at: 0].producers.count == 2)
+  }
+
+  @Test("An owner with too many streams can create another one after deleting one, and other owners are not affected")
+  func streamLimit() {
+    var table = StreamTable()
+    var stream = DurableStream()
+    stream.properties = StreamProperties(contentType: Bytes("text/plain"))
+    stream.owner = Bytes("x")
+    for number in 0..<StreamLimits.streamsPerOwner { _ = table.restore(Bytes("\(number)"), stream) }
+    #expect(!table.hasRoom(for: Bytes("x")) && table.hasRoom(for: Bytes("y")))
+    Bytes("0").withUnsafeBytes { topic in table.update(topic) { $0 = DurableStream() } }
+    #expect(table.hasRoom(for: Bytes("x")))
+  }
+
+  @Test("The parts of a request count only with its last record, also if a snapshot is taken between them", arguments: [true, false])
+  func parts(isCompleted: Bool) throws {
+    var log = LogWriter()
+    var state = ShardState()
+    let parts = [0, 1].map { log.record("a", change: StreamChange(.part, index: $0, isLast: false)) }
+    for part in parts { try state.apply(part) }
+    state = try ShardState(snapshot: state.snapshot())
+    #expect(state.newest("a") == 0 && state.streams.endsWithinRequest && state.streams.isIncomplete(Offset(2)))
+    let creation = StreamChange(.create(StreamProperties(contentType: Bytes("text/plain"))), index: isCompleted ? 2 : 0)
+    try state.apply(log.record("a", change: creation))
+    state = try ShardState(snapshot: state.snapshot())
+    #expect(state.newest("a") == 3 && !state.streams.endsWithinRequest)
+    #expect(state.messages == (isCompleted ? 3 : 1))
+    #expect(state.streams.isIncomplete(Offset(2)) == !isCompleted)
+    let isNeeded = parts[0].withUnsafeBytes { state.needsOnDisk(RecordView(trusting: $0.baseAddress!)) }
+    #expect(isNeeded == isCompleted)
   }
 
   @Test("Offsets sort like texts, and only complete ones are accepted")

@@ -152,9 +152,6 @@ struct MessageSource {
     ]
     for operation in operations { requests.append(ShardRequest(edge: edge(), ticket: ticket(), .consumer(operation))) }
     requests.append(ShardRequest(edge: edge(), ticket: ticket(), .stream(Topic(trusting: Bytes("a/ü")))))
-    requests.append(
-      ShardRequest(
-        edge: edge(), ticket: ticket(), .read(ReadRequest(filters: filters(), start: .after(offset()), maximumBytes: 9, includesDeleted: true))))
     let selection = OwnedSelection(.keys, owner: Owner("user:ann"), name: Bytes("k"))
     for operation: OwnedOperation in [.list(OwnedSelection(.sessions), after: Bytes("a"), limit: 7), .remove(selection)] {
       requests.append(ShardRequest(edge: edge(), ticket: ticket(), .owned(operation)))
@@ -211,24 +208,24 @@ struct MessageSource {
 
   mutating func streamRefusals() -> [StreamRefusal] {
     [
-      .notFound, .stillNeeded, .alreadyExists(isSame: true), .alreadyExists(isSame: false), .expired, .closed, .otherContentType, .sequenceTooLow,
-      .alreadyAppended(random.next()), .newerEpoch(random.next()), .epochStartsAtZero, .sequenceGap(expected: random.next()), .tooMany,
+      .notFound, .deletedWithForks, .alreadyExists(isSame: true), .alreadyExists(isSame: false), .expired, .closed, .otherContentType,
+      .sequenceTooLow,
+      .alreadyAppended(random.next()), .newerEpoch(random.next()), .epochStartsAtZero, .sequenceGap(expected: random.next()), .tooManyStreams,
+      .tooManyProducers, .incomplete,
     ]
   }
 
   mutating func streamReplies() -> [ShardReply] {
-    let origin = StreamOrigin(
-      source: Bytes("s"), position: StreamPosition(part: 1, offset: Offset(7)), subOffset: 3,
-      inherited: [
-        InheritedPart(topic: Bytes("r"), after: .zero, upTo: Offset(5)), InheritedPart(topic: Bytes("s"), after: Offset(1), upTo: Offset(7)),
-      ])
+    var origin = StreamOrigin(source: Bytes("s"), position: StreamPosition(part: 1, offset: Offset(7)), subOffset: 3)
+    origin.inheritedCount = 4
+    origin.inheritedEnd = StreamPosition(part: 1, offset: Offset(5))
     let statuses: [StreamStatus?] = [
       nil, StreamStatus(properties: nil, isClosed: false, start: .zero, newest: offset()),
       StreamStatus(
         properties: StreamProperties(contentType: Bytes("text/plain"), timeToLive: 60), isClosed: true, forks: [Bytes("f"), Bytes("größe")],
         start: offset(), newest: offset(), isRenewalDue: true),
       StreamStatus(
-        properties: StreamProperties(contentType: Bytes("a/b"), expiresAt: time(), origin: origin), isClosed: false, isStillNeeded: true,
+        properties: StreamProperties(contentType: Bytes("a/b"), expiresAt: time(), origin: origin), isClosed: false,
         start: offset(), newest: .zero),
     ]
     return statuses.map { .stream(StreamReply(shard: shard(), ticket: ticket(), result: .success($0))) } + [

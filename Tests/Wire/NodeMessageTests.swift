@@ -42,9 +42,9 @@ struct NodeMessageTests {
       guard case .success(let status?) = reply.result else { return "\(message)" }
       let properties = status.properties.map { "\($0.contentType.array) \($0.timeToLive ?? 0) \(String(describing: $0.expiresAt))" }
       let origin = status.properties?.origin.map { origin in
-        "\(origin.source.array) \(origin.position) \(origin.subOffset) \(origin.inherited.map { "\($0.topic.array) \($0.after) \($0.upTo)" })"
+        "\(origin.source.array) \(origin.position) \(origin.subOffset) \(origin.inheritedCount) \(origin.inheritedEnd)"
       }
-      return "\(edge) \(status.isClosed) \(status.isStillNeeded) \(status.isRenewalDue) \(status.forks.map(\.array)) \(status.start) "
+      return "\(edge) \(status.isClosed) \(status.isRenewalDue) \(status.forks.map(\.array)) \(status.start) "
         + "\(status.newest) \(properties ?? "") \(origin ?? "")"
     case .reply(let edge, .group(let reply)):
       guard case .push(let push) = reply.content else { return "\(message)" }
@@ -57,7 +57,7 @@ struct NodeMessageTests {
     switch operation {
     case .publish(let batch): "\(batch.entries) \(batch.records.withUnsafeBytes { [UInt8]($0) })"
     case .interest(let change): "\(change.add.map(\.description)) \(change.remove.map(\.description)) \(change.seen)"
-    case .read(let read): "\(read.filters.map(\.description)) \(read.start) \(read.maximumBytes) \(read.includesDeleted)"
+    case .read(let read): "\(read.filters.map(\.description)) \(read.start) \(read.maximumBytes)"
     case .history(let history): "\(history.topic) \(String(describing: history.before)) \(history.limit)"
     case .consumer(.open(let name, let filters, let cursor)): "\(name) \(filters.map(\.description)) \(cursor)"
     case .group(let group, let operation): "\(group.name.array) \(group.filter) \(operation)"

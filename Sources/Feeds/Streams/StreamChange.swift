@@ -5,37 +5,46 @@ public import Core
 /// It is encoded in the properties of the record. So one entry of the log contains the message and the change, and a record that is sent again
 /// after a failure changes the stream once.
 ///
+/// A request with several messages has consecutive records. All but the last one are parts, and the last one contains the change. Parts without
+/// their last record have no effect, and nobody can read them.
+///
 /// ```
 ///  0  u8   2: this layout
 ///  1  u8   action
-///  2  u16  number of the message within its request
-///  4  u8   1 producer, 2 sequence, 4 last message of the request
-///  5       u64 epoch, u64 sequence and u16 length and name of the producer; u16 length and bytes of the sequence; fields of the action
+///  2  u16  number of the record within its request
+///  4  u8   1 producer, 2 sequence, 4 last message of an append, 8 inherited, 16 owner
+///  5       u64 epoch, u64 sequence and name of the producer; sequence; u16 part and u64 offset in the source; owner; fields of the action
 /// ```
+/// Names begin with their length as u16.
 public struct StreamChange: Sendable, Hashable {
   public enum Action: Sendable, Hashable {
-    /// Creates the stream. The record can contain its first message.
+    /// Creates the stream. The record can contain a message.
     case create(StreamProperties)
     case append
+    /// A message that counts only together with the last record of its request.
+    case part
     /// Deletes all messages of the topic.
     case delete
-    /// Deletes all messages of a stream that has expired.
+    /// Removes what is left of a stream that has expired, or that was deleted while it had forks.
     case purge
     /// Starts the time to live again, because the stream was read.
     case renew
-    /// Another stream begins with messages of this one.
+    /// Another stream was created with a copy of this one.
     case fork(into: Bytes)
-    /// That stream no longer exists.
-    case release(fork: Bytes)
   }
 
   public var action: Action
-  /// The number of the message within its request, and whether it is the last one. Only a JSON array has several.
+  /// The number of parts before this record.
   public var index: UInt16
+  /// Whether the message is the last one that was appended together. A fork keeps this from its source.
   public var isLast: Bool
   public var producer: StreamProducer?
   /// The `Stream-Seq` of the request.
   public var sequence: Bytes?
+  /// Where the message is in the source of a fork. It has the same position in the fork.
+  public var inherited: StreamPosition?
+  /// Whose quota a new stream or a producer uses. Empty on a node without access control.
+  public var owner = Bytes()
 
   public init(_ action: Action, index: UInt16 = 0, isLast: Bool = true, producer: StreamProducer? = nil, sequence: Bytes? = nil) {
     self.action = action
@@ -48,8 +57,6 @@ public struct StreamChange: Sendable, Hashable {
 
 /// A request of a producer that numbers its requests, so that a repeated one has no effect.
 public struct StreamProducer: Sendable, Hashable {
-  public static let maximumNameLength = 256
-
   public var name: Bytes
   /// Increases when the producer starts again. An earlier instance can no longer write.
   public var epoch: UInt64
@@ -69,12 +76,19 @@ extension StreamChange {
   public var deletesMessages: Bool {
     switch action {
     case .delete, .purge: true
-    case .create, .append, .renew, .fork, .release: false
+    case .create, .append, .part, .renew, .fork: false
     }
   }
 
   /// Whether a record changes a stream.
   @inline(__always) public static func isIn(_ record: RecordView) -> Bool { record.properties.first == layout }
+
+  /// The number of the record within its request, if it is a part.
+  @inline(__always) public static func partIndex(of record: RecordView) -> Int? {
+    let properties = record.properties
+    guard properties.count >= 4, properties[0] == layout, properties[1] == Code.part.rawValue else { return nil }
+    return Int(properties[2]) | Int(properties[3]) << 8
+  }
 
   private enum Code: UInt8 {
     case create = 1
@@ -83,40 +97,47 @@ extension StreamChange {
     case purge = 4
     case renew = 5
     case fork = 6
-    case release = 7
+    case part = 8
   }
 
   private static let hasProducer: UInt8 = 1
   private static let hasSequence: UInt8 = 2
   private static let isLastMessage: UInt8 = 4
+  private static let isInherited: UInt8 = 8
+  private static let hasOwner: UInt8 = 16
 
   public func encode(into buffer: inout ByteBuffer) {
     let code: Code =
       switch action {
       case .create: .create
       case .append: .append
+      case .part: .part
       case .delete: .delete
       case .purge: .purge
       case .renew: .renew
       case .fork: .fork
-      case .release: .release
       }
+    var flags = isLast ? StreamChange.isLastMessage : 0
+    if producer != nil { flags |= StreamChange.hasProducer }
+    if sequence != nil { flags |= StreamChange.hasSequence }
+    if inherited != nil { flags |= StreamChange.isInherited }
+    if !owner.isEmpty { flags |= StreamChange.hasOwner }
     buffer.append(StreamChange.layout)
     buffer.append(code.rawValue)
     buffer.append(littleEndian: index)
-    buffer.append(
-      (producer != nil ? StreamChange.hasProducer : 0) | (sequence != nil ? StreamChange.hasSequence : 0)
-        | (isLast ? StreamChange.isLastMessage : 0))
+    buffer.append(flags)
     if let producer {
       buffer.append(littleEndian: producer.epoch)
       buffer.append(littleEndian: producer.sequence)
       buffer.append(counted: producer.name)
     }
     if let sequence { buffer.append(counted: sequence) }
+    if let inherited { buffer.append(streamPosition: inherited) }
+    if !owner.isEmpty { buffer.append(counted: owner) }
     switch action {
     case .create(let properties): properties.encode(into: &buffer)
-    case .fork(let topic), .release(let topic): buffer.append(counted: topic)
-    case .append, .delete, .purge, .renew: break
+    case .fork(let topic): buffer.append(counted: topic)
+    case .append, .part, .delete, .purge, .renew: break
     }
   }
 
@@ -129,27 +150,35 @@ extension StreamChange {
       guard let code = Code(rawValue: try reader.u8()) else { return nil }
       let index = try reader.u16()
       let flags = try reader.u8()
-      var producer: StreamProducer?
+      var change = StreamChange(.append, index: index, isLast: flags & StreamChange.isLastMessage != 0)
       if flags & StreamChange.hasProducer != 0 {
         let (epoch, number) = (try reader.u64(), try reader.u64())
-        producer = StreamProducer(name: try reader.counted(), epoch: epoch, sequence: number)
+        change.producer = StreamProducer(name: try reader.counted(), epoch: epoch, sequence: number)
       }
-      let sequence = flags & StreamChange.hasSequence != 0 ? try reader.counted() : nil
-      let action: Action
+      if flags & StreamChange.hasSequence != 0 { change.sequence = try reader.counted() }
+      if flags & StreamChange.isInherited != 0 { change.inherited = try reader.streamPosition() }
+      if flags & StreamChange.hasOwner != 0 { change.owner = try reader.counted() }
       switch code {
       case .create:
         guard let properties = try StreamProperties(&reader, contentType: Bytes(copying: record.contentType)) else { return nil }
-        action = .create(properties)
-      case .append: action = .append
-      case .delete: action = .delete
-      case .purge: action = .purge
-      case .renew: action = .renew
-      case .fork: action = .fork(into: try reader.counted())
-      case .release: action = .release(fork: try reader.counted())
+        change.action = .create(properties)
+      case .append: break
+      case .part: change.action = .part
+      case .delete: change.action = .delete
+      case .purge: change.action = .purge
+      case .renew: change.action = .renew
+      case .fork: change.action = .fork(into: try reader.counted())
       }
-      guard reader.isAtEnd else { return nil }
-      self.init(action, index: index, isLast: flags & StreamChange.isLastMessage != 0, producer: producer, sequence: sequence)
+      guard reader.isAtEnd, change.isWithinLimits else { return nil }
+      self = change
     } catch { return nil }
+  }
+
+  private var isWithinLimits: Bool {
+    if let producer, max(producer.epoch, producer.sequence) > StreamLimits.largestNumber { return false }
+    if case .fork(let topic) = action, topic.withUnsafeBytes(Topic.validationError) != nil { return false }
+    let longest = max(producer?.name.count ?? 0, sequence?.count ?? 0, owner.count)
+    return Int(index) < StreamLimits.messages && longest <= StreamLimits.nameLength
   }
 }
 
@@ -171,15 +200,10 @@ extension StreamProperties {
     if let expiresAt { buffer.append(littleEndian: expiresAt.milliseconds) }
     guard let origin else { return }
     buffer.append(counted: origin.source)
-    buffer.append(littleEndian: UInt16(origin.position.part))
-    buffer.append(littleEndian: origin.position.offset.value)
+    buffer.append(streamPosition: origin.position)
     buffer.append(littleEndian: origin.subOffset)
-    buffer.append(littleEndian: UInt16(origin.inherited.count))
-    for part in origin.inherited {
-      buffer.append(counted: part.topic)
-      buffer.append(littleEndian: part.after.value)
-      buffer.append(littleEndian: part.upTo.value)
-    }
+    buffer.append(littleEndian: origin.inheritedCount)
+    buffer.append(streamPosition: origin.inheritedEnd)
   }
 
   /// Returns nil if the properties were written by a newer release, or are damaged.
@@ -190,14 +214,10 @@ extension StreamProperties {
     if flags & StreamProperties.hasTimeToLive != 0 { timeToLive = try reader.u32() }
     if flags & StreamProperties.hasExpiry != 0 { expiresAt = WallTime(milliseconds: try reader.i64()) }
     guard flags & StreamProperties.hasOrigin != 0 else { return }
-    let source = try reader.counted()
-    let position = StreamPosition(part: Int(try reader.u16()), offset: Offset(try reader.u64()))
-    let subOffset = try reader.u32()
-    var inherited: [InheritedPart] = []
-    for _ in 0..<(try reader.u16()) {
-      inherited.append(InheritedPart(topic: try reader.counted(), after: Offset(try reader.u64()), upTo: Offset(try reader.u64())))
-    }
-    origin = StreamOrigin(source: source, position: position, subOffset: subOffset, inherited: inherited)
+    var found = StreamOrigin(source: try reader.counted(), position: try reader.streamPosition(), subOffset: try reader.u32())
+    found.inheritedCount = try reader.u16()
+    found.inheritedEnd = try reader.streamPosition()
+    origin = found
   }
 }
 
@@ -208,6 +228,12 @@ extension ByteBuffer {
     append(littleEndian: UInt16(bytes.count))
     append(bytes)
   }
+
+  /// `StreamLimits.forkDepth` limits the part.
+  fileprivate mutating func append(streamPosition position: StreamPosition) {
+    append(littleEndian: UInt16(position.part))
+    append(littleEndian: position.offset.value)
+  }
 }
 
 extension FieldReader {
@@ -216,5 +242,11 @@ extension FieldReader {
   public mutating func counted() throws(Failure) -> Bytes {
     let count = Int(try u16())
     return Bytes(copying: bytes.extracting(try skip(count)))
+  }
+
+  @_lifetime(self: copy self)
+  fileprivate mutating func streamPosition() throws(Failure) -> StreamPosition {
+    let part = Int(try u16())
+    return StreamPosition(part: part, offset: Offset(try u64()))
   }
 }

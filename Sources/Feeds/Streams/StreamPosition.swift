@@ -2,8 +2,8 @@ public import Core
 
 /// A position in a durable stream: after the message with this offset.
 ///
-/// A stream that was forked from another one begins with messages of other topics, its inherited parts. They are numbered from 0, and the stream's
-/// own messages follow. The texts of positions are in the same order as the positions, as the protocol requires.
+/// The messages that a fork has inherited keep the positions that they have in its source. Its own messages have a higher part. The texts of
+/// positions are in the same order as the positions, as the protocol requires.
 public struct StreamPosition: Hashable, Comparable, Sendable, CustomStringConvertible {
   /// The position before the first message.
   public static let start = StreamPosition(part: 0, offset: .zero)

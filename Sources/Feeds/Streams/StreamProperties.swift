@@ -16,13 +16,10 @@ public struct StreamProperties: Sendable, Hashable {
     self.origin = origin
   }
 
-  /// The parts that precede the stream's own messages.
-  public var inherited: [InheritedPart] { origin?.inherited ?? [] }
-
   /// Whether a request to create the stream again means the same stream.
   public func isSame(as other: StreamProperties) -> Bool {
     StreamProperties.isSameType(contentType, other.contentType) && timeToLive == other.timeToLive && expiresAt == other.expiresAt
-      && origin == other.origin
+      && origin?.source == other.origin?.source && origin?.position == other.origin?.position && origin?.subOffset == other.origin?.subOffset
   }
 
   /// Whether two media types are the same, regardless of case and parameters.
@@ -44,31 +41,14 @@ public struct StreamOrigin: Sendable, Hashable {
   public var position: StreamPosition
   /// How many bytes, or messages of a JSON stream, the fork has after the position.
   public var subOffset: UInt32
-  public var inherited: [InheritedPart]
+  /// The number of messages that were copied up to the position, and the position of the last one. They are the fork's first records.
+  public var inheritedCount: UInt16 = 0
+  public var inheritedEnd = StreamPosition.start
 
-  /// The maximum number of inherited parts. Each fork of a fork adds one.
-  public static let maximumParts = 64
-  /// The maximum number of streams that are forked from one stream.
-  public static let maximumForks = 1000
-
-  public init(source: Bytes, position: StreamPosition, subOffset: UInt32, inherited: [InheritedPart]) {
+  public init(source: Bytes, position: StreamPosition, subOffset: UInt32) {
     self.source = source
     self.position = position
     self.subOffset = subOffset
-    self.inherited = inherited
-  }
-}
-
-/// Messages of another topic with which a fork begins.
-public struct InheritedPart: Sendable, Hashable {
-  public var topic: Bytes
-  public var after: Offset
-  public var upTo: Offset
-
-  public init(topic: Bytes, after: Offset, upTo: Offset) {
-    self.topic = topic
-    self.after = after
-    self.upTo = upTo
   }
 }
 
@@ -77,36 +57,46 @@ public struct StreamStatus: Sendable, Hashable {
   /// Nil if the topic was never created as a stream, and only has messages.
   public var properties: StreamProperties?
   public var isClosed: Bool
-  /// The stream was deleted, but its forks need the messages. While one of them exists, nobody can use the name.
-  public var isStillNeeded: Bool
-  /// The topics of the streams that were forked from this one. Some may no longer exist.
+  /// Only for a deleted stream: the topics of streams that were forked from it. While one of them exists, its name is reserved.
   public var forks: [Bytes]
   /// Messages up to this offset do not belong to the stream.
   public var start: Offset
-  /// The newest message, or 0 if the stream has no messages of its own.
+  /// The newest message, or 0 if the stream has no messages.
   public var newest: Offset
   /// Whether a reader must renew the time to live.
   public var isRenewalDue: Bool
 
-  public init(
-    properties: StreamProperties?, isClosed: Bool, isStillNeeded: Bool = false, forks: [Bytes] = [], start: Offset, newest: Offset,
-    isRenewalDue: Bool = false
-  ) {
+  public init(properties: StreamProperties?, isClosed: Bool, forks: [Bytes] = [], start: Offset, newest: Offset, isRenewalDue: Bool = false) {
     self.properties = properties
     self.isClosed = isClosed
-    self.isStillNeeded = isStillNeeded
     self.forks = forks
     self.start = start
     self.newest = newest
     self.isRenewalDue = isRenewalDue
   }
 
+  public var isDeleted: Bool { !forks.isEmpty }
+
+  /// The part in the positions of the stream's own messages.
+  public var ownPart: Int { properties?.origin.map { $0.position.part + 1 } ?? 0 }
+
+  /// The stream's own messages are after this offset.
+  private var ownStart: Offset { Offset(start.value &+ UInt64(properties?.origin?.inheritedCount ?? 0)) }
+  private var inheritedEnd: StreamPosition { properties?.origin?.inheritedEnd ?? .start }
+
   /// The position after the last message.
-  public var end: StreamPosition {
-    let inherited = properties?.inherited ?? []
-    if newest > start { return StreamPosition(part: inherited.count, offset: newest) }
-    guard let last = inherited.lastIndex(where: { $0.upTo > $0.after }) else { return .start }
-    return StreamPosition(part: last, offset: inherited[last].upTo)
+  public var end: StreamPosition { newest > ownStart ? StreamPosition(part: ownPart, offset: newest) : inheritedEnd }
+
+  /// The position after a message of the stream, whose record contains `change`.
+  public func position(of record: RecordView, _ change: StreamChange?) -> StreamPosition {
+    change?.inherited ?? StreamPosition(part: ownPart, offset: record.offset)
+  }
+
+  /// The offset in the log after which a reader at this position continues. Only their records tell the positions of inherited messages, so a reader
+  /// among them starts with the first one.
+  public func offset(at position: StreamPosition) -> Offset {
+    if position.part >= ownPart { return max(position.offset, ownStart) }
+    return position >= inheritedEnd ? ownStart : start
   }
 }
 
@@ -126,8 +116,8 @@ public struct StreamReply: Sendable {
 /// Why a shard did not change a durable stream.
 public enum StreamRefusal: Sendable, Hashable {
   case notFound
-  /// The stream was deleted, but others that were forked from it need its messages.
-  case stillNeeded
+  /// The stream was deleted, and its name is reserved while one of its forks exists.
+  case deletedWithForks
   case alreadyExists(isSame: Bool)
   /// The stream has expired, and must be removed before its name can be used again.
   case expired
@@ -143,5 +133,8 @@ public enum StreamRefusal: Sendable, Hashable {
   case epochStartsAtZero
   /// This sequence number of the producer was expected.
   case sequenceGap(expected: UInt64)
-  case tooMany
+  case tooManyStreams
+  case tooManyProducers
+  /// The records of the request have not arrived together.
+  case incomplete
 }

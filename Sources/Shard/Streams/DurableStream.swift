@@ -3,53 +3,57 @@ internal import Feeds
 
 /// The durable stream of one topic, as its shard stores it. The messages are in the log.
 struct DurableStream: Sendable, Hashable {
+  /// Each owner has its own names for producers, so that nobody can replace the producer of another.
+  struct ProducerKey: Sendable, Hashable {
+    var owner: Bytes
+    var name: Bytes
+  }
+
   /// The progress of one producer that numbers its requests.
   struct ProducerProgress: Sendable, Hashable {
     var epoch: UInt64
     var sequence: UInt64
-    /// The number of the last message within the request, and whether the request had no more.
-    var index: UInt16
-    var isComplete: Bool
-    /// The producers that have written longest ago are forgotten first.
-    var lastWrite: Offset
-  }
+    var lastWrite: WallTime
 
-  /// The maximum number of producers that one stream remembers.
-  static let maximumProducers = 256
-  /// The maximum number of streams that can be forked from one stream and exist at the same time.
-  static let maximumForks = StreamOrigin.maximumForks
+    func mayBeForgotten(at time: WallTime) -> Bool { time.hasReached(StreamLimits.producerSeconds * 1000, after: lastWrite) }
+  }
 
   /// Nil if the topic was never created as a stream, or if the stream was deleted.
   var properties: StreamProperties?
+  /// Who has created the stream.
+  var owner = Bytes()
   /// Messages up to this offset were deleted.
   var start = Offset.zero
   /// The last change of the stream.
   var lastChange = Offset.zero
-  /// The last read or write. The time to live counts from here.
+  /// The last write, or the last read that was recorded. The time to live counts from here.
   var renewed = WallTime(milliseconds: 0)
   /// The last `Stream-Seq`.
   var sequence: Bytes?
-  var producers: [Bytes: ProducerProgress] = [:]
-  /// The request that closed the stream, if it came from a producer.
-  var closedBy: StreamProducer?
+  var producers: [ProducerKey: ProducerProgress] = [:]
+  /// The producer whose last request has closed the stream.
+  var closedBy: ProducerKey?
   /// The newest message when the stream was closed without another one.
   var newestBeforeClose: Offset?
-  /// The streams that were forked from this one, in the order of their creation.
+  /// The newest streams that were forked from this one, in the order of their creation.
   var forks: [Bytes] = []
-  /// The stream was deleted, but its forks need the messages.
-  var isStillNeeded = false
 
   init() {}
 
+  /// The protocol reserves the name of a deleted stream while one of its forks exists.
+  var isDeletedWithForks: Bool { properties == nil && !forks.isEmpty }
+
+  /// A read is not recorded within this many milliseconds after the last renewal. The stream lives that much longer, so that it never ends early.
+  private static func renewalInterval(_ timeToLive: UInt32) -> Int64 { min(Int64(timeToLive) * 1000 / 16, 10_000) }
+
   func hasExpired(at time: WallTime) -> Bool {
-    guard let properties, !isStillNeeded else { return false }
-    if let expiry = properties.expiresAt, time >= expiry { return true }
-    return properties.timeToLive.map { time.milliseconds - renewed.milliseconds >= Int64($0) * 1000 } ?? false
+    if let expiry = properties?.expiresAt, time >= expiry { return true }
+    return properties?.timeToLive.map { time.hasReached(Int64($0) * 1000 + DurableStream.renewalInterval($0), after: renewed) } ?? false
   }
 
-  /// Whether a read must be recorded, because it renews the time to live. It is not recorded if the last one was shortly before.
+  /// Whether a read must be recorded, because it renews the time to live.
   func isRenewalDue(at time: WallTime) -> Bool {
-    properties?.timeToLive.map { (time.milliseconds - renewed.milliseconds) * 8 >= Int64($0) * 1000 } ?? false
+    properties?.timeToLive.map { time.hasReached(DurableStream.renewalInterval($0), after: renewed) } ?? false
   }
 
   // MARK: Deciding
@@ -57,26 +61,30 @@ struct DurableStream: Sendable, Hashable {
   /// Why the change is refused, or nil. `hasMessages` is whether the topic has messages that were not deleted.
   func refusal(of change: StreamChange, _ record: RecordView, hasMessages: Bool, isClosed: Bool, at time: WallTime) -> StreamRefusal? {
     let hasExpired = hasExpired(at: time)
-    if case .purge = change.action { return hasExpired ? nil : .notFound }
-    if case .release(let fork) = change.action { return forks.contains(fork) ? nil : .notFound }
-    if isStillNeeded { return .stillNeeded }
+    if case .purge = change.action { return hasExpired || isDeletedWithForks ? nil : .notFound }
+    if isDeletedWithForks { return .deletedWithForks }
     if case .create(let wanted) = change.action {
       if hasExpired { return .expired }
-      return properties.map { .alreadyExists(isSame: $0.isSame(as: wanted) && isClosed == record.flags.contains(.close)) }
+      if let properties { return .alreadyExists(isSame: properties.isSame(as: wanted) && isClosed == record.flags.contains(.close)) }
+      // A topic can become a stream, but nothing can follow its end or precede the inherited messages.
+      return isClosed || (hasMessages && wanted.origin != nil) ? .alreadyExists(isSame: false) : nil
     }
     guard properties != nil ? !hasExpired : hasMessages else { return .notFound }
     switch change.action {
-    case .create, .purge, .release, .delete, .renew: return nil
-    case .fork(let topic): return forks.count < DurableStream.maximumForks || forks.contains(topic) ? nil : .tooMany
-    case .append: return refusalToAppend(change, record, isClosed: isClosed)
+    case .create, .purge, .delete, .renew, .fork: return nil
+    case .part: return .incomplete
+    case .append: return refusalToAppend(change, record, isClosed: isClosed, at: time)
     }
   }
 
-  private func refusalToAppend(_ change: StreamChange, _ record: RecordView, isClosed: Bool) -> StreamRefusal? {
-    let known = change.producer.flatMap { producers[$0.name] }
+  private func refusalToAppend(_ change: StreamChange, _ record: RecordView, isClosed: Bool, at time: WallTime) -> StreamRefusal? {
+    let key = change.producerKey
+    let known = key.flatMap { producers[$0] }
     if let producer = change.producer, let known, producer.epoch < known.epoch { return .newerEpoch(known.epoch) }
     if isClosed {
-      guard let producer = change.producer, producer == closedBy else { return .closed }
+      guard let producer = change.producer, key == closedBy, producer.epoch == known?.epoch, producer.sequence == known?.sequence else {
+        return .closed
+      }
       return .alreadyAppended(producer.sequence)
     }
     if !record.flags.contains(.noMessage), let properties,
@@ -86,67 +94,89 @@ struct DurableStream: Sendable, Hashable {
     }
     if let producer = change.producer {
       if let known, producer.epoch == known.epoch {
-        // After a failure, the last messages of the request may be missing.
-        let isRest = producer.sequence == known.sequence && !known.isComplete && change.index > known.index
-        if producer.sequence <= known.sequence, !isRest { return .alreadyAppended(known.sequence) }
-        if producer.sequence > known.sequence + 1 { return .sequenceGap(expected: known.sequence + 1) }
+        if producer.sequence <= known.sequence { return .alreadyAppended(known.sequence) }
+        if producer.sequence - 1 > known.sequence { return .sequenceGap(expected: known.sequence + 1) }
       } else if producer.sequence > 0 {
         return known == nil ? .sequenceGap(expected: 0) : .epochStartsAtZero
       }
+      // Forgetting a producer that may still repeat a request would store that request twice.
+      if known == nil, !hasRoom(for: change.owner, counting: { !$0.mayBeForgotten(at: time) }) { return .tooManyProducers }
     }
-    guard change.index == 0, let wanted = change.sequence, let last = sequence else { return nil }
+    guard let wanted = change.sequence, let last = sequence else { return nil }
     return last.precedes(wanted) ? nil : .sequenceTooLow
+  }
+
+  /// Whether the owner can have another producer.
+  private func hasRoom(for owner: Bytes, counting isCounted: (ProducerProgress) -> Bool) -> Bool {
+    guard producers.count >= StreamLimits.producersPerOwner else { return true }
+    var (all, own) = (0, 0)
+    for (key, progress) in producers where isCounted(progress) {
+      all += 1
+      if !owner.isEmpty, key.owner == owner { own += 1 }
+    }
+    return all < StreamLimits.producers && own < StreamLimits.producersPerOwner
   }
 
   // MARK: Changing
 
-  /// Carries out a change that was not refused.
-  mutating func perform(_ change: StreamChange, _ record: RecordView, newest: Offset, at offset: Offset, _ time: WallTime) {
+  /// Carries out a change that was not refused. `offsets` are those of all records of its request.
+  mutating func perform(_ change: StreamChange, _ record: RecordView, newest: Offset, at offsets: ClosedRange<Offset>, _ time: WallTime) {
     switch change.action {
     case .create(let properties):
       self.properties = properties
+      owner = change.owner
       renewed = time
       // A reader need not look for earlier messages.
-      if newest == .zero { start = Offset(offset.value - 1) }
+      if newest == .zero { start = Offset(offsets.lowerBound.value - 1) }
     case .append:
       renewed = time
-      if let producer = change.producer {
-        producers[producer.name] = ProducerProgress(
-          epoch: producer.epoch, sequence: producer.sequence, index: change.index, isComplete: change.isLast, lastWrite: offset)
-        if producers.count > DurableStream.maximumProducers, let oldest = producers.min(by: { $0.value.lastWrite < $1.value.lastWrite }) {
-          producers[oldest.key] = nil
-        }
+      if let producer = change.producer, let key = change.producerKey {
+        if producers[key] == nil, !hasRoom(for: key.owner, counting: { _ in true }) { forgetIdleProducers(for: key.owner, at: time) }
+        producers[key] = ProducerProgress(epoch: producer.epoch, sequence: producer.sequence, lastWrite: time)
       }
       if let sequence = change.sequence { self.sequence = sequence }
-    case .delete where !forks.isEmpty:
-      isStillNeeded = true
-      start = offset
     case .delete, .purge:
+      let remembered = change.action == .delete ? forks : []
       self = DurableStream()
-      start = offset
+      start = offsets.upperBound
+      forks = remembered
     case .renew: renewed = time
-    case .fork(let topic): if !forks.contains(topic) { forks.append(topic) }
-    case .release(let topic):
-      forks.removeAll { $0 == topic }
-      if isStillNeeded, forks.isEmpty {
-        let start = start
-        self = DurableStream()
-        self.start = start
-      }
+    case .fork(let topic):
+      if properties != nil { forks = forks.filter { $0 != topic }.suffix(StreamLimits.rememberedForks - 1) + [topic] }
+    case .part: break
     }
-    lastChange = offset
-    noteClose(record, newest: newest, by: change.producer)
+    lastChange = offsets.upperBound
+    noteClose(record, newest: newest, by: change.producerKey)
+  }
+
+  /// Those of other owners are forgotten only if the whole stream has too many.
+  private mutating func forgetIdleProducers(for owner: Bytes, at time: WallTime) {
+    let isFull = producers.count >= StreamLimits.producers
+    producers = producers.filter { !($0.value.mayBeForgotten(at: time) && (isFull || $0.key.owner == owner)) }
   }
 
   /// A message was published to the topic in another way than as a stream.
   mutating func note(_ record: RecordView, newest: Offset, at time: WallTime) {
+    if isDeletedWithForks { forks = [] }
     renewed = time
     noteClose(record, newest: newest, by: nil)
   }
 
-  private mutating func noteClose(_ record: RecordView, newest: Offset, by producer: StreamProducer?) {
+  private mutating func noteClose(_ record: RecordView, newest: Offset, by producer: ProducerKey?) {
     guard record.flags.contains(.close) else { return }
     closedBy = producer
     newestBeforeClose = record.flags.contains(.noMessage) ? newest : nil
+  }
+}
+
+extension StreamChange {
+  fileprivate var producerKey: DurableStream.ProducerKey? { producer.map { DurableStream.ProducerKey(owner: owner, name: $0.name) } }
+}
+
+extension WallTime {
+  /// Whether at least this many milliseconds have passed since `start`, which may come from another node.
+  fileprivate func hasReached(_ span: Int64, after start: WallTime) -> Bool {
+    let (end, overflow) = start.milliseconds.addingReportingOverflow(span)
+    return !overflow && milliseconds >= end
   }
 }

@@ -3,10 +3,11 @@ internal import Feeds
 
 /// The durable streams of one shard, and the topics whose messages were deleted.
 public struct StreamTable {
-  /// The maximum number of streams per shard.
-  static let maximumCount = 1_000_000
-
   private(set) var table = ByteKeyTable<DurableStream>()
+  var requests = IncompleteRequests()
+  /// The number of streams that were created and not deleted: all, and those of each owner.
+  private var created = 0
+  private var createdBy: [Bytes: Int] = [:]
   /// The number of topics with deleted messages.
   private var deletions = 0
   /// Where the next search for expired streams starts.
@@ -23,10 +24,31 @@ public struct StreamTable {
   /// Messages of the topic up to this offset were deleted.
   public func start(of topic: UnsafeRawBufferPointer) -> Offset { deletions == 0 ? .zero : table[topic]?.start ?? .zero }
 
-  /// Whether the messages of the topic up to this offset were deleted, and no other stream needs them.
-  func areMessagesErasable(of topic: UnsafeRawBufferPointer, upTo offset: Offset) -> Bool {
-    guard deletions > 0, let stream = table[topic] else { return false }
-    return offset <= stream.start && !stream.isStillNeeded
+  /// Whether the record at this offset belongs to a request that is not completely in the log.
+  @inline(__always) public func isIncomplete(_ offset: Offset) -> Bool { !requests.isEmpty && requests.contains(offset) }
+
+  /// Whether the last applied entry is a part of a request, whose rest may still follow.
+  public var endsWithinRequest: Bool { requests.current != nil }
+
+  /// Whether nobody can ever read the record again.
+  func isErasable(_ record: RecordView) -> Bool { record.offset <= start(of: record.topic) || requests.isAbandoned(record.offset) }
+
+  /// Whether the owner may create another stream.
+  func hasRoom(for owner: Bytes) -> Bool {
+    created < StreamLimits.streams && (owner.isEmpty || createdBy[owner, default: 0] < StreamLimits.streamsPerOwner)
+  }
+
+  private mutating func addStreams(_ number: Int, of owner: Bytes?) {
+    guard let owner else { return }
+    created += number
+    let sum = createdBy[owner, default: 0] + number
+    createdBy[owner] = sum > 0 ? sum : nil
+  }
+
+  /// Finds incomplete requests, for programs that read a log without its state. Pass every entry.
+  public mutating func followRequests(_ entry: RecordView) {
+    _ = requests.abandon(unlessContinuedBy: entry)
+    if entry.kind == .record, StreamChange.partIndex(of: entry) != nil { requests.add(entry) } else { _ = requests.complete() }
   }
 
   /// Records that messages were deleted, for programs that read a log without its state.
@@ -36,7 +58,12 @@ public struct StreamTable {
   mutating func update(_ topic: UnsafeRawBufferPointer, _ change: (inout DurableStream) -> Void) {
     let index = table.insert(topic, default: DurableStream()).index
     let hadDeletions = table[at: index].start > .zero
+    let creator = table[at: index].creator
     change(&table[at: index])
+    if table[at: index].creator != creator {
+      addStreams(-1, of: creator)
+      addStreams(1, of: table[at: index].creator)
+    }
     if !hadDeletions, table[at: index].start > .zero { deletions += 1 }
   }
 
@@ -52,17 +79,23 @@ public struct StreamTable {
     return true
   }
 
-  /// Removes the entries of topics that have neither messages nor a reason to be remembered since `first`. `hasMessages` is whether the topic has any.
-  mutating func forget(before first: Offset, _ hasMessages: (UnsafeRawBufferPointer) -> Bool) {
+  /// Removes the entries of topics whose messages were all before `first`, and of those without messages that have not changed since. `newest` is
+  /// the offset of a topic's newest message.
+  ///
+  /// A stream does not outlive its messages, even if it is still read: it would look like an empty one.
+  mutating func forget(before first: Offset, _ newest: (UnsafeRawBufferPointer) -> Offset) {
+    requests.forget(before: first)
     var index = 0
     while index < table.count {
       let stream = table[at: index]
-      let isUnused = stream.lastChange < first && stream.start < first && !table.withKey(at: index, hasMessages)
+      let last = table.withKey(at: index, newest)
+      let isUnused = stream.start < first && (last > .zero ? last : stream.lastChange) < first
       guard isUnused else {
         index += 1
         continue
       }
       if stream.start > .zero { deletions -= 1 }
+      addStreams(-1, of: stream.creator)
       // Removal moves the last entry to this index, so the index is examined again.
       let name = table.withKey(at: index) { Bytes(copying: $0) }
       _ = name.withUnsafeBytes { table.remove($0) }
@@ -81,4 +114,9 @@ public struct StreamTable {
     }
     return found
   }
+}
+
+extension DurableStream {
+  /// The owner whose quota the stream uses; nil if it was not created, or is deleted.
+  fileprivate var creator: Bytes? { properties == nil ? nil : owner }
 }

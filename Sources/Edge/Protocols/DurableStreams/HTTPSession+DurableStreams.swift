@@ -21,9 +21,12 @@ extension HTTPSession {
     }
     if let problem = streamAccessProblem(request.topic, connection) { return request.respond(problem) }
     switch head.method {
-    case .get: request.get(query: StreamQuery(head.query, span), ifNoneMatch: head.first(.ifNoneMatch).map { span.text($0) }, options)
+    case .get:
+      var query = StreamQuery(head.query, span)
+      query.knownTags = head.first(.ifNoneMatch).map { span.text($0) }
+      request.get(query, options)
     case .head: request.describe()
-    case .delete: request.delete()
+    case .delete: request.delete(isForced: StreamQuery(head.query, span).isForced)
     default:
       switch StreamHeaders.read(head, span) {
       case .failure(let problem): request.respond(problem)
@@ -43,7 +46,9 @@ extension HTTPSession {
       return connection.allows(.subscribe, topic) ? nil : connection.accessProblem("You may not read this stream.")
     }
     if topic.withUnsafeBytes(Topic.isSystem) { return Problem(.forbidden, "Names that begin with '$' are reserved for the system.") }
-    return connection.allows(.publish, topic) ? connection.rateProblem() : connection.accessProblem("You may not write to this stream.")
+    guard connection.allows(.publish, topic) else { return connection.accessProblem("You may not write to this stream.") }
+    // The messages of other requests are counted when their number is known.
+    return connection.rateProblem(publishing: head.method == .delete ? 1 : 0)
   }
 
   /// The address of the stream, as the client knows it.
@@ -63,8 +68,7 @@ extension StreamRequest {
   func requireStatus(then: @escaping (StreamStatus) -> Void) {
     findStatus(of: topic) { [unowned self] status in
       guard let status else { return respond(Problem(StreamRefusal.notFound)) }
-      guard status.isStillNeeded else { return then(status) }
-      releaseForks(of: topic, status.forks) { [unowned self] isGone in respond(Problem(isGone ? StreamRefusal.notFound : .stillNeeded)) }
+      if status.isDeleted { respondToDeleted(status) } else { then(status) }
     }
   }
 
@@ -80,7 +84,8 @@ extension StreamRequest {
 
   /// Finds the type of the newest message.
   func readNewestType(_ status: StreamStatus, then: @escaping (Bytes) -> Void) {
-    read(topic, after: Offset(status.newest.value - 1), maximumBytes: 1) { then($0.firstContentType) }
+    guard status.newest > status.start else { return then(StreamRequest.defaultType) }
+    read(topic, after: Offset(status.newest.value - 1), maximumBytes: 1) { then($0.firstContentType ?? StreamRequest.defaultType) }
   }
 
   private func respond(describing status: StreamStatus, type: Bytes) {
@@ -94,38 +99,32 @@ extension StreamRequest {
 
   // MARK: Deleting
 
-  func delete() {
-    requireStatus { [unowned self] status in
-      write([StreamMessage(StreamChange(.delete))], to: topic) { [unowned self] outcome in
+  /// `DELETE`: deletes the data immediately. The name stays reserved while the stream has forks, unless the request is forced.
+  func delete(isForced: Bool) {
+    findStatus(of: topic) { [unowned self] status in
+      guard let status else { return respond(Problem(StreamRefusal.notFound)) }
+      if status.isDeleted { return isForced ? freeName() : respondToDeleted(status) }
+      write(.delete, to: topic) { [unowned self] outcome in
         if case .refused(let error) = outcome { return respond(Problem(error)) }
-        // With forks of its own, the stream still needs the data of its source.
-        if status.forks.isEmpty, let source = status.properties?.origin?.source { write(.release(fork: topic), to: source) }
-        respond(.noContent)
+        if isForced { freeName() } else { respond(.noContent) }
       }
     }
   }
 
-  /// Finds out whether a deleted stream is still needed by one of its forks. Those that no longer exist are released, so that the name can be used
-  /// again. They are checked one by one, because only their own shards know them.
-  func releaseForks(of source: Bytes, _ forks: [Bytes], then: @escaping (_ isGone: Bool) -> Void) {
-    guard let fork = forks.first else { return then(true) }
-    findStatus(of: fork) { [unowned self] status in
-      let next = { [unowned self] in
-        write(.release(fork: fork), to: source)
-        releaseForks(of: source, Array(forks.dropFirst()), then: then)
-      }
-      guard let status, status.properties?.origin?.source == source else { return next() }
-      guard status.isStillNeeded else { return then(false) }
-      releaseForks(of: fork, status.forks) { isGone in if isGone { next() } else { then(false) } }
+  private func freeName() {
+    write(.purge, to: topic) { [unowned self] outcome in
+      // A stream without forks has left nothing to remove.
+      if case .refused(let error) = outcome, error != .streamRefused(.notFound) { respond(Problem(error)) } else { respond(.noContent) }
     }
   }
 }
 
 extension ReadReply.Page {
-  /// The type of the first message.
-  var firstContentType: Bytes {
-    guard let piece = pieces.first(where: { !$0.isEmpty }) else { return StreamRequest.defaultType }
-    let type = piece.withUnsafeBytes { Bytes(copying: RecordView(trusting: $0.baseAddress.unsafelyUnwrapped).contentType) }
-    return type.isEmpty ? StreamRequest.defaultType : type
+  /// Passes the first record to `body`. Returns nil if there is none.
+  func withFirstRecord<R>(_ body: (RecordView) -> R) -> R? {
+    pieces.first { !$0.isEmpty }?.withUnsafeBytes { body(RecordView(trusting: $0.baseAddress.unsafelyUnwrapped)) }
   }
+
+  /// The type of the first message; nil if there is none.
+  var firstContentType: Bytes? { withFirstRecord { $0.contentType.isEmpty ? StreamRequest.defaultType : Bytes(copying: $0.contentType) } }
 }

@@ -17,11 +17,6 @@ struct StreamHeaders {
   var forkPosition: StreamPosition?
   var forkSubOffset: UInt32 = 0
 
-  /// The maximum length of a `Stream-Seq`.
-  static let maximumSequenceLength = 256
-  /// The largest number that JavaScript can represent exactly.
-  static let largestNumber: UInt64 = 1 << 53 - 1
-
   static func read(_ head: HTTPRequestHead, _ span: RawSpan) -> Result<StreamHeaders, Problem> {
     var headers = StreamHeaders()
     do throws(Problem) {
@@ -43,8 +38,8 @@ struct StreamHeaders {
     // Every other value means the same as no header.
     closes = head.fields.first(named: "stream-closed", in: span).map { span.text($0).lowercased() == "true" } ?? false
     if let value = head.fields.first(named: "stream-seq", in: span) {
-      guard (1...StreamHeaders.maximumSequenceLength).contains(value.count) else {
-        throw Problem(.badRequest, "Stream-Seq must have 1 to \(StreamHeaders.maximumSequenceLength) bytes.")
+      guard (1...StreamLimits.nameLength).contains(value.count) else {
+        throw Problem(.badRequest, "Stream-Seq must have 1 to \(StreamLimits.nameLength) bytes.")
       }
       sequence = Bytes(copying: span.extracting(value))
     }
@@ -74,11 +69,11 @@ struct StreamHeaders {
     guard let name, let epoch, let sequence else {
       throw Problem(.badRequest, "Producer-Id, Producer-Epoch and Producer-Seq must be used together.")
     }
-    guard (1...StreamProducer.maximumNameLength).contains(name.count) else {
-      throw Problem(.badRequest, "Producer-Id must have 1 to \(StreamProducer.maximumNameLength) bytes.")
+    guard (1...StreamLimits.nameLength).contains(name.count) else {
+      throw Problem(.badRequest, "Producer-Id must have 1 to \(StreamLimits.nameLength) bytes.")
     }
     guard let epoch = StreamHeaders.number(span, epoch), let sequence = StreamHeaders.number(span, sequence) else {
-      throw Problem(.badRequest, "Producer-Epoch and Producer-Seq must be whole numbers from 0 to \(StreamHeaders.largestNumber).")
+      throw Problem(.badRequest, "Producer-Epoch and Producer-Seq must be whole numbers from 0 to \(StreamLimits.largestNumber).")
     }
     producer = StreamProducer(name: Bytes(copying: span.extracting(name)), epoch: epoch, sequence: sequence)
   }
@@ -114,7 +109,8 @@ struct StreamHeaders {
   /// Parses a number without sign and leading zeros.
   private static func number(_ span: RawSpan, _ range: Range<Int>) -> UInt64? {
     let text = span.text(range)
-    guard !text.isEmpty, text.utf8.allSatisfy(\.isDigit), text == "0" || !text.hasPrefix("0"), let value = UInt64(text), value <= largestNumber
+    guard !text.isEmpty, text.utf8.allSatisfy(\.isDigit), text == "0" || !text.hasPrefix("0"), let value = UInt64(text),
+      value <= StreamLimits.largestNumber
     else { return nil }
     return value
   }
@@ -133,17 +129,21 @@ extension Problem {
   init(_ refusal: StreamRefusal) {
     switch refusal {
     case .notFound, .expired: self.init(.notFound, "This stream does not exist. Create it with PUT.")
-    case .stillNeeded: self.init(.gone, "This stream was deleted. Its name can be used again when all its forks are deleted as well.")
+    case .deletedWithForks:
+      self.init(.gone, "This stream was deleted. To use its name again, delete its forks, or delete it with force=true.")
     case .alreadyExists: self.init(.conflict, "This stream exists already, with other properties.")
     case .closed: self.init(.conflict, "This stream is closed and accepts no more data.")
     case .otherContentType: self.init(.conflict, "This stream has another Content-Type.")
     case .sequenceTooLow: self.init(.conflict, "Stream-Seq must be greater than the last one of this stream.")
     case .alreadyAppended: self.init(.conflict, "This request was sent before.")
     case .newerEpoch(let epoch):
-      self.init(.forbidden, "Another instance of this producer writes with epoch \(epoch). To replace it, continue with epoch \(epoch + 1).")
+      self.init(.forbidden, "Another instance of this producer writes with epoch \(epoch). To replace it, continue with a higher one.")
     case .epochStartsAtZero: self.init(.badRequest, "The first request of a new Producer-Epoch must have Producer-Seq 0.")
     case .sequenceGap(let expected): self.init(.conflict, "Producer-Seq \(expected) is missing. Send it first.")
-    case .tooMany: self.init(.conflict, "There are too many streams, or too many forks of this stream. Delete some first.")
+    case .tooManyStreams: self.init(.conflict, "There are too many streams. Delete some of yours first, or create them with Stream-TTL.")
+    case .tooManyProducers:
+      self.init(.tooManyRequests, "This stream has had too many producers within an hour. Use a Producer-Id again, with a higher epoch.")
+    case .incomplete: self.init(.unavailable, "The request has not reached its shard completely. Nothing was stored. Send it again.")
     }
   }
 }

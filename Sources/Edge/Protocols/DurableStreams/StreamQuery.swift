@@ -2,7 +2,7 @@ internal import Core
 internal import Feeds
 internal import HTTP
 
-/// The parameters of a read.
+/// The parameters of a read or a deletion.
 struct StreamQuery {
   enum Start {
     case beginning
@@ -24,10 +24,14 @@ struct StreamQuery {
   var cursor: UInt64?
   /// How long a long-poll waits.
   var wait = StreamQuery.defaultWait
+  /// Whether a deletion frees the name of the stream although it has forks.
+  var isForced = false
+  /// The header `If-None-Match`.
+  var knownTags: String?
   var problem: Problem?
 
   static let defaultWait = TimeSpan.seconds(4)
-  static let maximumWait = TimeSpan.seconds(60)
+  static let maximumWaitSeconds = 60
 
   init(_ query: Range<Int>?, _ span: RawSpan) {
     var pairs = HTTPQuery(query)
@@ -55,9 +59,11 @@ struct StreamQuery {
         }
       } else if pair.isNamed("cursor", in: span) {
         cursor = UInt64(text)
+      } else if pair.isNamed("force", in: span) {
+        isForced = text == "true"
       } else if pair.isNamed("timeout", in: span) {
-        guard let seconds = Int(text), seconds > 0, .seconds(seconds) <= StreamQuery.maximumWait else {
-          problem = Problem(.badRequest, "timeout must be 1 to 60 seconds.")
+        guard let seconds = Int(text), (1...StreamQuery.maximumWaitSeconds).contains(seconds) else {
+          problem = Problem(.badRequest, "timeout must be 1 to \(StreamQuery.maximumWaitSeconds) seconds.")
           return
         }
         wait = .seconds(seconds)
@@ -92,7 +98,7 @@ enum StreamCursor {
 
   static func next(after last: UInt64?, at time: WallTime, _ generator: inout HostGenerator) -> UInt64 {
     let current = UInt64(max(0, time.milliseconds - epoch) / interval)
-    guard let last, last >= current, last < .max - UInt64(longestStep) else { return current }
+    guard let last, last >= current, last <= StreamLimits.largestNumber - UInt64(longestStep) else { return current }
     return last + 1 + UInt64(generator.below(longestStep))
   }
 }

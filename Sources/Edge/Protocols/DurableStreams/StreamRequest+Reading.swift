@@ -7,134 +7,139 @@ extension StreamRequest {
   /// The size of a response after which it is sent, although more data is available.
   static let responseBytes = 1 << 20
 
-  func get(query: StreamQuery, ifNoneMatch: String?, _ options: ResponseOptions) {
+  func get(_ query: StreamQuery, _ options: ResponseOptions) {
     if let problem = query.problem { return respond(problem) }
-    guard case .content = query.mode else { return requireStatus { [unowned self] in get($0, query, ifNoneMatch, options) } }
+    guard case .content = query.mode else { return requireStatus { [unowned self] in renew($0, query, options) } }
     findStatus(of: topic) { [unowned self] status in
-      guard let status, !status.isStillNeeded, !status.isClosed else { return respond(.noContent) }
-      get(status, query, ifNoneMatch, options)
+      guard let status, !status.isDeleted, !status.isClosed else { return respond(.noContent) }
+      renew(status, query, options)
     }
   }
 
-  private func get(_ status: StreamStatus, _ query: StreamQuery, _ ifNoneMatch: String?, _ options: ResponseOptions) {
-    if status.isRenewalDue { write(.renew, to: topic) }
+  /// Records the read before it is answered, so that the client can rely on the whole time to live.
+  private func renew(_ status: StreamStatus, _ query: StreamQuery, _ options: ResponseOptions) {
+    guard status.isRenewalDue else { return get(status, query, options) }
+    write(.renew, to: topic) { [unowned self] outcome in
+      // A shard that cannot write at the moment can still be read.
+      if case .refused(.streamRefused(let refusal)) = outcome { respond(Problem(refusal)) } else { get(status, query, options) }
+    }
+  }
+
+  private func get(_ status: StreamStatus, _ query: StreamQuery, _ options: ResponseOptions) {
     let position: StreamPosition
     switch query.start {
     case .beginning: position = .start
     case .end: position = status.end
     case .position(let given):
-      guard given <= status.end || given.part < (status.properties?.inherited.count ?? 0) else {
-        return respond(Problem(.badRequest, "offset is after the end of the stream."))
-      }
+      guard given <= status.end || given.part < status.ownPart else { return respond(Problem(.badRequest, "offset is after the end of the stream.")) }
       position = given
     }
     findType(status, from: position) { [unowned self] status in
-      switch query.mode {
-      case .available, .longPoll: readAvailable(status, from: position, query, ifNoneMatch)
-      case .events: startEvents(status, from: position, query, options)
-      case .content: startContent(status, from: position, options)
+      if query.mode == .content, StreamFormat(status.properties?.contentType ?? Bytes()) == .json {
+        return respond(
+          Problem(.badRequest, "live=stream sends text or bytes, but this stream contains JSON messages. Use live=sse or live=long-poll."))
       }
+      collect(StreamScanner(self, status, topic, from: position), status, from: position, afterGap: false, query, options)
     }
   }
 
   /// Adds the content type to the status of a topic that was never created as a stream. It is the type of the next message, or of the newest one.
   private func findType(_ status: StreamStatus, from position: StreamPosition, then: @escaping (StreamStatus) -> Void) {
     guard status.properties == nil else { return then(status) }
-    var status = status
-    let collector = StreamCollector(self, status, topic, from: position, limit: 1)
-    collector.run { [unowned self] in
-      if let type = collector.contentType {
-        status.properties = StreamProperties(contentType: type)
-        return then(status)
-      }
-      readNewestType(status) { type in
-        status.properties = StreamProperties(contentType: type)
-        then(status)
-      }
+    let finish = { (type: Bytes) in
+      var status = status
+      status.properties = StreamProperties(contentType: type)
+      then(status)
+    }
+    read(topic, after: status.offset(at: position), maximumBytes: 1) { [unowned self] page in
+      if let type = page.firstContentType { finish(type) } else { readNewestType(status, then: finish) }
     }
   }
 
-  private func readAvailable(_ status: StreamStatus, from position: StreamPosition, _ query: StreamQuery, _ ifNoneMatch: String?) {
-    let collector = StreamCollector(self, status, topic, from: position, limit: StreamRequest.responseBytes)
-    collector.run { [unowned self] in
-      if collector.hasGap, case .position = query.start {
-        return respond(Problem(.gone, "The data after this offset has expired. Start again with offset=-1."))
-      }
-      let isClosed = collector.isClosed
-      if case .longPoll = query.mode, collector.data.isEmpty {
-        return isClosed ? respondToLongPoll(.noContent, Bytes(), at: position, isClosed: true, query) : wait(status, from: position, query)
-      }
-      respond(with: collector, status, from: position, isClosed, query, ifNoneMatch)
-    }
-  }
-
-  private func respond(
-    with collector: StreamCollector, _ status: StreamStatus, from position: StreamPosition, _ isClosed: Bool, _ query: StreamQuery,
-    _ ifNoneMatch: String?
+  /// Collects the first data. No response begins before that, so that its status can tell a gap in every mode.
+  private func collect(
+    _ scanner: StreamScanner, _ status: StreamStatus, from position: StreamPosition, afterGap: Bool, _ query: StreamQuery, _ options: ResponseOptions
   ) {
-    let type = status.properties?.contentType ?? StreamRequest.defaultType
+    let isStreamed = query.mode == .events || query.mode == .content
+    let data = StreamData(status, from: position, limit: isStreamed ? StreamWatcher.eventBytes : StreamRequest.responseBytes)
+    scanner.run(into: data) { [unowned self] in
+      if scanner.hasGap {
+        // The beginning means the oldest data that still exists, unless the response stands for the whole stream.
+        guard case .beginning = query.start, query.mode != .content else { return respond(StreamRequest.gapProblem) }
+        return collect(scanner, status, from: position, afterGap: true, query, options)
+      }
+      if scanner.isAtEnd { data.reachEnd() }
+      switch query.mode {
+      case .longPoll where data.isEmpty && !data.isClosed && !afterGap:
+        edge.setTimer(connection, after: query.wait)
+        StreamWatcher(self, scanner, data, query).subscribe(connection)
+      case .available, .longPoll: respond(with: data, isAtEnd: scanner.isAtEnd, afterGap: afterGap, query)
+      case .events: startEvents(scanner, data, afterGap: afterGap, query, options)
+      case .content:
+        startStream(type: data.contentType, options) { _ in }
+        edge.setTimer(connection, after: StreamWatcher.checkInterval)
+        StreamWatcher(self, scanner, data, query).start(connection)
+      }
+    }
+  }
+
+  static var gapProblem: Problem { Problem(.gone, "Some of the requested data has expired. To read the rest, start again with offset=-1.") }
+
+  /// Responds with the collected data. `afterGap` is whether earlier data has expired.
+  func respond(with data: StreamData, isAtEnd: Bool, afterGap: Bool = false, _ query: StreamQuery) {
     var isFromEnd = false
     if case .end = query.start { isFromEnd = true }
-    // A position at the beginning has several texts. The one at the end is always the same.
-    let next = collector.isAtEnd && collector.data.isEmpty && position == .start ? status.end : collector.next
-    let tag = "\"\(position):\(next):\(isClosed ? "closed" : "open")\""
-    let isUnchanged = !isFromEnd && (ifNoneMatch.map { HTTPService.containsTag($0, String(tag.dropFirst().dropLast())) } ?? false)
-    let body = isUnchanged ? Bytes() : collector.format.body(collector.data)
+    let (next, isClosed) = (data.next, data.isClosed)
+    let hasNoContent = query.mode == .longPoll && data.isEmpty
+    let tag = isFromEnd || hasNoContent ? nil : "\(data.start):\(next):\(isClosed ? "closed" : "open")\(afterGap ? ":gap" : "")"
+    var status: HTTPStatus = hasNoContent ? .noContent : .ok
+    if let tag, let known = query.knownTags, HTTPService.containsTag(known, tag) { status = .notModified }
     let cursor = query.mode == .available ? nil : StreamCursor.next(after: query.cursor, at: edge.host.wallTime, &edge.generator)
-    let isAtEnd = collector.isAtEnd
-    respond(isUnchanged ? .notModified : .ok, type: isUnchanged ? nil : type, body: body, isCacheable: !isFromEnd) { buffer in
+    let body = status == .ok ? data.format.body(data.take()) : Bytes()
+    respond(status, type: status == .ok ? data.contentType : nil, body: body, isCacheable: tag != nil) { buffer in
       buffer.append(nextOffset: next)
       if isAtEnd { HTTPFieldEncoder.field("Stream-Up-To-Date", "true", into: &buffer) }
       if isClosed { buffer.appendStreamClosed() }
+      if afterGap { buffer.appendGapField() }
       if let cursor { HTTPFieldEncoder.field("Stream-Cursor", decimal: Int(cursor), into: &buffer) }
-      guard !isFromEnd else { return }
-      HTTPFieldEncoder.field("ETag", text: tag, into: &buffer)
+      guard let tag else { return }
+      HTTPFieldEncoder.field("ETag", text: "\"\(tag)\"", into: &buffer)
       // Data that something follows never changes. At the end, the next request may find more.
       HTTPFieldEncoder.field("Cache-Control", isAtEnd ? "private, no-cache" : "private, max-age=60, stale-while-revalidate=300", into: &buffer)
     }
   }
 
-  // MARK: Waiting
-
-  private func wait(_ status: StreamStatus, from position: StreamPosition, _ query: StreamQuery) {
-    let watcher = StreamWatcher(self, status, from: position, .longPoll(query))
-    edge.setTimer(connection, after: query.wait)
-    watcher.start(connection)
-  }
-
-  /// Responds to a long-poll, with the data that has arrived or without any.
-  func respondToLongPoll(_ status: HTTPStatus, _ body: Bytes, type: Bytes? = nil, at position: StreamPosition, isClosed: Bool, _ query: StreamQuery) {
-    let cursor = StreamCursor.next(after: query.cursor, at: edge.host.wallTime, &edge.generator)
-    respond(status, type: type, body: body) { buffer in
-      buffer.append(nextOffset: position)
-      HTTPFieldEncoder.field("Stream-Up-To-Date", "true", into: &buffer)
-      HTTPFieldEncoder.field("Stream-Cursor", decimal: Int(cursor), into: &buffer)
-      if isClosed { buffer.appendStreamClosed() }
-    }
-  }
-
   // MARK: Streams
 
-  private func startEvents(_ status: StreamStatus, from position: StreamPosition, _ query: StreamQuery, _ options: ResponseOptions) {
-    let watcher = StreamWatcher(self, status, from: position, .events(query, isChunked: session.head.minorVersion > 0))
-    startStream(watcher, type: Bytes("text/event-stream"), options) { buffer in
-      if watcher.format == .binary { HTTPFieldEncoder.field("Stream-SSE-Data-Encoding", "base64", into: &buffer) }
+  private func startEvents(_ scanner: StreamScanner, _ data: StreamData, afterGap: Bool, _ query: StreamQuery, _ options: ResponseOptions) {
+    let continuesText = data.format == .text && !afterGap && !(data.isClosed && data.isEmpty)
+    readUnfinishedCharacter(data.status, endingAt: continuesText ? data.status.offset(at: data.start) : .zero) { [unowned self] unfinished in
+      startStream(type: Bytes("text/event-stream"), options) { buffer in
+        if data.format == .binary { HTTPFieldEncoder.field("Stream-SSE-Data-Encoding", "base64", into: &buffer) }
+        if afterGap { buffer.appendGapField() }
+      }
+      edge.setTimer(connection, after: StreamWatcher.lifetime)
+      let watcher = StreamWatcher(self, scanner, data, query)
+      watcher.unfinished = unfinished
+      if afterGap { watcher.sendGap(connection) }
+      watcher.start(connection)
     }
-    edge.setTimer(connection, after: StreamWatcher.lifetime)
-    watcher.catchUp(connection)
   }
 
-  private func startContent(_ status: StreamStatus, from position: StreamPosition, _ options: ResponseOptions) {
-    let watcher = StreamWatcher(self, status, from: position, .content(isChunked: session.head.minorVersion > 0))
-    guard watcher.format != .json else {
-      return respond(Problem(.badRequest, "live=stream sends text or bytes, but this stream contains JSON messages. Use live=sse or live=long-poll."))
+  /// Finds the first bytes of a character that the message at `offset` does not complete. Events contain only whole characters, so the client has not
+  /// received them. `later` are the bytes that were found in the messages after it.
+  private func readUnfinishedCharacter(_ status: StreamStatus, endingAt offset: Offset, later: Bytes = Bytes(), then: @escaping (Bytes) -> Void) {
+    guard offset > status.start else { return then(Bytes()) }
+    read(topic, after: Offset(offset.value - 1), maximumBytes: 1) { [unowned self] page in
+      let found = page.withFirstRecord { (offset: $0.offset, previous: $0.previous, end: [UInt8]($0.payload.suffix(3))) }
+      guard let found, found.offset == offset, !found.end.isEmpty else { return then(Bytes()) }
+      let end = found.end + later.array
+      guard end.count < 3, end.allSatisfy({ $0 & 0xc0 == 0x80 }) else { return then(Bytes(end).unfinishedCharacter) }
+      readUnfinishedCharacter(status, endingAt: found.previous, later: Bytes(end), then: then)
     }
-    startStream(watcher, type: status.properties?.contentType ?? StreamRequest.defaultType, options) { _ in }
-    edge.setTimer(connection, after: StreamWatcher.checkInterval)
-    watcher.catchUp(connection)
   }
 
-  private func startStream(_ watcher: StreamWatcher, type: Bytes, _ options: ResponseOptions, _ fields: (inout ByteBuffer) -> Void) {
+  private func startStream(type: Bytes, _ options: ResponseOptions, _ fields: (inout ByteBuffer) -> Void) {
     HTTPResponseEncoder.start(.ok, date: edge.http.date(), into: &connection.output.own)
     HTTPFieldEncoder.field("Content-Type", bytes: type.bytes, into: &connection.output.own)
     fields(&connection.output.own)
@@ -146,4 +151,8 @@ extension StreamRequest {
     HTTPResponseEncoder.end(into: &connection.output.own)
     edge.scheduleWrite(connection)
   }
+}
+
+extension ByteBuffer {
+  fileprivate mutating func appendGapField() { HTTPFieldEncoder.field("Tidings-Gap", "expired", into: &self) }
 }

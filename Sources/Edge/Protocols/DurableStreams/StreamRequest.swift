@@ -1,6 +1,7 @@
 internal import Core
 internal import Feeds
 internal import HTTP
+internal import Security
 
 /// One request to a durable stream. It lives from the request until its response, and waits for one answer of the shards at a time.
 ///
@@ -54,40 +55,32 @@ final class StreamRequest {
     edge.ask(shard(of: topic), nextTicket(), .stream(Topic(trusting: topic)))
   }
 
-  func read(_ topic: Bytes, after offset: Offset, maximumBytes: Int, includesDeleted: Bool = false, then: @escaping (ReadReply.Page) -> Void) {
-    waiting = .page(then)
-    let request = ReadRequest(
-      filters: [Filter(Topic(trusting: topic))], start: .after(offset), maximumBytes: maximumBytes, includesDeleted: includesDeleted)
+  /// Reads a page. The rules can change during a long response, so the client needs its grant for each page.
+  func read(_ topic: Bytes, after offset: Offset, maximumBytes: Int, then: @escaping (ReadReply.Page) -> Void) {
+    waiting = .page { [unowned self] page in
+      if connection.allows(.subscribe, topic) { then(page) } else { fail(connection.accessProblem("You may no longer read this stream.")) }
+    }
+    let request = ReadRequest(filters: [Filter(Topic(trusting: topic))], start: .after(offset), maximumBytes: maximumBytes)
     edge.ask(shard(of: topic), nextTicket(), .read(request))
   }
 
   /// Writes the messages of one request, all or none of them. `then` receives the result of the last one.
-  func write(_ messages: [StreamMessage], to topic: Bytes, then: @escaping (PublishResult.Outcome) -> Void) {
+  func write(_ write: StreamWrite, to topic: Bytes, then: @escaping (PublishResult.Outcome) -> Void) {
     waiting = .written(then)
     let ticket = nextTicket()
-    for (index, message) in messages.enumerated() {
-      enqueue(message, topic, PublishEntry(ticket: ticket, length: 0, wantsAnswer: index == messages.count - 1, continuesRequest: index > 0))
+    write.forEachRecord { draft, properties, payload, index, isLast in
+      let entry = PublishEntry(ticket: ticket, length: 0, wantsAnswer: isLast, continuesRequest: index > 0)
+      edge.publishing.enqueue(draft, topic: topic, contentType: write.contentType, properties: properties, payload: payload, entry)
     }
   }
 
-  /// Writes a change whose result nobody needs.
-  func write(_ action: StreamChange.Action, to topic: Bytes) {
-    enqueue(StreamMessage(StreamChange(action)), topic, PublishEntry(ticket: .none, length: 0, wantsAnswer: false))
+  /// Writes a change without a message.
+  func write(_ action: StreamChange.Action, to topic: Bytes, then: @escaping (PublishResult.Outcome) -> Void) {
+    write(StreamWrite(StreamChange(action)), to: topic, then: then)
   }
 
-  private func enqueue(_ message: StreamMessage, _ topic: Bytes, _ entry: PublishEntry) {
-    var change = ByteBuffer(capacity: 64)
-    message.change.encode(into: &change)
-    var draft = RecordDraft()
-    if message.payload.isEmpty {
-      draft.flags = message.closes ? [.close, .noMessage] : .noMessage
-    } else {
-      draft.flags = RecordFlags(payload: message.payload.bytes, isJSON: message.isJSON)
-      if message.closes { draft.flags.insert(.close) }
-    }
-    edge.publishing.enqueue(
-      draft, topic: topic, contentType: message.contentType, properties: change.freeze(), payload: message.payload, entry)
-  }
+  /// Whose quotas the client uses for new streams and producers.
+  var owner: Bytes { connection.owner.bytes }
 
   // MARK: Answers
 
@@ -162,23 +155,12 @@ final class StreamRequest {
     options.appendCrossOrigin(
       exposing: """
         ETag, Location, Retry-After, Stream-Closed, Stream-Cursor, Stream-Expires-At, Stream-Next-Offset, Stream-SSE-Data-Encoding, Stream-TTL, \
-        Stream-Up-To-Date, Producer-Epoch, Producer-Seq, Producer-Expected-Seq, Producer-Received-Seq
+        Stream-Up-To-Date, Producer-Epoch, Producer-Seq, Producer-Expected-Seq, Producer-Received-Seq, Tidings-Gap
         """, into: &buffer)
     HTTPFieldEncoder.field("X-Content-Type-Options", "nosniff", into: &buffer)
     HTTPFieldEncoder.field("Cross-Origin-Resource-Policy", "cross-origin", into: &buffer)
     HTTPFieldEncoder.field("Content-Security-Policy", "sandbox", into: &buffer)
   }
-}
-
-/// A message for a durable stream, and how it changes the stream.
-struct StreamMessage {
-  var change: StreamChange
-  var contentType = Bytes()
-  var payload = Bytes()
-  var isJSON = false
-  var closes = false
-
-  init(_ change: StreamChange) { self.change = change }
 }
 
 extension ByteBuffer {

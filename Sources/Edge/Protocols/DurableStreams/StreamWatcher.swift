@@ -3,97 +3,81 @@ internal import Feeds
 internal import HTTP
 internal import Reading
 internal import SSE
+internal import Security
 
 /// A client that waits for new data of a durable stream, in a long-poll or with server-sent events.
 ///
 /// ```
-///   catchUp: pages ─▶ events ─┐
-///   start: Reader ─▶ deliver ─┴▶ caughtUp ─▶ event, or the response of the long-poll
+///   start: pages ─▶ events ───────┐
+///   subscribe: Reader ─▶ deliver ─┴▶ caughtUp ─▶ event, or the response of the long-poll
 /// ```
 final class StreamWatcher: ClientProtocol {
-  enum Mode {
-    case longPoll(StreamQuery)
-    case events(StreamQuery, isChunked: Bool)
-    /// The data itself. The response is complete only if the stream was closed.
-    case content(isChunked: Bool)
-  }
-
   /// Server-sent events end after this time. The client continues with another request, which caches can combine with those of others.
   static let lifetime = TimeSpan.seconds(55)
   /// How often a response with the data itself finds out whether the stream still exists.
   static let checkInterval = TimeSpan.seconds(20)
   /// The size of the data in one event.
-  private static let eventBytes = 128 << 10
+  static let eventBytes = 128 << 10
 
   /// Waits for the shards. It returns to the session when the long-poll is answered.
   private let request: StreamRequest
   private let session: HTTPSession
-  private let status: StreamStatus
-  private let mode: Mode
-  let format: StreamFormat
-  private var position: StreamPosition
-  private var data = ByteBuffer()
-  private var isClosed = false
-  /// Whether the stream has had messages.
-  private var hasMessages: Bool
-  /// The stream was deleted, and its name is used again. Nothing of the new stream belongs to this response.
-  private var isReplaced = false
+  private let scanner: StreamScanner
+  private let data: StreamData
+  private let query: StreamQuery
+  private let isChunked: Bool
+  /// The beginning of a character. It is sent with the next data, because an event must be valid UTF-8.
+  var unfinished = Bytes()
+  /// Whether more data follows when the client has received the last event.
+  private var isCatchingUp = false
   /// The client has received the whole text of a closed stream.
   private var isComplete = false
-  private var lastCursor: UInt64?
+  /// The cursor of the last event.
+  private var cursor: UInt64?
 
-  init(_ request: StreamRequest, _ status: StreamStatus, from position: StreamPosition, _ mode: Mode) {
+  /// `data` contains what the scanner has found so far.
+  init(_ request: StreamRequest, _ scanner: StreamScanner, _ data: StreamData, _ query: StreamQuery) {
     self.request = request
     session = request.session
-    self.status = status
-    self.position = position
-    self.mode = mode
-    hasMessages = status.newest > status.start
-    format = StreamFormat(status.properties?.contentType ?? Bytes())
-    switch mode {
-    case .longPoll(let query), .events(let query, isChunked: _): lastCursor = query.cursor
-    case .content: break
-    }
+    self.scanner = scanner
+    self.data = data
+    self.query = query
+    isChunked = request.session.head.minorVersion > 0
   }
 
-  private var isLongPoll: Bool { if case .longPoll = mode { true } else { false } }
+  private var isLongPoll: Bool { query.mode == .longPoll }
   var transport: Transport { isLongPoll ? .longPoll : .sse }
 
   // MARK: Catching up
 
   /// Sends the data that exists already, as fast as the client reads it.
-  func catchUp(_ connection: Connection) {
+  func start(_ connection: Connection) {
     connection.client = self
     request.reportFailure = { [unowned connection] _ in connection.edge.closeWhenSent(connection) }
-    let collector = StreamCollector(request, status, request.topic, from: position, limit: StreamWatcher.eventBytes)
-    collector.run { [unowned self, unowned connection] in
-      position = collector.next
-      isClosed = collector.isClosed
-      if position == .start, collector.isAtEnd { position = status.end }
-      sendEvent(collector.data, isUpToDate: collector.isAtEnd, connection)
-      if isClosed { return finish(connection) }
-      if collector.isAtEnd { start(connection) } else { isCatchingUp = true }
-    }
+    sendScanned(connection)
   }
 
-  /// Whether more data follows when the client has received the last event.
-  private var isCatchingUp = false
+  private func sendScanned(_ connection: Connection) {
+    if scanner.hasGap { return endAtGap(connection) }
+    if scanner.isAtEnd { data.reachEnd() }
+    send(isUpToDate: scanner.isAtEnd, connection)
+    if data.isClosed { return finish(connection) }
+    if scanner.isAtEnd { subscribe(connection) } else { isCatchingUp = true }
+  }
 
   func outputSent(_ connection: Connection) {
     guard isCatchingUp else { return }
     isCatchingUp = false
-    catchUp(connection)
+    scanner.run(into: data) { [unowned self, unowned connection] in sendScanned(connection) }
   }
 
   // MARK: Waiting
 
-  /// Subscribes to the topic, from the client's position on.
-  func start(_ connection: Connection) {
+  /// Subscribes to the topic, where the scanner has reached its end.
+  func subscribe(_ connection: Connection) {
     connection.client = self
     let edge = connection.edge
-    let isOwn = position.part == status.properties?.inherited.count ?? 0
-    let offset = max(isOwn ? position.offset : .zero, status.start)
-    let cursor = Cursor(cluster: edge.settings.cluster, positions: [Position(request.shard(of: request.topic), offset)])
+    let cursor = Cursor(cluster: edge.settings.cluster, positions: [Position(request.shard(of: request.topic), scanner.after)])
     let query = ReadQuery(filters: [Filter(Topic(trusting: request.topic))], start: .cursor(cursor))
     let reader = Reader(goal: .subscribe(.individual), cursors: [edge.reading.makeCursor(for: query)])
     reader.hasAnnouncedStart = true
@@ -101,84 +85,112 @@ final class StreamWatcher: ClientProtocol {
   }
 
   func deliver(_ record: RecordView, _ cursors: Reader.AlignedCursors, for reader: Reader, _ connection: Connection) -> Bool {
-    if hasMessages, record.previous == .zero { isReplaced = true }
-    guard !isReplaced else { return true }
-    hasMessages = true
-    if record.flags.contains(.close) { isClosed = true }
-    guard !record.flags.contains(.noMessage) else { return true }
-    position = StreamPosition(part: status.properties?.inherited.count ?? 0, offset: record.offset)
-    format.append(record, to: &data)
-    if !isLongPoll, data.count >= StreamWatcher.eventBytes { sendCollected(isUpToDate: false, connection) }
+    guard scanner.belongsToStream(record) else { return true }
+    if data.wantedBytes == 0 {
+      guard !isLongPoll else {
+        reader.limitReached = true
+        return false
+      }
+      send(isUpToDate: false, connection)
+    }
+    data.add(record)
     return true
   }
 
   func caughtUp(_ reader: Reader, _ connection: Connection) {
-    if isLongPoll, !data.isEmpty || isClosed || isReplaced { return respond(connection) }
-    if !data.isEmpty || isClosed { sendCollected(isUpToDate: true, connection) }
-    if isReplaced { return connection.edge.closeWhenSent(connection) }
-    if isClosed { finish(connection) } else { connection.edge.reading.park(reader, connection) }
+    // A large push can arrive in several pieces.
+    let hasNews = (!data.isEmpty || data.isClosed) && !data.isWithinAppend
+    if isLongPoll, hasNews || scanner.isReplaced { return respond(isAtEnd: true, connection) }
+    if hasNews { send(isUpToDate: true, connection) }
+    if scanner.isReplaced { return connection.edge.closeWhenSent(connection) }
+    if data.isClosed { finish(connection) } else { connection.edge.reading.park(reader, connection) }
   }
 
-  /// Retention has deleted messages that the client needs. Its next request is told.
-  func report(_ gap: SubscriptionGap, _ reader: Reader, _ connection: Connection) { end(connection) }
+  func responseFilled(_ reader: Reader, _ connection: Connection) { respond(isAtEnd: false, connection) }
+
+  // MARK: Ending
+
+  func report(_ gap: SubscriptionGap, _ reader: Reader, _ connection: Connection) { endAtGap(connection) }
+
+  /// Retention has deleted messages that the client needs. Nothing after them is sent.
+  private func endAtGap(_ connection: Connection) {
+    if query.mode == .events { sendGap(connection) }
+    // A response that has begun can only end. The client's next request gets the status.
+    guard isLongPoll else { return connection.edge.closeWhenSent(connection) }
+    returnToSession(connection)
+    request.respond(StreamRequest.gapProblem)
+  }
 
   func timerFired(_ connection: Connection) {
-    guard case .content = mode else { return end(connection) }
+    guard query.mode == .content else { return drain(connection) }
     connection.edge.setTimer(connection, after: StreamWatcher.checkInterval)
     // While it catches up, and at the end, it checks anyway.
-    if connection.reader != nil, !isClosed { checkExistence(atEnd: false, connection) }
+    if connection.reader != nil, !data.isClosed { checkExistence(atEnd: false, connection) }
   }
 
-  func drain(_ connection: Connection) { end(connection) }
-  func accessEnded(_ end: AccessEnd, _ connection: Connection) { self.end(connection) }
+  func drain(_ connection: Connection) {
+    if isLongPoll { respond(isAtEnd: true, connection) } else { connection.edge.closeWhenSent(connection) }
+  }
 
-  private func end(_ connection: Connection) { if isLongPoll { respond(connection) } else { connection.edge.closeWhenSent(connection) } }
+  /// It has no reader while it catches up, so the topic of the request counts.
+  func mayContinue(_ connection: Connection) -> Bool { connection.allows(.subscribe, request.topic) }
+  func accessEnded(_ end: AccessEnd, _ connection: Connection) { drain(connection) }
 
   /// Ends the response at the end of a closed stream, or if the stream was deleted. Its last data may then be missing, and nobody may take the rest for
   /// the whole.
   private func checkExistence(atEnd isAtEnd: Bool, _ connection: Connection) {
     request.reportFailure = { [unowned connection] _ in if isAtEnd { connection.edge.closeWhenSent(connection) } }
     request.findStatus(of: request.topic) { [unowned self, unowned connection] current in
-      let exists = current?.start == status.start
+      let exists = current?.start == data.status.start
       isComplete = isAtEnd && exists && current?.isClosed == true
       if isAtEnd || !exists { connection.edge.closeWhenSent(connection) }
     }
   }
 
   private func finish(_ connection: Connection) {
-    if case .content = mode { checkExistence(atEnd: true, connection) } else { connection.edge.closeWhenSent(connection) }
+    if query.mode == .content { checkExistence(atEnd: true, connection) } else { connection.edge.closeWhenSent(connection) }
   }
 
   // MARK: Sending
 
-  /// Answers the long-poll. From now on, the session serves the connection again.
-  private func respond(_ connection: Connection) {
-    guard case .longPoll(let query) = mode else { return }
+  /// Answers the long-poll, with the data that has arrived or without any.
+  private func respond(isAtEnd: Bool, _ connection: Connection) {
+    returnToSession(connection)
+    // The client receives what was appended together with its next request, when all of it has arrived.
+    let isWhole = !data.isWithinAppend
+    request.respond(with: isWhole ? data : StreamData(data.status, from: data.start, limit: 0), isAtEnd: isAtEnd && isWhole, query)
+  }
+
+  private func returnToSession(_ connection: Connection) {
     if let reader = connection.reader { connection.edge.reading.release(reader, of: connection) }
     connection.reader = nil
     connection.client = session
     connection.edge.setTimer(connection, after: connection.edge.settings.idleTimeout)
-    let type = status.properties?.contentType ?? StreamRequest.defaultType
-    let body = data.isEmpty ? Bytes() : format.body(data)
-    request.respondToLongPoll(data.isEmpty ? .noContent : .ok, body, type: data.isEmpty ? nil : type, at: position, isClosed: isClosed, query)
   }
 
-  private func sendCollected(isUpToDate: Bool, _ connection: Connection) {
-    sendEvent(data, isUpToDate: isUpToDate, connection)
-    data.removeAll()
+  func sendGap(_ connection: Connection) {
+    connection.write(as: isChunked ? .sse : .sseUntilClose) { $0.append("event: tidings.gap\ndata:{\"reason\":\"expired\"}\n\n") }
   }
 
-  /// Sends the data, if there is any, and the position after it.
-  private func sendEvent(_ data: borrowing ByteBuffer, isUpToDate: Bool, _ connection: Connection) {
-    if case .content(let isChunked) = mode {
-      guard !data.isEmpty else { return }
-      return connection.write(as: isChunked ? .sse : .sseUntilClose) { $0.append(data.bytes) }
+  /// Sends the collected data, if there is any, and the position after it.
+  private func send(isUpToDate: Bool, _ connection: Connection) {
+    var bytes = data.take()
+    if query.mode == .content {
+      guard !bytes.isEmpty else { return }
+      return connection.write(as: isChunked ? .sse : .sseUntilClose) { $0.append(bytes) }
     }
-    guard case .events(_, let isChunked) = mode else { return }
+    let (format, position, isClosed) = (data.format, data.next, data.isClosed)
+    if format == .text {
+      if !unfinished.isEmpty { bytes = Bytes(joining: [unfinished, bytes]) }
+      unfinished = isClosed ? Bytes() : bytes.unfinishedCharacter
+      if !unfinished.isEmpty { bytes = bytes.slice(0..<bytes.count - unfinished.count) }
+    }
     let edge = connection.edge
-    let cursor = StreamCursor.next(after: lastCursor, at: edge.host.wallTime, &edge.generator)
-    lastCursor = nil
-    let body = data.isEmpty ? nil : format.body(data)
+    // Only the first event steps beyond the client's cursor. The others keep that one until the time has reached it.
+    let next = StreamCursor.next(after: self.cursor == nil ? query.cursor : nil, at: edge.host.wallTime, &edge.generator)
+    let cursor = max(next, self.cursor ?? 0)
+    self.cursor = cursor
+    let body = bytes.isEmpty ? nil : format.body(bytes)
     connection.write(as: isChunked ? .sse : .sseUntilClose) { buffer in
       if let body {
         if format == .binary {
@@ -218,12 +230,8 @@ final class StreamWatcher: ClientProtocol {
   func connectionEnded(_ connection: Connection) { session.connectionEnded(connection) }
 
   func finishOutput(_ connection: Connection) {
-    switch mode {
-    case .events(_, isChunked: true): HTTPChunkEncoder.lastChunk(into: &connection.output.own)
-    // Without the last chunk, the client knows that data is missing.
-    case .content(isChunked: true) where isComplete: HTTPChunkEncoder.lastChunk(into: &connection.output.own)
-    case .longPoll, .events, .content: break
-    }
+    // Without the last chunk, the client of the data itself knows that some is missing.
+    if isChunked, query.mode == .events || isComplete { HTTPChunkEncoder.lastChunk(into: &connection.output.own) }
   }
 
   // MARK: Answers of the shards

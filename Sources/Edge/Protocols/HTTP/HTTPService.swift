@@ -7,6 +7,7 @@ final class HTTPService: EdgeService {
   let limits: HTTPLimits
   /// One object for each format, shared by all its clients.
   let streamProtocols: [EventStreamProtocol]
+  let forkMemory = ForkMemory()
   private var dateCache = DateCache()
   /// The last valid content type. Most publishers always send the same one.
   private var lastContentType = (text: Bytes("application/json"), isJSON: true)
