@@ -214,6 +214,7 @@ paths:
         "413": {$ref: "#/components/responses/TooLarge"}
         "414": {$ref: "#/components/responses/TargetTooLong"}
         "417": {$ref: "#/components/responses/NoSuchExpectation"}
+        "429": {$ref: "#/components/responses/TooMany"}
         "431": {$ref: "#/components/responses/HeadTooLarge"}
         "500": {$ref: "#/components/responses/Damaged"}
         "503": {$ref: "#/components/responses/Unavailable"}
@@ -241,6 +242,7 @@ paths:
         "413": {$ref: "#/components/responses/TooLarge"}
         "414": {$ref: "#/components/responses/TargetTooLong"}
         "417": {$ref: "#/components/responses/NoSuchExpectation"}
+        "429": {$ref: "#/components/responses/TooMany"}
         "431": {$ref: "#/components/responses/HeadTooLarge"}
         "500": {$ref: "#/components/responses/Damaged"}
         "503": {$ref: "#/components/responses/Unavailable"}
@@ -262,6 +264,7 @@ paths:
             Stream-Next-Offset: {$ref: "#/components/headers/Stream-Next-Offset"}
             Stream-Closed: {$ref: "#/components/headers/Stream-Closed"}
             Stream-Up-To-Date: {description: This is all data so far., schema: {const: "true"}}
+            Tidings-Gap: {description: Retention has deleted the beginning of the stream., schema: {const: expired}}
             Stream-Cursor: {description: Send it with the next long-poll., schema: {type: string}}
           content:
             "*/*": {}
@@ -281,6 +284,8 @@ paths:
       operationId: deleteStream
       tags: [streams]
       summary: Delete the stream and its data
+      parameters:
+        - {name: force, in: query, description: Frees the name although the stream has forks., schema: {type: boolean, default: false}}
       responses:
         "204": {description: "Nobody can read the data any more, over any protocol."}
         "400": {$ref: "#/components/responses/Malformed"}
@@ -1071,7 +1076,7 @@ components:
           schema: {$ref: "#/components/schemas/Problem"}
           example: {type: about:blank, title: Conflict, status: 409, detail: "A consumer with this name reads other topics. Delete it first, or use another name."}
     Gone:
-      description: "The stream was deleted, but has forks; or the data after this offset has expired."
+      description: "The stream was deleted, but has forks; or the requested data has expired."
       content:
         application/problem+json:
           schema: {$ref: "#/components/schemas/Problem"}
