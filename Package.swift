@@ -52,7 +52,7 @@ let modules: [Module] = [
       "Core", "Clocks", "JSON", "HTTP", "HTTP2", "SSE", "WebSocket", "MQTT", "Security", "Access", "Feeds", "Reading", "Presence", "Sessions",
     ]),
   Module(name: "Replica", kind: .pure, imports: ["Core", "Clocks", "Journal", "Shard", "Feeds", "Raft", "Presence", "Placement"]),
-  Module(name: "Wire", kind: .pure, imports: ["Core", "Feeds", "Raft", "Replica", "Gossip", "Placement"]),
+  Module(name: "Wire", kind: .pure, imports: ["Core", "Feeds", "Journal", "Raft", "Replica", "Gossip", "Placement"]),
   Module(
     name: "Simulation", kind: .pure,
     imports: [
@@ -158,7 +158,7 @@ let testTargets: [Target] =
     tests("Shard", ["Shard", "Feeds"]),
     tests("Presence", ["Presence", "Feeds"]),
     tests("Replica", ["Replica", "Journal", "Shard", "Feeds", "Placement"]),
-    tests("Wire", ["Wire", "Feeds", "Raft", "Replica", "Placement"]),
+    tests("Wire", ["Wire", "Feeds", "Journal", "Raft", "Replica", "Placement"]),
     tests("Simulation", ["Simulation"]),
     tests("Reactor", ["Reactor", "Clocks"]),
     tests("Links", ["Links", "Clocks", "Wire", "Feeds", "Placement", "Gossip", "Sealing", "Reactor"]),

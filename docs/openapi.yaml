@@ -391,6 +391,36 @@ paths:
             example: {topics: [orders/+, b/#], since: earliest, limit: 1}
       responses: *reading
 
+  /v1/topics:
+    get:
+      operationId: topics
+      tags: [follow]
+      summary: Names of stored topics
+      description: Other parameters of /v1/events are validated, but have no effect.
+      parameters:
+        - {name: topic, in: query, required: true, description: A topic or a filter; can be repeated., schema: {type: array, minItems: 1, maxItems: 1024, items: {$ref: "#/components/schemas/Filter"}}, example: [orders/42]}
+        - {name: cursor, in: query, description: The cursor of the previous page., schema: {$ref: "#/components/schemas/Cursor"}}
+      responses:
+        "200":
+          description: "One page, which can be empty. To get the next one, repeat the request with the returned `cursor`. The last page has none."
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [topics]
+                additionalProperties: false
+                properties:
+                  topics: {type: array, items: {type: string}}
+                  cursor: {$ref: "#/components/schemas/Cursor"}
+              example: {topics: [orders/42]}
+        "400": {$ref: "#/components/responses/Malformed"}
+        "403": {$ref: "#/components/responses/Forbidden"}
+        "408": {$ref: "#/components/responses/TooSlow"}
+        "414": {$ref: "#/components/responses/TargetTooLong"}
+        "417": {$ref: "#/components/responses/NoSuchExpectation"}
+        "431": {$ref: "#/components/responses/HeadTooLarge"}
+        "503": {$ref: "#/components/responses/Unavailable"}
+
   /v1/history:
     get:
       operationId: history
@@ -621,7 +651,7 @@ paths:
                       properties:
                         name: {type: string}
                         owner: {type: string}
-                        topic: {type: string, description: "The topic of a key, or the filter of a shared subscription."}
+                        topic: {type: string, description: "The filter of a shared subscription."}
                   next: {type: string, description: "The value of `after` for the next page. The last page has none."}
         "400": {$ref: "#/components/responses/Malformed"}
         "403": {$ref: "#/components/responses/Forbidden"}
@@ -1138,7 +1168,7 @@ components:
           schema: {$ref: "#/components/schemas/Problem"}
           example: {type: about:blank, title: Service Unavailable, status: 503, detail: "The shard is electing a leader. Try again in a moment."}
     DiskFull:
-      description: "The disk is full; nothing was written."
+      description: "The disk is full, or the current values have reached their limit; nothing was written."
       headers: {Retry-After: {$ref: "#/components/headers/Retry-After"}, Tidings-Outcome: {$ref: "#/components/headers/Tidings-Outcome"}}
       content:
         application/problem+json:

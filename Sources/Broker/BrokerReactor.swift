@@ -46,6 +46,8 @@ public final class BrokerReactor {
   /// Selects the shards that apply their retention in this tick. Each has its turn about once a second.
   private var trimTurn = 0
   private static let ticksPerTrim = 20
+  /// With more free disk space than this, the appends in progress cannot matter.
+  private static let watchedFreeBytes = 4 << 30
   private let seed: UInt64
   var isClosing = false
   /// Whether entries may get the node's time. A standalone node needs no confirmation.
@@ -107,11 +109,14 @@ public final class BrokerReactor {
     replicaSettings.waitsForDisk = store.durability == .fsync
     replicaSettings.retention = settings.retention
     replicaSettings.topicRetention = settings.topicRetention
+    replicaSettings.maximumRetainedBytes = settings.maximumRetainedBytes
     replicaSettings.recentTailBytes = settings.recentTailBytes
     replicaSettings.members = Membership(voters: isNewHere ? [] : settings.firstVoters(id))
     replicaSettings.isClustered = settings.isClustered
     if !settings.isClustered { replicaSettings.presenceSettling = .zero }
     var journal = settings.journal
+    journal.segmentBytes = min(journal.segmentBytes, store.directory.reserve.segmentBytes)
+    journal.firstReserveBytes = min(journal.firstReserveBytes, store.directory.reserve.firstGrowthBytes)
     if isNewHere { journal.allowsNewLog = true }
     let replica: ShardReplica
     do throws(ReplicaOpenError) {
@@ -153,11 +158,28 @@ public final class BrokerReactor {
   private func handlePublishes(at now: Instant, wall: WallTime) {
     guard !publishes.isEmpty else { return }
     for step in Prefetch.Step.allCases { for index in publishes.indices { publishes[index].shard.replica.prefetch(step) } }
+    let space = store.directory.reserve.space
     for (shard, request) in publishes {
+      if space.freeBytes < Self.watchedFreeBytes { shard.replica.diskSpace = withoutPendingWrites(space) }
       shard.replica.receive(request, at: now, wall: wall, into: &output)
       collectOutput(of: shard)
     }
     publishes.clear()
+  }
+
+  /// The disk does not know of the appends that are on their way to it. A burst of them must not use the reserve.
+  private func withoutPendingWrites(_ space: DiskSpace) -> DiskSpace {
+    let pending = hosted.reduce(0) { $0 + $1.replica.undurableBytes }
+    let hasUsedShare = pending > space.freeBytes / store.directory.reserve.userCount
+    return DiskSpace(level: space.level, freeBytes: hasUsedShare ? 0 : space.freeBytes - pending)
+  }
+
+  /// Keeps space for the growth of all snapshots, and for the largest one a second time, because it is written before the old one is deleted.
+  private func reserveSpaceForSnapshots() {
+    guard !hosted.isEmpty else { return }
+    let sizes = hosted.map { $0.replica.snapshotSizes }
+    let bytes = sizes.reduce(0) { $0 + $1.next - $1.stored } + sizes.reduce(0) { max($0, $1.next) }
+    store.directory.reserve.keep(snapshotBytes: bytes, for: Int(settings.ownEdge.value))
   }
 
   private func handle(_ results: [DiskBatchResult], at now: Instant) {
@@ -205,12 +227,15 @@ public final class BrokerReactor {
     var erasing = hosted.first { $0.replica.isErasing }?.id
     var isEncoding = isEncodingSnapshot
     trimTurn = (trimTurn + 1) % Self.ticksPerTrim
+    let space = store.directory.reserve.space
+    if trimTurn.isMultiple(of: 4) { reserveSpaceForSnapshots() }
     // The shards take turns, so that one with frequent snapshots cannot keep the others from theirs.
     let first = hosted.firstIndex { $0.id == lastSnapshot.shard }.map { $0 + 1 } ?? 0
     for shard in hosted[first...] + hosted[..<first] {
       shard.replica.mayBeginSnapshot = !isEncoding
       shard.replica.mayTrim = shard.id.index % Self.ticksPerTrim == trimTurn
       shard.replica.isTimeUsable = isTimeUsable
+      shard.replica.diskSpace = space
       // Each needs memory for a whole segment.
       shard.replica.mayErase = erasing == nil || erasing == shard.id
       shard.replica.tick(at: now, wall: wall, into: &output)

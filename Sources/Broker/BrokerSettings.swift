@@ -7,6 +7,7 @@ public import Replica
 public struct BrokerSettings: Sendable {
   public var retention = Retention(ageMilliseconds: 24 * 3600 * 1000, bytes: 1 << 30)
   public var topicRetention: [TopicRetention] = []
+  public var maximumRetainedBytes = ReplicaSettings.largestRetainedBytes
   public var journal = JournalSettings()
   /// The size of the recent batches that each shard keeps in memory.
   public var recentTailBytes = 4 << 20

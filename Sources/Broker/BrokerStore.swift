@@ -8,6 +8,7 @@ public final class BrokerStore: Sendable {
   public let directory: DataDirectory
   let journals: JournalThreads
   let readers: ReadThread
+  private let watch: DiskWatch
   /// Nil on a standalone node, and before the node joins a cluster. Only in a cluster can shards be added and removed.
   private let heldShardsIfClustered = Mutex<HeldShards?>(nil)
 
@@ -19,6 +20,7 @@ public final class BrokerStore: Sendable {
     directory = try DataDirectory(path: path, fresh: fresh, holder: holder)
     journals = JournalThreads(durability: durability, logsIn: directory, tell: onGroupLogError)
     readers = ReadThread()
+    watch = DiskWatch(directory.reserve)
   }
 
   var heldShards: HeldShards? { heldShardsIfClustered.withLock { $0 } }
@@ -38,5 +40,6 @@ public final class BrokerStore: Sendable {
   public func stop() {
     readers.stop()
     journals.stop()
+    watch.stop()
   }
 }

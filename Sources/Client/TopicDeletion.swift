@@ -8,21 +8,16 @@ public struct TopicDeletion {
 
   public init(client: HTTPClient) { self.client = client }
 
-  /// Returns the topics with messages or a current value that match one of the filters, sorted by name.
+  /// Returns the stored topics that match one of the filters, sorted by name, also those whose messages have expired.
   public func topics(matching filters: [String]) throws(ClientError) -> [String] {
     let query = filters.map { "topic=" + RequestTarget.percentEncoded($0) }.joined(separator: "&")
     var found: Set<String> = []
-    // A current value remains when retention has deleted its message.
-    for start in ["retained=true", "since=earliest"] {
-      var position = start
-      while true {
-        let page = try ResponseDocument.parse(client.performExpectingSuccess(ClientRequest(.get, "/v1/events?\(query)&\(position)")))
-        let events = page["events"]?.array ?? []
-        for event in events { if let topic = event["topic"]?.string { found.insert(topic) } }
-        guard let cursor = page["cursor"]?.string else { throw .malformedResponse("it has no cursor") }
-        if events.isEmpty || start == "retained=true" { break }
-        position = "cursor=" + cursor
-      }
+    var position: String? = ""
+    while let current = position {
+      let page = try ResponseDocument.parse(client.performExpectingSuccess(ClientRequest(.get, "/v1/topics?\(query)\(current)")))
+      guard let topics = page["topics"]?.array else { throw .malformedResponse("it has no topics") }
+      found.formUnion(topics.compactMap(\.string))
+      position = (page["cursor"]?.string).map { "&cursor=" + $0 }
     }
     return found.sorted()
   }

@@ -14,6 +14,7 @@ public import Journal
 /// made        exists once all initial shards were created; says whether the node has always been standalone
 /// holds       the shards stored here
 /// life        the incarnation of the last start
+/// reserve     disk space for the time when the disk is full: see `DiskReserve`
 /// shards/0/…  one journal per shard
 /// group-0.log the newest writes of the journal threads, while a node runs or after a crash; group-0.mark records its state
 /// ```
@@ -25,6 +26,7 @@ public final class DataDirectory: Sendable {
   public let isNew: Bool
   /// The result of replaying the group logs after a crash. Their writes are in the journals now.
   package let replayResult: GroupLogReplayResult
+  public let reserve: DiskReserve
   let root: DirectoryHandle
   private let lock: DirectoryLock
 
@@ -36,11 +38,13 @@ public final class DataDirectory: Sendable {
   /// error message of a second one: node name, process number and start time.
   public init(path: String, fresh: NodeIdentity, holder: String) throws(DataDirectoryError) {
     self.path = path
-    root = try Self.mappingDiskErrors(path) { () throws(DiskError) in
+    let reserve = try Self.mappingDiskErrors(path) { () throws(DiskError) -> DiskReserve in
       try DirectoryHandle.create(path)
       guard access(path, R_OK | W_OK | X_OK) == 0 else { throw DiskError(errno: errno, "write") }
-      return try DirectoryHandle(path: path)
+      return try DiskReserve(path: path)
     }
+    self.reserve = reserve
+    root = try Self.mappingDiskErrors(path) { () throws(DiskError) in try DirectoryHandle(path: path, reserve: reserve) }
     // Check the format before creating the lock file, so that a directory with other data stays unchanged.
     try Self.checkFormat(of: root)
     lock = try DirectoryLock(in: root, holder: holder)
@@ -67,7 +71,7 @@ public final class DataDirectory: Sendable {
     let shardPath = Self.path(of: id, in: path)
     return try Self.mappingDiskErrors(shardPath) { () throws(DiskError) in
       try DirectoryHandle.create(shardPath)
-      return try DirectoryHandle(path: shardPath, shard: id)
+      return try DirectoryHandle(path: shardPath, shard: id, reserve: reserve)
     }
   }
 

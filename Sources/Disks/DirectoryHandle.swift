@@ -12,15 +12,17 @@ public final class DirectoryHandle: Sendable {
   /// could not find the directory.
   let shard: ShardID?
   let descriptor: Int32
+  let reserve: DiskReserve?
   /// Because of these, the writer and the readers of a journal must use the same handle.
   let delayedWrites = Mutex(DelayedWrites())
 
   /// Opens an existing directory.
-  public init(path: String, shard: ShardID? = nil) throws(DiskError) {
+  public init(path: String, shard: ShardID? = nil, reserve: DiskReserve? = nil) throws(DiskError) {
     let opened = tidings_disk_open(AT_FDCWD, path, O_RDONLY | O_DIRECTORY, 0)
     guard opened >= 0 else { throw DiskError(errno: -opened, "open \(path)") }
     self.path = path
     self.shard = shard
+    self.reserve = reserve
     descriptor = opened
   }
 
@@ -63,8 +65,20 @@ public final class DirectoryHandle: Sendable {
     throw DiskError(errno: errno, "delete", path)
   }
 
+  /// Performs an operation that takes disk space, with the help of the reserve if there is one.
+  func allocating(_ bytes: Int, for purpose: DiskReserve.Purpose, _ operation: () throws(DiskError) -> Void) throws(DiskError) {
+    guard let reserve else { return try operation() }
+    try reserve.perform(needing: bytes, for: purpose, operation)
+  }
+
   /// Replaces a file atomically: it has either the new or the old content, durably.
   func replace(_ name: String, with parts: [UnsafeRawBufferPointer], durable: Bool) throws(DiskError) {
+    try allocating(parts.reduce(0) { $0 + $1.count }, for: .replacement) { () throws(DiskError) in
+      try writeAndRename(name, parts, durable: durable)
+    }
+  }
+
+  private func writeAndRename(_ name: String, _ parts: [UnsafeRawBufferPointer], durable: Bool) throws(DiskError) {
     let temporary = name + Self.temporarySuffix
     do throws(DiskError) {
       let file = try open(temporary, O_WRONLY | O_CREAT | O_TRUNC)

@@ -26,7 +26,9 @@ public final class DirectoryLock: Sendable {
     descriptor = file
     do throws(DiskError) {
       guard ftruncate(file, 0) == 0 else { throw DiskError(errno: errno, "truncate lock") }
-      try Bytes(holder).withUnsafeBytes { bytes throws(DiskError) in try FileIO.write(file, bytes, at: 0, Self.name) }
+      try directory.allocating(Self.maximumBytes, for: .replacement) { () throws(DiskError) in
+        try Bytes(holder).withUnsafeBytes { bytes throws(DiskError) in try FileIO.write(file, bytes, at: 0, Self.name) }
+      }
     } catch {
       throw .unusable(directory.path, error)
     }

@@ -80,7 +80,7 @@ struct GroupLogDirectory: GroupLogFiles, Sendable {
   func disk(of shard: ShardID) throws(DiskError) -> RealDisk {
     let path = DataDirectory.path(of: shard, in: root.path)
     try DirectoryHandle.create(path)
-    return RealDisk(directory: try DirectoryHandle(path: path, shard: shard))
+    return RealDisk(directory: try DirectoryHandle(path: path, shard: shard, reserve: root.reserve))
   }
 }
 

@@ -108,11 +108,13 @@ public final class RealDisk: Disk {
     var status = stat()
     try check(fstat(file, &status), "inspect", name)
     let before = Int(status.st_size)
-    let result = tidings_disk_allocate(file, Int64(before), Int64(length))
-    guard result != 0 else { return }
-    // Some of the space may have been reserved. Release it, so that the request fails completely.
-    if result == -ENOSPC || result == -EDQUOT { try check(ftruncate(file, off_t(before)), "truncate", name) }
-    throw DiskError(errno: -result, "reserve", name.text)
+    try directory.allocating(length - before, for: .log) { () throws(DiskError) in
+      let result = tidings_disk_allocate(file, Int64(before), Int64(length))
+      guard result != 0 else { return }
+      // Some of the space may have been reserved. Release it, so that the request fails completely.
+      if result == -ENOSPC || result == -EDQUOT { try check(ftruncate(file, off_t(before)), "truncate", name) }
+      throw DiskError(errno: -result, "reserve", name.text)
+    }
   }
 
   package func withDelayedWrites<Result: Sendable>(_ body: (inout DelayedWrites) -> Result) -> Result {

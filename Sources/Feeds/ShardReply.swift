@@ -76,6 +76,8 @@ public enum ShardError: Error, Sendable, Equatable {
   case streamRefused(StreamRefusal)
   /// The disk is full, and nothing was written. Requests succeed again when there is space.
   case diskFull
+  /// The current values of the shard have reached their maximum size. Nothing was written.
+  case retainedFull
   /// The shard can no longer write. The text gives the cause.
   case journalFailed(String)
   /// The requested data is in a damaged part of the log. The text says where.
@@ -182,8 +184,11 @@ public struct HistoryReply: Sendable {
   public var ticket: Ticket
   /// Single records, newest first.
   public var result: Result<[Bytes], ShardError>
+  /// See `ReadReply.Page.isBehind`.
+  public var isBehind: Bool
 
-  public init(shard: ShardID, ticket: Ticket, result: Result<[Bytes], ShardError>) {
+  public init(shard: ShardID, ticket: Ticket, result: Result<[Bytes], ShardError>, isBehind: Bool = false) {
+    self.isBehind = isBehind
     self.shard = shard
     self.ticket = ticket
     self.result = result

@@ -107,6 +107,9 @@ public enum ReadStart: Sendable, Hashable {
   case latest
   /// At the oldest stored message.
   case earliest
+  /// No messages, but one empty record for each matching topic that the shard knows, even if all its messages have expired. Its offset is the
+  /// topic's newest one, and only those after this offset are returned.
+  case topics(after: Offset)
   /// At the first message at or after this time.
   case time(WallTime)
   /// With the last N messages of every matching topic, then with everything after them.

@@ -5,7 +5,8 @@ internal import Journal
 extension GroupCommit {
   /// Syncs all files that the log has writes for, then empties the log. The order matters.
   mutating func checkpoint() {
-    guard let log, !loggedShards.isEmpty else { return }
+    guard let log, log.containsMessages else { return }
+    epochStartedAt = roundStartedAt
     if settings.faults.contains(.resetBeforeSync) { return resetBeforeSync(log) }
     do throws(DiskError) {
       try syncLoggedFiles()

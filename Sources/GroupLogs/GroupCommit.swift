@@ -30,8 +30,9 @@ package struct GroupCommit<Files: GroupLogFiles> {
   /// When the log last made a round faster.
   private var lastUsefulAt = Instant.zero
   /// When the current round started, and how many rounds in a row have followed each other quickly.
-  private var roundStartedAt = Instant.zero
+  private(set) var roundStartedAt = Instant.zero
   private var quickRounds = 0
+  var epochStartedAt = Instant.zero
   /// Why there is no log although there should be one.
   package internal(set) var logFailure: DiskError?
 
@@ -113,10 +114,12 @@ package struct GroupCommit<Files: GroupLogFiles> {
   package mutating func finishRound(at now: Instant) {
     quickRounds = now - roundStartedAt < settings.markAfter ? quickRounds + 1 : 0
     roundStartedAt = now
+    if log?.containsMessages != true { epochStartedAt = now }
     commit(roundShards)
     for shard in roundShards { collectResults(of: shard) }
     roundShards.clear()
-    if !loggedShards.isEmpty, now - lastUsefulAt >= settings.checkpointAfter { checkpoint() }
+    let isUnused = !loggedShards.isEmpty && now - lastUsefulAt >= settings.checkpointAfter
+    if isUnused || now - epochStartedAt >= settings.longestEpoch { checkpoint() }
   }
 
   private mutating func collectResults(of shard: Shard) {
@@ -139,7 +142,7 @@ package struct GroupCommit<Files: GroupLogFiles> {
   /// How long to wait for work before calling `handleIdle`; nil means no limit.
   package var idleAfter: TimeSpan? {
     if let log, log.isMarkStale { return settings.markAfter }
-    return loggedShards.isEmpty ? nil : settings.checkpointAfter
+    return log?.containsMessages == true ? settings.checkpointAfter : nil
   }
 
   /// Call this when there was no work for `idleAfter`.

@@ -18,6 +18,8 @@ final class GroupLog<File: GroupLogFile> {
   private var epoch: UInt64
   /// The position of the next round in `file`.
   private var position = GroupLogFormat.roundsBegin
+  /// Up to this position, the file can contain rounds of the previous epoch.
+  private var previousEnd = GroupLogFormat.roundsBegin
   /// The number of durable rounds in this epoch.
   private var rounds: UInt64 = 0
   private var buffer = RoundBuffer()
@@ -40,6 +42,9 @@ final class GroupLog<File: GroupLogFile> {
     let mark = try files.create(.mark(thread), length: GroupLogMark.fileSize, start: start)
     return GroupLog(file: file, mark: mark, length: length, epoch: epoch)
   }
+
+  /// Whether the file contains messages, even those that no replay needs.
+  var containsMessages: Bool { max(position, previousEnd) > GroupLogFormat.roundsBegin }
 
   func fits(sectors: Int) -> Bool { length - position >= sectors * GroupLogFormat.sector }
 
@@ -72,9 +77,25 @@ final class GroupLog<File: GroupLogFile> {
   func reset() throws(DiskError) {
     epoch += 1
     try Self.writeTwice(GroupLogFormat.header(epoch: epoch, length: length), to: file)
+    try clearPreviousEpoch()
+    previousEnd = position
     position = GroupLogFormat.roundsBegin
     rounds = 0
     isMarkStale = false
+  }
+
+  /// Overwrites what the epoch that has just ended left of the one before, so that messages which are deleted from their shards do not stay here.
+  /// Under load each epoch fills the log, and nothing is left.
+  private func clearPreviousEpoch() throws(DiskError) {
+    guard previousEnd > position else { return }
+    let (page, chunk) = (4096, 256 << 10)
+    let zeroes = Bytes([UInt8](repeating: 0, count: min(chunk, previousEnd)))
+    try zeroes.withUnsafeBytes { bytes throws(DiskError) in
+      for start in stride(from: position / page * page, to: previousEnd, by: chunk) {
+        try file.write(UnsafeRawBufferPointer(rebasing: bytes.prefix(previousEnd - start)), at: start)
+      }
+    }
+    try file.sync()
   }
 
   /// Writes both copies of a header. One readable copy is enough.

@@ -95,7 +95,7 @@ extension JournalLog {
     damage = .unfinishedReset
     var segment = Segment(first: base.next)
     segment.isCreated = true
-    segment.reserved = Self.rounded(settings.firstReserveBytes)
+    segment.reserved = Self.rounded(min(settings.firstReserveBytes, growthBytes))
     segments = [segment]
     durable = base
     fillTarget = snapshot?.offset ?? .zero

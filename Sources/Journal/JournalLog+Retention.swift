@@ -24,6 +24,11 @@ extension JournalLog {
     emit(.trim(first: first), operations, into: &output)
   }
 
+  /// Whether `trim` could remove more segments if there were a newer snapshot.
+  public func trimAwaitsSnapshot(at now: WallTime, _ retention: Retention) -> Bool {
+    removableSegmentCount(at: now, retention, limit: next) > removableSegmentCount(at: now, retention, limit: (snapshotOffset ?? .zero).next)
+  }
+
   /// The first offset of the segment to which entries are appended.
   public var startOfActiveSegment: Offset { segments[segments.count - 1].first }
 

@@ -36,6 +36,16 @@ extension JournalLog {
     output.facts.append(.snapshotWritten(snapshot.offset))
   }
 
+  /// Deletes the fallback snapshot. Retention can then remove everything that the newest one contains.
+  public mutating func removeOlderSnapshots(into output: inout JournalOutput) {
+    guard failure == nil, damage == nil, snapshots.count > 1 else { return }
+    emit(.cleanup, snapshots.dropLast().map { .delete(.snapshot($0.offset)) }, into: &output)
+    snapshots.removeFirst(snapshots.count - 1)
+  }
+
+  /// The size of the newest durable snapshot.
+  public var snapshotBytes: Int { snapshots.last?.bytes ?? 0 }
+
   /// The number of snapshots that are kept: the newest, and one as a fallback.
   static var keptSnapshots: Int { 2 }
 

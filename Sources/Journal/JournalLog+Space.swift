@@ -12,7 +12,7 @@ extension JournalLog {
     }
     let active = segments.count - 1
     let (end, reserved) = (segments[active].end, segments[active].reserved)
-    let isShort = reserved - end < min(reserved / 2, settings.largestReserveBytes / 4) && reserved < settings.segmentBytes
+    let isShort = reserved - end < min(reserved / 2, settings.largestReserveBytes / 4, growthBytes / 4) && reserved < settings.segmentBytes
     if !segments[active].isCreated || isShort { requestSpace(segment: removedSegments + active, atLeast: end + 1, into: &output) }
   }
 
@@ -31,7 +31,7 @@ extension JournalLog {
     guard spaceRequest == nil, deniedSpace == nil else { return }
     let segment = segments[number - removedSegments]
     let step = segment.reserved == 0 ? settings.firstReserveBytes : min(segment.reserved, settings.largestReserveBytes)
-    let preferred = min(segment.reserved + step, settings.segmentBytes)
+    let preferred = min(segment.reserved + min(step, growthBytes), settings.segmentBytes)
     let upTo = Self.rounded(max(needed, preferred))
     sendSpaceRequest(for: SpaceRequest(segment: number, upTo: upTo, isNewFile: !segment.isCreated), into: &output)
   }

@@ -18,6 +18,8 @@ public struct JournalLog: ~Copyable, Sendable {
   public internal(set) var durable: Offset
   /// The size of appended entries that are not durable yet. Owners use it to limit their pending writes.
   public internal(set) var undurableBytes = 0
+  /// Limits the space that is allocated in advance, see `DiskSpace.growthBytes`.
+  public var growthBytes = Int.max
   /// Counters for the node status.
   public internal(set) var counters = JournalCounters()
 

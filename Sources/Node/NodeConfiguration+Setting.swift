@@ -58,6 +58,7 @@ extension NodeConfiguration {
     case "shards": shards = try OptionValue.number(text, in: ServeOption.Bounds.shards, of: location)
     case "retention": retention = try NodeConfiguration.retention(text, at: location)
     case "topic-retention": topicRetention = try NodeConfiguration.topicRetention(text, at: location)
+    case "max-retained": maximumRetainedBytes = try OptionValue.size(text, in: ServeOption.Bounds.retainedBytes, of: location)
     case "reactors": reactors = try OptionValue.number(text, in: ServeOption.Bounds.reactors, of: location)
     case "durability": durability = try NodeConfiguration.choice(text, option, at: location)
     case "auth":

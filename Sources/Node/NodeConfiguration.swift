@@ -72,6 +72,7 @@ public struct NodeConfiguration: Sendable {
   public var shards = defaultShards
   public var retention = Retention(age: .seconds(24 * 3600), bytes: 1 << 30)
   var topicRetention: [TopicRetention] = []
+  var maximumRetainedBytes = ReplicaSettings.largestRetainedBytes
   public var reactors: Int
   public var durability = Durability.fsync
   public var authentication = Authentication.none

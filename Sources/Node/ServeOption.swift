@@ -1,4 +1,5 @@
 public import Core
+internal import Replica
 
 /// The type of an option's value. It also determines which JSON5 types are accepted in the file.
 public enum OptionKind: Sendable, Equatable {
@@ -48,6 +49,7 @@ extension ServeOption {
     static let replicas = 1...9
     static let connections = 1...10_000_000
     static let messageBytes = 1024...64 << 20
+    static let retainedBytes = 1024...ReplicaSettings.largestRetainedBytes
     static let readerBufferBytes = 16 << 10...64 << 20
     static let userMemoryBytes = 1 << 20...1 << 40
     static let writeTimeout = TimeSpan.seconds(1)...TimeSpan.seconds(24 * 3600)
@@ -94,6 +96,8 @@ extension ServeOption {
     ServeOption(
       "bootstrap-expect", "COUNT", .number(Bounds.brokers), default: "1 for a node that joins nobody, else 3",
       "number of brokers that a new cluster waits for; the same on all brokers"),
+    ServeOption(
+      "max-retained", "SIZE", .size(Bounds.retainedBytes), default: "256MiB", "maximum size of the current values in each shard"),
     ServeOption("replicas", "COUNT", .number(Bounds.replicas), default: "3", "replicas per shard; read when the cluster is created"),
     ServeOption(
       "replace-after", "TIME", .duration(Bounds.replaceAfter), default: "10m",

@@ -1,4 +1,5 @@
 public import Core
+public import Journal
 public import Raft
 
 /// The messages between the replicas of one shard. The carrier adds the shard and the sender.
@@ -26,6 +27,10 @@ public enum RepairMessage: Hashable, Sendable {
   case begin(term: Term, incident: UInt64, last: Offset)
   /// The replica has acknowledged everything up to this offset in this term, and now reports that it lacks some of it.
   case missing(term: Term, upTo: Offset, incarnation: UInt32)
+  /// The disk of the replica is full, and its log there has this size. The replica repeats this as long as it is true.
+  case diskFull(DiskSpace.Level, logBytes: UInt64)
+  /// The leader's log is smaller than that of a replica which cannot write any more. The replica requests a repair, and so gets the smaller log.
+  case startOver(term: Term)
 }
 
 public struct AddressedReplicaMessage: Hashable, Sendable {

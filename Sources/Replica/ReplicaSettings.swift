@@ -15,6 +15,10 @@ public struct ReplicaSettings: Sendable {
   public var waitsForDisk = true
   public var retention = Retention(ageMilliseconds: 24 * 3600 * 1000, bytes: 1 << 30)
   public var topicRetention: [TopicRetention] = []
+  /// The maximum size of the shard's current values, as records.
+  public var maximumRetainedBytes = ReplicaSettings.largestRetainedBytes
+  /// Current values are part of every snapshot, so this must be well below `maximumSnapshotBytes`.
+  public static let largestRetainedBytes = 256 << 20
   /// The maximum size of uncommitted entries. Beyond it, publishes are refused as overloaded.
   public var maximumPendingBytes = 64 << 20
   /// The memory for recent batches, for subscribers that are only slightly behind.

@@ -10,7 +10,7 @@ extension ShardReplica {
   /// Whether consensus can handle the message now. If not, the leader is disputed, or this replica must first read its own entry.
   mutating func compare(_ append: AppendEntries, from node: NodeID, incarnation: UInt32, into output: inout ReplicaOutput) -> Bool {
     guard let shared = group.sharedEntry(in: append) else { return true }
-    // Only entries that all replicas had are erased.
+    // Only committed entries are erased.
     guard append.entries.withEntry(shared.offset, { $0.kind }) != .erased else { return true }
     guard let own = checksum(of: shared) else { return !read(shared, for: append, from: node, incarnation: incarnation, into: &output) }
     guard let other = append.entries.withEntry(shared.offset, { $0.checksum }), own != other else { return true }

@@ -22,6 +22,10 @@ extension ShardReplica {
       if case .append(let append) = message, !compare(append, from: node, incarnation: incarnation, into: &output) { break }
       if message.isFromLeader { ownIncarnation = incarnation }
       group.receive(message, from: node, at: now, into: &consensus)
+    case .repair(.diskFull(let level, let logBytes)): noteFullDisk(of: node, level, logBytes: logBytes)
+    case .repair(.startOver(let term)):
+      guard term == group.term, group.leader == node, log.admission == .full else { break }
+      startOver("the disk is full, and the log of the leader is smaller", into: &output)
     case .repair(.request(let incident)): repairMember(node, incident, into: &output)
     case .repair(.missing(let term, let upTo, let incarnation)):
       // Within one term, acknowledged entries are never truncated.

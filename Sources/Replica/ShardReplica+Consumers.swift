@@ -37,7 +37,12 @@ extension ShardReplica {
 
   mutating func addCommand(_ command: ShardCommand, _ requester: CommandRequester, wall: WallTime, into output: inout ReplicaOutput) {
     if commandBatch.isFull { appendCommands(wall: wall, into: &output) }
-    if let refusal = appendRefusal ?? (pendingBytes > settings.maximumPendingBytes ? .overloaded : nil) {
+    let diskRefusal: ShardError? =
+      switch command {
+      case .deleteConsumer, .removeOwned: nil
+      default: spaceRefusal(from: .scarce)
+      }
+    if let refusal = appendRefusal ?? diskRefusal ?? (pendingBytes > settings.maximumPendingBytes ? .overloaded : nil) {
       refuse(.commands([[requester]]), refusal, into: &output)
     } else {
       commandBatch.add(command, requester)

@@ -19,8 +19,9 @@ struct Erasure: ~Copyable {
   /// The number of entries to write after the command, see `entriesAfterCommand`. Followers know it too, because the leader can change.
   var remainingEntries = 0
 
-  /// The journal may need all entries after the older snapshot when it is opened.
-  func awaitsSnapshot(_ snapshots: borrowing SnapshotScheduler) -> Bool { range.map { snapshots.olderOffset < $0.upperBound } ?? false }
+  /// An offset at or after the newest command, and when it was applied. Earlier snapshots contain what was deleted, and the journal may need all
+  /// entries after them when it is opened.
+  var command = (offset: Offset.zero, appliedAt: Instant.zero)
 }
 
 /// Releases the disk space of deleted messages.
@@ -37,7 +38,9 @@ extension ShardReplica {
   private static var entriesAfterCommand: Int { 3 }
   /// The time between two of these entries, and before a lost command is repeated.
   private static var repetition: TimeSpan { .seconds(5) }
-  private static var pauseAfterFullDisk: TimeSpan { .seconds(60) }
+  private static var pauseAfterFullDisk: TimeSpan { .seconds(10) }
+  /// A replica that has started late gets no such entries. After this time, it continues with one snapshot.
+  private static var patience: TimeSpan { .seconds(30) }
 
   /// As the leader, allows all replicas to erase what was deleted, if that is worth the work.
   mutating func allowErasing(wall: WallTime, into output: inout ReplicaOutput) {
@@ -47,9 +50,9 @@ extension ShardReplica {
       erasure.requestedAt = clock
       appendNonMessage(.noOp, body: ByteBuffer(), [], wall: wall, into: &output)
     }
-    guard let waiting = state.deletions.waiting, erasure.range == nil, group.offsetOnAllMembers >= waiting.last else { return }
+    guard let waiting = state.deletions.waiting, erasure.range == nil, isOnAllWritableDisks(waiting.last) else { return }
     let isLarge = waiting.bytes >= max(settings.smallestErasure, log.retainedBytes / 8, snapshots.lastSize)
-    guard isLarge || wall.milliseconds - waiting.since.milliseconds >= settings.eraseAfter.milliseconds else { return }
+    guard isSpaceNeeded || isLarge || wall.milliseconds - waiting.since.milliseconds >= settings.eraseAfter.milliseconds else { return }
     erasure.requestedAt = clock
     commandBatch.add(.eraseDeleted(upTo: waiting.last, bytes: waiting.bytes), nil)
     appendCommands(wall: wall, into: &output)
@@ -64,12 +67,17 @@ extension ShardReplica {
       let first = isNext ? min(erasable.lowerBound, erasure.range?.lowerBound ?? erasable.lowerBound) : Offset(1)
       erasure.range = first...erasable.upperBound
       erasure.commands = deletions.commands
+      erasure.command = (committed, clock)
       erasure.remainingEntries = ShardReplica.entriesAfterCommand
     }
     guard let range = erasure.range, !erasure.isReading, clock >= erasure.pausedUntil else { return }
     log.closeActiveSegment(ifStartsBy: range.upperBound, into: &output.disk)
-    guard !erasure.awaitsSnapshot(snapshots) else {
-      if snapshots.canBegin { wantsSnapshot = true }
+    guard snapshots.olderOffset >= erasure.command.offset else {
+      if snapshots.canBegin {
+        wantsSnapshot = true
+      } else if snapshots.isIdle, clock - erasure.command.appliedAt >= ShardReplica.patience {
+        removeFallbackSnapshot(into: &output)
+      }
       return
     }
     if erasure.replacement == nil {

@@ -12,24 +12,24 @@ extension ShardReplica {
       log.saveHardState(group.hardState, into: &output.disk)
     }
     saveDivergence(into: &output)
-    guard failure == nil, repair == nil, installing == nil, case .accepting = log.admission else {
-      if isClosing { finishClosing(into: &output) } else { transferLeadershipIfFull(into: &output) }
-      return
-    }
-    guard !isBackfilling else {
+    // A log that cannot grow needs its maintenance most, but a shutdown must not wait for it.
+    let isWritable = log.admission == .accepting || (log.admission == .full && !isClosing)
+    guard failure == nil, repair == nil, installing == nil, isWritable, !isBackfilling else {
       if isClosing { finishClosing(into: &output) }
       return
     }
     if mayBeginSnapshot, snapshots.isDue(settings, at: now) || (wantsSnapshot && snapshots.canBegin) { beginSnapshot(at: now) }
     snapshots.advance(by: isClosing ? .max : settings.snapshotBytesPerTick)
     if let snapshot = snapshots.removeFinished(durable: log.durable) { log.writeSnapshot(snapshot, into: &output.disk) }
+    if diskSpace.level != .ample { removeFallbackSnapshot(into: &output) }
     if !isClosing { maintainErasure(into: &output) }
     if mayTrim, now - lastTrimAt >= settings.trimEvery, !isClosing {
       lastTrimAt = now
       // Entries that no snapshot contains are needed at the next start.
       log.trim(at: wall, settings.retention, keepFrom: snapshots.lastOffset.next, into: &output.disk)
       if beforeFirst > group.base.offset { group.compacted(upTo: beforeFirst) }
-      if isServing {
+      if diskSpace.level != .ample, log.trimAwaitsSnapshot(at: wall, settings.retention) { wantsSnapshot = true }
+      if isServing, log.admission == .accepting {
         allowErasing(wall: wall, into: &output)
         purgeExpiredStreams(wall: wall, into: &output)
         deleteExpiredTopics(wall: wall, into: &output)
@@ -51,20 +51,23 @@ extension ShardReplica {
     snapshots.begin(state, group.logMetadata(at: state.applied), at: now)
   }
 
-  /// Transfers the leadership if the disk is full, because another replica may have space.
-  private mutating func transferLeadershipIfFull(into output: inout ReplicaOutput) {
-    guard isServing, !isOnlyReplica, case .full = log.admission else { return }
-    _ = group.transferLeadership(at: clock, into: &consensus)
-  }
+  /// The minimum time between two passes over the topics for expired current values.
+  private static var expiryInterval: TimeSpan { .seconds(5) }
 
-  /// Removes topics without messages through the log, so that all replicas remove the same ones.
+  /// Removes expired current values, and topics without messages, through the log, so that all replicas remove the same ones.
   private mutating func forgetTopics(wall: WallTime, into output: inout ReplicaOutput) {
-    guard queue.isEmpty, commandBatch.isEmpty, state.topics.count > 0 else { return }
-    guard state.isForgetting || log.first > max(sweptBefore, Offset(1)) else { return }
-    // Since the newest message, retention has deleted only maintenance entries. Another pass would find nothing, and its entry would cause the next
-    // pass.
-    guard state.isForgetting || sweptBefore <= newestMessage else { return }
-    if !state.isForgetting { sweptBefore = log.first }
+    guard commandBatch.isEmpty, appendRefusal == nil, state.topics.count > 0 else { return }
+    if !state.isForgetting {
+      // If retention has deleted only maintenance entries since the newest message, another pass would find nothing, and its entry would cause the
+      // next pass.
+      let wasTrimmed = queue.isEmpty && log.first > max(sweptBefore, Offset(1)) && sweptBefore <= newestMessage
+      if wasTrimmed {
+        sweptBefore = log.first
+      } else {
+        guard clock - sweptAt >= ShardReplica.expiryInterval, state.findsExpiredValue(at: wall) else { return }
+      }
+      sweptAt = clock
+    }
     commandBatch.add(.forgetTopics(before: sweptBefore), nil)
     appendCommands(wall: wall, into: &output)
   }

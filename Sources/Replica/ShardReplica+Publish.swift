@@ -11,6 +11,11 @@ extension ShardReplica {
       refuseAll(batch, from: edge, refusal, into: &output)
       return
     }
+    var batch = batch
+    if let refusal = spaceRefusal(from: .low, bytes: batch.records.count) {
+      batch = refuseMessages(of: batch, from: edge, refusal, into: &output)
+      if batch.entries.isEmpty { return }
+    }
     var records = ByteBuffer()
     swap(&records, &batch.records)
     stamped = max(stamped, wall)
@@ -104,6 +109,9 @@ extension ShardReplica {
         case .headMoved(let head):
           counters.refused += 1
           outcome = .refused(.headMoved(head))
+        case .retainedFull:
+          counters.refused += 1
+          outcome = .refused(.retainedFull)
         case .closed(let newest):
           counters.refused += 1
           outcome = .refused(.topicClosed(newest))

@@ -1,6 +1,7 @@
 public import Core
 internal import Feeds
 public import Journal
+internal import Raft
 internal import Shard
 
 /// Reads of the log: where they start, how they continue, and how they are answered.
@@ -30,6 +31,11 @@ extension ShardReplica {
       let page = ReadReply.Page(
         pieces: [], upTo: committed, committed: committed, isBehind: isNonLeader, isLast: state.topics.areClosed(request.filters))
       answer(requester, .success(page), into: &output)
+    case .topics(let after):
+      // A list that lacks the newest topics would let their deletion seem complete.
+      guard knowsNewestOffset else { return answer(requester, .failure(consensusRefusal() ?? .electing), into: &output) }
+      let (names, upTo) = state.topicNames(matching: request.filters, after: after, maximumBytes: request.maximumBytes)
+      answer(requester, .success(ReadReply.Page(pieces: names.isEmpty ? [] : [names], upTo: upTo, committed: committed)), into: &output)
     case .earliest:
       continueRead(.scan(LogScan(request, for: requester, position: beforeFirst)), wall: wall, into: &output)
     case .time(let time):
@@ -97,7 +103,8 @@ extension ShardReplica {
     return settings.faults.contains(.resumedOneTooLow) && offset > .zero ? Offset(offset.value - 1) : offset
   }
 
-  private var isNonLeader: Bool { !isServing && !isOnlyReplica }
+  /// Also a leader that has lost its majority and not stepped down yet.
+  private var isNonLeader: Bool { !isOnlyReplica && !(isServing && group.hasQuorum(at: clock)) }
 
   var beforeFirst: Offset { Offset(log.first.value - 1) }
 
@@ -224,7 +231,8 @@ extension ShardReplica {
   private mutating func answer(_ chain: TopicChainRead, into output: inout ReplicaOutput) {
     switch chain.purpose {
     case .history:
-      answer(chain.edge, HistoryReply(shard: settings.shard, ticket: chain.ticket, result: .success(chain.found)), into: &output)
+      let reply = HistoryReply(shard: settings.shard, ticket: chain.ticket, result: .success(chain.found), isBehind: isNonLeader)
+      answer(chain.edge, reply, into: &output)
     case .last(let upTo), .since(_, let upTo):
       var whole = ByteBuffer(capacity: chain.bytes)
       for record in chain.found.reversed() { whole.append(record) }

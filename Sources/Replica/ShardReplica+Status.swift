@@ -34,7 +34,7 @@ extension ShardReplica {
     }
     if repairsUntil != nil { return .repairing("the log is being copied from the other replicas") }
     switch log.admission {
-    case .accepting: return .ok
+    case .accepting: return diskSpace.level == .ample ? .ok : .full
     case .full: return .full
     case .failed(let error): return .failed("\(error)")
     case .damaged(let damage): return .failed("\(damage)")

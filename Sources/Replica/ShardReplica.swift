@@ -30,7 +30,7 @@ public struct ShardReplica: ~Copyable {
   var consensus = RaftOutput()
   var spareConsensus: RaftOutput?
   let stateStorage: StateStorage
-  var gate = PublishGate()
+  var gate: PublishGate
   var topicsToPrefetch = Prefetch.Keys()
   /// Whether these topics are matched with the feeds in the same turn.
   var prefetchesFeeds = false
@@ -54,11 +54,16 @@ public struct ShardReplica: ~Copyable {
   public var mayTrim = true
   var lastTrimAt: Instant
   var erasure = Erasure()
+  /// The state of the broker's disk. The owner keeps it up to date.
+  public var diskSpace = DiskSpace()
+  var space = ShardSpace()
   /// Whether the replica can start to write a segment again. One at a time is enough for an event loop.
   public var mayErase = true
   public var isErasing: Bool { erasure.replacement != nil }
   /// Since the shard was opened, topics without messages at or after this offset were removed from the state.
   var sweptBefore = Offset.zero
+  /// When the last pass over the topics began.
+  var sweptAt = Instant.zero
   /// The newest message that was applied since the shard was opened. Before the first one, this is the end of the log at the start.
   var newestMessage = Offset.zero
   var failure: String?
@@ -110,6 +115,7 @@ public struct ShardReplica: ~Copyable {
     }
     presence = PresenceTable(shard: settings.shard, settings: presenceSettings)
     self.group = group
+    gate = PublishGate(maximumRetainedBytes: settings.maximumRetainedBytes)
     random = SeededGenerator(seed: seed)
     clock = now
     shardClock = ShardClock(at: now)
@@ -198,6 +204,7 @@ public struct ShardReplica: ~Copyable {
     tickPresence(into: &output)
     tickSessions(wall: wall, into: &output)
     tickGroups(into: &output)
+    tickSpace(into: &output)
     runMaintenance(at: now, wall: wall, into: &output)
     processEvents(into: &output)
   }
@@ -247,8 +254,7 @@ public struct ShardReplica: ~Copyable {
         if repair == nil { group.persisted(upTo: offset, generation: group.generation, at: clock, into: &consensus) }
         group.readable(upTo: offset)
         tail.shrink(durable: offset)
-      case .full: output.facts.append(.full)
-      case .spaceAvailable: output.facts.append(.spaceAvailable)
+      case .full, .spaceAvailable: announceSpace(into: &output)
       case .snapshotWritten(let offset):
         snapshots.written(offset)
         if repair == nil { group.snapshotTaken(offset) }

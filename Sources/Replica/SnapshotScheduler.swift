@@ -87,6 +87,9 @@ struct SnapshotScheduler: ~Copyable {
     isAtDisk = false
   }
 
+  /// Only the newest snapshot is left on the disk.
+  mutating func olderRemoved() { olderOffset = lastOffset }
+
   /// The disk had no space. The entries of this snapshot still need another one.
   mutating func refused() {
     isAtDisk = false

@@ -27,12 +27,13 @@ public struct ConsumerTable {
     return .consumer(consumer)
   }
 
-  /// Moves a consumer's cursor. A cursor from another cluster has no effect without `reset`, because its offsets cannot be compared.
+  /// Moves a consumer's cursor. Edges accept only cursors of their cluster. The stored one has another cluster after a restore, and is still valid.
   mutating func acknowledge(_ name: String, _ cursor: Cursor, reset: Bool, at time: WallTime) -> CommandOutcome {
     guard var consumer = byName[name] else { return .refused(.noSuchConsumer) }
     if reset {
       consumer.cursor = cursor
-    } else if consumer.cursor.cluster == cursor.cluster {
+    } else {
+      consumer.cursor.cluster = cursor.cluster
       for position in cursor.positions { consumer.cursor.advance(to: position) }
     }
     consumer.updated = time

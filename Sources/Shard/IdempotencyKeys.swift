@@ -40,12 +40,12 @@ public struct IdempotencyKeys {
 
   public var count: Int { publishers.count + edges.count }
 
-  /// Encodes the name under which a key is stored: the length of the topic, the topic and the key.
+  /// Encodes the name under which a key is stored: the length of the topic's hash, this hash and the key. The topic itself would
+  /// stay in snapshots after its deletion.
   static func encodeName(topic: UnsafeRawBufferPointer, key: UnsafeRawBufferPointer, into name: inout [UInt8]) {
     name.clear()
-    name.append(UInt8(truncatingIfNeeded: topic.count))
-    name.append(UInt8(truncatingIfNeeded: topic.count >> 8))
-    name.append(contentsOf: topic)
+    withUnsafeBytes(of: UInt16(MemoryLayout<UInt64>.size).littleEndian) { name.append(contentsOf: $0) }
+    withUnsafeBytes(of: StableHash.of(topic).littleEndian) { name.append(contentsOf: $0) }
     name.append(contentsOf: key)
   }
 

@@ -16,6 +16,8 @@ public struct PublishGate {
     /// An edge repeats a message whose key may have been removed.
     case retryTooLate
     case headMoved(Offset)
+    /// The current values of the shard would become too large.
+    case retainedFull
     /// The topic is closed. Its last record has this offset.
     case closed(Offset)
     /// The durable stream does not allow this change.
@@ -29,6 +31,8 @@ public struct PublishGate {
     var closed = ByteKeyTable<Bool>()
     var streams = ByteKeyTable<DurableStream>()
     var last = Offset.zero
+    /// By how much these records enlarge the current values, at most.
+    var retainedBytes = 0
 
     mutating func removeAll() {
       heads.removeAll()
@@ -36,6 +40,7 @@ public struct PublishGate {
       closed.removeAll()
       streams.removeAll()
       last = .zero
+      retainedBytes = 0
     }
   }
 
@@ -44,7 +49,9 @@ public struct PublishGate {
   private var retryKeys = RetryKeys()
   private var keyName: [UInt8] = []
 
-  public init() {}
+  private let maximumRetainedBytes: Int
+
+  public init(maximumRetainedBytes: Int = .max) { self.maximumRetainedBytes = maximumRetainedBytes }
 
   /// Decides on `record`. An accepted record counts as appended at `offset`.
   ///
@@ -58,6 +65,8 @@ public struct PublishGate {
     if let use = earlierUse(ofKeyIn: record, at: time, over: &state) { return .duplicate(use) }
     if let key = EdgeKey.parts(ofRetryKey: record.key), state.keys.edges.isForgotten(key) { return .retryTooLate }
     let topic = record.topic
+    let growth = record.flags.contains(.retain) ? max(0, record.length - (state.topics.retainedValue(topic)?.count ?? 0)) : 0
+    if growth > 0, state.topics.retainedBytes + older.retainedBytes + newer.retainedBytes + growth > maximumRetainedBytes { return .retainedFull }
     let changesStream = StreamChange.isIn(record)
     if changesStream {
       if let refusal = changeStream(record, parts: parts, at: offset, time, over: &state) { return .streamRefused(refusal) }
@@ -83,6 +92,7 @@ public struct PublishGate {
       newer.streams.set(topic, stream)
     }
     newer.heads[at: index] = offset
+    newer.retainedBytes += growth
     newer.last = offset
     if record.flags.contains(.close) { newer.closed.set(topic, true) }
     noteKey(of: record, at: offset, time)
@@ -168,7 +178,7 @@ public struct PublishGate {
   }
 
   /// Removes everything, because the log was truncated to what is applied.
-  public mutating func reset() { self = PublishGate() }
+  public mutating func reset() { self = PublishGate(maximumRetainedBytes: maximumRetainedBytes) }
 }
 
 extension ByteKeyTable {

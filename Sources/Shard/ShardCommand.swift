@@ -9,7 +9,7 @@ public enum ShardCommand: Sendable, Hashable {
   case acknowledge(name: String, cursor: Cursor, reset: Bool)
   case deleteConsumer(name: String)
   /// Removes topics that have no current value and no message at or after this offset. Retention has deleted everything before it.
-  /// Each command examines only some of the topics.
+  /// It also removes expired current values. Each command examines only some of the topics.
   case forgetTopics(before: Offset)
   /// Allows all replicas to erase deleted messages up to this offset from their disks.
   case eraseDeleted(upTo: Offset, bytes: UInt64)

@@ -37,10 +37,8 @@ extension ShardState {
         progress.group.name.withUnsafeBytes { name in progress.group.filter.bytes.withUnsafeBytes { offer(name, $0) } }
       }
     case .keys:
-      keys.publishers.forEach { name, _ in
-        let (topic, key) = IdempotencyKeys.parts(of: name)
-        offer(key, topic)
-      }
+      // Only a hash of a key's topic is stored.
+      keys.publishers.forEach { name, _ in offer(IdempotencyKeys.parts(of: name).key, none) }
     }
     return page
   }

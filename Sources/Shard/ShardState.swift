@@ -133,7 +133,7 @@ public struct ShardState {
     guard stream?.properties != nil ? !stream!.hasExpired(at: time) : newest > .zero else { return nil }
     let isClosed = topics.isClosed(topic)
     return StreamStatus(
-      properties: stream?.properties, isClosed: isClosed, start: stream?.start ?? .zero,
+      properties: stream?.properties, isClosed: isClosed, start: streams.start(of: topic),
       newest: isClosed ? stream?.newestBeforeClose ?? newest : newest, isRenewalDue: stream?.isRenewalDue(at: time) ?? false)
   }
 
@@ -148,12 +148,13 @@ public struct ShardState {
     case .session(let change):
       return sessions.perform(change, at: time, applied.next)
     case .forgetTopics(let first):
-      if sweepAt == 0 { streams.forget(before: first) { [topics] in topics.newest($0) } }
+      if sweepAt == 0, first > .zero { streams.forget(before: first) { [topics] in topics.newest($0) } }
       sweepAt = topics.forget(
-        before: first, from: sweepAt, limit: ShardCommand.topicsPerSweep, newest: &forgottenUpTo)
+        before: first, at: time, from: sweepAt, limit: ShardCommand.topicsPerSweep, newest: &forgottenUpTo)
       return .done
     case .eraseDeleted(let offset, let bytes):
       deletions.allowErasing(upTo: offset, bytes: bytes, at: time)
+      streams.hideNames(deletedUpTo: offset) { [topics] in topics.newest($0) > .zero }
       return .done
     case .openGroup(let group):
       return groups.open(group, at: applied.next, time)

@@ -91,6 +91,9 @@ public struct SnapshotDecoder: ~Copyable {
       guard state.streams.restore(topic, try DurableStream(&reader)) else { throw ShardStateError.malformedSnapshot("duplicate stream") }
     case .incomplete:
       state.streams.requests = try IncompleteRequests(&reader, applied: state.applied)
+    case .hidden:
+      let key = try reader.copiedField()
+      guard state.streams.hidden.restore(key, start: Offset(try reader.u64())) else { throw ShardStateError.malformedSnapshot("invalid digest") }
     case .deletions:
       let waiting = Deletions.Waiting(
         first: Offset(try reader.u64()), last: Offset(try reader.u64()), bytes: try reader.u64(), since: try reader.time())

@@ -7,6 +7,7 @@ public struct SnapshotEncoder {
     case header
     case topics(Int)
     case streams(Int)
+    case hidden(Int)
     case keys(Int?)
     case consumers(Int)
     case sessions(Int)
@@ -49,7 +50,7 @@ public struct SnapshotEncoder {
         guard index < state.streams.count else {
           let requests = state.streams.requests
           if !requests.isEmpty { SnapshotEncoder.writeItem(.incomplete, into: &buffer) { requests.encode(into: &$0) } }
-          section = .keys(nil)
+          section = .hidden(0)
           continue
         }
         SnapshotEncoder.writeItem(.stream, into: &buffer) { buffer in
@@ -57,6 +58,16 @@ public struct SnapshotEncoder {
           state.streams.table[at: index].encode(into: &buffer)
         }
         section = .streams(index + 1)
+      case .hidden(let index):
+        guard index < state.streams.hidden.count else {
+          section = .keys(nil)
+          continue
+        }
+        SnapshotEncoder.writeItem(.hidden, into: &buffer) { buffer in
+          state.streams.hidden.table.withKey(at: index) { buffer.append(field: $0) }
+          buffer.append(littleEndian: state.streams.hidden.table[at: index].value)
+        }
+        section = .hidden(index + 1)
       case .keys(let position):
         let next = state.keys.visitNext(from: position) { name, use in
           keysWritten += 1

@@ -7,6 +7,7 @@ internal import Core
 /// topic        name, u64 newest, u32 count, u64 bytes, i64 time, the record of the current value if any; old topics lack bytes and time
 /// closed       the name of a closed topic; after the topic
 /// stream       topic, see DurableStream+Coding
+/// hidden       digest of a deleted topic, u64 offset of the deletion
 /// incomplete   see IncompleteRequests; only if there are any
 /// key          u32 length and name, u64 offset, i64 time; oldest first
 /// forgotten    u64 edge, u64 number, i64 time of the newest removed key of an edge; after the keys
@@ -37,6 +38,7 @@ enum SnapshotFormat {
     case wills = 8
     case closed = 9
     case stream = 10
+    case hidden = 32
     case deletions = 11
     case topic = 12
     case group = 16

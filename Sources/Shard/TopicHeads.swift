@@ -50,6 +50,11 @@ public struct TopicHeads {
   private var retained: [Bytes] = []
   private var freeRetained: [UInt32] = []
   public private(set) var retainedBytes = 0
+  /// The number of current values with a time to live, and the index in `retained` that was examined last for an expired one.
+  private var expiringCount = 0
+  private var expiryIndex = 0
+  /// The size of all names.
+  private(set) var nameBytes = 0
   /// The number of closed topics.
   private(set) var closedCount = 0
 
@@ -111,13 +116,17 @@ public struct TopicHeads {
 
   @inline(__always) private mutating func insert(_ topic: UnsafeRawBufferPointer, _ head: @autoclosure () -> Head) -> (index: Int, inserted: Bool) {
     let result = table.insert(topic, default: head())
-    if result.inserted { signatures.append(TopicSignature(topic)) }
+    if result.inserted {
+      signatures.append(TopicSignature(topic))
+      nameBytes += topic.count
+    }
     return result
   }
 
   /// The last topic moves to the index of the removed one.
   private mutating func remove(_ topic: UnsafeRawBufferPointer, at index: Int) {
     if table[at: index].isClosed { closedCount -= 1 }
+    nameBytes -= topic.count
     table.remove(topic)
     signatures.swapAt(index, signatures.count - 1)
     signatures.removeLast()
@@ -154,6 +163,7 @@ public struct TopicHeads {
   private mutating func setRetained(_ record: Bytes, at index: Int) {
     dropRetained(at: index)
     retainedBytes += record.count
+    if record.recordView.timeToLiveMilliseconds > 0 { expiringCount += 1 }
     if let free = freeRetained.popLast() {
       retained[Int(free)] = record
       table[at: index].retained = free + 1
@@ -167,18 +177,31 @@ public struct TopicHeads {
     let number = table[at: index].retained
     guard number != 0 else { return }
     retainedBytes -= retained[Int(number) - 1].count
+    if retained[Int(number) - 1].recordView.timeToLiveMilliseconds > 0 { expiringCount -= 1 }
     retained[Int(number) - 1] = Bytes()
     freeRetained.append(number - 1)
     table[at: index].retained = 0
   }
 
-  /// Removes topics that have neither a message at or after `first` nor a current value. Examines up to `limit` topics, from the index
-  /// `start` on. Returns the index for the next call, or 0 at the end.
-  mutating func forget(before first: Offset, from start: Int, limit: Int, newest: inout Offset) -> Int {
+  /// Whether one of the next `limit` current values has expired. Each call continues where the last one stopped.
+  mutating func findsExpiredValue(at now: WallTime, examining limit: Int) -> Bool {
+    guard expiringCount > 0 else { return false }
+    for _ in 0..<min(limit, retained.count) {
+      expiryIndex = (expiryIndex + 1) % retained.count
+      if !retained[expiryIndex].isEmpty, retained[expiryIndex].recordView.isExpired(at: now) { return true }
+    }
+    return false
+  }
+
+  /// Removes the current values that have expired at `now`, and topics that have neither a message at or after `first` nor a current value.
+  /// Examines up to `limit` topics, from the index `start` on. Returns the index for the next call, or 0 at the end.
+  mutating func forget(before first: Offset, at now: WallTime, from start: Int, limit: Int, newest: inout Offset) -> Int {
     var index = start
     var examined = 0
     while index < table.count, examined < limit {
       examined += 1
+      let number = Int(table[at: index].retained)
+      if expiringCount > 0, number > 0, retained[number - 1].recordView.isExpired(at: now) { dropRetained(at: index) }
       let head = table[at: index]
       guard head.newest < first, head.retained == 0 else {
         index += 1

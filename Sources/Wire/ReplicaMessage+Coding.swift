@@ -1,4 +1,5 @@
 internal import Core
+internal import Journal
 internal import Raft
 internal import Replica
 
@@ -7,12 +8,16 @@ internal import Replica
 //   2 repair request  u64 incident
 //   3 repair begin    u64 term   u64 incident   u64 last
 //   4 repair missing  u64 term   u64 up to   u32 incarnation
+//   5 disk full       u8 level   u64 size of the log
+//   6 start over      u64 term
 
 private enum Part: UInt8 {
   case raft = 1
   case ask = 2
   case begin = 3
   case missing = 4
+  case diskFull = 5
+  case startOver = 6
 }
 
 extension ReplicaMessage {
@@ -28,6 +33,13 @@ extension ReplicaMessage {
       buffer.append(Part.raft.rawValue)
       buffer.append(littleEndian: session)
       message.encode(into: &buffer)
+    case .repair(.diskFull(let level, let logBytes)):
+      buffer.append(Part.diskFull.rawValue)
+      buffer.append(level.rawValue)
+      buffer.append(littleEndian: logBytes)
+    case .repair(.startOver(let term)):
+      buffer.append(Part.startOver.rawValue)
+      buffer.append(littleEndian: term)
     case .repair(.request(let incident)):
       buffer.append(Part.ask.rawValue)
       buffer.append(littleEndian: incident)
@@ -69,6 +81,10 @@ extension FieldReader<WireError> {
     case .raft:
       let session = try u32()
       return .raft(try raft(in: payload), incarnation: session)
+    case .diskFull:
+      guard let level = DiskSpace.Level(rawValue: try u8()) else { throw .outOfBounds }
+      return .repair(.diskFull(level, logBytes: try u64()))
+    case .startOver: return .repair(.startOver(term: try term()))
     case .ask: return .repair(.request(incident: try u64()))
     case .begin: return .repair(.begin(term: try term(), incident: try u64(), last: try offset()))
     case .missing: return .repair(.missing(term: try term(), upTo: try offset(), incarnation: try u32()))

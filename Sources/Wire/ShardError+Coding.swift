@@ -6,6 +6,7 @@ internal import Feeds
 private enum Part: UInt8 {
   case headMoved = 1
   case diskFull = 2
+  case retainedFull = 64
   case journalFailed = 3
   case damaged = 4
   case invalid = 40
@@ -42,6 +43,7 @@ extension ByteBuffer {
       append(Part.streamRefused.rawValue)
       append(refusal)
     case .diskFull: append(Part.diskFull.rawValue)
+    case .retainedFull: append(Part.retainedFull.rawValue)
     case .journalFailed(let text):
       append(Part.journalFailed.rawValue)
       append(reason: text)
@@ -92,6 +94,7 @@ extension FieldReader<WireError> {
     case .topicClosed: return .topicClosed(try offset())
     case .streamRefused: return .streamRefused(try streamRefusal())
     case .diskFull: return .diskFull
+    case .retainedFull: return .retainedFull
     case .journalFailed: return .journalFailed(try text(atMost: WireLimits.reason))
     case .damaged: return .damaged(try text(atMost: WireLimits.reason))
     case .invalid: return .invalid(try text(atMost: WireLimits.reason))

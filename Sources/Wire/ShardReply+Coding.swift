@@ -5,7 +5,7 @@ internal import Feeds
 //   1 published      u32 count, then u64 ticket, u8 outcome, and either u64 offset and i64 time or an error, each
 //   2 read           u64 ticket   u8 1 and an error, or u8 0 and a page:
 //                      u64 up to   u64 committed   u8 flags (1 current values, 2 not from the leader, 4 last, 8 more values)   u8 has gap, the gap   records
-//   3 history        u64 ticket   u8 1 and an error, or u8 0, u32 count and the records
+//   3 history        u64 ticket   u8 is behind   u8 1 and an error, or u8 0, u32 count and the records
 //   4 interest       u64 ticket   u64 live from   the closed filters, if there are any
 //   5 consumer       u64 ticket   u8 1 and an error, or u8 0, u32 count and the consumers
 //   6 push           u64 up to   records
@@ -60,6 +60,7 @@ extension ShardReply {
       buffer.append(page)
     case .history(let reply):
       buffer.append(Part.history, reply.ticket)
+      buffer.append(boolean: reply.isBehind)
       guard let records = buffer.append(reply.result) else { return }
       try buffer.append(count: records.count, atMost: WireLimits.historyRecords)
       for record in records { buffer.append(record) }
@@ -175,8 +176,9 @@ extension FieldReader<WireError> {
       return .read(ReadReply(shard: shard, ticket: ticket, result: try boolean() ? .failure(try refusal()) : .success(try page(in: payload))))
     case .history:
       let ticket = try ticket()
-      return .history(
-        HistoryReply(shard: shard, ticket: ticket, result: try boolean() ? .failure(try refusal()) : .success(try records(in: payload))))
+      let mayBeBehind = try boolean()
+      let result: Result<[Bytes], ShardError> = try boolean() ? .failure(try refusal()) : .success(try records(in: payload))
+      return .history(HistoryReply(shard: shard, ticket: ticket, result: result, isBehind: mayBeBehind))
     case .interest:
       var reply = InterestReply(shard: shard, ticket: try ticket(), liveFrom: try offset())
       if !isAtEnd { reply.closed = try filters(atMost: WireLimits.filters) }

@@ -31,6 +31,7 @@ private enum Start: UInt8 {
   case after = 1
   case latest = 2
   case earliest = 3
+  case topics = 32
   case time = 4
   case last = 5
   case current = 6
@@ -115,6 +116,9 @@ extension ByteBuffer {
       append(offset)
     case .latest: append(Start.latest.rawValue)
     case .earliest: append(Start.earliest.rawValue)
+    case .topics(let offset):
+      append(Start.topics.rawValue)
+      append(offset)
     case .time(let time):
       append(Start.time.rawValue)
       append(time)
@@ -233,6 +237,7 @@ extension FieldReader<WireError> {
     case .after: return .after(try clientOffset())
     case .latest: return .latest
     case .earliest: return .earliest
+    case .topics: return .topics(after: try clientOffset())
     case .time: return .time(try time())
     case .last: return .last(try self.number(atMost: WireLimits.historyRecords))
     case .current: return .current

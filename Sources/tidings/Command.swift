@@ -17,6 +17,7 @@ enum Command: String, CaseIterable {
   case status
   case export
   case rebuild
+  case restore
   case drain
   case leave
   case bench
@@ -47,6 +48,7 @@ enum Command: String, CaseIterable {
     case .status: "status [--watch]"
     case .export: "export --data DIR"
     case .rebuild: "rebuild --data DIR --shard N"
+    case .restore: "restore --data DIR"
     case .drain: "drain NODE"
     case .leave: "leave NODE"
     case .bench: "bench SCENARIO"
@@ -70,6 +72,7 @@ enum Command: String, CaseIterable {
     case .status: "show the cluster"
     case .export: "print the messages in a stopped node's data directory"
     case .rebuild: "replace a diverged replica with the cluster's version"
+    case .restore: "prepare a backup of a data directory for its start"
     case .drain: "move leaderships and clients away from a node"
     case .leave: "remove a node from the cluster permanently"
     case .bench: "measure performance: fanout, publish, idle, storm"
@@ -123,6 +126,7 @@ enum Command: String, CaseIterable {
       case .status: try StatusCommand.run(words)
       case .export: try ExportCommand.run(words)
       case .rebuild: try RebuildCommand.run(words)
+      case .restore: try RestoreCommand.run(words)
       case .drain: try NodeCommand.runDrain(words)
       case .leave: try NodeCommand.runLeave(words)
       case .bench: try BenchCommand.run(words)

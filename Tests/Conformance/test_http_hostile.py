@@ -264,7 +264,7 @@ class Unusual(NodeTest):
 
     def test_no_such_path(self):
         """Unknown paths return 404 for every method. Paths that are not UTF-8 return 400"""
-        for path in ("/v1", "/v1/", "/v1/topic/a", "/v1/topics", "/v2/events", "//healthz", "/healthz/", "/HEALTHZ", "/v1/events/", "/v1/./events", "/v1/../metrics", "/.git/config", "/index.php", "/v1%2Fevents", "/mqtt%00", "/v1/echoes"):
+        for path in ("/v1", "/v1/", "/v1/topic/a", "/v1/topic", "/v2/events", "//healthz", "/healthz/", "/HEALTHZ", "/v1/events/", "/v1/./events", "/v1/../metrics", "/.git/config", "/index.php", "/v1%2Fevents", "/mqtt%00", "/v1/echoes"):
             for method in ("GET", "POST", "BREW"):
                 with self.subTest(f"{method} {path}"):
                     self.assert_problem(self.fetch(method, path), 404)

@@ -161,6 +161,8 @@ TABLE = [
 
     ("read the history", REQUESTS, "subscribe", request("GET", "/v1/history?topic={topic}")),
     ("read the history", (*EVENTS, WEBSOCKET, *MQTT), None, ONLY_HTTP),
+    ("list topics", REQUESTS, "subscribe", request("GET", "/v1/topics?topic={topic}")),
+    ("list topics", (*EVENTS, WEBSOCKET, *MQTT), None, ONLY_HTTP),
 
     ("create a durable stream", REQUESTS, "publish", request("PUT", "/v1/streams/{topic}", "x", allowed=201)),
     # There is no stream with this name.

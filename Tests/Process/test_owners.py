@@ -210,7 +210,7 @@ class AdministrationTests(OwnerTestCase):
         """A removed idempotency key can be used again"""
         for key in ("one", "two"):
             self.publish("ann", "payments", key)
-        self.assertEqual(self.listed("kind=keys&name=two"), [{"name": "two", "owner": "user:ann", "topic": "payments"}])
+        self.assertEqual(self.listed("kind=keys&name=two"), [{"name": "two", "owner": "user:ann"}])
         self.assertEqual(self.call("root", "DELETE", "/v1/owned?kind=keys&owner=user:ann&name=one"), (200, {"removed": 1}))
         self.assertEqual([self.publish("ann", "payments", key) for key in ("one", "two")], [False, True])
 

@@ -75,6 +75,7 @@ final class ReadingWorld: ReaderClient {
     switch read.start {
     case .after(let offset): start = Int(offset.value)
     case .latest: return ReadReply.Page(pieces: [], upTo: end, committed: end)
+    case .topics: preconditionFailure("a reader lists no topics")
     case .earliest: start = expired[shard]
     case .time, .last, .current, .values: preconditionFailure("no test reads from this start")
     }

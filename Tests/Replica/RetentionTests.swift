@@ -86,6 +86,18 @@ import Testing
     #expect(try topics() == ["a/kept", "b", "a/2"])
   }
 
+  @Test("An expired current value leaves the state, and the others stay")
+  func expiredValue() throws {
+    let harness = try Harness()
+    harness.publish([Draft("short", "1", flags: .retain, timeToLive: 2000), Draft("long", "2", flags: .retain, timeToLive: 60_000)])
+    for _ in 0..<10 {
+      harness.settle()
+      harness.tick(after: 1000)
+    }
+    #expect(harness.replica.status.retainedValues == 1)
+    #expect(Seen.all(try harness.page(.current, ["#"]).pieces).map(\.payload) == ["2"])
+  }
+
   @Test("A current value remains after its message was deleted, and after a restart")
   func current() throws {
     let harness = try trimmed()

@@ -40,6 +40,25 @@ import Testing
     #expect(!isNeeded(source, state))
   }
 
+  @Test("Once its messages can be erased, a snapshot has no name of a deleted topic, and the messages stay deleted")
+  func names() throws {
+    var log = LogWriter()
+    var state = ShardState()
+    let topic = "users/ann"
+    let old = log.record(topic, key: "k")
+    try state.apply(old)
+    try state.apply(change(&log, topic, .delete))
+    try state.apply(log.command([.eraseDeleted(upTo: Offset(2), bytes: 0)]))
+    #expect(state.snapshot().array.firstRange(of: Array(topic.utf8)) == nil)
+
+    state = try ShardState(snapshot: state.snapshot())
+    #expect(!isNeeded(old, state) && Bytes(topic).withUnsafeBytes { state.streams.start(of: $0) } == Offset(2))
+    let new = log.record(topic)
+    try state.apply(new)
+    try state.apply(change(&log, topic, .create(StreamProperties(contentType: Bytes("text/plain"), timeToLive: nil))))
+    #expect(!isNeeded(old, state) && isNeeded(new, state))
+  }
+
   @Test("Deletions are counted until their messages can be erased, also after a restart")
   func counting() throws {
     var log = LogWriter()

@@ -45,7 +45,7 @@ import Testing
     var log = LogWriter()
     var state = ShardState()
     let long = String(repeating: "k", count: 60_000)
-    let fitting = IdempotencyKeys.publisherLimits.bytes / 60_003
+    let fitting = IdempotencyKeys.publisherLimits.bytes / 60_010
     for number in 0..<fitting + 5 { try state.apply(log.record("a", key: long + "\(number % 10)\(number)")) }
     #expect(state.keys.count <= fitting)
     #expect(state.keys.count >= fitting - 5)

@@ -1,5 +1,6 @@
 import Core
 import Feeds
+import Journal
 import Placement
 import Raft
 import Replica
@@ -24,6 +25,7 @@ struct MessageSource {
     for message in rafts() { messages.append(.replica(shard(), .raft(message, incarnation: UInt32(truncatingIfNeeded: random.next())))) }
     messages += [
       .replica(shard(), .repair(.request(incident: random.next()))),
+      .replica(shard(), .repair(.diskFull(.exhausted, logBytes: random.next()))), .replica(shard(), .repair(.startOver(term: term()))),
       .replica(shard(), .repair(.begin(term: term(), incident: random.next(), last: offset()))),
       .replica(shard(), .repair(.missing(term: term(), upTo: offset(), incarnation: 7))),
     ]
@@ -134,6 +136,7 @@ struct MessageSource {
   mutating func requests() -> [ShardRequest] {
     let starts: [ReadStart] = [
       .after(Offset(.max)), .latest, .earliest, .time(time()), .last(10), .current, .values(after: Offset(7), upTo: Offset(.max)),
+      .topics(after: offset()),
     ]
     var requests: [ShardRequest] = [.publish(batch(0), from: edge()), .publish(batch(3), from: edge())]
     for start in starts {
@@ -201,6 +204,7 @@ struct MessageSource {
 
   mutating func refusals() -> [ShardError] {
     [
+      .retainedFull,
       .headMoved(offset()), .topicClosed(offset()), .diskFull, .journalFailed(text()), .damaged(text()), .overloaded, .notLeader(node()),
       .notLeader(nil), .electing, .noQuorum, .unknownOutcome, .noSuchConsumer, .consumerDiffers, .sessionLost, .quotaExceeded, .retryTooLate,
     ] + streamRefusals().map { .streamRefused($0) }

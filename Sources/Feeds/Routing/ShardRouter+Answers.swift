@@ -128,7 +128,7 @@ extension ShardRouter {
       if !routes[index].refusedBy.contains(leader) { routes[index].nextAttemptAt = now }
       remember(broker, index)
       changeLeader(index, to: leader, into: &output)
-    case .electing, .overloaded, .invalid: break
+    case .electing, .overloaded, .invalid, .retainedFull: break
     case .noQuorum:
       remember(broker, index)
       // If all connected brokers report this, waiting does not help.
@@ -195,6 +195,7 @@ extension ShardRouter {
 extension ShardReply {
   /// Whether this is a page from a replica that answers only because there is no leader.
   fileprivate var isFromNonLeader: Bool {
+    if case .history(let answer) = self { return answer.isBehind }
     guard case .read(let answer) = self, case .success(let page) = answer.result else { return false }
     return page.isBehind
   }
@@ -205,7 +206,7 @@ extension ShardError {
   var isRetryable: Bool {
     switch self {
     case .notLeader, .electing, .noQuorum, .unknownOutcome, .journalFailed: true
-    case .invalid: false
+    case .invalid, .retainedFull: false
     case .headMoved, .topicClosed, .streamRefused, .diskFull, .damaged, .overloaded, .noSuchConsumer, .consumerDiffers, .sessionLost: false
     case .quotaExceeded, .retryTooLate: false
     }

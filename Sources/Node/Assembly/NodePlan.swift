@@ -130,10 +130,12 @@ final class NodePlan: Sendable {
           + " then restart the node. See 'Damage' in docs/operations.md.", ["shard": number, "error": LogValue(reason)])
     case .outdated(let reason):
       log.info(
-        "outdated", "This broker has returned to shard \(shard) after a long time. It copies the whole log from the other brokers.",
+        "outdated", "This broker cannot continue its log of shard \(shard). It copies the whole log from the other brokers.",
         ["shard": number, "reason": LogValue(reason)])
     case .full:
-      log.error("disk-full", "The disk is full. Shard \(shard) refuses publishes until there is free space.", ["shard": number])
+      log.error(
+        "disk-full", "The disk is full. Shard \(shard) stores no messages here until there is free space. Delete topics or other files.",
+        ["shard": number])
     case .spaceAvailable:
       log.info("disk-has-room", "The disk has free space again. Shard \(shard) accepts publishes.", ["shard": number])
     case .snapshotWritten(let offset): log.debug("snapshot", nil, ["shard": number, "offset": LogValue(Int(offset.value))])

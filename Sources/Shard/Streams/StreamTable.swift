@@ -10,6 +10,8 @@ public struct StreamTable {
   private var createdBy: [Bytes: Int] = [:]
   /// The number of topics with deleted messages.
   private var deletions = 0
+  /// More such topics, which are not in `table`.
+  var hidden = HiddenTopics()
   /// Where the next search for expired streams starts.
   private var searchIndex = 0
 
@@ -19,10 +21,10 @@ public struct StreamTable {
   subscript(topic: UnsafeRawBufferPointer) -> DurableStream? { table.isEmpty ? nil : table[topic] }
 
   /// Whether any topic has messages that were deleted.
-  public var hasDeletions: Bool { deletions > 0 }
+  public var hasDeletions: Bool { deletions > 0 || hidden.count > 0 }
 
   /// Messages of the topic up to this offset were deleted.
-  public func start(of topic: UnsafeRawBufferPointer) -> Offset { deletions == 0 ? .zero : table[topic]?.start ?? .zero }
+  public func start(of topic: UnsafeRawBufferPointer) -> Offset { hasDeletions ? table[topic]?.start ?? hidden.start(of: topic) : .zero }
 
   /// Whether the record at this offset belongs to a request that is not completely in the log.
   @inline(__always) public func isIncomplete(_ offset: Offset) -> Bool { !requests.isEmpty && requests.contains(offset) }
@@ -56,9 +58,10 @@ public struct StreamTable {
 
   /// Changes the stream of a topic, or creates its entry.
   mutating func update(_ topic: UnsafeRawBufferPointer, _ change: (inout DurableStream) -> Void) {
-    let index = table.insert(topic, default: DurableStream()).index
+    let (index, isNew) = table.insert(topic, default: DurableStream())
     let hadDeletions = table[at: index].start > .zero
     let creator = table[at: index].creator
+    if isNew { table[at: index].start = hidden.remove(topic) }
     change(&table[at: index])
     if table[at: index].creator != creator {
       addStreams(-1, of: creator)
@@ -79,12 +82,28 @@ public struct StreamTable {
     return true
   }
 
+  /// Replaces the names of the topics that were deleted up to `offset`, and not used since, by their digests.
+  mutating func hideNames(deletedUpTo offset: Offset, _ hasMessages: (UnsafeRawBufferPointer) -> Bool) {
+    // Removal moves the last entry, which was examined already.
+    for index in (0..<table.count).reversed() where table[at: index].properties == nil && hidden.count < HiddenTopics.maximumCount {
+      let start = table[at: index].start
+      guard start > .zero, start <= offset, !table[at: index].isDeletedWithForks, !table.withKey(at: index, hasMessages) else { continue }
+      let name = table.withKey(at: index) { Bytes(copying: $0) }
+      name.withUnsafeBytes { topic in
+        hidden.add(topic, start: start)
+        table.remove(topic)
+      }
+      deletions -= 1
+    }
+  }
+
   /// Removes the entries of topics whose messages were all before `first`, and of those without messages that have not changed since. `newest` is
   /// the offset of a topic's newest message.
   ///
   /// A stream does not outlive its messages, even if it is still read: it would look like an empty one.
   mutating func forget(before first: Offset, _ newest: (UnsafeRawBufferPointer) -> Offset) {
     requests.forget(before: first)
+    hidden.forget(before: first)
     var index = 0
     while index < table.count {
       let stream = table[at: index]

@@ -134,6 +134,7 @@ extension HTTPSession {
       body.withUnsafeBytes { bytes in
         edge.http.appendResponse(status, "application/json", bytes, options, into: &buffer) { buffer in
           HTTPFieldEncoder.field("Tidings-Cursor", bytes: cursor.bytes, into: &buffer)
+          buffer.appendBehindField(if: reader.isBehind)
           if waits {
             HTTPFieldEncoder.field("Cache-Control", "no-store", into: &buffer)
             if edge.isDraining { HTTPFieldEncoder.field("Retry-After", decimal: 1, into: &buffer) }

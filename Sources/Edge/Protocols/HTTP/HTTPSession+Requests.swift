@@ -149,6 +149,7 @@ extension HTTPSession {
     case .events: readEvents(connection, options, body: nil)
     case .eventsQuery: readEvents(connection, options, body: Bytes(copying: body))
     case .history: readHistory(connection, options)
+    case .topics: listTopics(connection, options)
     case .presence: queryPresence(connection, options)
     case .webSocket: upgrade(connection, options, to: .tidings)
     case .mqttSocket where !edge.settings.servesMQTT:

@@ -4,6 +4,13 @@ internal import HTTP
 internal import Security
 internal import Reading
 
+extension ByteBuffer {
+  /// Marks a response from a broker that is cut off from the others. They may have newer messages, or may have deleted these.
+  mutating func appendBehindField(if isBehind: Bool) {
+    if isBehind { HTTPFieldEncoder.field("Tidings-Behind", "true", into: &self) }
+  }
+}
+
 extension HTTPService {
   func handle(_ reply: HistoryReply) {
     guard let connection = edge.connection(of: reply.ticket), let session = connection.client as? HTTPSession,
@@ -35,7 +42,7 @@ extension HTTPService {
       body.append(UInt8(ascii: "}"))
       extendLifetime(records)
       session.sendResponse(connection, session.responseSequence) { options, buffer in
-        body.withUnsafeBytes { appendResponse(.ok, "application/json", $0, options, into: &buffer) { _ in } }
+        body.withUnsafeBytes { appendResponse(.ok, "application/json", $0, options, into: &buffer) { $0.appendBehindField(if: reply.isBehind) } }
       }
     }
     if !connection.isClosed { edge.resumeReading(connection) }
@@ -74,9 +81,9 @@ extension HTTPSession {
     self.ifNoneMatch = nil
     isPaused = false
     guard let value = page.pieces.first(where: { $0.count > 0 }) else {
-      respondWithProblem(
-        connection, responseSequence,
-        Problem(.notFound, "This topic has no current value. Set one with PUT, or read its messages at /v1/events or /v1/history."))
+      var problem = Problem(.notFound, "This topic has no current value. Set one with PUT, or read its messages at /v1/events or /v1/history.")
+      problem.isBehind = page.isBehind
+      respondWithProblem(connection, responseSequence, problem)
       return edge.resumeReading(connection)
     }
     value.withUnsafeBytes { bytes in
@@ -102,6 +109,7 @@ extension HTTPSession {
         }
         HTTPFieldEncoder.field("ETag", text: "\"\(tag)\"", into: &buffer)
         HTTPFieldEncoder.field("Cache-Control", "no-cache", into: &buffer)
+        buffer.appendBehindField(if: page.isBehind)
         buffer.append("Last-Modified: ")
         buffer.append(httpDate: record.time)
         buffer.append("\r\nTidings-Position: ")

@@ -9,6 +9,8 @@ struct Problem: Error {
   var detail: String
   var retryAfterSeconds: Int?
   var allow: String?
+  /// Whether the answer comes from a broker that is cut off.
+  var isBehind = false
   /// Only for publishes.
   var outcome: PublishOutcome?
   /// Additional members, as JSON.
@@ -60,6 +62,8 @@ extension Problem {
     case .streamRefused(let refusal): self.init(refusal)
     case .diskFull:
       self.init(.insufficientStorage, "The disk is full. Nothing was stored. Publishing resumes automatically when there is free space.")
+    case .retainedFull:
+      self.init(.insufficientStorage, "The current values of this shard have reached --max-retained. Nothing was stored. Clear some of them.")
     case .journalFailed:
       self.init(.unavailable, "This shard can no longer write to its disk. See the node's log, fix the disk, and restart the node.")
       retryAfterSeconds = nil
@@ -96,6 +100,7 @@ extension HTTPSession {
         edge.http.appendResponse(problem.status, "application/problem+json", bytes, options, into: &buffer) { buffer in
           if let seconds = problem.retryAfterSeconds { HTTPFieldEncoder.field("Retry-After", decimal: seconds, into: &buffer) }
           if let outcome = problem.outcome { HTTPFieldEncoder.field("Tidings-Outcome", text: outcome.rawValue, into: &buffer) }
+          buffer.appendBehindField(if: problem.isBehind)
           if let allow = problem.allow { HTTPFieldEncoder.field("Allow", text: allow, into: &buffer) }
           if problem.status == .unauthorized { appendChallenge(into: &buffer) }
         }

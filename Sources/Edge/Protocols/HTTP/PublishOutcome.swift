@@ -16,7 +16,7 @@ extension ShardError {
     case .headMoved, .topicClosed, .streamRefused, .diskFull, .overloaded, .notLeader, .electing, .noQuorum, .noSuchConsumer, .consumerDiffers,
       .sessionLost, .quotaExceeded:
       .refused
-    case .invalid: .refused
+    case .invalid, .retainedFull: .refused
     // A failed write may have reached the disk.
     case .unknownOutcome, .retryTooLate, .journalFailed, .damaged: .unknown
     }

@@ -13,6 +13,7 @@ enum Route: Equatable {
   /// The Durable Streams protocol. The method selects the operation.
   case durableStream
   case history
+  case topics
   case presence
   case webSocket
   case mqttSocket
@@ -82,6 +83,7 @@ extension Route {
         }
       }
     case "/v1/history": return get(.history)
+    case "/v1/topics": return get(.topics)
     case "/v1/presence": return get(.presence)
     case "/v1/ws": return only("GET") { $0 == .get ? .webSocket : nil }
     case "/mqtt": return only("GET") { $0 == .get ? .mqttSocket : nil }
@@ -156,7 +158,7 @@ extension Route {
   var requiresCluster: Bool {
     switch self {
     case .publish, .currentValue, .clear, .batch, .events, .eventsQuery, .durableStream, .history, .presence, .webSocket, .mqttSocket, .consumers,
-      .consumer, .acknowledge, .owned, .removeOwned:
+      .consumer, .acknowledge, .owned, .removeOwned, .topics:
       true
     default: false
     }

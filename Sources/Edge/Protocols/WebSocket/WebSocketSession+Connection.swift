@@ -176,6 +176,7 @@ extension ShardError {
     case .topicClosed: "topic-closed"
     case .streamRefused: "conflict"
     case .diskFull: "disk-full"
+    case .retainedFull: "retained-full"
     case .journalFailed, .notLeader, .electing, .noQuorum, .unknownOutcome, .retryTooLate, .sessionLost: "unavailable"
     case .damaged: "damaged"
     case .invalid: "bad-request"

@@ -70,7 +70,14 @@ final class ConsumerService: EdgeService {
     guard let call = connection.pendingConsumerRequest, call.sequence == reply.ticket.number, case .consumer(let then) = call.handler else {
       return connection.client.acknowledgeFinished(reply.ticket.number, reply.result, connection)
     }
-    endWaiting(connection) { then(edge, connection, reply.result) }
+    // A cursor that was stored before a restore names the old cluster. It was restored together with the logs, so it is valid.
+    let cluster = settings.cluster
+    let result: Result<[Consumer], ShardError> = reply.result.map { stored in
+      var consumers = stored
+      for index in consumers.indices { consumers[index].cursor.cluster = cluster }
+      return consumers
+    }
+    endWaiting(connection) { then(edge, connection, result) }
   }
 
   func handle(_ reply: OwnedReply) {

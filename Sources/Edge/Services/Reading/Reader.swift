@@ -9,7 +9,7 @@ final class Reader: LogReader {
     case subscribe(EventFormat)
     /// One response with the available messages, up to a limit. With `waits`, it waits for the first message.
     case poll(limit: Int, waits: Bool)
-    /// The page with the current value of one topic.
+    /// One page as it is: the current value of a topic, or names of topics.
     case currentValue((ReadReply.Page, ShardID) -> Void)
     /// Only find out the start, as a cursor.
     case resolveStart((EdgeReactor, Connection, Result<Cursor, ShardError>) -> Void)
@@ -40,6 +40,8 @@ final class Reader: LogReader {
   var gap: SubscriptionGap?
   /// Whether all topics are closed, and the response contains their last messages.
   var hasEnded = false
+  /// Whether a page came from a broker that is cut off.
+  var isBehind = false
 
   init(goal: Goal, cursors: [SubscriptionCursor]) {
     self.goal = goal

@@ -91,6 +91,7 @@ extension ReadingService {
         connection.reader = nil
         return then(page, reply.shard)
       }
+      if page.isBehind { reader.isBehind = true }
       reader.receive(page, forRead: reply.ticket.number, connection)
       if reader.heldBytes > 0 { watchPages(of: reader, connection) }
       edge.memory.count(connection)

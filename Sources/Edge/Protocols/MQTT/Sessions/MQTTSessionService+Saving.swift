@@ -162,7 +162,7 @@ extension MQTTSessionService {
 extension ShardError {
   fileprivate var isRefusedByTopic: Bool {
     switch self {
-    case .topicClosed, .streamRefused: true
+    case .topicClosed, .streamRefused, .retainedFull: true
     default: false
     }
   }
