@@ -97,18 +97,25 @@ extension ClusterService {
     for report in reports.fresh(at: now) where !known.contains(where: { $0.id == report.node }) {
       if let description = report.description { known.append((report.node, description.name, description.isBroker, true)) }
     }
+    // A shard can still list a broker that was lost before this node started, and whose name it has never heard.
+    let nameless = Set(reports.fresh(at: now).flatMap { $0.shards.flatMap(\.voters) }).subtracting(known.map(\.id)).sorted()
+    known += nameless.map { ($0, $0.description, true, false) }
     var matches = known.filter { $0.id.description == name }
-    if matches.isEmpty { matches = known.filter { $0.name == name } }
-    // If several nodes have used this name over time, the command is for the live one.
-    if matches.count > 1, matches.contains(where: \.isLive) { matches = matches.filter(\.isLive) }
+    if matches.isEmpty {
+      matches = known.filter { $0.name == name }
+      if request == .leave, matches.contains(where: \.isBroker) {
+        // Leaving cannot be undone. A broker that has replaced a lost one often has its name, and either of them can be meant.
+        if matches.contains(where: \.isLive) { matches += known.filter { nameless.contains($0.id) } }
+      } else if matches.contains(where: \.isLive) {
+        matches = matches.filter(\.isLive)
+      }
+    }
     guard let node = matches.first else {
       return refuse(.unknownNode("No node of this cluster has the name or identity '\(name)'. GET /v1/cluster lists all nodes."))
     }
     guard matches.count == 1 else {
-      return refuse(
-        .conflict(
-          "\(matches.count) nodes have the name '\(name)'. Use an identity instead: \(matches.map(\.id.description).joined(separator: ", ")).")
-      )
+      let choices = matches.map { "\($0.id) (\($0.isLive ? "running" : "not running"))" }.joined(separator: ", ")
+      return refuse(.conflict("The name '\(name)' can mean \(matches.count) nodes, so nothing was changed. Use an identity instead: \(choices)."))
     }
     if request == .leave, node.isBroker {
       let staying = known.filter { $0.isBroker && $0.isLive && $0.id != node.id && !membership.state.leaving.contains($0.id) }

@@ -7,7 +7,7 @@ internal import Reactor
 internal import Wire
 
 /// Exchanges reports between nodes. Once a second, every node sends its report to the brokers that it is linked to. Edges also
-/// request the reports of all nodes from one broker, because no node connects to an edge.
+/// request the reports of all nodes from one broker after the other, because no node connects to an edge.
 extension ClusterService {
   func shareReport(_ report: NodeReport) {
     var report = report
@@ -16,18 +16,34 @@ extension ClusterService {
     var buffer = ByteBuffer()
     report.encode(age: .zero, into: &buffer)
     let own = buffer.freeze()
-    var isAsked = cluster.isBroker
-    for member in members where member.profile.role.ownsShards && links.isLinked(to: member.id) {
-      send(.statusReply(ticket: 0, own), to: member.id)
-      if !isAsked {
-        isAsked = true
-        send(.statusRequest(ticket: 1, Bytes()), to: member.id)
-      }
+    let brokers = members.filter { $0.profile.role.ownsShards && links.isLinked(to: $0.id) }
+    for broker in brokers { send(.statusReply(ticket: 0, own), to: broker.id) }
+    if !cluster.isBroker, !brokers.isEmpty {
+      // A broker that is cut off from the others knows of no leader, so an edge must not depend on a single one.
+      statusRequests += 1
+      send(.statusRequest(ticket: 1, Bytes()), to: brokers[statusRequests % brokers.count].id)
     }
     compareClocks()
     updatePlacement(from: report)
-    plan.sharedState.setPeers(PeerView(reports: reports.fresh(at: now), members: members.filter { !isReplaced($0) }.map(view)))
+    plan.sharedState.setPeers(PeerView(reports: reports.fresh(at: now), members: members.filter(isListed).map(view)))
     watchLeaders(report)
+  }
+
+  /// Whether the status lists the member. An edge that has ended never returns, because it has a new identity after each start. It stays only long
+  /// enough for an operator to notice.
+  private func isListed(_ member: Member) -> Bool {
+    guard !isReplaced(member) else { return false }
+    guard !member.profile.role.ownsShards, !status(of: member).isLive else { return true }
+    return now - member.statusChangedAt < (member.status == .left ? Self.stoppedEdgeListing : Self.deadEdgeListing)
+  }
+
+  /// It is longer than a report counts, which would otherwise bring the edge back.
+  private static let stoppedEdgeListing = TimeSpan.seconds(PeerReports.maximumAge.milliseconds / 1000 + 2)
+  private static let deadEdgeListing = TimeSpan.seconds(300)
+
+  /// The status according to gossip, unless the member has reported since. While the network is cut in one direction, gossip can fail alone.
+  private func status(of member: Member) -> MemberStatus {
+    member.status != .left && reports.isRecent(member.id, after: member.statusChangedAt, at: now) ? .alive : member.status
   }
 
   /// Whether a newer node has replaced this one. Without a disk, a node has a new identity after a restart, but the same
@@ -49,12 +65,12 @@ extension ClusterService {
 
   /// Live brokers to which this node has no link at the moment.
   private var unreachable: [NodeID] {
-    members.filter { $0.profile.role.ownsShards && $0.status == .alive && !links.isLinked(to: $0.id) && !isReplaced($0) }.map(\.id)
+    members.filter { $0.profile.role.ownsShards && status(of: $0) == .alive && !links.isLinked(to: $0.id) && !isReplaced($0) }.map(\.id)
   }
 
   private func view(_ member: Member) -> PeerView.Member {
     let status: PeerView.Status =
-      switch member.status {
+      switch self.status(of: member) {
       // The link closes when the process ends. Gossip needs some seconds more to detect that.
       case .alive: member.profile.role.ownsShards && !links.isLinked(to: member.id) && !reports.isRecent(member.id, at: now) ? .suspect : .alive
       case .suspect: .suspect

@@ -36,6 +36,8 @@ final class ClusterService: LinkHost, GossipHost {
   private var acceptedLinks: Set<ConnectionID> = []
   var formation: ClusterFormation?
   var reports = PeerReports()
+  /// How often this edge has requested the reports.
+  var statusRequests = 0
   /// An existing cluster, as one of its brokers described it.
   var existingCluster: ClusterDescription?
   var placementController: PlacementController

@@ -27,6 +27,11 @@ struct PeerReports {
   /// Whether there is a recent report of the node, received directly or through another node.
   func isRecent(_ node: NodeID, at now: Instant) -> Bool { entries[node].map { now - $0.receivedAt < PeerReports.recentAge } ?? false }
 
+  /// Whether the node has written a recent report after this time.
+  func isRecent(_ node: NodeID, after time: Instant, at now: Instant) -> Bool {
+    isRecent(node, at: now) && entries[node].map { $0.receivedAt > time } == true
+  }
+
   /// The clocks of all nodes with a fresh report, in milliseconds ahead of this node's monotonic time.
   func clocks(at now: Instant) -> [NodeID: (system: Int64, time: Int64?)] {
     entries.values.reduce(into: [:]) { clocks, heard in
