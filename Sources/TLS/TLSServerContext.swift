@@ -60,9 +60,10 @@ public final class TLSServerContext: @unchecked Sendable {
     }
     SSL_CTX_set_tlsext_ticket_key_evp_cb(settings) { connection, name, vector, cipher, code, isNew in
       let context = SSL_CTX_get_ex_data(SSL_get_SSL_CTX(connection), 0)
-      // With TLS 1.3, a client uses each ticket once (RFC 8446, appendix C.4). Without a new one, only every other connection would resume.
-      let isUsedOnce = SSL_version(connection) == TLS1_3_VERSION
-      return TLSServerContext.of(context).prepareTicket(name, vector, cipher, code, isNew: isNew == 1, isUsedOnce: isUsedOnce)
+      // A ticket of TLS 1.2 crosses the network unencrypted, and contains the keys of its connection. With the cluster secret, somebody could decrypt
+      // recorded traffic at any later time.
+      guard SSL_version(connection) == TLS1_3_VERSION else { return TicketResult.unknown }
+      return TLSServerContext.of(context).prepareTicket(name, vector, cipher, code, isNew: isNew == 1)
     }
     return settings
   }
@@ -105,7 +106,7 @@ public final class TLSServerContext: @unchecked Sendable {
 
   private enum TicketResult {
     static let failed: Int32 = -1
-    /// The client cannot resume its session, and makes a full handshake instead.
+    /// The client gets no ticket, or cannot resume its session and makes a full handshake instead.
     static let unknown: Int32 = 0
     static let usable: Int32 = 1
     /// The session is resumed, and the client gets a new ticket.
@@ -114,8 +115,7 @@ public final class TLSServerContext: @unchecked Sendable {
 
   /// Prepares the encryption of a new ticket, or the decryption of one that a client has sent. `name` and `vector` begin the ticket.
   private func prepareTicket(
-    _ name: UnsafeMutablePointer<UInt8>?, _ vector: UnsafeMutablePointer<UInt8>?, _ cipher: OpaquePointer?, _ code: OpaquePointer?, isNew: Bool,
-    isUsedOnce: Bool
+    _ name: UnsafeMutablePointer<UInt8>?, _ vector: UnsafeMutablePointer<UInt8>?, _ cipher: OpaquePointer?, _ code: OpaquePointer?, isNew: Bool
   ) -> Int32 {
     guard let name, let vector else { return TicketResult.failed }
     let period = SessionTicketSecret.period(at: TLSSettings.time)
@@ -131,7 +131,8 @@ public final class TLSServerContext: @unchecked Sendable {
       let isSame = key.name.bytes.withUnsafeBytes { CRYPTO_memcmp($0.baseAddress, name, SessionTicketKey.nameLength) == 0 }
       guard isSame else { continue }
       guard start(key, vector, cipher, code, encrypts: false) else { return TicketResult.failed }
-      return candidate == period && !isUsedOnce ? TicketResult.usable : TicketResult.renewed
+      // A client uses each ticket once (RFC 8446, appendix C.4). Without a new one, only every other connection would resume.
+      return TicketResult.renewed
     }
     return TicketResult.unknown
   }

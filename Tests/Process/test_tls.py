@@ -171,7 +171,7 @@ class TLSTest(unittest.TestCase):
             until(lambda: "has loaded its certificates again" in node.log(), 10, "the new certificate")
 
     def test_a_session_continues_on_another_node_with_the_same_secret(self):
-        """A session continues on another node with the same secret"""
+        """A session of TLS 1.3 continues on another node with the same secret. TLS 1.2 gets no ticket, with which the secret would decrypt it"""
         secret = pathlib.Path(self.folder, "secret")
         secret.write_text("a secret for this test only\n")
         context = ssl.create_default_context(cafile=f"{self.folder}/ca.pem")
@@ -184,7 +184,7 @@ class TLSTest(unittest.TestCase):
                     first.ask(connection)
                     session = connection.session
                 with second.connect(context, session) as connection:
-                    self.assertTrue(connection.session_reused)
+                    self.assertEqual((session.has_ticket, connection.session_reused), (version == ssl.TLSVersion.TLSv1_3,) * 2)
                     self.assertIn(b"200 OK", second.ask(connection))
                     if version == ssl.TLSVersion.TLSv1_3:
                         # Each ticket is used only once, so the client needs a new one.
