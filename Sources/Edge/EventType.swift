@@ -6,6 +6,7 @@ enum EventType {
   static let reserved: StaticString = "tidings."
   static let cleared: StaticString = "tidings.cleared"
   static let closed: StaticString = "tidings.closed"
+  static let interrupted: StaticString = "tidings.interrupted"
 
   /// Returns what is wrong with an event type, or nil. It must be a single line, because server-sent events send it as
   /// one.

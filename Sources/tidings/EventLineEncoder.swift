@@ -7,8 +7,6 @@ struct EventLineEncoder {
   /// Why a record is left out.
   enum Omission {
     case expired
-    /// The record clears its topic's current value, which an event cannot express.
-    case clearsValue(topic: String)
     /// The record is internal data of the cluster.
     case internalRecord
   }
@@ -19,8 +17,10 @@ struct EventLineEncoder {
   /// Appends the record as one line. Returns the reason if the record is left out.
   func append(_ record: RecordView, _ shard: ShardID, into buffer: inout ByteBuffer) -> Omission? {
     if record.topic.first == UInt8(ascii: "$") { return .internalRecord }
-    if record.flags.contains(.clear) { return .clearsValue(topic: String(decoding: record.topic, as: UTF8.self)) }
-    if record.isExpired(at: now) { return .expired }
+    let closes = record.flags.contains(.close)
+    let isExpired = record.isExpired(at: now)
+    // A topic stays closed when its last message expires.
+    if isExpired, !closes { return .expired }
     var json = JSONWriter()
     json.beginObject(into: &buffer)
     json.name("topic", into: &buffer)
@@ -28,6 +28,21 @@ struct EventLineEncoder {
     json.member("position", "\(shard).\(record.offset)", into: &buffer)
     json.name("time", into: &buffer)
     json.timestamp(record.time, into: &buffer)
+    json.member("key", key(of: record, shard), into: &buffer)
+    if record.flags.contains(.clear) {
+      json.member("type", "tidings.cleared", into: &buffer)
+    } else if isExpired || record.flags.contains(.noMessage) {
+      json.member("type", "tidings.closed", into: &buffer)
+    } else {
+      appendMessage(record, &json, &buffer)
+    }
+    if closes { json.member("close", true, into: &buffer) }
+    json.endObject(into: &buffer)
+    buffer.append(UInt8(ascii: "\n"))
+    return nil
+  }
+
+  private func appendMessage(_ record: RecordView, _ json: inout JSONWriter, _ buffer: inout ByteBuffer) {
     if !record.type.isEmpty {
       json.name("type", into: &buffer)
       json.string(record.type, into: &buffer)
@@ -36,7 +51,6 @@ struct EventLineEncoder {
       json.name("datacontenttype", into: &buffer)
       json.string(record.contentType, into: &buffer)
     }
-    json.member("key", key(of: record, shard), into: &buffer)
     if record.timeToLiveMilliseconds > 0 {
       // The republished message lives only for the time that is left.
       let left = Int64(record.timeToLiveMilliseconds) - max(0, now.milliseconds - record.time.milliseconds)
@@ -44,9 +58,6 @@ struct EventLineEncoder {
     }
     if record.flags.contains(.retain) { json.member("retain", true, into: &buffer) }
     appendPayload(record, &json, &buffer)
-    json.endObject(into: &buffer)
-    buffer.append(UInt8(ascii: "\n"))
-    return nil
   }
 
   /// Returns the idempotency key of the line, so that publishing it again creates no duplicate.

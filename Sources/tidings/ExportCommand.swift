@@ -107,9 +107,6 @@ private struct MessageExport: ~Copyable {
         switch encoder.append(record, shard, into: &buffer) {
         case nil, .internalRecord: break
         case .expired: expired += 1
-        case .clearsValue(let topic):
-          Console.printNotice(
-            "tidings: the current value of '\(topic)' was cleared at \(shard).\(record.offset); to repeat this: tidings pub '\(topic)' --clear")
         }
         if buffer.count >= Self.flushSize { flush() }
       }

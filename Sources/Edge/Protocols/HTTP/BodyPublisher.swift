@@ -24,7 +24,7 @@ final class BodyPublisher {
   /// The most that a record has besides its topic and its payload.
   private static let largestOverhead = RecordLayout.headerSize + RequestLimits.typeLength + RequestLimits.contentTypeLength + EdgeKey.retryLength
   /// The event type that tells subscribers that the producer has gone before the end.
-  static let interruptedType = Bytes("tidings.interrupted")
+  static let interruptedType = Bytes(EventType.interrupted.description)
 
   private let split: Split
   private let topic: Bytes

@@ -13,6 +13,8 @@ struct EventDraft {
   var retain = false
   /// Whether the message is the last one of its topic. Without data, it only closes the topic.
   var closesTopic = false
+  /// Whether the event clears the topic's current value. It then has no data.
+  var clearsValue = false
   var timeToLive: UInt32 = 0
   var expectedHead: Offset?
 
@@ -112,9 +114,9 @@ struct EventDraft {
     if let problem = name.withUnsafeBytes(Topic.validationError) {
       return .failure(Problem(.badRequest, "Invalid topic: \(problem.description)."))
     }
-    if let problem = Bytes(type).withUnsafeBytes(EventType.problem) { return .failure(Problem(.badRequest, "'type': \(problem)")) }
     var event = self
-    if contentType.isEmpty {
+    if let problem = event.applyType() { return .failure(Problem(.badRequest, "'type': \(problem)")) }
+    if event.contentType.isEmpty {
       // JSON that is not a string is published as JSON.
       if isJSON { event.contentType = "application/json" }
     } else {
@@ -129,6 +131,20 @@ struct EventDraft {
       return .failure(Problem(.badRequest, "'key' can have at most \(RequestLimits.keyLength) bytes."))
     }
     return .success(event)
+  }
+
+  /// Returns what is wrong with the type, or nil. The reserved types that a publisher can cause have their effect, so that they can be published again.
+  private mutating func applyType() -> String? {
+    let type = Bytes(self.type)
+    func isType(_ name: StaticString) -> Bool { type.withUnsafeBytes { bytes in name.withUTF8Buffer { bytes.elementsEqual($0) } } }
+    guard isType(EventType.closed) || isType(EventType.cleared) || isType(EventType.interrupted) else {
+      return type.withUnsafeBytes(EventType.problem)
+    }
+    guard payload.isEmpty, !retain else { return "An event of type '\(self.type)' can have neither data nor 'retain'." }
+    if isType(EventType.interrupted) { return nil }
+    if isType(EventType.closed) { closesTopic = true } else { clearsValue = true }
+    (self.type, contentType, timeToLive) = ("", "", 0)
+    return nil
   }
 
   private static func firstKind(_ input: RawSpan, _ range: Range<Int>) -> JSONKind? {

@@ -67,7 +67,8 @@ final class PublishingService {
     var draft = RecordDraft()
     draft.flags = RecordFlags(payload: event.payload.bytes, isJSON: event.isJSON)
     if event.retain { draft.flags.insert(.retain) }
-    if event.closesTopic { draft.close(hasMessage: event.retain || event.payload.count > 0 || !event.type.isEmpty) }
+    if event.clearsValue { draft.flags = [.clear, .text] }
+    if event.closesTopic { draft.close(hasMessage: event.retain || event.clearsValue || event.payload.count > 0 || !event.type.isEmpty) }
     draft.timeToLiveMilliseconds = event.timeToLive
     let parts = Bytes(event.topic + event.type + event.contentType + event.key)
     let a = event.topic.utf8.count
