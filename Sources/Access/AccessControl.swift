@@ -15,15 +15,13 @@ public struct AccessControl: Sendable {
   public enum Finding: Sendable {
     case identity(Identity)
     case check(CredentialCheck)
-    /// Answer as late as for a wrong password. Otherwise, the time would reveal which users exist.
-    case unknownUser
     case refused(String)
     /// The keys for tokens are not there yet.
     case notReady
   }
 
   public let policy: AccessPolicy
-  private let passwords: PasswordFile
+  let passwords: PasswordFile
   private let tokens: TokenVerifier?
   private let isWaitingForKeys: Bool
   /// Whether the operator's application knows who some clients are.
@@ -43,9 +41,18 @@ public struct AccessControl: Sendable {
   }
 
   /// Whether clients can sign in with a name and a password.
-  public var hasPasswords: Bool { !passwords.users.isEmpty || asksApplication }
+  public var hasPasswords: Bool { passwords.firstHash != nil || asksApplication }
 
-  /// Finds out who has these credentials. Many clients can send only a name and a password. So the password can also be a token.
+  /// Returns the token if the password is one: many clients can send only a name and a password. The name plays no part, so that the answer does
+  /// not reveal whether it exists.
+  public func recognize(_ credentials: Credentials) -> Credentials {
+    guard case .password(_, let password) = credentials, tokens != nil || isWaitingForKeys, TokenVerifier.isToken(password) else {
+      return credentials
+    }
+    return .token(password)
+  }
+
+  /// Finds out who has these credentials, which come from `recognize`.
   public func examine(_ credentials: Credentials, at now: WallTime) -> Finding {
     switch credentials {
     case .token(let token): return examine(token, at: now)
@@ -56,10 +63,9 @@ public struct AccessControl: Sendable {
       return policy.revocation(of: identity) == nil ? .identity(identity) : .refused("Your certificate was revoked.")
     case .password(let user, let password):
       if let hash = passwords.hash(of: user) { return .check(.password(PasswordCheck(user: user, password: password, hash: hash))) }
-      if tokens != nil || isWaitingForKeys, AccessControl.looksLikeToken(password) { return examine(password, at: now) }
       if asksApplication { return .check(.application(credentials)) }
-      guard hasPasswords else { return .refused("This node does not accept passwords. Sign in with a token.") }
-      return .unknownUser
+      guard let hash = passwords.firstHash else { return .refused("This node does not accept passwords. Sign in with a token.") }
+      return .check(.password(PasswordCheck(user: nil, password: password, hash: hash)))
     }
   }
 
@@ -78,10 +84,6 @@ public struct AccessControl: Sendable {
     }
   }
 
-  private static func looksLikeToken(_ text: Bytes) -> Bool {
-    text.withUnsafeBytes { $0.count { $0 == UInt8(ascii: ".") } == 2 && $0.starts(with: "ey".utf8) }
-  }
-
   /// Whether the key of the client's token is still in use.
   public func accepts(_ identity: Identity) -> Bool {
     guard let key = identity.tokenKey else { return true }
@@ -89,7 +91,7 @@ public struct AccessControl: Sendable {
   }
 
   /// Whether the user still has the password with which it has signed in.
-  public func accepts(_ check: PasswordCheck) -> Bool { passwords.hash(of: check.user) == check.hash }
+  public func accepts(_ check: PasswordCheck) -> Bool { check.user.flatMap { passwords.hash(of: $0) } == check.hash }
 }
 
 /// A password that must be checked, which takes long.
@@ -97,18 +99,19 @@ public struct PasswordCheck: Sendable {
   /// What a client is told. It does not reveal whether the user exists.
   public static let wrong = "The name or the password is wrong."
 
-  public let user: String
+  /// nil if no user has the name. The check then takes as long as another one, so that the time does not reveal which users exist.
+  public let user: String?
   private let password: Bytes
   let hash: PasswordHash
 
-  init(user: String, password: Bytes, hash: PasswordHash) {
+  init(user: String?, password: Bytes, hash: PasswordHash) {
     self.user = user
     self.password = password
     self.hash = hash
   }
 
   /// Never call this on an event loop.
-  public func run() -> Bool { hash.matches(password) }
+  public func run() -> Bool { hash.matches(password) && user != nil }
 }
 
 /// Identifies credentials that were accepted before, without storing them.

@@ -38,7 +38,7 @@ extension Identity {
     let parts = text.split(separator: "=", maxSplits: 1, omittingEmptySubsequences: false)
     guard parts.count == 2, !parts[0].isEmpty else { return false }
     isFromToken = true
-    claims[String(parts[0]), default: []].append(String(parts[1]))
+    claims[Bytes(String(parts[0])), default: []].append(String(parts[1]))
     return true
   }
 }

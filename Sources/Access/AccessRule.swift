@@ -16,7 +16,7 @@ public struct AccessRule: Hashable, Sendable {
       case .anyone: true
       case .users: identity.isSignedIn
       case .user(let name): identity.user?.hasSameBytes(as: name) ?? false
-      case .claim(let name, let value): identity.claims[name]?.contains { $0.hasSameBytes(as: value) } ?? false
+      case .claim(let name, let value): identity.claims[Bytes(name)]?.contains { $0.hasSameBytes(as: value) } ?? false
       }
     }
   }

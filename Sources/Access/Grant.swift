@@ -47,13 +47,13 @@ public struct FilterTemplate: Hashable, Sendable, CustomStringConvertible {
   public init(_ text: String) throws(TopicError) {
     description = text
     var parts: [Part] = []
-    var rest = text[...]
-    while let open = rest.firstIndex(of: "{"), let close = rest[open...].firstIndex(of: "}") {
-      if open > rest.startIndex { parts.append(.text(String(rest[..<open]))) }
-      parts.append(.variable(String(rest[rest.index(after: open)..<close])))
-      rest = rest[rest.index(after: close)...]
+    var rest = Array(text.utf8)[...]
+    while let open = rest.firstIndex(of: UInt8(ascii: "{")), let close = rest[open...].firstIndex(of: UInt8(ascii: "}")) {
+      if open > rest.startIndex { parts.append(.text(String(decoding: rest[..<open], as: UTF8.self))) }
+      parts.append(.variable(String(decoding: rest[(open + 1)..<close], as: UTF8.self)))
+      rest = rest[(close + 1)...]
     }
-    if !rest.isEmpty { parts.append(.text(String(rest))) }
+    if !rest.isEmpty { parts.append(.text(String(decoding: rest, as: UTF8.self))) }
     self.parts = parts
     // The values of variables are single words, so any word shows whether the filter is valid.
     _ = try Filter(parts.map { if case .text(let text) = $0 { text } else { "x" } }.joined())
@@ -76,6 +76,6 @@ public struct FilterTemplate: Hashable, Sendable, CustomStringConvertible {
   }
 
   private static func isPlainWord(_ value: String) -> Bool {
-    !value.isEmpty && !value.hasPrefix("$") && value.utf8.allSatisfy { $0 >= 0x20 && $0 != 0x7f && !"/+#".utf8.contains($0) }
+    !value.isEmpty && value.utf8.first != UInt8(ascii: "$") && value.utf8.allSatisfy { $0 >= 0x20 && $0 != 0x7f && !"/+#".utf8.contains($0) }
   }
 }

@@ -5,8 +5,8 @@ public import Core
 public struct Identity: Hashable, Sendable {
   /// nil for a client that has not signed in.
   public var user: String?
-  /// Texts, and lists of texts, from the client's token.
-  public var claims: [String: [String]] = [:]
+  /// Texts, and lists of texts, from the client's token, by the bytes of their names.
+  public var claims: [Bytes: [String]] = [:]
   /// What the token itself allows, in addition to the rules.
   public var grants: [Grant] = []
   /// Whether the client has signed in with a token, not with a password.
@@ -41,7 +41,7 @@ public struct Identity: Hashable, Sendable {
   /// The value of a variable in a filter: `user`, or a claim with exactly one value.
   func value(of name: String) -> String? {
     if name == "user" { return user }
-    guard let values = claims[name], values.count == 1 else { return nil }
+    guard let values = claims[Bytes(name)], values.count == 1 else { return nil }
     return values[0]
   }
 }

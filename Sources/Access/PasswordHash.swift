@@ -17,7 +17,7 @@ public struct PasswordHash: Hashable, Sendable, CustomStringConvertible {
   private static let maximumIterations = 1_000_000
 
   private let method: Method
-  private let salt: Bytes
+  let salt: Bytes
   private let hash: Bytes
   /// As in the file.
   private let text: String
@@ -100,6 +100,8 @@ public struct PasswordHash: Hashable, Sendable, CustomStringConvertible {
 /// The users and their passwords: lines `NAME:HASH`.
 public struct PasswordFile: Sendable {
   private var hashes: [Bytes: PasswordHash] = [:]
+  /// nil if there are no users.
+  private(set) var firstHash: PasswordHash?
 
   public init() {}
 
@@ -117,6 +119,7 @@ public struct PasswordFile: Sendable {
       guard hashes.updateValue(hash, forKey: Bytes(String(line[..<colon]))) == nil else {
         throw AccessFileError(index + 1, "user '\(line[..<colon])' exists twice")
       }
+      firstHash = firstHash ?? hash
     }
   }
 

@@ -40,7 +40,7 @@ extension Identity {
     }
     for member in claims.object?.members ?? [] {
       let texts = TokenClaims.texts(member.value)
-      if !texts.isEmpty { self.claims[member.name] = texts }
+      if !texts.isEmpty { self.claims[Bytes(member.name)] = texts }
     }
     grants = try TokenGrants.grants(in: claims)
   }

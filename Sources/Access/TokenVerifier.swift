@@ -38,14 +38,23 @@ public struct TokenVerifier: Sendable {
       throw TokenError("the signature of the token is not valid")
     }
     guard let claims = TokenVerifier.object(parts[1]) else { throw TokenError("the token has no claims") }
-    if let issuer, claims["iss"]?.string != issuer { throw TokenError("the token is from another issuer") }
-    if let audience, !TokenClaims.texts(claims["aud"]).contains(audience) { throw TokenError("the token is for another audience") }
+    if let issuer, claims["iss"]?.string?.hasSameBytes(as: issuer) != true { throw TokenError("the token is from another issuer") }
+    if let audience, !TokenClaims.texts(claims["aud"]).contains(where: { $0.hasSameBytes(as: audience) }) {
+      throw TokenError("the token is for another audience")
+    }
     var identity = try Identity(claims: claims, at: now)
     identity.isFromToken = true
     // Without the signature: a client can derive a second valid one from an ECDSA signature.
     if identity.user == nil { identity.tokenDigest = Identity.digest(of: signed) }
     identity.tokenKey = key.fingerprint
     return identity
+  }
+
+  /// Whether the text has the form of a token, valid or not. No password has that form by chance.
+  static func isToken(_ text: Bytes) -> Bool {
+    guard text.count <= maximumBytes, text.withUnsafeBytes({ $0.starts(with: "ey".utf8) }) else { return false }
+    let parts = text.text.split(separator: ".", omittingEmptySubsequences: false)
+    return parts.count == 3 && object(parts[0])?["alg"] != nil
   }
 
   func hasKey(_ fingerprint: Bytes) -> Bool { keys.keys.contains { $0.fingerprint == fingerprint } }

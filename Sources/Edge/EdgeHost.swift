@@ -30,6 +30,8 @@ public protocol EdgeHost: AnyObject {
   func isEncrypted(_ socket: ClientSocket) -> Bool
   /// The protocol that the client has chosen in its TLS handshake (ALPN); nil if it has named none.
   func applicationProtocol(of socket: ClientSocket) -> String?
+  /// Where the client connects from. `forwardedFor` is the header `X-Forwarded-For`, which counts only if a trusted proxy has sent it.
+  func source(of socket: ClientSocket, forwardedFor: String?) -> ClientSource
   /// Closes the sending direction.
   func finishSending(_ socket: ClientSocket)
   /// The number of sent bytes that the client has not received yet.
@@ -60,6 +62,7 @@ extension EdgeHost {
   public func credentials(of socket: ClientSocket) -> Credentials? { nil }
   public func isEncrypted(_ socket: ClientSocket) -> Bool { false }
   public func applicationProtocol(of socket: ClientSocket) -> String? { nil }
+  public func source(of socket: ClientSocket, forwardedFor: String?) -> ClientSource { .unknown }
 }
 
 /// Identifies the socket of a client. On a node, this is a file descriptor.

@@ -117,6 +117,9 @@ public final class EdgeReactor {
   /// The result of `NodeServices.check`.
   public func credentialsChecked(_ number: UInt32, _ result: CredentialResult) { access.credentialsChecked(number, result) }
 
+  /// A password that waited may be tried now.
+  public func beginTurn(_ turn: PasswordGate.Turn) { access.beginTurn(turn) }
+
   /// A client has sent a new token for an event stream, which may belong to another event loop.
   public func replaceToken(ofStream number: UInt64, by token: Bytes) { access.replaceToken(ofStream: number, by: token) }
 

@@ -15,6 +15,8 @@ public struct EdgeSettings: Sendable {
   public var fanout = FanoutLimits()
   public var reading = ReadingLimits()
   public var origins = OriginPolicy()
+  /// nil: the node answers to every name.
+  public var hosts: HostPolicy?
   /// nil: everybody may do everything.
   public var access: AccessControl?
   public var diagnostics = false

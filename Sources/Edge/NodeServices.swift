@@ -5,6 +5,7 @@ public import Feeds
 /// What the edge needs from the whole node. Results are returned through `EdgeReactor.respond(to:type:_:)` unless noted
 /// otherwise.
 public protocol NodeServices: AnyObject {
+  /// Returned through `EdgeReactor.respond(to:status:)`, or through `publishStatus` if the page has no ticket.
   func status(for page: ResponseTicket)
   func metrics(for page: ResponseTicket)
   /// Returned through `publishSysTopics`.
@@ -15,6 +16,10 @@ public protocol NodeServices: AnyObject {
   func maintenanceReadiness(for page: ResponseTicket, within wait: TimeSpan)
   /// Checks credentials on another thread. Returned through `EdgeReactor.credentialsChecked`.
   func check(_ credentials: CredentialCheck, number: UInt32, for edge: EdgeReactorID)
+  /// nil on a node without access control.
+  var passwordGate: (any SharedPasswordGate)? { get }
+  /// Calls `EdgeReactor.beginTurn` on the event loop of the turn, but not before this call has returned.
+  func deliver(_ turn: PasswordGate.Turn)
   /// Calls `EdgeReactor.replaceToken` on all event loops of the node.
   func replaceToken(ofStream number: UInt64, by token: Bytes)
   /// Counts what the user does on all event loops of the node; nil: users have no limits.

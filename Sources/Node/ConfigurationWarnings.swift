@@ -32,7 +32,7 @@ struct ConfigurationWarnings {
     if let setting = reading.settings.first(where: { $0.option == "origins" }), setting.written?.split(separator: ",").contains("*") == true {
       found.append(
         UsageError(
-          "--origins * lets every web page that a user opens read and publish in the user's name",
+          "--origins * lets every web page that a user opens use this node, from the user's network",
           hint: "list the origins of your pages: https://app.example.com"))
     }
     let files = configuration.access

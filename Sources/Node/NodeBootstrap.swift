@@ -369,6 +369,7 @@ final class NodeBootstrap {
     settings.maximumConnections = configuration.maximumConnections
     settings.diagnostics = configuration.diagnostics
     settings.origins = configuration.origins
+    settings.hosts = configuration.hostPolicy
     settings.access = access?.control
     settings.mqtt = configuration.mqttLimits
     settings.servesMQTT = configuration.mqtt != nil || configuration.mqtts != nil

@@ -66,6 +66,11 @@ extension NodeConfiguration {
       isAuthenticationExplicit = true
     case "origins": origins = try NodeConfiguration.origins(text, at: location)
     case "user-memory": userMemoryBytes = try OptionValue.size(text, in: ServeOption.Bounds.userMemoryBytes, of: location)
+    case "hosts":
+      do throws(TextParseError) { hosts = try HostPolicy(reading: NodeConfiguration.splitList(text)) } catch {
+        throw UsageError("\(location): \(error)")
+      }
+    case "trusted-proxies": trustedProxies = try TrustedProxies(reading: NodeConfiguration.splitList(text), at: location)
     case "reader-buffer": readerBufferBytes = try OptionValue.size(text, in: ServeOption.Bounds.readerBufferBytes, of: location)
     case "write-timeout": writeTimeout = try OptionValue.duration(text, in: ServeOption.Bounds.writeTimeout, of: location)
     case "heartbeat": heartbeat = try OptionValue.duration(text, in: ServeOption.Bounds.heartbeat, of: location)

@@ -82,6 +82,9 @@ public struct NodeConfiguration: Sendable {
   public var isAuthenticationExplicit = false
   /// The origins whose web pages can use the node.
   public var origins = OriginPolicy()
+  /// nil if `--hosts` is not set.
+  var hosts: HostPolicy?
+  var trustedProxies = TrustedProxies()
   /// The maximum number of bytes buffered for one subscriber.
   public var readerBufferBytes = 256 << 10
   public var userMemoryBytes = 128 << 20
@@ -137,6 +140,13 @@ extension NodeConfiguration {
   var publicListeners: [(option: String, endpoint: Endpoint)] {
     let web = http.map { ("--http", $0) } + https.map { ("--https", $0) }
     return (web + (mqtt.map { [("--mqtt", $0)] } ?? []) + (mqtts.map { [("--mqtts", $0)] } ?? [])).filter { !$0.1.isLoopback }
+  }
+
+  /// The names to which the node answers; nil: all. With access control, a page under a foreign name gets no more than every other client.
+  var hostPolicy: HostPolicy? {
+    guard hosts != nil || access.isEmpty else { return nil }
+    let ownNames = [hostName] + http.map(\.host) + (advertise.map { [$0.host] } ?? [])
+    return (hosts ?? HostPolicy()).including(ownNames, privateNames: http.contains { !$0.isLoopback })
   }
 
   /// Whether any listener encrypts its connections.

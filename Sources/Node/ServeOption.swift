@@ -137,6 +137,12 @@ extension ServeOption {
       "origins", "ORIGIN,…", .list, default: "same origin and loopback",
       "origins whose web pages can read and publish; '*' for all"),
     ServeOption(
+      "hosts", "NAME,…", .list, default: "local names; with access control all",
+      "host names to which the node answers without TLS, besides IP addresses and local names; '*' for all"),
+    ServeOption(
+      "trusted-proxies", "NETWORK,…", .list, default: "none",
+      "addresses of proxies whose header X-Forwarded-For says where a client is, so that wrong passwords count for that client"),
+    ServeOption(
       "user-memory", "SIZE", .size(Bounds.userMemoryBytes), default: "128MiB", "memory for one user's filters, and again for its unsent output"),
     ServeOption(
       "reader-buffer", "SIZE", .size(Bounds.readerBufferBytes), default: "256KiB",

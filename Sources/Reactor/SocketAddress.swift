@@ -43,6 +43,17 @@ public struct SocketAddress: Hashable, Sendable, CustomStringConvertible {
     return SocketAddress(family: .v6, high: high, low: low, scope: scope, port: port)
   }
 
+  /// Parses an IPv4 or IPv6 address without brackets and port. It never asks a name server.
+  public init?(numericHost text: String) {
+    var form = in6_addr()
+    guard inet_pton(AF_INET6, text.contains(":") ? text : "::ffff:\(text)", &form) == 1 else { return nil }
+    self = withUnsafeBytes(of: form) { bytes in
+      SocketAddress.v6OrMappedV4(
+        high: UInt64(bigEndian: bytes.loadUnaligned(as: UInt64.self)),
+        low: UInt64(bigEndian: bytes.loadUnaligned(fromByteOffset: 8, as: UInt64.self)), port: 0)
+    }
+  }
+
   /// The 16 bytes of the address in IPv6 form. IPv4 addresses are IPv4-mapped.
   public var v6Bits: (high: UInt64, low: UInt64) { family == .v4 ? (0, SocketAddress.v4MappedPrefix | high >> 32) : (high, low) }
 

@@ -40,11 +40,17 @@ public struct OriginPolicy: Sendable, Hashable {
   /// Decides whether to allow a request, from its `Origin` and `Host` headers.
   public func decide(origin: String?, host: String?) -> Decision {
     guard let origin else { return .noOrigin }
-    if rules.contains(.any) { return .allowed("*") }
     // Any sandboxed page or local file sends "null", which is not a valid origin.
-    guard let parsed = WebOrigin(origin) else { return .refused }
-    if let host, parsed.isSameOrigin(asHostHeader: host) { return .allowed(origin) }
-    return rules.contains { $0.accepts(parsed) } ? .allowed(origin) : .refused
+    if let parsed = WebOrigin(origin) {
+      if let host, parsed.isSameOrigin(asHostHeader: host) { return .allowed(origin) }
+      if rules.contains(where: { $0.accepts(parsed) }) { return .allowed(origin) }
+    }
+    return rules.contains(.any) ? .allowed("*") : .refused
+  }
+
+  /// Whether the page may act as the browser's user, with what browsers send by themselves. `*` alone does not allow that.
+  public func allowsUserCredentials(origin: String, host: String?) -> Bool {
+    if case .allowed(let value) = decide(origin: origin, host: host) { value != "*" } else { false }
   }
 
   private static func rule(_ text: String) throws(TextParseError) -> Rule {
@@ -67,9 +73,10 @@ public struct OriginPolicy: Sendable, Hashable {
 }
 
 extension OriginPolicy.Rule {
+  /// Whether the rule names the origin.
   fileprivate func accepts(_ origin: WebOrigin) -> Bool {
     switch self {
-    case .any: true
+    case .any: false
     case .loopback: (origin.scheme == "http" || origin.scheme == "https") && LoopbackName.contains(origin.host)
     case .exact(let listed): listed == origin
     case .subdomains(let scheme, let suffix, let port):

@@ -9,6 +9,8 @@ struct WebOrigin: Hashable, Sendable {
 
   /// Returns nil if `text` is not `scheme://host` or `scheme://host:port`.
   init?(_ text: some StringProtocol) {
+    // Browsers send only ASCII. Other characters can equal ASCII letters in a string.
+    guard text.utf8.allSatisfy({ $0 < 0x80 }) else { return nil }
     let text = text.lowercased()
     guard let colon = text.firstIndex(of: ":"), text[colon...].hasPrefix("://") else { return nil }
     let scheme = text[..<colon]
@@ -26,7 +28,7 @@ struct WebOrigin: Hashable, Sendable {
   ///
   /// Only the browser knows the scheme: a proxy in front of this node may have terminated TLS.
   func isSameOrigin(asHostHeader header: String) -> Bool {
-    guard let hostAndPort = HostAndPort(header.lowercased()) else { return false }
+    guard header.utf8.allSatisfy({ $0 < 0x80 }), let hostAndPort = HostAndPort(header.lowercased()) else { return false }
     return hostAndPort.host == host && (hostAndPort.port ?? WebOrigin.defaultPort(of: scheme)) == port
   }
 

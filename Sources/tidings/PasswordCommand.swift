@@ -23,14 +23,18 @@ enum PasswordCommand {
       return Command.ExitCode.ok
     }
     let (path, name) = (arguments.operands[0], arguments.operands[1])
-    guard !name.isEmpty, !name.contains(where: { $0 == ":" || $0.isNewline }), !name.hasPrefix("#") else {
+    guard !name.isEmpty, !name.utf8.contains(UInt8(ascii: ":")), !name.contains(where: \.isNewline), name.utf8.first != UInt8(ascii: "#") else {
       throw UsageError("'\(name)' cannot be a user name", hint: "use a name without colons and line breaks that does not begin with '#'")
     }
     if access(path, F_OK) != 0, access(name, F_OK) == 0 {
       throw UsageError("there is no file '\(path)', but one with the name of the user", hint: "write 'tidings passwd FILE NAME'")
     }
     var lines = try readLines(path)
-    let index = lines.firstIndex { $0.hasPrefix("\(name):") && PasswordHash(parsing: String($0.dropFirst(name.count + 1))) != nil }
+    // The node compares bytes. As strings, the names of two users can be equal.
+    let start = Array("\(name):".utf8)
+    let index = lines.firstIndex { line in
+      line.utf8.starts(with: start) && PasswordHash(parsing: String(decoding: line.utf8.dropFirst(start.count), as: UTF8.self)) != nil
+    }
     if arguments.has("delete") {
       guard let index else { throw UsageError("there is no user '\(name)' in \(path)") }
       lines.remove(at: index)

@@ -8,9 +8,17 @@ import Testing
 struct AccessPolicyTests {
   private func policy(_ text: String) throws -> AccessPolicy { AccessPolicy(try AccessFile(parsing: text)) }
 
+  @Test("A claim is identified by the bytes of its name")
+  func similarClaims() throws {
+    let policy = AccessPolicy(try AccessFile(parsing: "claim Kind=staff admin"))
+    #expect(policy.permissions(of: user("ann", ["Kind": ["staff"]])).allows(.admin))
+    // The first letter is the sign for kelvin, which Unicode treats as a K.
+    #expect(!policy.permissions(of: user("ann", ["\u{212A}ind": ["staff"]])).allows(.admin))
+  }
+
   private func user(_ name: String?, _ claims: [String: [String]] = [:]) -> Identity {
     var identity = Identity(user: name)
-    identity.claims = claims
+    for (name, values) in claims { identity.claims[Bytes(name)] = values }
     identity.isFromToken = !claims.isEmpty
     return identity
   }

@@ -63,7 +63,7 @@ struct TokenTests {
          "tidings":{"publish":["orders/{user}"],"status":true,"admin":false},
          "authorization_details":[{"type":"tidings","actions":["subscribe"],"topics":["orders/#"]},{"type":"bank","actions":["pay"]}]}
         """), at: now)
-    #expect(identity.user == "ann" && identity.tokenID == "t1" && identity.claims["groups"] == ["staff"])
+    #expect(identity.user == "ann" && identity.tokenID == "t1" && identity.claims[Bytes("groups")] == ["staff"])
     #expect(identity.expiresAt == WallTime(milliseconds: 1_800_000_001_000))
     let permissions = AccessPolicy(AccessFile()).permissions(of: identity)
     #expect(permissions.allows(.publish, "orders/ann") && permissions.allows(.subscribe, "orders/#") && permissions.allows(.status))

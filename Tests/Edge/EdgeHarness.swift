@@ -79,6 +79,7 @@ final class EdgeHarness: ShardTransport {
     var happened = loop.consumeWake()
     if loop.events(ready: { edge.socketReady($0, $1) }, expired: { edge.timerFired($0) }) { happened = true }
     if deliverReplies() { happened = true }
+    if pages.deliverTurns() { happened = true }
     var exchanges = 0
     repeat {
       edge.flushRequests()
@@ -202,6 +203,23 @@ final class FakeNodeServices: NodeServices {
 
   private(set) var passwordChecks: [(check: CredentialCheck, number: UInt32)] = []
   func check(_ credentials: CredentialCheck, number: UInt32, for edge: EdgeReactorID) { passwordChecks.append((credentials, number)) }
+
+  private final class Gate: SharedPasswordGate {
+    let key = Bytes("the key of the gate")
+    lazy var value = PasswordGate()
+    func update<Result: Sendable>(_ change: (inout PasswordGate) -> Result) -> Result { change(&value) }
+  }
+
+  let passwordGate: (any SharedPasswordGate)? = Gate()
+  private var turns: [PasswordGate.Turn] = []
+  func deliver(_ turn: PasswordGate.Turn) { turns.append(turn) }
+
+  /// Returns whether there were any.
+  func deliverTurns() -> Bool {
+    let due = exchange(&turns, with: [])
+    for turn in due { edge?.beginTurn(turn) }
+    return !due.isEmpty
+  }
 
   func checkPasswords() {
     // Each result can start the next check.

@@ -97,18 +97,14 @@ struct HTTPAccessTests {
       Array(pair.utf8).withUnsafeBytes { Base64.append(encoded: $0, into: &encoded) }
       return try harness.connect(sending: post("/v1/topics/orders/1", "a", "Authorization: Basic \(encoded.freeze().text)"))
     }
-    let right = try (0..<50).map { _ in try signIn("writer:secret") }
-    #expect(harness.pages.passwordChecks.count == 1, "the same password is checked once")
-    // Closed connections and unknown users cost no check, and one user only a few.
-    for number in 0..<100 { try signIn("nobody\(number):x").close() }
     let guesses = try (0..<100).map { try signIn("reader:\($0)") }
-    #expect(guesses.map { $0.responses().first?.status }.count { $0 == 503 } == 96)
-    for client in guesses { client.close() }
-    harness.settle()
+    let right = try (0..<50).map { _ in try signIn("writer:secret") }
     harness.pages.checkPasswords()
     harness.settle()
     #expect(right.allSatisfy { $0.responses().first?.status == 200 })
-    #expect(harness.pages.passwordChecks.isEmpty)
+    #expect(harness.pages.passwordChecks.isEmpty, "the same password is checked once")
+    harness.advance(by: .seconds(2))
+    #expect(guesses.compactMap { $0.responses().first?.status } == [401, 401, 401, 401, 401], "the others wait")
   }
 
   @Test("Clients that have not signed in can read, but not change what others rely on")
@@ -163,6 +159,7 @@ struct HTTPAccessTests {
     harness.pages.checkPasswords()
     harness.advance(by: .seconds(2))
     _ = try harness.connect(sending: request("/v1/cluster", "Authorization: Basic c2VjcmV0OnNlY3JldA==")) // secret:secret
+    harness.pages.checkPasswords()
     harness.advance(by: .seconds(5))
     #expect(harness.pages.signInRefusals.map(\.count) == [3])
     #expect(harness.pages.signInRefusals.first?.user == "reader")

@@ -53,7 +53,7 @@ struct ConfigurationTests {
       "mqtt-topic-alias-maximum": "5", "cluster": "127.0.0.1:3",
       "advertise": "10.0.0.1:4", "join": "a:1,b:2", "bootstrap-expect": "5", "replicas": "2", "cluster-secret-file": "s",
       "data": "d", "shards": "3", "retention": "1h,2MiB", "topic-retention": "a/#=1h", "reactors": "5", "durability": "memory", "auth": "none",
-      "origins": "*", "max-retained": "2MiB",
+      "origins": "*", "hosts": "a.example", "trusted-proxies": "10.0.0.0/8", "max-retained": "2MiB",
       "user-memory": "1GiB",
       "reader-buffer": "64KiB", "write-timeout": "2m", "heartbeat": "5s", "drain-window": "0s", "replace-after": "90s", "rack": "b2",
       "max-connections": "7", "max-message": "2MiB",

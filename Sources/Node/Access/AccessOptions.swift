@@ -30,7 +30,7 @@ public enum AccessOptions {
     switch try files.load(keysAt: KeyDownloads.download).examine(.token(Bytes(token)), at: SystemClock.wall()) {
     case .identity(let identity): return identity
     case .refused(let reason): throw UsageError("--jwt: \(reason)")
-    case .check, .unknownUser, .notReady: preconditionFailure("a token is no password, and its keys were loaded")
+    case .check, .notReady: preconditionFailure("a token is no password, and its keys were loaded")
     }
   }
 }

@@ -22,6 +22,7 @@ final class AccessStore: Sendable {
   private let passwords: PasswordThread
   private let application: ApplicationClient?
   let usages = UserUsages()
+  let passwordGate = NodePasswordGate()
 
   init(_ files: AccessFiles) throws(UsageError) {
     self.files = files

@@ -12,8 +12,10 @@ final class ClientHost: EdgeHost {
   private let counts: ClientCounts
   /// nil if no listener uses TLS.
   private let secureSockets: SecureSockets?
+  private let proxies: TrustedProxies
 
-  init(loop: ReactorLoop<NodeReactor>, counts: ClientCounts, usesTLS: Bool) {
+  init(loop: ReactorLoop<NodeReactor>, counts: ClientCounts, usesTLS: Bool, proxies: TrustedProxies) {
+    self.proxies = proxies
     self.loop = loop
     self.counts = counts
     secureSockets = usesTLS ? SecureSockets(counts: counts) : nil
@@ -61,6 +63,12 @@ final class ClientHost: EdgeHost {
   func isEncrypted(_ socket: ClientSocket) -> Bool { secureSockets?.contains(FileDescriptor(socket.rawValue)) ?? false }
 
   func applicationProtocol(of socket: ClientSocket) -> String? { secureSockets?.applicationProtocol(of: FileDescriptor(socket.rawValue)) }
+
+  func source(of socket: ClientSocket, forwardedFor: String?) -> ClientSource {
+    guard let peer = FileDescriptor(socket.rawValue).peerAddress else { return .unknown }
+    let address = proxies.client(behind: peer.unmapped, forwardedFor: forwardedFor)
+    return ClientSource(high: address.v6Bits.high, low: address.v6Bits.low, text: address.host)
+  }
 
   func receive(from socket: ClientSocket, into target: UnsafeMutableRawBufferPointer) -> ClientInput {
     let descriptor = FileDescriptor(socket.rawValue)

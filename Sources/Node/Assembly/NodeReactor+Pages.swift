@@ -22,7 +22,7 @@ extension NodeReactor {
     guard let page = pendingReports.receive(report, for: request, of: plan.reactors) else { return }
     switch page.kind {
     case .status:
-      edge.respond(to: request.page.ticket, type: "application/json", renderStatus(page.reports))
+      edge.respond(to: request.page.ticket, status: renderStatus(page.reports))
     case .statusPush:
       edge.publishStatus(renderStatus(page.reports))
     case .metrics:
@@ -59,6 +59,10 @@ extension NodeReactor: NodeServices {
     plan.access?.check(credentials) { mailbox.post(.credentialsChecked(number, $0)) }
   }
 
+  var passwordGate: (any SharedPasswordGate)? { plan.access?.passwordGate }
+
+  func deliver(_ turn: PasswordGate.Turn) { send(.passwordTurn(turn), to: Int(turn.loop)) }
+
   func replaceToken(ofStream number: UInt64, by token: Bytes) {
     for reactor in 0..<plan.reactors { send(.replaceToken(ofStream: number, by: token), to: reactor) }
   }
@@ -91,7 +95,10 @@ extension NodeReactor: NodeServices {
   func report(_ refusals: Refusals) {
     let subject = refusals.count == 1 ? "A client" : "\(refusals.count) clients"
     var fields: KeyValuePairs<String, LogValue> = ["clients": .number(refusals.count)]
-    if let user = refusals.user { fields = ["clients": .number(refusals.count), "user": .text(user)] }
+    if let address = refusals.address {
+      fields = ["clients": .number(refusals.count), "address": .text(address)]
+      if let user = refusals.user { fields = ["clients": .number(refusals.count), "address": .text(address), "user": .text(user)] }
+    }
     plan.log.warning("sign-in-refused", "\(subject) could not sign in. The last reason: \(refusals.reason)", fields)
   }
 

@@ -67,7 +67,7 @@ final class NodeReactor: ReactorApplication {
     self.plan = plan
     self.loop = loop
     index = loop.index
-    clientHost = ClientHost(loop: loop, counts: plan.clientCounts, usesTLS: plan.certificates != nil)
+    clientHost = ClientHost(loop: loop, counts: plan.clientCounts, usesTLS: plan.certificates != nil, proxies: plan.configuration.trustedProxies)
     lastSecondAt = loop.now
     latencyWindow = LatencyWindow(at: loop.now, transports: Transport.allCases.count)
     statusNotifier = StatusNotifier(at: loop.now)
@@ -292,6 +292,7 @@ final class NodeReactor: ReactorApplication {
     case .resume: edge.resume()
     case .setAccess(let control): edge.setAccess(control)
     case .credentialsChecked(let number, let result): edge.credentialsChecked(number, result)
+    case .passwordTurn(let turn): edge.beginTurn(turn)
     case .replaceToken(let number, let token): edge.replaceToken(ofStream: number, by: token)
     case .adminCommand(let command, let name, let page): clusterService?.runAdminCommand(command, on: name, for: page)
     case .adminResult(let page, let answer): edge.respond(to: page.ticket, answer)

@@ -40,6 +40,8 @@ enum ReactorMessage: Sendable {
   indirect case setAccess(AccessControl)
   /// The result of a check with this number.
   indirect case credentialsChecked(UInt32, CredentialResult)
+  /// A password that waited may be tried now.
+  indirect case passwordTurn(PasswordGate.Turn)
   /// For the first reactor: this node has become the leader of a shard.
   case announceLeadership(ShardID)
   indirect case replaceToken(ofStream: UInt64, by: Bytes)

@@ -7,7 +7,8 @@ internal import Security
 /// Who sends a request, and whether it may be made. Each request can have other credentials, because a proxy sends the requests of many users over
 /// one connection.
 extension HTTPSession {
-  static let cookieName = "tidings-token"
+  /// Browsers accept the prefix only from this host, and only over HTTPS. So no other host of the site can plant the token of another user.
+  private static func cookieName(isSecure: Bool) -> String { isSecure ? "__Host-tidings-token" : "tidings-token" }
   /// Browsers ignore cookies of more than 4,096 bytes, with their name and attributes.
   static let maximumCookieBytes = 3900
 
@@ -15,13 +16,13 @@ extension HTTPSession {
   func signIn(_ connection: Connection) {
     signInProblem = nil
     guard edge.access.isEnforced, route?.isPublic != true else { return }
-    switch credentials {
+    switch credentials(connection) {
     case .success(let sent):
-      guard let found = sent ?? edge.host.credentials(of: connection.socket) else {
+      guard let found = sent ?? (isForeignPage ? nil : edge.host.credentials(of: connection.socket)) else {
         connection.access = edge.access.everybody
         return
       }
-      guard let result = edge.access.signIn(connection, with: found) else {
+      guard let result = edge.access.signIn(connection, with: found, forwardedFor: forwardedFor) else {
         isSigningIn = true
         return
       }
@@ -52,8 +53,20 @@ extension HTTPSession {
     edge.resumeReading(connection)
   }
 
+  /// All lines of `X-Forwarded-For`.
+  var forwardedFor: String? {
+    guard head.fields.contains(.xForwardedFor) else { return nil }
+    return head.fields.all(.xForwardedFor).map { headSpan.text($0) }.joined(separator: ",")
+  }
+
+  /// Whether a page has sent the request that may not act as the browser's user. Browsers add cookies, passwords and certificates by themselves.
+  private var isForeignPage: Bool {
+    guard let origin = head.first(.origin) else { return false }
+    return !edge.settings.origins.allowsUserCredentials(origin: headSpan.text(origin), host: head.authority.map { headSpan.text($0) })
+  }
+
   /// The credentials of the current request: the header `Authorization`, or else the cookie of `/v1/session`.
-  private var credentials: Result<Credentials?, Problem> {
+  private func credentials(_ connection: Connection) -> Result<Credentials?, Problem> {
     let span = headSpan
     if let field = head.first(.authorization) {
       let text = span.text(field)
@@ -62,6 +75,7 @@ extension HTTPSession {
       switch scheme.lowercased() {
       case "bearer": return .success(.token(Bytes(String(value))))
       case "basic":
+        guard !isForeignPage else { return .success(nil) }
         var decoded = ByteBuffer()
         guard Array(value.utf8).withUnsafeBytes({ Base64.append(decoded: $0, into: &decoded) }) else { break }
         let pair = decoded.freeze()
@@ -71,16 +85,46 @@ extension HTTPSession {
       }
       return .failure(Problem(.badRequest, "The header Authorization must be 'Bearer TOKEN' or 'Basic' with a name and a password."))
     }
-    return .success(cookieToken.map { .token($0) })
+    guard head.fields.contains(.cookie), !isForeignPage else { return .success(nil) }
+    // Behind a proxy, not every request shows that it came over HTTPS.
+    let token = cookieValue(Self.cookieName(isSecure: true)) ?? (usesHTTPS(connection) ? nil : cookieValue(Self.cookieName(isSecure: false)))
+    return .success(token.map { .token($0) })
   }
 
-  private var cookieToken: Bytes? {
+  private func cookieValue(_ name: String) -> Bytes? {
     guard let cookies = head.first(.cookie) else { return nil }
-    for cookie in headSpan.text(cookies).split(separator: ";") {
-      let parts = cookie.split(separator: "=", maxSplits: 1)
-      if parts.count == 2, parts[0].drop(while: { $0 == " " }) == Self.cookieName { return Bytes(String(parts[1])) }
+    let start = Array("\(name)=".utf8)
+    for part in Array(headSpan.text(cookies).utf8).split(separator: UInt8(ascii: ";")) {
+      let cookie = part.drop { $0 == UInt8(ascii: " ") }
+      if cookie.count > start.count, cookie.starts(with: start) { return Bytes(Array(cookie.dropFirst(start.count))) }
     }
     return nil
+  }
+
+  /// Whether the request is known to have come over HTTPS, which a proxy may have decrypted.
+  private func usesHTTPS(_ connection: Connection) -> Bool {
+    if edge.host.isEncrypted(connection.socket) { return true }
+    return [head.first(.origin), head.first(.xForwardedProto)].contains { field in
+      field.map { headSpan.text($0).utf8.starts(with: "https".utf8) } ?? false
+    }
+  }
+
+  /// Why the node does not answer to the name in `Host`; nil if it does.
+  func hostProblem(of route: Route, _ connection: Connection) -> Problem? {
+    guard let hosts = edge.settings.hosts, let name = head.authority else { return nil }
+    let isAllowed = headBytes.withUnsafeBytes { hosts.allows(UnsafeRawBufferPointer(rebasing: $0[name]), isFromBrowser: { isFromBrowser }) }
+    // With TLS, the browser has checked the name against the certificate.
+    if isAllowed || edge.host.isEncrypted(connection.socket) { return nil }
+    switch route {
+    case .alive, .ready: return nil
+    default: return Problem(.forbidden, "This node does not answer to the name in the header Host. To allow the name, add it to --hosts.")
+    }
+  }
+
+  private var isFromBrowser: Bool {
+    let span = headSpan
+    guard let agent = head.fields.first(named: "user-agent", in: span) else { return head.fields.contains(.origin) }
+    return head.fields.contains(.origin) || span.text(agent).utf8.starts(with: "Mozilla/".utf8)
   }
 
   /// Why the current request is refused, whatever it contains; nil if it may be made.
@@ -105,7 +149,7 @@ extension HTTPSession {
     let sequence = reserveResponse(options)
     // Without access control, a page that signs in works as well.
     guard edge.access.isEnforced else { return sendCookie("", maximumAge: 0, connection, sequence) }
-    guard case .success(.token(let token)) = credentials, connection.access.identity.isSignedIn else {
+    guard case .success(.token(let token)) = credentials(connection), connection.access.identity.isSignedIn else {
       return respondWithProblem(connection, sequence, Problem(.unauthorized, "Send the header 'Authorization: Bearer TOKEN'."))
     }
     guard token.count <= Self.maximumCookieBytes else {
@@ -130,10 +174,10 @@ extension HTTPSession {
 
   private func sendCookie(_ value: String, maximumAge: Int64?, _ connection: Connection, _ sequence: UInt32) {
     // Scripts cannot read the cookie, and pages of other sites cannot make browsers send it.
-    // A proxy may have decrypted the request.
-    let isSecure = edge.host.isEncrypted(connection.socket) || head.first(.origin).map { headSpan.text($0).hasPrefix("https:") } ?? false
+    let isSecure = usesHTTPS(connection)
     let cookie =
-      "\(Self.cookieName)=\(value); Path=/; HttpOnly; SameSite=Strict" + (isSecure ? "; Secure" : "") + (maximumAge.map { "; Max-Age=\($0)" } ?? "")
+      "\(Self.cookieName(isSecure: isSecure))=\(value); Path=/; HttpOnly; SameSite=Strict" + (isSecure ? "; Secure" : "")
+      + (maximumAge.map { "; Max-Age=\($0)" } ?? "")
     sendResponse(connection, sequence) { options, buffer in
       edge.http.appendResponse(.noContent, "text/plain", UnsafeRawBufferPointer(start: nil, count: 0), options, into: &buffer) {
         HTTPFieldEncoder.field("Set-Cookie", text: cookie, into: &$0)

@@ -1,6 +1,7 @@
 public import Core
 public import Feeds
 internal import HTTP
+internal import JSON
 internal import SSE
 
 extension EdgeReactor {
@@ -15,6 +16,13 @@ extension EdgeReactor {
         }
       }
     }
+  }
+
+  /// Sends the cluster's status.
+  public func respond(to ticket: Ticket, status: Bytes) {
+    guard let connection = connection(of: ticket) else { return }
+    guard let topics = try? StatusTopics(in: status) else { return respond(to: ticket, .unavailable("A node has sent a report that is not JSON.")) }
+    respond(to: ticket, type: "application/json", topics.status(for: connection.access.permissions))
   }
 
   /// Sends the result of an admin command.
@@ -44,10 +52,15 @@ extension EdgeReactor {
   public var hasStatusSubscribers: Bool { !http.statusSubscribers.isEmpty }
 
   /// Sends the status to its subscribers. A slow subscriber is skipped, because the next status replaces this one.
-  public func publishStatus(_ body: Bytes) {
+  public func publishStatus(_ status: Bytes) {
+    // `GET /v1/cluster` reports a status that cannot be read.
+    guard let topics = try? StatusTopics(in: status) else { return }
+    var bodies: [ObjectIdentifier: Bytes] = [:]
     http.statusSubscribers.removeAll { key in
       guard let connection = connections[key], let stream = connection.client as? EventStreamProtocol else { return true }
       if connection.output.isEmpty {
+        let body = bodies[ObjectIdentifier(connection.access)] ?? topics.status(for: connection.access.permissions)
+        bodies[ObjectIdentifier(connection.access)] = body
         connection.write(as: stream.format) { buffer in body.withUnsafeBytes { SSEEncoder.append(data: $0, into: &buffer) } }
       }
       return false

@@ -98,6 +98,7 @@ extension HTTPSession {
     var options = ResponseOptions(
       connection: HTTPResponseEncoder.connection(for: head, closing: edge.isDraining || connection.budgetPool == .reserve))
     options.isHead = head.method == .head
+    if let problem = hostProblem(of: route, connection) { return (options, problem) }
     var isRefusedOrigin = false
     if let origin = head.first(.origin) {
       switch edge.settings.origins.decide(origin: span.text(origin), host: head.authority.map { span.text($0) }) {

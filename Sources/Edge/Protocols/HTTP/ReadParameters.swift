@@ -38,7 +38,7 @@ struct ReadParameters {
       guard filters.count < RequestLimits.filters else {
         return Problem(.badRequest, "A subscriber can have at most \(RequestLimits.filters) filters.")
       }
-      if value.hasPrefix("$share/") {
+      if value.utf8.starts(with: "$share/".utf8) {
         return Problem(.badRequest, "Shared subscriptions ('$share/…') are supported only over MQTT. For a stored cursor, use consumer=NAME.")
       }
       do throws(TopicError) {

@@ -95,6 +95,11 @@ final class EdgeSockets: EdgeHost {
     return http2.stream(of: socket)?.session.socket.map(host.isEncrypted) ?? false
   }
 
+  func source(of socket: ClientSocket, forwardedFor: String?) -> ClientSource {
+    guard let real = socket.isStream ? http2.stream(of: socket)?.session.socket : socket else { return .unknown }
+    return host.source(of: real, forwardedFor: forwardedFor)
+  }
+
   func finishSending(_ socket: ClientSocket) {
     guard socket.isStream else { return host.finishSending(socket) }
     guard let stream = http2.stream(of: socket) else { return }

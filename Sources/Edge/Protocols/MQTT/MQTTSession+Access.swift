@@ -12,6 +12,7 @@ extension MQTTSession {
 
   /// Continues with the connection if the client may connect. A client that sends neither a password nor a certificate signs in as nobody.
   func signIn(_ connect: MQTTConnect, _ connection: Connection) {
+    let forwardedFor = pending.forwardedFor.take()
     guard edge.access.isEnforced else { return openSession(connect, connection) }
     guard let credentials = credentials(connect, connection) else {
       guard connection.access.permissions != .nothing else {
@@ -20,7 +21,7 @@ extension MQTTSession {
       return openSession(connect, connection)
     }
     pending.signIn = .connect(connect)
-    if let result = edge.access.signIn(connection, with: credentials) {
+    if let result = edge.access.signIn(connection, with: credentials, forwardedFor: forwardedFor) {
       signedIn(result, connection)
     }
   }
@@ -28,8 +29,8 @@ extension MQTTSession {
   private func credentials(_ connect: MQTTConnect, _ connection: Connection) -> Credentials? {
     if let token = connect.properties.authenticationData { return .token(token) }
     if let password = connect.password { return .password(user: connect.userName?.text ?? "", password: password) }
-    // The request that opened a WebSocket may have signed in.
-    return connection.access.identity.isSignedIn ? nil : edge.host.credentials(of: connection.socket)
+    // The request that opened a WebSocket has used the certificate already, if its page may do that.
+    return framing == nil ? edge.host.credentials(of: connection.socket) : nil
   }
 
   /// Replaces the client's token.

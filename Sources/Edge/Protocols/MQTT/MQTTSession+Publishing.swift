@@ -1,3 +1,4 @@
+internal import Access
 internal import Core
 internal import Feeds
 internal import HTTP
@@ -189,8 +190,8 @@ extension MQTTSession {
       properties, payload: request.payload, entry)
   }
 
-  /// Encodes a will as the record that will be published; nil for a system topic.
-  func encodeWill(_ will: MQTTWill) -> SessionWill? {
+  /// Encodes a will as the record that will be published, followed by its sender if that has signed in; nil for a system topic.
+  func encodeWill(_ will: MQTTWill, of access: ClientAccess) -> SessionWill? {
     if will.topic.withUnsafeBytes(Topic.isSystem) {
       edge.counters.publishErrors += 1
       return nil
@@ -214,6 +215,7 @@ extension MQTTSession {
         topic: parts.topic, type: parts.type, contentType: parts.contentType, key: parts.key, properties: parts.properties,
         payload: parts.payload, into: &record)
     }
+    if access.identity.isSignedIn { WillSender(access.identity, password: access.password, topic: will.topic.text).encode(into: &record) }
     return SessionWill(record: record.freeze(), delay: will.properties.willDelay ?? 0)
   }
 

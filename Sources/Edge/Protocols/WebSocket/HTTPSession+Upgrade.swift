@@ -60,6 +60,7 @@ extension HTTPSession {
             edge, isCompressed: acceptance.compression?.serverWindowBits == 15, allowsCompression: acceptance.compression != nil,
             isEcho: kind == .echo)
         }
+      if edge.access.isEnforced { (client as? MQTTSession)?.pending.forwardedFor = forwardedFor }
       edge.clearTimer(connection)
       connection.client = client
       client.connectionStarted(connection)

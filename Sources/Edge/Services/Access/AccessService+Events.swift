@@ -4,16 +4,17 @@ internal import Feeds
 
 /// Refusals, changes and commands: as counters, in the node's log, and on a topic for administrators.
 extension AccessService {
-  func signInRefused(_ reason: String, user: String? = nil) {
+  func signInRefused(_ reason: String, user: String? = nil, from source: ClientSource? = nil) {
     counters.signInsRefused += 1
-    refusedSignIns.add(reason, user: user)
+    refusedSignIns.add(reason, user: user, address: source?.text)
   }
 
   func requestRefused(_ reason: String, _ connection: Connection) {
     counters.requestsRefused += 1
     let user = connection.access.identity.user
-    guard refusedRequests[user] != nil || refusedRequests.count < Refusals.maximumUsers else { return }
-    refusedRequests[user, default: Refusals()].add(reason, user: user)
+    let name = user.map { Bytes($0) }
+    guard refusedRequests[name] != nil || refusedRequests.count < Refusals.maximumUsers else { return }
+    refusedRequests[name, default: Refusals()].add(reason, user: user)
   }
 
   /// Many refusals become one report, so that nobody can fill the log and the topic.

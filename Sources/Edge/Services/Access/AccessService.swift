@@ -6,9 +6,9 @@ internal import Security
 /// Who the clients are, and what they may do. Without access control, everybody may do everything.
 ///
 /// ```
-///   credentials ─▶ signIn ─┬─ token, or seen before ───────────────────────▶ ClientAccess ─▶ Connection.access
-///                          └─ password, or only the application knows them
-///                                └─▶ a thread of the node ─▶ credentialsChecked ─▶ ClientProtocol.signedIn
+///   signIn ─▶ a password waits for its turn ─▶ identify ─┬─ token, or seen before ─▶ ClientAccess ─▶ Connection.access
+///                                                        └─ password, or only the application knows them
+///                                                              └─▶ a thread of the node ─▶ credentialsChecked ─▶ ClientProtocol.signedIn
 /// ```
 final class AccessService: EdgeService {
   unowned(unsafe) let edge: EdgeReactor
@@ -19,11 +19,13 @@ final class AccessService: EdgeService {
   var known: [CredentialDigest: ClientAccess] = [:]
   private let digestKey: Bytes
   private var pendingChecks = PendingChecks()
+  /// By the number of the attempt.
+  var waitingPasswords: [UInt64: WaitingPassword] = [:]
   /// Clients whose password was wrong, and when they are told.
   private var refusals: [(at: Instant, connection: SlotKey, reason: String)] = []
   var refusedSignIns = Refusals()
   /// By user; nil for clients that have not signed in.
-  var refusedRequests: [String?: Refusals] = [:]
+  var refusedRequests: [Bytes?: Refusals] = [:]
   var nextReportAt = Instant.zero
   /// When the application is asked again. An element no longer counts if its `ClientAccess` has another time.
   private var questionsToRepeat = PriorityQueue<RepeatedQuestion>()
@@ -35,7 +37,7 @@ final class AccessService: EdgeService {
   /// Beyond this number, the credentials of clients that are not connected are forgotten.
   private static let usualKnown = 100_000
   private var maximumKnown = usualKnown
-  /// A client with a wrong password must wait this long for the answer, so that it cannot try many.
+  /// A client with a wrong password waits this long for the answer, so that the time of the check does not show.
   static let refusalDelay = TimeSpan.seconds(1)
   /// How long to wait before asking an application again that did not answer.
   static let retryDelay = TimeSpan.seconds(5)
@@ -55,7 +57,20 @@ final class AccessService: EdgeService {
   // MARK: Signing in
 
   /// Finds out who the client is. If the result is nil, the client's protocol receives it later in `signedIn`.
-  func signIn(_ connection: Connection, with credentials: Credentials) -> SignInResult? {
+  func signIn(_ connection: Connection, with sent: Credentials, forwardedFor: @autoclosure () -> String? = nil) -> SignInResult? {
+    let credentials = control?.recognize(sent) ?? sent
+    guard case .password(let user, let password) = credentials, control?.hasPasswords == true, let gate = nodeServices.passwordGate else {
+      return identify(connection, by: credentials, nil)
+    }
+    // A connection that repeats its own password does not guess. After any other password, it loses this shortcut.
+    if connection.access.digest == CredentialDigest(credentials, key: digestKey), isCurrent(connection.access) { return .accepted(connection.access) }
+    let source = host.source(of: connection.socket, forwardedFor: forwardedFor())
+    let attempt = PasswordAttempt(user: user, password: password, from: source, key: gate.key)
+    return awaitTurn(WaitingPassword(connection: connection.key, credentials: credentials, attempt: attempt), gate, connection)
+  }
+
+  /// Continues `signIn` with credentials that may be looked at now.
+  func identify(_ connection: Connection, by credentials: Credentials, _ password: AdmittedPassword?) -> SignInResult? {
     guard let control else { return .accepted(everybody) }
     let digest = CredentialDigest(credentials, key: digestKey)
     if let outdatedAt = known[digest]?.renewal?.at, outdatedAt <= now, isUnused(digest) { known[digest] = nil }
@@ -66,9 +81,8 @@ final class AccessService: EdgeService {
       signInRefused(reason)
       return .refused(reason)
     case .notReady: return .unavailable("The keys for tokens are not available yet. Try again in a moment.")
-    case .unknownUser: refuseLater([connection.key], PasswordCheck.wrong, since: now, user: nil)
     case .check(let check):
-      guard pendingChecks.add(check, digest, for: connection.key, at: now) else {
+      guard pendingChecks.add(check, digest, for: connection.key, password, at: now) else {
         return .unavailable("Too many passwords are being checked. Try again in a moment.")
       }
       startChecks()
@@ -87,11 +101,6 @@ final class AccessService: EdgeService {
   }
 
   private func isConnected(_ key: SlotKey) -> Bool { connections[key]?.isClosed == false }
-
-  private func refuseLater(_ clients: [SlotKey], _ reason: String, since start: Instant, user: String?) {
-    for _ in clients { signInRefused(reason, user: user) }
-    refusals += clients.map { (start + Self.refusalDelay, $0, reason) }
-  }
 
   private func makeAccess(_ identity: Identity, _ digest: CredentialDigest, by policy: AccessPolicy, password: PasswordCheck? = nil) -> ClientAccess {
     // Without a name, all clients with the same token count as one user.
@@ -120,7 +129,7 @@ final class AccessService: EdgeService {
       if case .password(let check) = entry.check { password = check }
       // The files may have changed during the check.
       guard password.map(control.accepts) ?? true, control.policy.revocation(of: identity) == nil else { return refuse(entry, PasswordCheck.wrong) }
-      if let old = known[entry.digest], old.identity.user != identity.user {
+      if let old = known[entry.digest], old.identity.user.map({ Bytes($0) }) != identity.user.map({ Bytes($0) }) {
         // The credentials belong to somebody else now.
         known[entry.digest] = nil
         old.end()
@@ -128,9 +137,10 @@ final class AccessService: EdgeService {
       }
       let access = known[entry.digest] ?? remember(makeAccess(identity, entry.digest, by: control.policy, password: password), as: entry.digest)
       if let validFor, case .application(let credentials) = entry.check {
-        if access.identity != identity { replaceIdentity(of: access, with: identity) }
+        replaceIdentity(of: access, with: identity)
         scheduleQuestion(about: credentials, entry.digest, after: validFor)
       }
+      for password in entry.passwords { passwordWasRight(password) }
       for connection in waiting(entry) { connection.client.signedIn(.accepted(access), connection) }
     case .refused(let reason): refuse(entry, reason)
     case .unavailable(let reason):
@@ -142,7 +152,11 @@ final class AccessService: EdgeService {
   private func refuse(_ entry: PendingChecks.Entry, _ reason: String) {
     var user: String?
     if case .password(let check) = entry.check { user = check.user }
-    refuseLater(entry.connections, reason, since: entry.startedAt, user: user)
+    // The words of the application would reveal that the name is not in the password file.
+    let reason = entry.passwords.isEmpty ? reason : PasswordCheck.wrong
+    for password in entry.passwords { passwordWasWrong(password) }
+    for _ in entry.connections { signInRefused(reason, user: user, from: entry.passwords.last?.attempt.source) }
+    refusals += entry.connections.map { (entry.startedAt + Self.refusalDelay, $0, reason) }
     guard let access = known.removeValue(forKey: entry.digest) else { return }
     access.end()
     enforce(on: access.connections)
@@ -215,6 +229,7 @@ final class AccessService: EdgeService {
       guard let connection = connections[refusal.connection], !connection.isClosed else { continue }
       connection.client.signedIn(.refused(refusal.reason), connection)
     }
+    advancePasswords()
     pendingChecks.removeUnneeded(isConnected: isConnected)
     startChecks()
     resumeThrottled()

@@ -28,6 +28,8 @@ struct PendingChecks {
     let startedAt: Instant
     /// The clients that wait for the result. Nobody waits if an earlier result is checked again.
     var connections: [SlotKey] = []
+    /// One for each of these clients that has sent a password.
+    var passwords: [AdmittedPassword] = []
   }
 
   /// The checks of one kind.
@@ -40,25 +42,23 @@ struct PendingChecks {
 
   /// Of passwords, and of questions about new clients.
   static let maximum = 1000
-  /// Different passwords of one user that can wait. Somebody who guesses the password of one user must not delay the others.
-  static let maximumPerUser = 4
 
   private var entries: [CredentialDigest: Entry] = [:]
   private var lines = Kind.allCases.map { _ in Line() }
   /// By the number of the check.
   private var running: [UInt32: CredentialDigest] = [:]
-  private var countsByUser: [String: Int] = [:]
 
   /// Adds a client that waits. Returns false if too much is waiting already.
-  mutating func add(_ check: CredentialCheck, _ digest: CredentialDigest, for client: SlotKey, at now: Instant) -> Bool {
-    if entries[digest] != nil {
-      entries[digest]?.connections.append(client)
-      return true
+  mutating func add(_ check: CredentialCheck, _ digest: CredentialDigest, for client: SlotKey, _ password: AdmittedPassword? = nil, at now: Instant)
+    -> Bool
+  {
+    if entries[digest] == nil {
+      let kind: Kind = if case .password = check { .password } else { .question }
+      guard lines[kind.rawValue].count < Self.maximum else { return false }
+      insert(Entry(digest: digest, check: check, kind: kind, startedAt: now))
     }
-    let kind: Kind = if case .password = check { .password } else { .question }
-    guard lines[kind.rawValue].count < Self.maximum, check.user.flatMap({ countsByUser[$0] }) ?? 0 < Self.maximumPerUser else { return false }
-    if let user = check.user { countsByUser[user, default: 0] += 1 }
-    insert(Entry(digest: digest, check: check, kind: kind, startedAt: now, connections: [client]))
+    entries[digest]?.connections.append(client)
+    if let password { entries[digest]?.passwords.append(password) }
     return true
   }
 
@@ -110,19 +110,6 @@ struct PendingChecks {
   }
 
   @discardableResult private mutating func remove(_ digest: CredentialDigest) -> Entry? {
-    guard let entry = entries.removeValue(forKey: digest) else { return nil }
-    if entry.kind != .renewal, let user = entry.check.user, let count = countsByUser[user] { countsByUser[user] = count > 1 ? count - 1 : nil }
-    return entry
-  }
-}
-
-extension CredentialCheck {
-  /// nil for a token, whose user is not known yet.
-  fileprivate var user: String? {
-    switch self {
-    case .password(let check): check.user
-    case .application(.password(let user, _)): user
-    case .application: nil
-    }
+    entries.removeValue(forKey: digest)
   }
 }

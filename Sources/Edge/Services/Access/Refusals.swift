@@ -15,12 +15,15 @@ public struct Refusals: Sendable, Equatable {
   public private(set) var count = 0
   /// The user of the last one. For a wrong password, only if it exists: people also type passwords into the field for the name, and these must not be logged.
   public private(set) var user: String?
+  /// Where the last one came from, if it was a password.
+  public private(set) var address: String?
   /// Why the last one was refused.
   public private(set) var reason = ""
 
-  mutating func add(_ reason: String, user: String? = nil) {
+  mutating func add(_ reason: String, user: String? = nil, address: String? = nil) {
     count += 1
     self.user = user
+    self.address = address
     self.reason = String(reason.prefix(Self.maximumReasonLength))
   }
 }

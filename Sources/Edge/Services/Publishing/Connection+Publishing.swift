@@ -13,7 +13,9 @@ extension Connection {
 
   /// Returns why the client may not publish this message, or nil.
   func refusal(of event: EventDraft) -> Problem? {
-    if event.topic.hasPrefix("$") { return Problem(.forbidden, "Topics that begin with '$' are reserved for the system. Publish to another topic.") }
+    if event.topic.utf8.first == UInt8(ascii: "$") {
+      return Problem(.forbidden, "Topics that begin with '$' are reserved for the system. Publish to another topic.")
+    }
     return access.permissions.allows(.publish, event.topic) ? nil : accessProblem("You may not publish to this topic.")
   }
 }

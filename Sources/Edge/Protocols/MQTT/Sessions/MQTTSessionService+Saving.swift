@@ -1,3 +1,4 @@
+internal import Access
 internal import Clocks
 internal import Core
 internal import Feeds
@@ -90,9 +91,15 @@ extension MQTTSessionService {
 
   /// Publishes a will that is due. The shard's leader sends it to the edge on its own node.
   func publishWill(_ record: Bytes, _ shard: ShardID, _ number: UInt64) {
-    record.withUnsafeBytes { bytes in
-      guard RecordView.draftLength(bytes) == bytes.count else { return }
+    guard let length = record.withUnsafeBytes({ RecordView.draftLength($0) }) else { return }
+    let sender = length == record.count ? WillSender.anonymous : WillSender(decoding: record.slice(length..<record.count))
+    record.slice(0..<length).withUnsafeBytes { bytes in
       let view = RecordView(trusting: bytes.baseAddress.unsafelyUnwrapped)
+      // The client may have lost the permission during the will's delay, or its node may have failed.
+      if let control = edge.access.control, sender?.mayPublish(to: view.topic, by: control, at: host.wallTime) != true {
+        counters.requestsRefused += 1
+        return request(shard, .change(.removeWill(number)), for: .removeWill)
+      }
       let ticket = registry.ticket(for: .will(shard, number))
       if settings.faults.contains(.willKeysRenewed) {
         var draft = RecordDraft()

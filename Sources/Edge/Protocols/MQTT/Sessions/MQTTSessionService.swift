@@ -132,7 +132,7 @@ extension MQTTSession {
     sessionName = name
     edge.mqtt.sessions.clients[name] = connection.key
     let expiry = edge.settings.mqtt.sessionExpiry(for: connect)
-    let will = connect.will.flatMap { encodeWill($0) }
+    let will = connect.will.flatMap { encodeWill($0, of: connection.access) }
     guard !isAssigned || expiry > 0 || will != nil else {
       var acceptance = MQTTConnectAcceptance()
       acceptance.assignedClientIdentifier = clientIdentifier
