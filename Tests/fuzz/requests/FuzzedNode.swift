@@ -275,6 +275,8 @@ final class FuzzedNode: EdgeHost, NodeServices, ShardTransport {
   func report(_ refusal: MQTTRejection) {}
   func report(_ refusals: Refusals) {}
   func replaceToken(ofStream number: UInt64, by token: Bytes) {}
+  var passwordGate: (any SharedPasswordGate)? { nil }
+  func deliver(_ turn: PasswordGate.Turn) {}
   func usage(of user: String) -> (any SharedUserUsage)? { nil }
   func check(_ credentials: CredentialCheck, number: UInt32, for edge: EdgeReactorID) {}
 }
