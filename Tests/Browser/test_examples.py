@@ -262,10 +262,11 @@ class ExampleTests(BrowserTestCase):
             for page, other in ((ann, "bob"), (bob, "ann")):
                 page.run(f"""
                   const node = "http://127.0.0.1:{example.port}";
-                  const read = async (topic) => (await fetch(`${{node}}/v1/events?topic=${{topic}}&since=earliest`, {{ credentials: "include" }})).status;
+                  const token = () => fetch("/token").then((answer) => answer.text());
+                  const headers = {{ Authorization: `Bearer ${{await token()}}` }};
+                  const read = async (topic) => (await fetch(`${{node}}/v1/events?topic=${{topic}}&since=earliest`, {{ headers }})).status;
                   window.statuses = [await read("messages/{other}"), await read("messages/%2B"), await read(`messages/${{document.body.dataset.user}}`)];
                   const {{ connect }} = await import(`${{node}}/tidings.js`);
-                  const token = () => fetch("/token").then((answer) => answer.text());
                   connect(node, {{ token, onError: (error) => (window.refused = error.message) }}).subscribe("messages/{other}", () => {{}}, {{ since: "earliest" }});
                 """)
                 self.assertEqual(page.evaluate("statuses"), [403, 403, 200])
@@ -284,7 +285,7 @@ class ExampleTests(BrowserTestCase):
             self.assertEqual(ann.evaluate(RECEIVED), [["bob", "still there?"], ["bob", "hello Ann"]])
             self.assertEqual(bob.evaluate(RECEIVED), [["ann", "hello <b>Bob</b>"]])
 
-            # After the logout, the browser has no cookie of the node any more.
+            # After the logout, the browser has no access: tidings.js has left no cookie.
             self.send_form(bob, "logout")
             bob.until('document.activeElement?.name === "name"')
             self.assertEqual(bob.evaluate(f'fetch("http://127.0.0.1:{example.port}/v1/events?topic=messages/bob", {{ credentials: "include" }}).then((answer) => answer.status)'), 401)

@@ -1,4 +1,4 @@
-// Tidings client for browsers: publish, and subscribe to topics without gaps or duplicates.
+// Tidings client for browsers and Node.js: publish, and subscribe to topics without gaps or duplicates.
 //
 //   import { connect } from "/tidings.js";
 //   const client = connect();                            // the server that this page was loaded from
@@ -22,9 +22,15 @@ const BACKOFF = { first: 500, most: 15_000 }; // maximum ms between attempts; it
 const WAITING = 25; // s that a long-poll waits, which is less than the timeout of common proxies
 const ASKING = 5; // s that a long-poll waits if presence has to be queried after each one
 const PUBLISHING = 60_000; // ms for which a publish is repeated
-const PASSING = ["overloaded", "disk-full", "unavailable"]; // WebSocket error codes after which a retry can succeed
+const RENEWING = 30_000; // ms before its expiry at which a token is replaced
+const BUFFERING = 1_000; // events that wait for a slow `for await` loop before its subscription pauses
+// The HTTP status for WebSocket error codes. All others count as 400.
+const STATUS = { unauthorized: 401, forbidden: 403, overloaded: 429, "too-many-connections": 429, "disk-full": 507, unavailable: 503 };
 const CLOSED = "tidings.closed"; // the type of the notice that no message follows on a topic
+const INTERRUPTED = "tidings.interrupted"; // the type of the notice that a producer's connection has broken
+const CONTINUING = 5_000; // ms that `events` waits for an interrupted producer
 const RELAYING = 1_000; // pieces that a relay reads before the earlier ones are stored
+const LONGEST_TIMER = 2 ** 31 - 1; // ms; `setTimeout` fires immediately for more
 const LONGEST_URL = 1_800; // characters; longer requests use POST
 
 /**
@@ -50,13 +56,30 @@ export function matches(filter, topic) {
   return wanted.length === levels.length;
 }
 
+/** The base of all errors of this module. Each has a `name` of its own, because minifiers rename classes. */
+export class TidingsError extends Error { name = "TidingsError"; }
+
+/** The node or the token is not available now. A later attempt can succeed. */
+export class UnavailableError extends TidingsError { name = "UnavailableError"; }
+
+/** `events` has waited too long for the next event. */
+export class TimeoutError extends TidingsError { name = "TimeoutError"; }
+
 /** The server rejected a request, and would reject it again. `problem` contains the reason. */
-export class Refused extends Error {
+export class Refused extends TidingsError {
+  name = "Refused";
+
   constructor(problem) {
     super(problem.detail ?? problem.title ?? `rejected with status ${problem.status}`);
     this.problem = problem;
   }
 }
+
+export class AddressError extends Refused { name = "AddressError"; }
+export class AuthenticationError extends Refused { name = "AuthenticationError"; }
+export class ForbiddenError extends Refused { name = "ForbiddenError"; }
+export class InvalidRequestError extends Refused { name = "InvalidRequestError"; }
+export class TopicClosedError extends Refused { name = "TopicClosedError"; }
 
 /**
  * The offsets in all shards, written as `v1~CLUSTER~SHARD.OFFSET~…`. Offsets have 64 bits, which is more than a
@@ -152,7 +175,7 @@ class Subscription {
   /** No message follows on this topic. The subscription ends with its last topic. */
   #end(topic) {
     if (this.filters.includes(topic)) this.#closed.add(topic);
-    if (this.ended) this.client.subscriptions.delete(this);
+    if (this.ended) this.client.remove(this);
     try {
       this.options.onClose?.(topic, this);
     } catch (error) {
@@ -181,9 +204,10 @@ class Subscription {
 class Room {
   members = new Map();
   count = 0;
+  wire = null; // the ID of the latest request on the WebSocket
 
-  constructor(client, topic, handler, isEntered) {
-    Object.assign(this, { client, topic, handler, isEntered });
+  constructor(client, topic, handler, options) {
+    Object.assign(this, { client, topic, handler, options, isEntered: options.enter ?? false });
   }
 
   /** Enters the topic as the client's `member`. */
@@ -220,11 +244,52 @@ class Room {
   }
 }
 
+/** The client's token, which is empty if it has none. Requests that need a new token at the same time share one. */
+class Token {
+  current = "";
+  #renewAt = 0;
+  #pending = null;
+
+  constructor(source, onChange) {
+    Object.assign(this, { source, onChange });
+  }
+
+  async get() {
+    if (!this.#pending && Date.now() < this.#renewAt) return this.current;
+    // While the application does not answer, the old token may still be valid.
+    return this.renew().catch((error) => this.current || Promise.reject(error));
+  }
+
+  async renew() {
+    this.#pending ??= this.#load().finally(() => (this.#pending = null));
+    return this.#pending.catch((cause) => {
+      throw Object.assign(new UnavailableError(`The function 'token' has failed: ${cause?.message ?? cause}`, { cause }), { outcome: "refused" });
+    });
+  }
+
+  /** Returns a newer token than the refused one. Another request may have fetched it already. */
+  replace(refused) {
+    return this.current === refused ? this.renew() : this.current;
+  }
+
+  async #load() {
+    const { source } = this;
+    const token = typeof source === "function" ? await abortable(source(), AbortSignal.timeout(OPENING)) : source;
+    this.current = String(token ?? "").trim();
+    const left = expiry(this.current) - Date.now();
+    // If the expiry is unknown or this clock is wrong, the node's refusal causes the renewal.
+    this.#renewAt = left > 0 ? Date.now() + Math.max(left / 2, left - RENEWING) : Infinity;
+    this.onChange();
+    return this.current;
+  }
+}
+
 /** The state of one connection: whether it was established, when it last received something, and how it ends. */
 class Stream {
   opened = false;
   delay = null; // ms to wait before reconnecting, if the server has sent a delay
   replaced = false; // closed by the client in order to open a different stream
+  suspects = null; // the subscriptions of a refused request, if these are not all
   #abort = new AbortController();
   #timers = [];
   #quiet = 0; // checks since the last received data
@@ -258,7 +323,7 @@ class Stream {
 
   end(reason) {
     this.#timers.forEach(clearTimeout);
-    this.#abort.abort(new Error(reason));
+    this.#abort.abort(reason instanceof Error ? reason : new UnavailableError(reason));
   }
 }
 
@@ -266,7 +331,8 @@ class Stream {
  * Options: `transports` selects the transports and their order. `onStatus({state, transport, node, cluster, retryIn,
  * error})` reports the state: connecting, connected, waiting or closed. `onError(error, subscription)` reports requests
  * that the server rejects. `member: {id, data}` is the member that this client enters topics as. `token` is the token to
- * sign in with, or a function that returns one; it is called again before each new connection and when a token expires.
+ * sign in with, or a function that returns one; it is called again before the token expires and after a refusal.
+ * `retryFor` is the time in ms for which a publish is repeated. `WebSocket` replaces the global class of that name.
  */
 class Client {
   subscriptions = new Set();
@@ -280,26 +346,34 @@ class Client {
   #wake = null; // ends the delay between two attempts
   #isAway = false; // the page is in the back/forward cache
   #lesser = { index: 0, until: 0, settling: SETTLING.first };
-  #session = null; // the promise of the last sign-in
-  #isSigningIn = false;
+  #token;
+  #socketToken = ""; // the token that was last sent on the WebSocket
   #published = new Map(); // publishes without a result on the WebSocket, by reference
   #counter = 0;
 
   constructor(url = globalThis.location?.href, options = {}) {
+    if (!/^https?:\/\/./i.test(url)) throw new AddressError({ detail: `'${url}' is not the address of a node. It must begin with http:// or https://.` });
     this.base = new URL("/", url);
     this.options = options;
-    this.transports = options.transports ?? TRANSPORTS;
-    globalThis.addEventListener?.("online", () => this.#wake?.());
+    this.WebSocket = options.WebSocket ?? globalThis.WebSocket;
+    this.transports = options.transports ?? TRANSPORTS.filter((name) => name !== "websocket" || this.WebSocket);
+    this.#token = new Token(options.token, () => this.#sendToken());
+  }
+
+  /** Listens only while the client runs, so that an unused client holds no resources. */
+  #watchPage(signal) {
+    this.#isAway = false;
+    globalThis.addEventListener?.("online", () => this.#wake?.(), { signal });
     // The browser can keep a page that the user has left, and show it again later. Meanwhile it does not receive
     // messages and is not present.
     globalThis.addEventListener?.("pagehide", ({ persisted }) => {
       this.#isAway = persisted;
       if (persisted) this.#stream?.end("away");
-    });
+    }, { signal });
     globalThis.addEventListener?.("pageshow", ({ persisted }) => {
       this.#isAway = false;
       if (persisted) this.#wake?.();
-    });
+    }, { signal });
   }
 
   /**
@@ -309,10 +383,13 @@ class Client {
    * visits. `onGap(gap, subscription)` reports messages that have been permanently removed. `onClose(topic, subscription)`
    * reports that a topic is closed. If all are, `subscription.ended` is true, and nothing follows. `onError(error,
    * subscription)` reports that the server has refused the subscription; by default, the client's `onError` does.
+   * `signal` unsubscribes when it is aborted.
    */
   subscribe(filters, handler, options = {}) {
     const subscription = new Subscription(this, [filters].flat(), handler, options);
+    if (options.signal?.aborted) return subscription;
     this.subscriptions.add(subscription);
+    subscription.detach = onAbort(options.signal, () => subscription.unsubscribe());
     // Subscriptions that are created together are sent together.
     if (!this.#changed) queueMicrotask(() => this.#admit());
     this.#changed = true;
@@ -321,26 +398,44 @@ class Client {
 
   /**
    * Returns the events of a subscription for `for await`. The loop ends when all topics are closed, and fails if the
-   * server refuses the subscription. The options are the same as for `subscribe`.
+   * server refuses the subscription, `signal` is aborted, no event arrives for `timeout` ms, or the producer of its only
+   * topic was interrupted and does not continue. The other options are the same as for `subscribe`.
    */
-  async *events(filters, options = {}) {
+  async *events(filters, { signal, timeout, ...options } = {}) {
     const waiting = [];
     let wake = () => {};
-    let refused;
-    const subscription = this.subscribe(filters, (event) => (waiting.push(event), wake()), {
-      ...options,
-      onClose: (topic, each) => (options.onClose?.(topic, each), wake()),
-      onError: (error) => ((refused = error), wake()),
-    });
+    let failure, timer;
+    let isPaused = false;
+    let isInterrupted = false;
+    const fail = (error) => ((failure = error), wake());
+    const subscribe = (start) => this.subscribe(filters, (event, each) => {
+      waiting.push(event);
+      isInterrupted = event.type === INTERRUPTED && each.filters.every((filter) => filter === event.topic);
+      wake();
+      // The log keeps the rest for a slow loop. There is no cursor before the first response is complete.
+      if (waiting.length < BUFFERING || !each.received) return;
+      isPaused = true;
+      each.unsubscribe();
+    }, { ...options, ...start, signal, onClose: (topic, each) => (options.onClose?.(topic, each), wake()), onError: fail });
+    let subscription = subscribe();
+    const detach = onAbort(signal, () => wake());
     try {
       for (;;) {
-        yield* waiting.splice(0);
-        if (waiting.length > 0) continue;
-        if (refused) throw refused;
-        if (subscription.ended) return;
-        await new Promise((resolve) => (wake = resolve));
+        signal?.throwIfAborted();
+        if (waiting.length > 0) yield waiting.shift();
+        else if (failure) throw failure;
+        else if (subscription.ended) return;
+        else if (isPaused) [subscription, isPaused] = [subscribe({ cursor: subscription.cursor }), false];
+        else {
+          const limit = timeout ?? (isInterrupted ? CONTINUING : Infinity);
+          const reason = isInterrupted ? "The producer was interrupted. " : "";
+          if (limit <= LONGEST_TIMER) timer = setTimeout(() => fail(new TimeoutError(`${reason}No message has arrived on '${filters}' for ${limit} ms.`)), limit);
+          await new Promise((resolve) => (wake = resolve));
+          clearTimeout(timer);
+        }
       }
     } finally {
+      detach();
       subscription.unsubscribe();
     }
   }
@@ -355,8 +450,14 @@ class Client {
     else this.#replace();
   }
 
+  /** Returns whether the subscription was active. */
+  remove(subscription) {
+    subscription.detach?.();
+    return this.subscriptions.delete(subscription);
+  }
+
   forget(subscription) {
-    if (!this.subscriptions.delete(subscription)) return;
+    if (!this.remove(subscription)) return;
     const { wire } = subscription;
     const isShared = [...this.subscriptions].some((other) => other.wire === wire);
     if (this.#socket && wire && !isShared && !this.#isIdle) this.#send({ op: "unsubscribe", id: wire });
@@ -369,6 +470,7 @@ class Client {
   }
 
   close() {
+    for (const each of [...this.subscriptions, ...this.rooms.values()]) each.detach();
     this.subscriptions.clear();
     this.rooms.clear();
     this.#replace();
@@ -377,11 +479,15 @@ class Client {
   /**
    * Watches the members of a topic. `handler(room, {joined, left})` receives the full list first, then each change.
    * With `enter` the client's `member` also enters the topic, and is present while the client is connected.
+   * `signal` and `onError` are the same as for `subscribe`.
    */
-  presence(topic, handler, { enter = false } = {}) {
-    const room = new Room(this, topic, handler, enter);
+  presence(topic, handler, options = {}) {
+    const room = new Room(this, topic, handler, options);
+    if (options.signal?.aborted) return room;
     if (this.rooms.has(topic)) throw new TypeError(`the presence of '${topic}' is already watched`);
+    this.#checkMember(room);
     this.rooms.set(topic, room);
+    room.detach = onAbort(options.signal, () => room.close());
     this.changed(room);
     return room;
   }
@@ -393,9 +499,16 @@ class Client {
     for (const room of this.rooms.values()) if (room.isEntered) this.#enterOnSocket(room);
   }
 
+  #checkMember(room) {
+    if (!room.isEntered || this.options.member?.id) return;
+    room.isEntered = false;
+    throw new TypeError("to enter a topic, set the option member: connect(url, { member: { id } })");
+  }
+
   /** Applies a change of a room's state. */
   changed(room) {
-    if (room.isEntered && !this.options.member?.id) throw new TypeError("to enter a topic, set the option member: connect(url, { member: { id } })");
+    if (this.rooms.get(room.topic) !== room) return;
+    this.#checkMember(room);
     if (!this.#running) return void this.#run();
     if (this.#socket) return this.#enterOnSocket(room);
     this.#replace();
@@ -404,16 +517,18 @@ class Client {
   closeRoom(room) {
     if (this.rooms.get(room.topic) !== room) return;
     this.rooms.delete(room.topic);
+    room.detach();
     if (!this.#socket || this.#isIdle) return this.#replace();
     if (room.isOnSocket) this.#send({ op: "presence", topic: room.topic, leave: true });
     this.#send({ op: "presence", topic: room.topic, events: false });
   }
 
-  #enterOnSocket(room) {
+  #enterOnSocket(room, id = this.#name("r")) {
+    room.wire = id;
     const { topic, isEntered, isOnSocket } = room;
     room.isOnSocket = isEntered;
     const entering = isEntered ? { member: this.options.member } : isOnSocket ? { leave: true } : {};
-    this.#send({ op: "presence", id: `presence ${topic}`, topic, ...entering, events: true });
+    this.#send({ op: "presence", id, topic, ...entering, events: true });
   }
 
   get #isIdle() {
@@ -443,46 +558,57 @@ class Client {
   takePresence(message) {
     const room = this.rooms.get(message.topic);
     if (!room || message.events === false) return;
-    if (message.code) return this.#refuseRoom(room, message);
+    if (message.code) return this.#refuseRoom(room, refusal(message));
     room.take(message);
   }
 
-  #refuseRoom(room, problem) {
+  #refuseRoom(room, error) {
+    if (this.rooms.get(room.topic) !== room) return;
+    // A client that cannot enter a full topic still receives its members.
+    if (error.problem?.code !== "presence-full") this.closeRoom(room);
     room.isEntered = room.isOnSocket = false;
-    const error = new Refused(problem);
-    if (this.options.onError) this.options.onError(error, room);
-    else console.error(`tidings: ${room.topic}: ${error.message}`);
+    this.#report(room, error);
   }
 
   /** Queries the members, for transports without notifications. */
   async askRooms(stream) {
     await Promise.all([...this.rooms.values()].map(async (room) => {
-      const url = new URL(`v1/presence?limit=1000&topic=${encodeURIComponent(room.topic)}`, this.base);
-      const state = await (await checked(await this.#fetch(url, { signal: stream.signal, cache: "no-store" }))).json();
+      const state = await this.#askRoom(room, stream);
       // A new leader may not know all members yet, so members that are missing have not necessarily left.
-      if (!state.partial) room.take(state);
+      if (!state.partial && this.rooms.get(room.topic) === room) room.take(state);
     }));
+  }
+
+  async #askRoom(room, { signal }) {
+    const url = new URL(`v1/presence?limit=1000&topic=${encodeURIComponent(room.topic)}`, this.base);
+    return (await this.#fetch(url, { signal, cache: "no-store" })).json();
   }
 
   // -- Connecting and reconnecting
 
   async #run() {
     this.#running = true;
+    const running = new AbortController();
+    this.#watchPage(running.signal);
     while (!this.#isIdle) {
       let { stream, error } = await this.#follow();
       if (stream.replaced) continue;
       if (error instanceof Refused) {
-        error = await this.#refuseSome([...this.subscriptions], [...this.rooms.values()], error);
-        if (!error) continue;
+        error = await this.#refuseSome(stream, error);
+        if (!error || this.#isIdle) continue;
       }
       this.#failures = stream.opened ? 0 : this.#failures + 1;
       const wait = stream.delay ?? error?.delay ?? backoff(this.#failures);
-      this.#tell({ state: "waiting", transport: undefined, retryIn: Math.round(wait), error });
+      let timer;
       await new Promise((resolve) => {
         this.#wake = resolve;
-        if (!this.#isAway) setTimeout(resolve, wait);
+        if (!this.#isAway) timer = setTimeout(resolve, wait);
+        this.#tell({ state: "waiting", transport: undefined, retryIn: Math.round(wait), error });
       });
+      // Node.js does not exit while a timer runs.
+      clearTimeout(timer);
     }
+    running.abort();
     this.#running = false;
     this.#tell({ state: "closed", transport: undefined, retryIn: undefined });
   }
@@ -499,7 +625,7 @@ class Client {
       try {
         await TRANSPORT[transport](this, stream);
       } catch (problem) {
-        error = problem;
+        error = this.#typed(problem);
       }
       stream.end("over");
       if (stream.opened || stream.replaced || error instanceof Refused) break;
@@ -634,52 +760,46 @@ class Client {
       Object.assign(init, { method: "POST", body: JSON.stringify({ topics: filters, ...question }) });
       headers["Content-Type"] = "application/json";
     }
-    return checked(await this.#fetch(url, init));
+    return this.#fetch(url, init);
   }
 
   // -- Signing in
 
-  /**
-   * Exchanges the token for a cookie, because WebSockets cannot send headers. Without the option `token`, does nothing.
-   */
-  signIn() {
-    if (this.options.token === undefined) return undefined;
-    if (this.#isSigningIn) return this.#session;
-    this.#isSigningIn = true;
-    const session = this.#exchange().finally(() => (this.#isSigningIn = false));
-    // The next request tries again.
-    session.catch(() => (this.#session = null));
-    this.#session = session;
-    return session;
-  }
-
-  async #exchange(query = "") {
-    const headers = { Authorization: `Bearer ${await this.#token()}` };
-    const signal = AbortSignal.timeout(OPENING);
-    await checked(await fetch(new URL(`v1/session${query}`, this.base), { method: "POST", headers, signal, credentials: "include" }));
-  }
-
-  async #token() {
-    const { token } = this.options;
-    return typeof token === "function" ? token() : token;
-  }
-
+  /** Returns a successful response. After a refusal it tries once more with a new token, which may allow more. */
   async #fetch(url, init) {
-    if (this.options.token === undefined) return fetch(url, init);
-    const session = this.#session ?? this.signIn();
-    await session;
-    const request = { ...init, credentials: "include" };
-    const response = await fetch(url, request);
-    if (response.status !== 401) return response;
-    // The token has expired. Another request may have signed in since.
-    await (this.#session === session ? this.signIn() : this.#session ?? this.signIn());
-    return fetch(url, request);
+    const send = (token) => exchange(url, { ...init, headers: { ...init.headers, ...(token && { Authorization: `Bearer ${token}` }) } });
+    const token = await abortable(this.#token.get(), init.signal);
+    try {
+      return await send(token);
+    } catch (error) {
+      if (!isAboutAccess(error)) throw error;
+      const renewed = await abortable(this.#token.replace(token), init.signal);
+      if (renewed === token) throw error;
+      return send(renewed);
+    }
+  }
+
+  /** Returns the token for a new connection. */
+  token(stream) {
+    return abortable(this.#token.get(), stream.signal);
+  }
+
+  /** Keeps the WebSocket signed in with the newest token. The node applies it before the operations that follow. */
+  #sendToken() {
+    const token = this.#token.current;
+    if (!this.#socket || token === this.#socketToken) return;
+    this.#socketToken = token;
+    // Only a new connection can be without a user again.
+    if (token) this.#send({ op: "auth", token });
+    else this.#replace();
   }
 
   // -- WebSocket
 
-  adopt(socket) {
+  adopt(socket, token) {
     this.#socket = socket;
+    this.#socketToken = token;
+    this.#sendToken();
     const { started, filters, cursor } = this.union();
     for (const subscription of this.subscriptions) subscription.wire = null;
     if (started.length > 0) {
@@ -696,9 +816,9 @@ class Client {
     }
   }
 
-  #subscribeOnSocket(beginners) {
+  #subscribeOnSocket(beginners, id) {
     for (const subscription of beginners) {
-      subscription.wire = this.#name("s");
+      subscription.wire = id ?? this.#name("s");
       this.#send({ op: "subscribe", id: subscription.wire, topics: subscription.filters });
     }
   }
@@ -723,32 +843,59 @@ class Client {
       case "presence": return this.takePresence(message);
       case "cursor": return this.reached(message.cursor);
       case "drain": return void (stream.delay = message.reconnectAfter);
-      case "auth-expires": return void this.#renew(message, stream);
+      // The application may issue tokens that expire within a minute. Each of them is announced at once.
+      case "auth-expires": return stream.after(Math.min(RENEWING, (Date.parse(message.at) - Date.now()) / 2), () => this.#renew(message, stream));
       // A subscription has one cursor for all its topics, so it cannot continue with some. The next connection refuses it.
       case "revoked": return this.#replace();
       case "published": return this.#answered(message.ref)?.resolve(message);
-      case "error": {
-        const error = PASSING.includes(message.code) ? new Error(message.detail) : new Refused(message);
-        error.outcome = message.outcome;
-        if (message.ref) return this.#answered(message.ref)?.reject(error);
-        const refused = [...this.subscriptions].filter((each) => each.wire === message.id);
-        if (refused.length > 1) this.#refuseSome(refused, [], error).then((problem) => this.#restart(stream, problem));
-        else for (const each of refused) this.#refuse(each, error);
-        for (const room of this.rooms.values()) if (message.id === `presence ${room.topic}`) this.#refuseRoom(room, message);
-      }
+      case "error": return message.ref ? this.#answered(message.ref)?.reject(refusal(message)) : this.#handleError(message, stream);
     }
   }
 
+  /** The subscriptions, or the room, that a request on the WebSocket was sent for. */
+  #senders(id) {
+    return [...this.subscriptions, ...this.rooms.values()].filter((each) => each.wire === id);
+  }
+
+  #handleError(message, stream) {
+    const error = refusal(message);
+    const senders = this.#senders(message.id);
+    const [first] = senders;
+    if (!first) return;
+    if (first instanceof Subscription && (first.received || !(error instanceof Refused))) {
+      // The stream must end now, because its other events would move the cursors of these subscriptions.
+      stream.suspects = senders;
+      stream.end(error);
+    } else if (error instanceof ForbiddenError && !message.id.endsWith("-again")) this.#repeat(message.id, stream);
+    else this.#refuse(first, error);
+  }
+
+  /** Repeats a forbidden request once with a new token. The connection stays, so the client does not leave other rooms. */
+  async #repeat(id, stream, attempt = 0) {
+    try {
+      // A token that is already on its way may be older than the permission.
+      await this.#token.get();
+      await this.#token.renew();
+    } catch {
+      if (!stream.signal.aborted) stream.after(backoff(attempt), () => this.#repeat(id, stream, attempt + 1));
+      return;
+    }
+    const [sender] = this.#senders(id);
+    if (!sender || stream.signal.aborted) return;
+    if (sender instanceof Room) this.#enterOnSocket(sender, `${id}-again`);
+    else this.#subscribeOnSocket([sender], `${id}-again`);
+  }
+
   /** Sends a new token before the current one expires, so the connection can stay. */
-  async #renew({ at, stream: number }, stream) {
-    if (this.options.token === undefined) return;
-    // The application may issue tokens that expire within a minute. Each of them is announced at once.
-    await new Promise((resolve) => setTimeout(resolve, Math.min(30_000, (Date.parse(at) - Date.now()) / 2)));
-    if (stream.signal.aborted) return;
-    // Without a new token, the server closes the connection, and the client signs in again.
-    if (number) return this.#exchange(`?stream=${number}`).catch(() => null);
-    const token = await this.#token().catch(() => null);
-    if (token && this.#socket) this.#send({ op: "auth", token });
+  async #renew({ stream: number }, { signal }) {
+    if (typeof this.options.token !== "function") return;
+    try {
+      await this.#token.renew();
+      // The response sets a cookie, which must not outlive this client.
+      if (number) await this.#fetch(new URL(`v1/session?stream=${number}`, this.base), { method: "POST", signal, credentials: "omit" });
+    } catch {
+      // The node closes the connection when the token expires, and the client signs in again.
+    }
   }
 
   #answered(reference) {
@@ -764,35 +911,50 @@ class Client {
    * `key`, `close` (this is the topic's last message; without data, it only closes the topic). Returns `{position,
    * duplicate}` when the message is stored on disk. Until then it is repeated with the same key, so there are no
    * duplicates. If it fails, the error has an `outcome`: "refused" if the message was certainly not stored, otherwise
-   * "unknown".
+   * "unknown". After `signal` is aborted, the message may be stored or not.
    */
-  async publish(topic, data, { type, retain, ttl, contentType, close, key = randomKey() } = {}) {
+  async publish(topic, data, { type, retain, ttl, contentType, close, key = randomKey(), signal } = {}) {
+    signal?.throwIfAborted();
     const message = { topic, type, retain, ttl, key, close, ...(close && data === undefined ? {} : encoded(data, contentType)) };
-    const until = Date.now() + PUBLISHING;
+    JSON.stringify(message); // Data that cannot be encoded must fail now, and not look like a failure of the network.
+    const attempts = new AbortController();
+    const timer = setTimeout(() => attempts.abort(new Error("no response in time")), Math.min(this.options.retryFor ?? PUBLISHING, LONGEST_TIMER));
+    const detach = onAbort(signal, () => attempts.abort());
     let outcome = "refused";
-    for (let attempt = 0; ; attempt += 1) {
-      try {
-        return await (this.#socket ? this.#publishOnSocket(message) : this.#publishByRequest(message));
-      } catch (error) {
-        // If the connection breaks, it is unknown whether the message was stored.
-        if (!(error instanceof Refused) && error.outcome !== "refused") outcome = "unknown";
-        if (error instanceof Refused || Date.now() > until) throw Object.assign(error, { outcome });
-        await new Promise((resolve) => setTimeout(resolve, error.delay ?? backoff(attempt)));
+    let error;
+    try {
+      for (let attempt = 0; !attempts.signal.aborted; attempt += 1) {
+        try {
+          return await abortable(this.#publishOnce(message, attempts.signal), attempts.signal);
+        } catch (problem) {
+          error = this.#typed(problem);
+          if (error instanceof Refused) break;
+          // If the connection breaks, it is unknown whether the message was stored.
+          if (error.outcome !== "refused") outcome = "unknown";
+          await pause(error.delay ?? backoff(attempt), attempts.signal);
+        }
       }
+    } finally {
+      clearTimeout(timer);
+      detach();
     }
+    signal?.throwIfAborted();
+    throw Object.assign(error, { outcome, key });
   }
 
   /**
    * Publishes everything that `source` yields, while it does, and then closes the topic. `source` is an iterable, or a
    * function that gets an `AbortSignal` and returns one. Pieces of text that arrive together become one message. If
    * somebody calls `stop(topic)`, on any node, the signal is aborted and the last message has the type "stopped". If the
-   * source fails, it has the type "failed", and the error is thrown. Returns `{messages, stopped}`.
+   * source fails, it has the type "failed", and the error is thrown. Aborting `signal` is the same as `stop`.
+   * Returns `{messages, stopped}`.
    */
-  async relay(topic, source, { type, ttl, contentType } = {}) {
+  async relay(topic, source, { type, ttl, contentType, signal } = {}) {
     const control = new AbortController();
     const stopped = new Promise((resolve) => control.signal.addEventListener("abort", () => resolve({ done: true })));
     // A request to stop that came before this call counts as well.
     const requests = this.subscribe(`${topic}/stop`, () => control.abort(), { since: "earliest" });
+    const detach = onAbort(signal, () => control.abort());
     const pieces = [];
     let messages = 0;
     let storing = null;
@@ -815,7 +977,7 @@ class Client {
       const iterable = typeof source === "function" ? await source(control.signal) : source;
       const steps = (iterable[Symbol.asyncIterator] ?? iterable[Symbol.iterator]).call(iterable);
       for (;;) {
-        const { done, value } = await Promise.race([steps.next(), stopped]);
+        const { done, value } = await Promise.race([stopped, steps.next()]);
         if (done || problem) break;
         pieces.push(value);
         storing ??= store();
@@ -828,6 +990,7 @@ class Client {
       if (!control.signal.aborted) problem = error;
     }
     requests.unsubscribe();
+    detach();
     await storing;
     const ending = problem ? "failed" : control.signal.aborted ? "stopped" : undefined;
     await this.publish(topic, ending && "", { type: ending, close: true }).catch((error) => (problem ??= error));
@@ -836,8 +999,19 @@ class Client {
   }
 
   /** Asks the producer of a topic to stop. */
-  stop(topic) {
-    return this.publish(`${topic}/stop`, "");
+  stop(topic, { signal } = {}) {
+    return this.publish(`${topic}/stop`, "", { signal });
+  }
+
+  async #publishOnce(message, signal) {
+    try {
+      if (this.#socket) return await this.#publishOnSocket(message);
+    } catch (error) {
+      // The request below renews the token if it is refused too.
+      if (!isAboutAccess(error) || typeof this.options.token !== "function") throw error;
+    }
+    signal.throwIfAborted();
+    return this.#publishByRequest(message, signal);
   }
 
   #publishOnSocket(message) {
@@ -848,10 +1022,13 @@ class Client {
     });
   }
 
-  async #publishByRequest(message) {
-    const headers = { "Content-Type": "application/json" };
-    const response = await checked(await this.#fetch(new URL("v1/publish", this.base), { method: "POST", headers, body: JSON.stringify([message]) }));
-    const [result] = (await response.json()).results;
+  async #publishByRequest(message, signal) {
+    const init = { method: "POST", headers: { "Content-Type": "application/json" }, body: JSON.stringify([message]), signal };
+    const send = async () => (await (await this.#fetch(new URL("v1/publish", this.base), init)).json()).results[0];
+    const token = await this.#token.get();
+    let result = await send();
+    // The refusal of one message is part of a successful response.
+    if (result.error && isAboutAccess(refusal(result.error)) && (await this.#token.replace(token)) !== token) result = await send();
     if (result.error) throw refusal(result.error);
     return result;
   }
@@ -873,42 +1050,53 @@ class Client {
     this.#wake?.();
   }
 
-  #refuse(subscription, error) {
-    this.subscriptions.delete(subscription);
-    if (subscription.options.onError) subscription.options.onError(error, subscription);
-    else if (this.options.onError) this.options.onError(error, subscription);
-    else console.error(`tidings: ${subscription.filters}: ${error.message}`);
+  /** Ends a subscription or a room. */
+  #refuse(refused, error) {
+    if (refused instanceof Room) return this.#refuseRoom(refused, error);
+    if (!this.remove(refused)) return;
+    this.#report(refused, error);
+    this.finish();
+  }
+
+  #report(refused, error) {
+    const onError = refused.options.onError ?? this.options.onError;
+    try {
+      if (onError) onError(error, refused);
+      else console.error(`tidings: ${refused.filters ?? refused.topic}: ${error.message}`);
+    } catch (thrown) {
+      globalThis.reportError ? reportError(thrown) : console.error(thrown);
+    }
   }
 
   /**
    * One request for several subscriptions and rooms was refused. Finds out which of them are to blame, and refuses only
-   * these. Returns the problem if this cannot be found out now.
+   * these. Returns a problem if the client should wait and try again.
    */
-  async #refuseSome(subscriptions, rooms, error) {
-    const attempt = { signal: AbortSignal.timeout(PUBLISHING) };
-    const isAlone = subscriptions.length + rooms.length < 2;
-    const problems = isAlone ? [] : await Promise.all(subscriptions.map(async (subscription) => {
-      const problem = await this.ask(subscription.filters, { limit: 1 }, attempt).then(() => null, (problem) => problem);
-      if (problem instanceof Refused) this.#refuse(subscription, problem);
-      return problem;
-    }));
+  async #refuseSome(stream, error) {
+    const suspects = stream.suspects ?? [...this.subscriptions, ...this.rooms.values()];
+    // This stream only limits the time of the requests, and lets `close` end them.
+    const probe = (this.#stream = new Stream());
+    // Each of these requests renews the token if it is refused.
+    const problems = await Promise.all(suspects.map((each) =>
+      (each instanceof Room ? this.#askRoom(each, probe) : this.ask(each.filters, { limit: 1 }, probe)).then(() => null, (problem) => problem)));
+    probe.end("over");
+    if (probe.replaced) return undefined;
+    for (const [index, problem] of problems.entries()) if (problem instanceof Refused) this.#refuse(suspects[index], problem);
     if (problems.some((problem) => problem instanceof Refused)) return undefined;
     const temporary = problems.find((problem) => problem !== null);
-    if (temporary) return temporary;
-    // If no subscription is to blame alone, the rooms are. Without rooms, the subscriptions are too many together.
-    for (const room of rooms) {
-      this.#refuseRoom(room, error.problem);
-      this.rooms.delete(room.topic);
-    }
-    if (rooms.length === 0) for (const subscription of subscriptions) this.#refuse(subscription, error);
-    return undefined;
+    if (temporary) return this.#typed(temporary);
+    // Each may be read alone. So a room cannot be entered, or they are too many together, or the new token allows more.
+    const rooms = stream.transport === "websocket" ? [] : suspects.filter((each) => each.isEntered);
+    const culprits = rooms.length > 0 || isAboutAccess(error) ? rooms : suspects;
+    for (const each of culprits) this.#refuse(each, error);
+    return culprits.length > 0 ? undefined : error;
   }
 
-  /** Connects again, after a delay if there is a problem. */
-  #restart(stream, problem) {
-    if (!problem) return this.#replace();
-    stream.delay = problem.delay ?? Math.random() * BACKOFF.most;
-    stream.end("refused");
+  /** Explains a failure of the network. Browsers do not say if the reason is the page's origin. */
+  #typed(cause) {
+    if (cause instanceof TidingsError) return cause;
+    const advice = `Check the address${globalThis.document ? ", and that --origins allows this page" : ""}.`;
+    return new UnavailableError(`Cannot reach a node at ${this.base.origin}: ${cause.cause?.message || cause.message}. ${advice}`, { cause });
   }
 
   #tell(news) {
@@ -924,26 +1112,30 @@ const TRANSPORT = {
     // Subscriptions that start with new messages receive their cursor over the WebSocket. All others need it first.
     await client.begin(stream, (subscription) => subscription.beginsNow);
     stream.signal.throwIfAborted();
-    await client.signIn();
+    const token = await client.token(stream);
     stream.signal.throwIfAborted();
     const url = new URL("v1/ws", client.base);
     url.protocol = url.protocol.replace("http", "ws");
-    const socket = new WebSocket(url, "tidings.v1");
+    const socket = new client.WebSocket(url, "tidings.v1");
     stream.ping = () => socket.send('{"op":"ping"}');
     try {
       await new Promise((resolve, reject) => {
         stream.signal.addEventListener("abort", () => reject(stream.signal.reason));
         socket.onclose = ({ code, reason }) => reject(new Error(reason || `the connection was closed (${code})`));
+        socket.onerror = ({ message }) => reject(new Error(message || "the WebSocket has failed"));
+        let welcome;
         socket.onmessage = ({ data }) => {
           if (stream.signal.aborted) return;
           stream.hear();
           const message = JSON.parse(data);
-          if (message.op === "welcome") {
-            client.opened(stream, { node: message.node, cluster: message.cluster });
-            client.adopt(socket);
-          } else {
-            client.receive(message, stream);
-          }
+          if (stream.opened) return client.receive(message, stream);
+          if (message.op === "error") return reject(refusal(message));
+          if (message.op === "welcome") welcome = message;
+          // The token goes into a message: browsers cannot set headers here, and send no cookie to other sites.
+          if (message.op === "welcome" && token) return socket.send(JSON.stringify({ op: "auth", token }));
+          if (message.op !== (token ? "authenticated" : "welcome")) return;
+          client.opened(stream, { node: welcome.node, cluster: welcome.cluster });
+          client.adopt(socket, token);
         };
       });
     } finally {
@@ -958,7 +1150,7 @@ const TRANSPORT = {
     // EventSource receives only event types that are known in advance, and does not return the body of an error.
     const response = await client.request(filters, { ...question, format: "json" }, "text/event-stream", stream);
     if (response.status === 204) return client.union().started.forEach((subscription) => subscription.endAll());
-    for await (const { event, data, id, retry } of serverSentEvents(response.body, () => client.opened(stream))) {
+    for await (const { event, data, id, retry } of serverSentEvents(response.body, stream.signal, () => client.opened(stream))) {
       if (stream.signal.aborted) return;
       if (retry) stream.delay = retry;
       if (event === "tidings.gap") client.skip(JSON.parse(data));
@@ -988,15 +1180,18 @@ const TRANSPORT = {
 };
 
 /** Decodes the events of a response body. `heard` is called for all received data, including comments. */
-async function* serverSentEvents(body, heard) {
-  const reader = body.pipeThrough(new TextDecoderStream()).getReader();
+async function* serverSentEvents(body, signal, heard) {
+  const reader = body.getReader();
+  onAbort(signal, () => reader.cancel().catch(() => {}));
+  const decoder = new TextDecoder();
   let rest = "";
   let event = {};
   for (;;) {
     const { value, done } = await reader.read();
+    signal.throwIfAborted();
     if (done) return;
     heard();
-    const lines = (rest + value).split("\n");
+    const lines = (rest + decoder.decode(value, { stream: true })).split("\n");
     rest = lines.pop();
     for (const line of lines) {
       const [, field, text] = /^([^:\r]*):? ?(.*?)\r?$/s.exec(line);
@@ -1043,21 +1238,80 @@ function backoff(attempt) {
 }
 
 function randomKey() {
-  return Array.from(crypto.getRandomValues(new Uint8Array(16)), (byte) => byte.toString(16).padStart(2, "0")).join("");
+  // Node.js 18 has no global `crypto`. A key must be unique, but need not be secret.
+  const bytes = globalThis.crypto?.getRandomValues(new Uint8Array(16)) ?? Uint8Array.from({ length: 16 }, () => Math.random() * 256);
+  return Array.from(bytes, (byte) => byte.toString(16).padStart(2, "0")).join("");
+}
+
+/** Returns when a JWT expires, in ms since 1970, or NaN if the token does not say. */
+function expiry(token) {
+  try {
+    return JSON.parse(atob(token.split(".")[1].replaceAll("-", "+").replaceAll("_", "/"))).exp * 1000;
+  } catch {
+    return NaN;
+  }
+}
+
+/** Calls `action` when the optional `signal` is aborted, or now if it already is. Returns a function that cancels this. */
+function onAbort(signal, action) {
+  if (signal?.aborted) action();
+  else signal?.addEventListener("abort", action);
+  return () => signal?.removeEventListener("abort", action);
+}
+
+/** Waits for `promise`, but fails as soon as `signal` is aborted. */
+function abortable(promise, signal) {
+  return new Promise((resolve, reject) => {
+    const detach = onAbort(signal, () => reject(signal.reason));
+    Promise.resolve(promise).then(resolve, reject).finally(detach);
+  });
+}
+
+/** Waits until the time has passed or `signal` is aborted. */
+function pause(milliseconds, signal) {
+  let timer;
+  return abortable(new Promise((resolve) => (timer = setTimeout(resolve, milliseconds))), signal).catch(() => clearTimeout(timer));
+}
+
+/**
+ * Returns a successful response, which is complete unless it is an event stream. This works around two faults of `fetch`
+ * in Node.js 18: it never removes its listener from a signal, and it can miss the abort after a garbage collection.
+ */
+function exchange(url, { signal, ...init }) {
+  const control = new AbortController();
+  const detach = onAbort(signal, () => control.abort());
+  const result = fetch(url, { ...init, signal: control.signal }).then(checked).then(async (response) => {
+    if (signal.aborted) return response.body?.cancel();
+    const isReady = response.status === 204 || init.headers.Accept === "text/event-stream";
+    return isReady ? response : new Response(await response.arrayBuffer(), response);
+  });
+  return abortable(result, signal).finally(detach);
 }
 
 /** Returns a successful response. Throws `Refused` for permanent errors, and another error if a retry can succeed. */
 async function checked(response) {
   if (response.ok) return response;
   const problem = await response.json().catch(() => ({ title: response.statusText }));
+  // All routes that this module uses exist on every node.
+  if ([404, 405].includes(response.status)) {
+    throw new AddressError({ status: response.status, detail: `${new URL(response.url).origin} answers, but it is not a Tidings node. Check the address.` });
+  }
   const error = refusal({ status: response.status, ...problem });
   const seconds = Number(response.headers.get("Retry-After"));
   if (seconds > 0) error.delay = seconds * 1000 * (1 + Math.random());
   throw error;
 }
 
+/** Converts an HTTP problem or a WebSocket error. */
 function refusal(problem) {
-  const isFinal = problem.status >= 400 && problem.status < 500 && ![408, 425, 429].includes(problem.status);
-  const error = isFinal ? new Refused(problem) : new Error(problem.detail ?? problem.title ?? `status ${problem.status}`);
+  const status = problem.status ?? STATUS[problem.code] ?? 400;
+  const isFinal = status >= 400 && status < 500 && ![408, 425, 429].includes(status);
+  const isClosed = problem.code === "topic-closed" || status === 409;
+  const Kind = isClosed ? TopicClosedError : { 401: AuthenticationError, 403: ForbiddenError }[status] ?? InvalidRequestError;
+  const error = isFinal ? new Kind(problem) : new UnavailableError(problem.detail || problem.title || `status ${status}`);
   return Object.assign(error, { outcome: problem.outcome });
+}
+
+function isAboutAccess(error) {
+  return error instanceof AuthenticationError || error instanceof ForbiddenError;
 }
