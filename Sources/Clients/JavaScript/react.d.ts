@@ -1,0 +1,30 @@
+import type { Client, Filters, Gap, Member, Start, TidingsError, TidingsEvent } from "./tidings.js";
+
+export interface Live {
+  /** Why the hook receives nothing more. */
+  error?: TidingsError;
+  /** Starts again with an empty state, for example after the user was given access. */
+  retry(): void;
+}
+
+export interface SubscriptionHookOptions<Data> extends Start {
+  /** How many of the latest events the hook returns; 1,000 by default. With 0, events cause no render. */
+  keep?: number;
+  onEvent?(event: TidingsEvent<Data>): void;
+  onGap?(gap: Gap): void;
+}
+
+/** Returns the events of these filters, oldest first. Like the other hooks, it does nothing while the client or the topic is null. */
+export function useSubscription<Data = unknown>(
+  client: Client | null, filters: Filters | null, options?: SubscriptionHookOptions<Data>,
+): Live & { events: readonly TidingsEvent<Data>[]; ended: boolean };
+
+/** Returns the members of a topic. With `enter`, the client's `member` is one of them while the component is mounted. */
+export function usePresence<Data = unknown>(
+  client: Client | null, topic: string | null, options?: { enter?: boolean },
+): Live & { members: readonly Member<Data>[]; count: number };
+
+/** Returns the text that a producer writes to a topic, from its beginning. It fails if nothing arrives for `timeout` milliseconds. */
+export function useRun(
+  client: Client | null, topic: string | null, options?: { timeout?: number },
+): Live & { text: string; state: "running" | "complete" | "stopped" | "failed"; stop(): Promise<void> };

@@ -1,0 +1,100 @@
+// React hooks for the Tidings client. Each hook subscribes in an effect and undoes this in its cleanup, so StrictMode can run it twice.
+
+import { useCallback, useEffect, useMemo, useRef, useState } from "react";
+import { TidingsError } from "./tidings.js";
+
+const KEEP = 1_000; // events that useSubscription returns by default
+const NO_EVENTS = { events: [], ended: false };
+const NO_MEMBERS = { members: [], count: 0 };
+const NO_TEXT = { text: "", state: "running" };
+
+/**
+ * Runs `start(update, signal)` for a client and a target, and returns the state that it builds. The state belongs to one start, so that no render
+ * shows that of an earlier topic or user.
+ */
+function useLive(client, target, initial, start) {
+  const [attempt, setAttempt] = useState(0);
+  const key = useMemo(() => ({}), [client, JSON.stringify(target), attempt]);
+  const [live, setLive] = useState(null);
+  useEffect(() => {
+    if (!client || !target) return undefined;
+    const control = new AbortController();
+    let state = initial;
+    const update = (change) => {
+      if (control.signal.aborted) return;
+      state = { ...state, ...(typeof change === "function" ? change(state) : change) };
+      setLive({ key, state });
+    };
+    start(update, control.signal);
+    return () => control.abort();
+  }, [key]);
+  const retry = useCallback(() => setAttempt((count) => count + 1), []);
+  return { ...(live?.key === key ? live.state : initial), retry };
+}
+
+export function useSubscription(client, filters, options = {}) {
+  const { cursor, since, last, retained } = options;
+  // A new callback must not start a new subscription.
+  const latest = useRef(options);
+  useEffect(() => void (latest.current = options));
+  return useLive(client, filters && [filters, cursor, since, last, retained], NO_EVENTS, (update, signal) => {
+    client.subscribe(filters, (event) => {
+      const { keep = KEEP, onEvent } = latest.current;
+      if (keep > 0) update(({ events }) => ({ events: [...events, event].slice(-keep) }));
+      onEvent?.(event);
+    }, {
+      cursor, since, last, retained, signal,
+      onGap: (gap) => latest.current.onGap?.(gap),
+      onClose: (_, { ended }) => update({ ended }),
+      onError: (error) => update({ error }),
+    });
+  });
+}
+
+// A client watches a topic only once, so components share the room. Its users are `{update, enter}`.
+const usersOfRoom = new WeakMap();
+
+export function usePresence(client, topic, { enter = false } = {}) {
+  return useLive(client, topic && [topic, enter], NO_MEMBERS, (update, signal) => {
+    const list = (room) => ({ members: [...room.members.values()], count: room.count });
+    let room = client.rooms.get(topic);
+    if (!usersOfRoom.has(room)) {
+      const tellAll = (change) => usersOfRoom.get(room).forEach((user) => user.update(change));
+      room = client.presence(topic, () => tellAll(list(room)), { enter, onError: (error) => tellAll({ ...NO_MEMBERS, error }) });
+      usersOfRoom.set(room, new Set());
+    } else {
+      if (enter && !room.isEntered) room.enter();
+      update(list(room));
+    }
+    const users = usersOfRoom.get(room);
+    const user = { update, enter };
+    users.add(user);
+    signal.addEventListener("abort", () => {
+      users.delete(user);
+      // React runs all cleanups and effects together. If one of them needs the room again, other clients should see no leave.
+      queueMicrotask(() => {
+        if (users.size === 0) room.close();
+        else if (room.isEntered && ![...users].some((other) => other.enter)) room.leave();
+      });
+    });
+  });
+}
+
+export function useRun(client, topic, { timeout } = {}) {
+  const run = useLive(client, topic && [topic, timeout], NO_TEXT, async (update, signal) => {
+    let state = "complete";
+    let gap;
+    try {
+      for await (const { type, data } of client.events(topic, { since: "earliest", timeout, signal, onGap: (each) => (gap = each) })) {
+        if (type === "stopped" || type === "failed") state = type;
+        else if (typeof data === "string" && !type?.startsWith("tidings.")) update(({ text }) => ({ text: text + data }));
+      }
+      if (gap) throw new TidingsError(`A part of '${topic}' is no longer available (${gap.reason}).`);
+      update({ state });
+    } catch (error) {
+      update({ state: "failed", error });
+    }
+  });
+  const stop = useCallback(async () => void (topic && (await client?.stop(topic))), [client, topic]);
+  return { ...run, stop };
+}

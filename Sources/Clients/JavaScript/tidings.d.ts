@@ -1,0 +1,196 @@
+/** Creates a client for the node at `url`, by default the one that served this page. It connects with the first subscription. */
+export function connect(url?: string | URL, options?: ClientOptions): Client;
+
+/** Returns whether a filter, which can contain `+` and `#`, matches a topic. */
+export function matches(filter: string, topic: string): boolean;
+
+export type Filters = string | readonly string[];
+export type Transport = "websocket" | "sse" | "longpoll";
+
+export interface ClientOptions {
+  /** A token, or a function that returns one. The client calls it again before the token expires, and after a refusal. */
+  token?: string | (() => string | null | Promise<string | null>);
+  /** The transports to try, in order. */
+  transports?: readonly Transport[];
+  /** The name and data with which this client enters topics. */
+  member?: { id: string; data?: unknown };
+  /** Milliseconds for which a publish is retried; 60,000 by default. */
+  retryFor?: number;
+  /** Replaces the global class, for example with that of the package `ws`. */
+  WebSocket?: new (url: any, protocol: string) => unknown;
+  onStatus?(status: Status): void;
+  /** Reports refused subscriptions and rooms that have no `onError` of their own. */
+  onError?(error: Refused, refused: Subscription | Room): void;
+}
+
+export interface Status {
+  state: "connecting" | "connected" | "waiting" | "closed";
+  transport?: Transport;
+  node?: string;
+  cluster?: string;
+  /** Milliseconds until the next attempt. */
+  retryIn?: number;
+  error?: TidingsError;
+}
+
+export interface Client {
+  readonly status: Status;
+  /** Calls the handler for every message, once and in order. `Data` is your claim about the messages; nothing checks it. */
+  subscribe<Data = unknown>(filters: Filters, handler: (event: TidingsEvent<Data>, subscription: Subscription) => void, options?: SubscribeOptions): Subscription;
+  /** Returns the same events for `for await`. The loop ends when all topics are closed. */
+  events<Data = unknown>(filters: Filters, options?: EventsOptions): AsyncGenerator<TidingsEvent<Data>, void, undefined>;
+  /** Publishes text, bytes or JSON, and resolves when the message is on disk. Retries store no duplicates. */
+  publish(topic: string, data?: unknown, options?: PublishOptions): Promise<Published>;
+  /** Publishes what the source yields, and then closes the topic. */
+  relay(topic: string, source: Source | ((signal: AbortSignal) => Source | Promise<Source>), options?: RelayOptions): Promise<{ messages: number; stopped: boolean }>;
+  /** Asks the producer of a topic to stop. */
+  stop(topic: string, options?: Abortable): Promise<Published>;
+  /** Watches the members of a topic. A client can watch each topic once. */
+  presence<Data = unknown>(
+    topic: string, handler?: (room: Room<Data>, changes: { joined: Member<Data>[]; left: { id: string }[] }) => void, options?: PresenceOptions,
+  ): Room<Data>;
+  /** Changes the data of this client's member. */
+  describe(data: unknown): void;
+  /** Ends all subscriptions and leaves all rooms. */
+  close(): void;
+}
+
+export interface Abortable {
+  signal?: AbortSignal;
+}
+
+/** Where a subscription starts. The first option that is set applies; without any, it starts with new messages. */
+export interface Start {
+  cursor?: string | null;
+  /** The current value of each topic first. */
+  retained?: boolean;
+  /** This number of recent messages of each topic first. */
+  last?: number;
+  /** `"earliest"`, a duration such as `"5m"`, or an RFC 3339 time. */
+  since?: string;
+}
+
+export interface SubscribeOptions extends Start, Abortable {
+  /** A key of `localStorage` under which the cursor is kept between visits. */
+  storage?: string;
+  onGap?(gap: Gap, subscription: Subscription): void;
+  onClose?(topic: string, subscription: Subscription): void;
+  onError?(error: Refused, subscription: Subscription): void;
+}
+
+export interface EventsOptions extends Omit<SubscribeOptions, "onError"> {
+  /** Milliseconds without an event after which the loop throws a `TimeoutError`. */
+  timeout?: number;
+}
+
+export interface Subscription {
+  readonly filters: readonly string[];
+  /** Pass it as `cursor` to resume from here. It is null until the node has confirmed the start. */
+  readonly cursor: string | null;
+  /** Whether all topics are closed. */
+  readonly ended: boolean;
+  unsubscribe(): void;
+}
+
+export interface TidingsEvent<Data = unknown> {
+  topic: string;
+  position: string;
+  time: string;
+  type?: string;
+  datacontenttype?: string;
+  /** A value for JSON, a string for text, and otherwise a `Uint8Array`. */
+  data: Data;
+  retained?: boolean;
+}
+
+/** Messages that are no longer available. */
+export interface Gap {
+  reason: string;
+  from: string;
+  to: string;
+  skipped?: number;
+}
+
+export interface RelayOptions extends Abortable {
+  type?: string;
+  /** A duration such as `"30s"`. */
+  ttl?: string;
+  contentType?: string;
+}
+
+export interface PublishOptions extends RelayOptions {
+  /** Makes the message the current value of its topic. */
+  retain?: boolean;
+  /** The idempotency key; random by default. */
+  key?: string;
+  /** Makes the message the last one of its topic. */
+  close?: boolean;
+}
+
+export interface Published {
+  position: string;
+  time: string;
+  duplicate: boolean;
+}
+
+export type Source = Iterable<unknown> | AsyncIterable<unknown>;
+
+export interface PresenceOptions extends Abortable {
+  /** Also enters the topic as the client's `member`. */
+  enter?: boolean;
+  onError?(error: Refused, room: Room): void;
+}
+
+export interface Member<Data = unknown> {
+  id: string;
+  data?: Data;
+  since: string;
+}
+
+export interface Room<Data = unknown> {
+  readonly topic: string;
+  readonly members: ReadonlyMap<string, Member<Data>>;
+  /** The number of members, also if the node does not list them all. */
+  readonly count: number;
+  enter(): void;
+  leave(): void;
+  /** Leaves the topic and stops the notifications. */
+  close(): void;
+}
+
+/** The offsets in all shards. */
+export class Cursor {
+  constructor(text: string);
+  cluster: string;
+  places: Map<number, bigint>;
+  has(shard: number, offset: bigint): boolean;
+  advance(shard: number, offset: bigint): void;
+  toString(): string;
+  static smallest(cursors: readonly Cursor[]): Cursor;
+}
+
+export class TidingsError extends Error {
+  /** For a publish: `refused` if the message was certainly not stored. */
+  outcome?: "refused" | "unknown";
+  /** For a publish: its idempotency key. Publish again with this key to avoid a duplicate. */
+  key?: string;
+}
+/** The node or the token is not available now. A later attempt can succeed. */
+export class UnavailableError extends TidingsError { name: "UnavailableError"; }
+/** `events` has waited too long for the next event. */
+export class TimeoutError extends TidingsError { name: "TimeoutError"; }
+/** The base of the errors that a retry would cause again. */
+export class Refused extends TidingsError {
+  /** The node's answer. It has `status` over HTTP, and `code` over a WebSocket. */
+  problem: { status?: number; code?: string; title?: string; detail?: string };
+}
+/** The address is not that of a node. */
+export class AddressError extends Refused { name: "AddressError"; }
+/** The token is missing or not valid. */
+export class AuthenticationError extends Refused { name: "AuthenticationError"; }
+/** Neither the token nor a rule allows the request. */
+export class ForbiddenError extends Refused { name: "ForbiddenError"; }
+/** A topic, filter, cursor or option is not valid, or exceeds a limit. */
+export class InvalidRequestError extends Refused { name: "InvalidRequestError"; }
+/** The topic accepts no more messages. */
+export class TopicClosedError extends Refused { name: "TopicClosedError"; }
