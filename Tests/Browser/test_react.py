@@ -1,0 +1,180 @@
+"""The code of docs/react.md and the hooks of the JavaScript package, under StrictMode. The page and the node are on different sites."""
+
+import http.server
+import json
+import runpy
+import secrets
+import sys
+import threading
+
+from harness import javascript
+from harness.access import create_token
+from harness.browser import BrowserTestCase
+from harness.documents import ADDRESS, PYTHON_CLIENT, blocks
+from harness.node import ROOT, Node, free_port, until
+
+LINES = '[...document.querySelectorAll("li")].map((line) => line.textContent).join("|")'
+
+# `show` renders components that each call one hook. `seen` has their latest results, and `renders` all.
+HOOKS = """
+import { StrictMode, useEffect } from "react";
+import { createRoot } from "react-dom/client";
+import { flushSync } from "react-dom";
+import { connect } from "tidings";
+import * as hooks from "tidings/react";
+
+function Probe({ name, call }) {
+  renders.push((seen[name] = call()));
+  useEffect(() => void (mounts += 1), []);
+  return null;
+}
+const root = createRoot(document.getElementById("chat"));
+const show = (calls) => flushSync(() => root.render(<StrictMode>{Object.entries(calls).map(([name, call]) => <Probe key={name} name={name} call={call} />)}</StrictMode>));
+Object.assign(window, hooks, { connect, show, seen: {}, renders: [], mounts: 0 });
+"""
+
+
+class ReactTests(BrowserTestCase):
+    @classmethod
+    def setUpClass(cls):
+        super().setUpClass()
+        cls.project = project = javascript.install(cls)
+        cls.secret = secrets.token_hex(32)
+        cls.rooms = {"ann": ["lobby"], "bob": ["lobby"]}
+        (project / "secret").write_text(cls.secret)
+        (project / "rules").write_text("user root admin\n")
+        port = free_port()
+        # For a browser, localhost is another site than 127.0.0.1.
+        cls.site = f"http://localhost:{port}"
+        cls.node = cls.enterClassContext(Node("--jwt-secret-file", f"{project}/secret", "--access", f"{project}/rules", "--origins", cls.site))
+        cls.everything = create_token(cls.secret.encode(), "app", 600, tidings={"publish": ["#"], "subscribe": ["#"]})
+
+        for block in blocks(ROOT / "docs/react.md"):
+            if block.words:
+                (project / block.words[0]).write_text("\n".join(block.lines).replace(ADDRESS, cls.node.address))
+        (project / "hooks.jsx").write_text(HOOKS)
+        # Only the development build of React runs effects twice.
+        javascript.run(
+            "esbuild", "chat.tsx", "hooks.jsx", "--bundle", "--jsx=automatic", "--outdir=.", "--preserve-symlinks",
+            '--define:process.env.NODE_ENV="development"', cwd=project)
+        sys.path.insert(0, str(PYTHON_CLIENT))
+        token_for = runpy.run_path(str(project / "tokens.py"))["token_for"]
+
+        class Application(http.server.BaseHTTPRequestHandler):
+            """/SCRIPT/USER is the page of a user. Pages of one browser share their cookies, so the referrer says who wants a token."""
+
+            def do_GET(self):
+                kind, body = "text/plain", ""
+                match self.path.split("/")[1:]:
+                    case ["token"]:
+                        user = self.headers["Referer"].rpartition("/")[2]
+                        body = token_for(cls.secret, user, cls.rooms[user])
+                    case ["chat.js" | "hooks.js" as name]:
+                        kind, body = "text/javascript", (project / name).read_text()
+                    case [script, user]:
+                        kind, body = "text/html", f'<div id="chat" data-user="{user}"></div><script src="/{script}.js"></script>'
+                self.send_response(200)
+                self.send_header("Content-Type", f"{kind}; charset=utf-8")
+                self.end_headers()
+                self.wfile.write(body.encode())
+
+            def log_message(self, *_):
+                pass
+
+        server = cls.enterClassContext(http.server.ThreadingHTTPServer(("127.0.0.1", port), Application))
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        cls.addClassCleanup(server.shutdown)
+
+    def publish(self, topic, body, **headers):
+        self.node.publish(topic, body, {"Authorization": f"Bearer {self.everything}"} | {name.replace("_", "-"): value for name, value in headers.items()})
+
+    def get(self, path):
+        return self.node.json(path, {"Authorization": f"Bearer {self.everything}"})
+
+    def shows(self, page, selector, text):
+        page.until(f'document.querySelector("{selector}")?.textContent === {json.dumps(text)}')
+
+    def click(self, page, text):
+        page.run(f'[...document.querySelectorAll("button")].find((button) => button.textContent === "{text}").click()')
+
+    def say(self, page, text):
+        page.call("Page.bringToFront")
+        page.run('document.querySelector("input").focus()')
+        page.call("Input.insertText", text=text)
+        page.run('document.querySelector("form").requestSubmit()')
+
+    def test_types(self):
+        """JavaScript: the React guide passes tsc --strict"""
+        javascript.run(
+            "tsc", "--strict", "--noEmit", "--skipLibCheck", "--typeRoots", "none", "--jsx", "react-jsx", "--target", "es2022", "--moduleResolution", "node",
+            "chat.tsx", cwd=self.project)
+
+    def test_chat(self):
+        """JavaScript: in the React guide, users sign in, chat, see each other, stop an answer, get a room later and lose their access"""
+        ann, bob = pages = [self.browser.open(f"{self.site}/chat/{user}") for user in ("ann", "bob")]
+        for page in pages:
+            self.shows(page, "h1", "ann, bob")
+        self.say(ann, "hello")
+        bob.until(f'{LINES} === "ann: hello"')
+        self.say(bob, "hi")
+        ann.until(f'{LINES} === "ann: hello|bob: hi"')
+
+        self.publish("rooms/lobby/answer", "Six times ")
+        self.shows(bob, "output", "Six times  (running)")
+        bob.navigate(f"{self.site}/chat/bob")
+        self.publish("rooms/lobby/answer", "seven")
+        self.shows(ann, "output", "Six times seven (running)")
+        self.click(ann, "Stop")
+        until(lambda: self.get("/v1/history?topic=rooms/lobby/answer/stop")["events"], what="the request to stop")
+        self.publish("rooms/lobby/answer", "", Tidings_Event="stopped", Tidings_Close="true")
+        for page in pages:
+            self.shows(page, "output", "Six times seven (stopped)")
+            page.until(f'{LINES} === "ann: hello|bob: hi"')
+
+        self.click(ann, "staff")
+        self.shows(ann, "[role=alert]", "You may not subscribe to 'rooms/staff/chat'.")
+        self.shows(bob, "h1", "bob")
+        self.click(ann, "lobby")
+        self.shows(ann, "h1", "ann, bob")
+        self.rooms["ann"].append("staff")
+        self.click(ann, "staff")
+        self.shows(ann, "h1", "ann")
+        self.say(ann, "at last")
+        ann.until(f'{LINES} === "ann: at last"')
+
+        (self.project / "rules").write_text("revoke user ann\n")
+        ann.until('document.querySelector("[role=alert]")?.textContent.includes("revoked")')
+        self.say(bob, "alone")
+        bob.until(f'{LINES} === "ann: hello|bob: hi|bob: alone"')
+        self.assertEqual(ann.console + bob.console, [])
+
+    def test_hooks(self):
+        """JavaScript: hooks deliver each event once, share a room, never show the state of another topic, and disconnect when they unmount"""
+        for transport in ("websocket", "sse", "longpoll"):
+            with self.subTest(transport):
+                page = self.browser.open(f"{self.site}/hooks/ann")
+                for word in ("a", "b", "c"):
+                    self.publish(f"{transport}/1", word)
+                self.publish(f"{transport}/2", "x", Tidings_Event="failed", Tidings_Close="true")
+                page.run(f"""
+                  window.client = connect("{self.node.url}", {{ token: "{self.everything}", transports: ["{transport}"], member: {{ id: "ann" }} }});
+                  window.heard = [];
+                  window.read = (number) => () => useSubscription(client, [`{transport}/${{number}}`], {{ last: 9, keep: 2, onEvent: ({{ data }}) => heard.push(data) }});
+                  window.watch = () => usePresence(client, "{transport}/room");
+                  show({{ read: read(1), watch, enter: () => usePresence(client, "{transport}/room", {{ enter: true }}), run: () => useRun(client, "{transport}/2") }});
+                """)
+                page.until('seen.read.events.map(({ data }) => data).join() === "b,c" && seen.run.state === "failed"')
+                self.assertEqual(page.evaluate("mounts"), 8, "StrictMode runs each effect twice")
+                until(lambda: self.get(f"/v1/presence?topic={transport}/room")["count"] == 1, what="the member")
+                if transport != "longpoll":  # It would take five seconds.
+                    page.until("seen.watch.count === 1 && seen.enter.count === 1")
+                page.run("renders.length = 0; show({ read: read(2), watch })")
+                page.until("seen.read.ended")
+                self.assertEqual(page.evaluate("[heard, renders[0].events]"), [["a", "b", "c", "x"], []])
+                if transport == "websocket":
+                    page.until("seen.watch.count === 0")
+                page.run("seen.read.retry()")
+                page.until("heard.length === 5")
+                page.run("show({})")
+                page.until('client.status.state === "closed"')
+                self.assertEqual(page.console, [])

@@ -1,0 +1,43 @@
+// Uses the declarations of the JavaScript package. test_javascript.py checks this file with `tsc --strict`, and then runs it against a node.
+
+import { connect, Cursor, matches, Published, Refused, Status, TidingsEvent, TopicClosedError } from "tidings";
+import { usePresence, useRun, useSubscription } from "tidings/react";
+
+declare const process: { argv: string[] };
+type Order = { cups: number };
+
+const states: Status["state"][] = [];
+const client = connect(process.argv[2], { token: async () => null, member: { id: "ann", data: 4 }, onStatus: ({ state }) => states.push(state) });
+const { signal } = new AbortController();
+
+const published: Published = await client.publish("typed/1", { cups: 2 }, { type: "created", key: "first", retain: true, ttl: "1h", signal });
+const event = await new Promise<TidingsEvent<Order>>((resolve) => client.subscribe<Order>(["typed/+"], resolve, { last: 1, signal }));
+console.log(event.data.cups, event.position === published.position, published.duplicate, matches("typed/+", event.topic));
+
+const seat = await new Promise<number | undefined>((resolve) =>
+  client.presence<number>("typed/room", (room) => room.count > 0 && resolve(room.members.get("ann")?.data), { enter: true }));
+const { stopped } = await client.relay("typed/run", async function* () { yield "forty-two"; });
+for await (const { data } of client.events<string>("typed/run", { since: "earliest", timeout: 10_000 })) console.log(seat, stopped, data.toUpperCase());
+
+try {
+  await client.publish("typed/run", "more");
+} catch (error) {
+  if (error instanceof Refused) console.log(error instanceof TopicClosedError, error.outcome, new Cursor("v1~c~0.7").has(0, 7n), states[0]);
+}
+client.close();
+
+export function useAll(): [number, string | undefined, Promise<void>] {
+  const { events } = useSubscription<Order>(client, "typed/+", { last: 1, keep: 5, onEvent: ({ data }) => data.cups });
+  return [events[0].data.cups, usePresence<string>(null, null).members[0].data, useRun(client, "typed/run", { timeout: 1 }).stop()];
+}
+
+export function useWrongly() {
+  // @ts-expect-error: there is no such transport.
+  connect("", { transports: ["mqtt"] });
+  // @ts-expect-error: data without a type is unknown.
+  client.subscribe("a", ({ data }) => data.cups);
+  // @ts-expect-error: the loop throws its errors.
+  client.events("a", { onError() {} });
+  // @ts-expect-error: there is no such state.
+  useRun(client, "a").state === "done";
+}
