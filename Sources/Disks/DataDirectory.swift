@@ -7,7 +7,7 @@ public import Journal
 /// The data directory of a node, checked and locked.
 ///
 /// ```
-/// format      "tidings 2": see `DataFormat`
+/// format      "tidings 3": see `DataFormat`
 /// identity    the identity of this node
 /// lock        the process that uses the directory
 /// birth       what this node agreed to while the cluster was formed
@@ -48,7 +48,6 @@ public final class DataDirectory: Sendable {
     // Check the format before creating the lock file, so that a directory with other data stays unchanged.
     try Self.checkFormat(of: root)
     lock = try DirectoryLock(in: root, holder: holder)
-    try Self.upgrade(root)
     (identity, isNew) = try Self.loadOrCreateIdentity(root, fresh)
     replayResult = try Self.replayGroupLogs(root)
   }
@@ -98,23 +97,14 @@ public final class DataDirectory: Sendable {
     let found = try mappingDiskErrors(root.path) { () throws(DiskError) in try root.text(of: formatName) }
     if let found {
       switch DataFormat.compatibility(of: found) {
-      case .current, .older: return
-      case .newer, .unknown: throw .unsupportedFormat(root.path, found: found)
+      case .current: return
+      case .older, .newer, .unknown: throw .unsupportedFormat(root.path, found: found)
       }
     }
     // An interrupted first start leaves only these files.
     let ours = [DirectoryLock.name, formatName + DirectoryHandle.temporarySuffix, "lost+found"]
     let names = try mappingDiskErrors(root.path) { () throws(DiskError) in try root.list().map(\.name) }
     if let stranger = names.filter({ !ours.contains($0) }).min() { throw .notADataDirectory(root.path, holds: stranger) }
-  }
-
-  /// Updates the format file first. An older release then refuses the directory, instead of treating the new files as
-  /// damaged.
-  private static func upgrade(_ root: DirectoryHandle) throws(DataDirectoryError) {
-    try mappingDiskErrors(root.path) { () throws(DiskError) in
-      guard let found = try root.text(of: formatName), DataFormat.compatibility(of: found) == .older else { return }
-      try root.replace(formatName, text: DataFormat.text)
-    }
   }
 
   /// Creates format, identity and shards in this order. So if shards exist without an identity, the identity was lost.
@@ -177,6 +167,9 @@ extension DataDirectoryError: CustomStringConvertible {
       case .newer(let number, let needs):
         "data directory \(path) has format \(number), which needs release \(needs ?? "newer than this one"); this release supports formats up to"
           + " \(DataFormat.newest); nothing was changed; start the newer release"
+      case .older:
+        "data directory \(path) was written by a development version whose format is no longer supported; nothing was changed; run 'tidings export'"
+          + " of that version, and publish its output to a node with a new directory"
       default:
         "the file 'format' in data directory \(path) contains '\(found.prefix(40).split(separator: "\n").first ?? "")', which is not a known format;"
           + " nothing was changed; restore the file from a backup"
@@ -185,8 +178,8 @@ extension DataDirectoryError: CustomStringConvertible {
       "the identity file in data directory \(path) is missing or damaged; nothing was changed; restore the file from any"
         + " backup (it does not change once the node belongs to a cluster), or see 'A broker is lost' in docs/operations.md"
     case .damagedShardList(let path):
-      "the file 'holds' in data directory \(path) is damaged; nothing was changed; write the numbers of the folders in 'shards' into it, in one"
-        + " line, separated by spaces"
+      "the file 'holds' in data directory \(path) is missing or damaged; nothing was changed; write the numbers of the folders in 'shards' into it,"
+        + " in one line, separated by spaces"
     case .newerFile(let path, let name):
       "\(name) in data directory \(path) was written by a newer release; nothing was changed; start that release"
     case .unusable(let path, let error):

@@ -1,25 +1,19 @@
 /// The file `format` of a data directory. It has one version number for everything in the directory.
 ///
 /// ```
-/// tidings 2
+/// tidings 3
 /// needs release 0.2.0 or newer
 /// ```
 ///
-/// | format | release | change |
-/// |---|---|---|
-/// | 1 | 0.1.0 | the first format, without the second line |
-/// | 2 | 0.2.0 | group logs with sector headers and marks; `in.doubt` in a shard's directory |
-///
-/// Release 0.1.0 compares the whole text with its own, so it refuses all later formats.
+/// Formats 1 and 2 belong to versions that were never released.
 enum DataFormat {
-  static let newest = 2
+  static let newest = 3
   /// The oldest release that supports the newest format.
   private static let release = "0.2.0"
   static let text = "tidings \(newest)\nneeds release \(release) or newer\n"
 
   enum Compatibility: Equatable {
     case current
-    /// This release supports it and changes it to the newest format.
     case older
     /// `needs` is the required release, as the file names it.
     case newer(Int, needs: String?)

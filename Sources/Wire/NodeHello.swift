@@ -22,9 +22,9 @@ public struct NodeHello: Hashable, Sendable {
   public var clock: WallTime?
 
   /// The versions that this release supports.
-  public static let supportedVersions: ClosedRange<UInt16> = 1...1
+  public static let supportedVersions: ClosedRange<UInt16> = 2...2
   /// The oldest release that supports the lowest of these versions.
-  static let oldestRelease = "0.1.0"
+  static let oldestRelease = "0.2.0"
 
   public init(
     versions: ClosedRange<UInt16> = NodeHello.supportedVersions, cluster: ClusterID?, node: NodeID, incarnation: UInt64, roles: NodeRoles,

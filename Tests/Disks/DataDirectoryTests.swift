@@ -85,11 +85,9 @@ import Testing
     #expect(refusal == .unsupportedFormat(temporary.path, found: newer))
     #expect("\(refusal)".contains("needs release 3.1.0 or newer") && "\(refusal)".contains("nothing was changed"))
     #expect(text(temporary.path + "/format") == newer)
-    // The format of release 0.1.0 is supported. Afterwards that release refuses the directory, because it compares the
-    // whole text.
-    write("tidings 1\n", to: temporary.path + "/format")
-    _ = try open(temporary.path)
-    #expect(text(temporary.path + "/format").hasPrefix("tidings 2\nneeds release 0.2.0"))
+    write("tidings 2\n", to: temporary.path + "/format")
+    #expect(try "\(#require(failure(temporary.path)))".contains("tidings export"))
+    write("tidings 3\n", to: temporary.path + "/format")
     write("node 0000000000000abd\ncluster none\nshards 16\nchecksum 00000000\n", to: temporary.path + "/identity")
     #expect(failure(temporary.path) == .damagedIdentity(temporary.path))
     unlink(temporary.path + "/identity")

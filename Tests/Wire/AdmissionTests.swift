@@ -8,7 +8,8 @@ struct AdmissionTests {
   static let ours = ClusterID(0xaaaa)
 
   static func hello(
-    _ node: UInt64 = 2, incarnation: UInt64 = 10, cluster: ClusterID? = ours, versions: ClosedRange<UInt16> = 1...1, isRemoved: Bool = false
+    _ node: UInt64 = 2, incarnation: UInt64 = 10, cluster: ClusterID? = ours, versions: ClosedRange<UInt16> = NodeHello.supportedVersions,
+    isRemoved: Bool = false
   ) -> NodeHello {
     NodeHello(
       versions: versions, cluster: cluster, node: NodeID(node), incarnation: incarnation, roles: .broker, knowsItIsRemoved: isRemoved,
@@ -46,7 +47,7 @@ struct AdmissionTests {
       return
     }
     #expect(disconnect.text.contains("(1 and") && disconnect.text.contains("2 to 4"))
-    #expect(disconnect.text.contains("update") && disconnect.text.contains("to release 0.1.0 or newer"))
+    #expect(disconnect.text.contains("update") && disconnect.text.contains("to release 0.2.0 or newer"))
     #expect(admission.counters[.version] == 2)
   }
 
