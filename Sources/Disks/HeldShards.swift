@@ -17,6 +17,8 @@ public final class HeldShards: Sendable {
       shards = Mutex(known)
       for stray in try directory.shards() where !known.contains(stray) { try directory.remove(stray) }
     } else {
+      // Without this check, the next start would delete the other shards.
+      guard try directory.shards().allSatisfy(first.contains) else { throw .damagedShardList(directory.path) }
       shards = Mutex(Set(first))
       try directory.write(.heldShards, Self.text(of: Set(first)))
     }

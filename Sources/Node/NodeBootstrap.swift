@@ -217,7 +217,8 @@ final class NodeBootstrap {
       let made = try store.directory.read(.shardsCreated)
       broker.journal.allowsNewLog = made == nil
       broker.isClustered = configuration.isClustered
-      if !configuration.isClustered || made == DataDirectory.ShardOrigin.standalone.rawValue {
+      let wasStandalone = made == DataDirectory.ShardOrigin.standalone.rawValue
+      if !configuration.isClustered || wasStandalone {
         broker.firstVoters = { _ in [node] }
       } else if made == nil, case .formed(let certificate) = record {
         let placement = InitialPlacement(certificate)
@@ -226,7 +227,7 @@ final class NodeBootstrap {
       if configuration.isClustered {
         return try store.openHeldShards(initial: (0..<identity.shards).map { ShardID($0) }.filter { broker.firstVoters($0).contains(node) })
       }
-      if try store.directory.read(.heldShards) == nil { return nil }
+      if try wasStandalone || (made != DataDirectory.ShardOrigin.cluster.rawValue && store.directory.read(.heldShards) == nil) { return nil }
     } catch {
       throw NodeStartError(event: "data-directory", message: error.description)
     }

@@ -33,6 +33,8 @@ extension ShardReplica {
       return try recover(settings, journal: journal, disk: &disk, seed: seed, at: now, into: &output)
     } catch {
       guard case .disk(let cause) = error, cause.kind == .failed || cause.kind == .missing else { throw error }
+      // The node would go on as if the first members were stored, and no later start would know them.
+      guard !settings.isClustered || settings.members.voters != [settings.node] else { throw error }
       let group = RaftGroup(settings.raft, hardState: HardState(), log: LogSummary(membership: Membership(voters: [])), seed: seed, at: now)
       var replica = ShardReplica(
         settings: settings, log: JournalLog.unavailable(cause, settings: journal), group: group, state: ShardState(), tail: RecentTail(limit: 0),
@@ -65,7 +67,7 @@ extension ShardReplica {
       history.damage = history.damage ?? "\(error)"
     }
     if settings.isClustered, opening.snapshot == nil {
-      if history.damage != nil {
+      if history.damage != nil, settings.members.voters != [settings.node] {
         history.summary.clearMembership()
       } else if !settings.members.voters.isEmpty {
         do throws(DiskError) {

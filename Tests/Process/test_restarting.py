@@ -1,6 +1,7 @@
 """A broker can be restarted at any moment while it copies shards. It never leads with a part of the log."""
 
 import json
+import os
 import shutil
 import signal
 import unittest
@@ -97,3 +98,14 @@ class FormerStandaloneTests(RestartTestCase):
             code, output = run_to_exit([str(BINARY), "serve", "--data", broker.data, "--http", broker.address, "--mqtt", "off"])
             self.assertEqual(code, 2, output)
             self.assertIn("belongs to a broker of a cluster", output)
+
+    def test_lost_list_of_shards(self):
+        """A broker that has lost the list of its shards says so, and deletes none of them"""
+        with Cluster(brokers=1, edges=0) as cluster:
+            broker = cluster.brokers[0]
+            broker.kill()
+            os.remove(f"{broker.data}/holds")
+            for _ in range(2):
+                self.assertEqual(broker.start(wait=False).process.wait(20), 1)
+            self.assertIn("is missing or damaged", broker.log())
+            self.assertEqual(len(os.listdir(f"{broker.data}/shards")), 16)
