@@ -25,8 +25,10 @@ public struct ReplicaSettings: Sendable {
   public var recentTailBytes = 4 << 20
   /// The size of one read from the disk.
   public var readChunkBytes = 256 << 10
-  /// Pages of current values have at least this size, because each one takes a search through the shard's topics.
-  public var smallestValuesPageBytes = 256 << 10
+  /// The first page of current values is small, because an edge holds those of all shards until the subscription has started. The others are large,
+  /// because each one takes a search through the shard's topics.
+  public var firstValuesPageBytes = 16 << 10
+  public var valuesPageBytes = 192 << 10
   /// A page is returned after this many bytes were examined, regardless of the matches.
   public var examinedBytesPerRead = 4 << 20
   /// The maximum number of records that one request for the last messages or for a history returns.

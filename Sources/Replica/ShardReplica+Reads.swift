@@ -60,7 +60,7 @@ extension ShardReplica {
 
   /// One page of the current values that were set after one offset and up to another.
   private mutating func currentValues(_ request: ReadRequest, after: Offset, upTo: Offset, wall: WallTime) -> ReadReply.Page {
-    let limit = max(request.maximumBytes, settings.smallestValuesPageBytes)
+    let limit = request.start == .current ? settings.firstValuesPageBytes : settings.valuesPageBytes
     let found = state.topics.currentValues(matching: request.filters, at: wall, after: after, upTo: upTo, maximumBytes: limit)
     var page = ReadReply.Page(
       pieces: found.values, upTo: upTo, committed: committed, isCurrentValues: true, isBehind: isNonLeader,

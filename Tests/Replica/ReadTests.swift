@@ -31,18 +31,18 @@ import Testing
 
   @Test("Current values come in pages, oldest first. One that is replaced meanwhile is left to the log")
   func valuePages() throws {
-    let harness = try Harness { $0.smallestValuesPageBytes = 0 }
+    let harness = try Harness { ($0.firstValuesPageBytes, $0.valuesPageBytes) = (100, 300) }
     func set(_ number: Int, _ payload: String) {
       harness.publish([Draft("t/\(number)", payload, flags: .retain)])
       harness.settle()
     }
     for number in (0..<30).reversed() { set(number, "\(number)") }
-    var page = try harness.page(.current, ["t/+"], maximumBytes: 300)
+    var page = try harness.page(.current, ["t/+"])
     var found = Seen.all(page.pieces)
     let start = page.upTo
     set(3, "new")
     while page.hasMoreValues {
-      page = try harness.page(.values(after: Offset(try #require(found.last).offset), upTo: start), ["t/+"], maximumBytes: 300)
+      page = try harness.page(.values(after: Offset(try #require(found.last).offset), upTo: start), ["t/+"])
       #expect(page.byteCount <= 300 && page.upTo == start)
       found += Seen.all(page.pieces)
     }

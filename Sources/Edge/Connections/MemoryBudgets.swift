@@ -19,8 +19,11 @@ final class MemoryBudgets: EdgeService {
   /// This is enough for a subscriber that catches up.
   private static let outputAllowance = 512 << 10
   /// A stream of HTTP/2 costs a client only a few bytes, so it gets less.
-  private static let streamFilterAllowance = 16 << 10
+  private static let streamFilterAllowance = 32 << 10
   static let streamOutputAllowance = 4 << 10
+
+  /// The largest message, encoded as text.
+  private static let largestResponse = RecordView.maximumLength
 
   private enum Kind { case filters, output }
 
@@ -126,8 +129,9 @@ final class MemoryBudgets: EdgeService {
     guard !overdrawn.isEmpty else { return }
     for user in exchange(&overdrawn, with: []) {
       let charges = outputCharges.filter { $0.value.user === user }.sorted { $0.value.number < $1.value.number }
-      // One connection remains, so that a response that is larger than the budget can be sent. Freeing more than necessary makes the search rare.
-      for (key, _) in charges.dropLast() where change(.output, of: user, by: 0) > settings.userMemory / 8 * 7 {
+      // One connection remains, so that one response can be larger than the budget. Freeing more than necessary makes the search rare.
+      let isOneResponse = charges.last.map { $0.value.bytes <= max(settings.userMemory, Self.largestResponse) } ?? false
+      for (key, _) in isOneResponse ? charges.dropLast() : charges.suffix(1) where change(.output, of: user, by: 0) > settings.userMemory / 8 * 7 {
         guard let connection = connections[key] else { continue }
         counters.writeTimeouts += 1
         connection.discardsOutput = true

@@ -21,6 +21,9 @@ extension MQTTService {
 }
 
 extension MQTTSession {
+  /// How often a client can subscribe to the same filter before it has caught up. Each time, the node holds current values for it.
+  private static let maximumRepetitions = 32
+
   /// Adds the subscriptions. The SUBACK is sent when all of them are live, so that the client misses no message after it.
   func subscribe(_ request: MQTTSubscribeRequest, _ connection: Connection) {
     let cursor: Cursor?
@@ -65,6 +68,9 @@ extension MQTTSession {
           continue
         }
         added += filter.weight
+      } else if connection.reader?.cursors.count(where: { $0.filters.contains(filter) }) ?? 0 >= Self.maximumRepetitions {
+        codes.append(.quotaExceeded)
+        continue
       }
       codes.append(MQTTReasonCode(granted: subscription.qos))
       // It replaces the one with the same filter ([MQTT-3.8.4-3]).
@@ -239,5 +245,10 @@ extension MQTTSession {
     }
   }
 
-  func readFailed(_ error: ShardError, _ reader: Reader, _ connection: Connection) { retryRead(connection, error) }
+  func readFailed(_ error: ShardError, _ reader: Reader, _ connection: Connection) {
+    guard reader.wantedFormat != nil else { return retryRead(connection, error) }
+    withChannel(connection) {
+      $0.end(.quotaExceeded, "The filters of your connections have used up --user-memory.", at: edge.host.instant, into: &$1)
+    }
+  }
 }

@@ -111,13 +111,14 @@ extension ReadingService {
   /// Removes the pages of clients that have accepted nothing for a second. They are read again when the client continues.
   func dropUnusedPages() {
     readersWithPages.removeAll { key in
-      guard let reader = connections[key]?.reader, reader.isPageWatched else { return true }
+      guard let connection = connections[key], let reader = connection.reader, reader.isPageWatched else { return true }
       let progress = reader.progress
       if progress != reader.watchedProgress, reader.heldBytes > 0 {
         reader.watchedProgress = progress
         return false
       }
       reader.dropPages()
+      edge.memory.recount(connection)
       reader.isPageWatched = false
       return true
     }
