@@ -243,6 +243,24 @@ class SubOffsetTests(StreamTest):
         self.fork(path, 400, Stream_Fork_Offset=offset, Stream_Fork_Sub_Offset=3)
 
 
+class ReplacedForkTests(StreamTest):
+    fork = ForkTests.fork
+
+    def test_tag(self):
+        """A fork does not have the ETag of an earlier one with its name, although their sources have the same offsets"""
+        sources = {}
+        while True:
+            source = self.create(body="a")
+            if (other := sources.setdefault(self.end(source), source)) != source:
+                break
+        path = self.fork(source)
+        known = {"If-None-Match": self.read(path)["ETag"]}
+        self.call("GET", path, known, status=304)
+        self.call("DELETE", path, status=204)
+        self.fork(other, path=path)
+        self.call("GET", path, known, status=200)
+
+
 class CircularForkTests(StreamTest):
     fork = ForkTests.fork
 

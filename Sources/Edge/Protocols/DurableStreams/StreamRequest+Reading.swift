@@ -91,7 +91,9 @@ extension StreamRequest {
     if case .end = query.start { isFromEnd = true }
     let (next, isClosed) = (data.next, data.isClosed)
     let hasNoContent = query.mode == .longPoll && data.isEmpty
-    let tag = isFromEnd || hasNoContent ? nil : "\(data.start):\(next):\(isClosed ? "closed" : "open")\(afterGap ? ":gap" : "")"
+    // Where the stream begins in the log tells it from earlier ones with this name. Positions do not: forks have those of their sources.
+    let range = "\(data.status.start.value):\(data.start):\(next)"
+    let tag = isFromEnd || hasNoContent ? nil : "\(range):\(isClosed ? "closed" : "open")\(afterGap ? ":gap" : "")"
     var status: HTTPStatus = hasNoContent ? .noContent : .ok
     if let tag, let known = query.knownTags, HTTPService.containsTag(known, tag) { status = .notModified }
     let cursor = query.mode == .available ? nil : StreamCursor.next(after: query.cursor, at: edge.host.wallTime, &edge.generator)
