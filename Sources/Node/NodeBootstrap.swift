@@ -227,7 +227,8 @@ final class NodeBootstrap {
       if configuration.isClustered {
         return try store.openHeldShards(initial: (0..<identity.shards).map { ShardID($0) }.filter { broker.firstVoters($0).contains(node) })
       }
-      if try wasStandalone || (made != DataDirectory.ShardOrigin.cluster.rawValue && store.directory.read(.heldShards) == nil) { return nil }
+      let hasJoined = try store.directory.read(.heldShards) != nil || made == DataDirectory.ShardOrigin.cluster.rawValue
+      if wasStandalone || !hasJoined { return nil }
     } catch {
       throw NodeStartError(event: "data-directory", message: error.description)
     }

@@ -5,6 +5,7 @@ import Edge
 import Feeds
 import Journal
 import MQTT
+import Reading
 import Replica
 import Wire
 
@@ -86,11 +87,15 @@ final class FuzzedNode: EdgeHost, NodeServices, ShardTransport {
       wait(seconds: 1)
     }
     // A killed node tells its shards nothing. Closing the connections only frees their memory.
-    for shard in shards { (shard.replica, shard.output) = (nil, ReplicaOutput()) }
+    for shard in shards {
+      shard.replica = nil
+      shard.output.removeAll()
+    }
     edge.closeAll()
     edge = nil
     for socket in sockets { socket.isOpen = false }
-    (timers, events, replies, counts) = (TimerWheel(now: instant), [], [], [:])
+    timers = TimerWheel(now: instant)
+    (events, replies, counts) = ([], [], [:])
   }
 
   private func checkShards() {
