@@ -77,7 +77,7 @@ public struct PushSequencer {
     for each in held { merge.add(each.push.pieces, of: each.push.shard) }
     let patience = patience
     let end = merge.forEach { shard, order in
-      guard waits, order.followsOtherShard, !delivered.contains(order.edge, order.number - 1) else { return false }
+      guard waits, order.followsOtherShard, !delivered.contains(order.edge, order.number &- 1) else { return false }
       return held.contains { $0.push.shard == shard && now - $0.since < patience }
     } _: { shard, record in
       delivered.insert(PublishOrder(record))

@@ -35,7 +35,7 @@ extension GossipNode {
     announceSelf()
   }
 
-  private func nextIncarnation(after claimed: UInt64) -> UInt64 {
+  func nextIncarnation(after claimed: UInt64) -> UInt64 {
     // The maximum is only reached by a forged claim. It must not cause an overflow.
     claimed < .max ? claimed + 1 : claimed
   }

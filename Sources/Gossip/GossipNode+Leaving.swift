@@ -12,7 +12,7 @@ extension GossipNode {
     guard leaveAnnouncement == nil else { return }
     leaveAnnouncement = LeaveAnnouncement(nextSendAt: now)
     probe = nil
-    incarnation += 1
+    incarnation = nextIncarnation(after: incarnation)
     var buffer = ByteBuffer(capacity: 32)
     GossipFrame.append(.claim(Claim(status: .left, subject: id, incarnation: incarnation)), into: &buffer)
     queue.add(buffer.freeze(), about: id)

@@ -104,7 +104,7 @@ public struct GossipNode: Sendable {
     self.profile = profile
     self.address = address ?? self.address
     profileBytes = profile.encoded
-    incarnation += 1
+    incarnation = nextIncarnation(after: incarnation)
     if leaveAnnouncement == nil { announceSelf() }
   }
 

@@ -156,6 +156,18 @@ public final class LinkPort {
     return enqueue(message, on: connection)
   }
 
+  /// Sends a page of the status on the connection of the request, unless it would take the last quarter of its lane. The peer asks
+  /// again every second, so a large status must not close the connection.
+  public func offer(status page: Bytes, ticket: UInt64, on id: ConnectionID) {
+    guard let connection = connections[id.key], connection.phase == .linked else { return }
+    let message = NodeMessage.statusReply(ticket: ticket, page)
+    guard connection.channel!.queued(message.lane) + page.count <= settings.limit(of: message.lane) / 4 * 3 else {
+      counts.overflows += 1
+      return
+    }
+    enqueue(message, on: connection)
+  }
+
   /// Whether this node has an open link that it can `send` on.
   public func isLinked(to node: NodeID) -> Bool {
     guard let key = dialByNode[node], let link = dials[key]?.connection else { return false }

@@ -123,7 +123,9 @@ public struct PresenceTable {
 
   private mutating func addSource(_ announcement: PresenceAnnouncement, _ edge: EdgeReactorID, _ now: Instant) -> Int {
     let receipt = PresenceReceipt(table: number, sequence: 0, pushes: 0)
-    let source = Source(number: announcement.source, edge: edge, sequence: announcement.sequence - 1, lastHeartbeat: now, lastReceipt: receipt)
+    // Sequences start at 1. An announcement with 0 counts as a repetition, and changes nothing.
+    let before = max(announcement.sequence, 1) - 1
+    let source = Source(number: announcement.source, edge: edge, sequence: before, lastHeartbeat: now, lastReceipt: receipt)
     let sourceIndex = sources.insert(source)
     sourceIndices[announcement.source] = sourceIndex
     return sourceIndex

@@ -12,7 +12,9 @@ struct PresenceTopic {
     let owner: Owner
 
     var summary: PresenceMember {
-      PresenceMember(id: id, data: data, since: since, connections: reports.reduce(0) { $0 + $1.connections })
+      // A message between nodes has 32 bits for the number, and so has each report.
+      let connections = UInt32(clamping: reports.reduce(0) { $0 + $1.connections })
+      return PresenceMember(id: id, data: data, since: since, connections: Int(connections))
     }
 
     var byteCount: Int { id.count + data.count }

@@ -147,6 +147,9 @@ private func checkEntries(_ memory: UnsafeRawBufferPointer) throws(RaftMessageEr
     guard case .valid(let length) = RecordView.check(UnsafeRawBufferPointer(rebasing: memory[at...])) else { throw .damagedEntries }
     let entry = RecordView(trusting: memory.baseAddress! + at)
     guard entry.offset.value <= RaftLimits.maximumNumber, entry.term <= RaftLimits.maximumNumber else { throw .outOfBounds }
+    guard RaftLimits.times.contains(entry.time.milliseconds) else { throw .outOfBounds }
+    // Consensus has one entry for each offset, also where the journal has one for many. Readers follow `previous` into the log.
+    guard entry.lastOffset == entry.offset, entry.kind != .record || entry.previous < entry.offset else { throw .contradiction }
     at += length
   }
 }

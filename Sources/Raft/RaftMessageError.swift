@@ -9,7 +9,7 @@ public enum RaftMessageError: FieldReaderError, Hashable, Sendable {
   case unknownKind(UInt8)
   /// A Boolean that is neither 0 nor 1.
   case notBoolean(UInt8)
-  /// A term, an offset or a position in a snapshot that no group can reach.
+  /// A term, an offset, a time or a position in a snapshot that no group can reach.
   case outOfBounds
   /// The bytes are not a sequence of complete, undamaged entries.
   case damagedEntries
@@ -22,6 +22,8 @@ public enum RaftMessageError: FieldReaderError, Hashable, Sendable {
 public enum RaftLimits {
   /// The maximum term and offset: enough for a million a second for a hundred thousand years, and adding 1 cannot overflow.
   public static let maximumNumber: UInt64 = 1 << 62
+  /// The times of entries in milliseconds: millions of years in both directions, and the difference of two cannot overflow.
+  public static let times: ClosedRange<Int64> = -(1 << 60)...(1 << 60)
   /// The maximum size of the entries in one append. A single entry of the maximum size fits.
   public static let entriesBytes = RecordView.maximumLength
   /// The maximum size of one chunk of a snapshot.

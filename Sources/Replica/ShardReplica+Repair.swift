@@ -89,6 +89,8 @@ extension ShardReplica {
     _ term: Term, after last: Offset, under leader: NodeID, _ incident: UInt64, into output: inout ReplicaOutput
   ) {
     guard let known = repair, known.incident == incident, !known.isRestarting, !known.isDiverged else { return }
+    // The journal resets itself only once at a time. The request for the repair is repeated.
+    guard installing == nil else { return }
     // The disk is damaged, but only this replica has some of what was acknowledged, so the log is not deleted. A leader with an older term than this
     // replica has seen may not know about these entries.
     if known.divergence == nil, term >= group.term, last < log.provenCommitted {

@@ -4,8 +4,8 @@ internal import Raft
 
 /// Validates records that arrive from other nodes, so that malformed ones get no further.
 enum RecordValidator {
-  /// Shards have no larger offsets.
-  static let largestOffset = RaftLimits.maximumNumber
+  /// Shards have no larger offsets, and a command with a larger one could not be applied.
+  static let largestOffset = RaftLimits.maximumNumber - 1
 
   /// Validates the unstamped record at the start of `memory`, and returns its length.
   static func validateDraft(_ memory: UnsafeRawBufferPointer) throws(WireError) -> Int {
@@ -22,6 +22,7 @@ enum RecordValidator {
     let record = RecordView(trusting: base)
     guard record.kind == .record else { throw .damagedRecords }
     guard record.offset.value <= largestOffset, record.term <= RaftLimits.maximumNumber else { throw .outOfBounds }
+    guard RaftLimits.times.contains(record.time.milliseconds) else { throw .outOfBounds }
     guard record.previous < record.offset else { throw .contradiction }
     return record
   }

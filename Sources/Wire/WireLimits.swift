@@ -48,8 +48,9 @@ public enum WireLimits {
   public static let formation = ClusterFormationMessage.maximumLength
   /// An order to change a replica of a shard.
   public static let order = 64
-  /// A request for the state of the cluster, or the reply.
-  public static let status = 1 << 20
+  /// A request for the state of the cluster, or one page of the reply. A page has whole reports, and the report of one broker can
+  /// have 10 KB for each of 1,024 shards, because it names topics of clients.
+  public static let status = 16 << 20
   /// Nodes whose incarnations are remembered.
   public static let nodes = GossipLimits.members
   /// Permanently removed nodes that are remembered.

@@ -103,6 +103,13 @@ struct PushSequencerTests {
 
   private mutating func key(follows: Bool) -> [UInt8] { edge.withNext(followsOtherShard: follows) { Array($0) } }
 
+  @Test("A message with number 0 that claims to follow another one is delivered after the usual wait")
+  mutating func followsNothing() {
+    let key = EdgeKey.withKey(edge: 7, number: EdgeKey.followsOtherShard, for: .retryAndOrder) { Array($0) }
+    push(1, [record(1, time: 5, key: key)], at: start)
+    #expect(deliver(at: start + PushSequencer.longestWait).visited == ["1.1"])
+  }
+
   @Test("A message waits for the previous one of its publisher, and then both are delivered in order")
   mutating func waits() {
     let keys = [key(follows: false), key(follows: true), key(follows: true)]

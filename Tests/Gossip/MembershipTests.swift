@@ -27,6 +27,17 @@ struct MembershipTests {
     }
   }
 
+  @Test("A member that was suspected in the highest incarnation can still change its profile and leave")
+  func highestIncarnation() {
+    cluster(2).withNode(0) { node, now, output in
+      node.apply(Claim(status: .suspect, subject: node.id, incarnation: .max), profile: Bytes(), at: now, into: &output)
+      node.update(profile: MemberProfile(role: .edge, boot: 1, name: "changed"))
+      node.leave(at: now, into: &output)
+      let incarnation = node.incarnation
+      #expect(incarnation == .max)
+    }
+  }
+
   @Test("A member that leaves is reported as left within 5 periods, never as suspected or dead")
   func leaving() {
     let sim = cluster(20)

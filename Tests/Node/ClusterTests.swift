@@ -104,6 +104,33 @@ import Testing
     #expect(reports.fresh(at: now + PeerReports.maximumAge).isEmpty)
   }
 
+  @Test("Large reports are passed on in pages")
+  func pages() {
+    var (sender, receiver) = (PeerReports(), PeerReports())
+    let json = Bytes([UInt8](repeating: 32, count: PeerReports.pageBytes * 2 / 5))
+    for node: UInt64 in 1...5 { sender.store(NodeReport(node: NodeID(node), json: json), at: .zero) }
+    let pages = sender.pages(at: .zero)
+    #expect(pages.count == 3 && pages.allSatisfy { $0.count <= PeerReports.pageBytes })
+    for page in pages { receiver.store(page, at: .zero) }
+    #expect(receiver.fresh(at: .zero).count == 5)
+  }
+
+  @Test("Nodes that no longer report make room for new ones")
+  func room() {
+    var reports = PeerReports()
+    for node in 0...PeerReports.maximumCount { reports.store(NodeReport(node: NodeID(UInt64(node)), json: Bytes()), at: .zero) }
+    #expect(reports.fresh(at: .zero).count == PeerReports.maximumCount)
+    let later = Instant.zero + PeerReports.maximumAge
+    reports.store(NodeReport(node: NodeID(UInt64.max), json: Bytes()), at: later)
+    #expect(reports.fresh(at: later).count == 1)
+  }
+
+  @Test("A node joins only a cluster with numbers that a broker can be started with")
+  func possibleClusters() {
+    let found = [(16, 3), (16, 0), (4096, 3)].map { ClusterDescription(cluster: ClusterID(1), shards: $0, replicas: $1).isPossible }
+    #expect(found == [true, false, false])
+  }
+
   @Test("The clock of another node is calculated from its report, whatever the report's age is")
   func clocks() {
     var reports = PeerReports()

@@ -114,6 +114,13 @@ import Testing
     }
   }
 
+  @Test("A message with a very old stamp cannot overflow the sum of latencies")
+  func oldStamp() {
+    var histogram = LatencyHistogram()
+    histogram.record(from: WallTime(milliseconds: -(1 << 60)), to: WallTime(milliseconds: 0), times: 100)
+    #expect(histogram.sumMilliseconds == 100 * 24 * 3600 * 1000)
+  }
+
   @Test("Latencies of an unknown transport are ignored")
   func unknownTransport() {
     var table = LatencyTable()

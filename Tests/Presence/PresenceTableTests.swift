@@ -33,6 +33,15 @@ import Testing
     return table.query(PresenceListRequest(filters: filters, limit: limit, after: after.map { Bytes($0) }, wantsCountOnly: count))
   }
 
+  @Test("Sequence 0 changes nothing, and the connections of a member fit into a message")
+  func extremeNumbers() throws {
+    var table = makeSettledTable()
+    _ = table.apply(fullSync(1, 0, [entry("ann")]), from: edge, at: now)
+    #expect(table.memberCount == 0)
+    for source: UInt64 in 1...2 { _ = table.apply(fullSync(source, 1, [entry("ann", connections: Int(UInt32.max))]), from: edge, at: now) }
+    #expect(try query(table, ["room/1"]).topics.first?.members.map(\.connections) == [Int(UInt32.max)])
+  }
+
   @Test("The members of one owner cannot fill a topic or a shard")
   func quotas() throws {
     var table = makeSettledTable { ($0.topicMembers, $0.shardMembers) = (20, 40) }

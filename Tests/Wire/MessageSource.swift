@@ -90,7 +90,7 @@ struct MessageSource {
         topic: "t/\(index)", type: "ty", contentType: "text/plain", key: "k\(index)",
         payload: (0..<random.below(20)).map { UInt8($0) }, into: &draft)
       let offset = Offset(first + UInt64(index))
-      let stamp = RecordStamp(offset: offset, previous: .zero, time: time(), term: 4)
+      let stamp = RecordStamp(offset: offset, previous: .zero, time: WallTime(milliseconds: time().milliseconds >> 4), term: 4)
       if isStamped { draft.withUnsafeMutableBytes { stamp.stamp($0.baseAddress!) } }
       row.append(draft.bytes)
     }

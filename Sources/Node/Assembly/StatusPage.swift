@@ -119,7 +119,7 @@ struct StatusPage {
     json.name("totals", into: &buffer)
     json.beginObject(into: &buffer)
     json.member("connections", sum(\.connections), into: &buffer)
-    json.member("topics", shards.reduce(UInt64(0)) { $0 + $1.topics }, into: &buffer)
+    json.member("topics", shards.reduce(UInt64(0)) { $0 &+ $1.topics }, into: &buffer)
     json.member("published", sum(\.published), into: &buffer)
     json.member("delivered", sum(\.delivered), into: &buffer)
     json.name("publishRate", into: &buffer)

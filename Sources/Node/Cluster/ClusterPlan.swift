@@ -93,4 +93,7 @@ struct ClusterDescription: Sendable {
   let cluster: ClusterID
   let shards: Int
   let replicas: Int
+
+  /// Whether a broker could have been started with these numbers.
+  var isPossible: Bool { ServeOption.Bounds.shards.contains(shards) && ServeOption.Bounds.replicas.contains(replicas) }
 }

@@ -212,6 +212,9 @@ final class ClusterService: LinkHost, GossipHost {
     guard dialled, hello.roles.contains(.broker) else { return }
     if !plan.hasCluster, let found = hello.cluster, hello.shards > 0 {
       let existing = ClusterDescription(cluster: found, shards: Int(hello.shards), replicas: Int(hello.replicas))
+      guard existing.isPossible else {
+        return plan.log.warning("join", "\(hello.name) describes a cluster that cannot exist, so this node does not join it. Check its release.")
+      }
       // A broker may be about to form this cluster itself. The formation decides when it can join.
       if cluster.isBroker { existingCluster = existing } else { plan.sharedState.setJoinedCluster(existing) }
       return
@@ -245,7 +248,7 @@ final class ClusterService: LinkHost, GossipHost {
       let reactors = reply.isNewLeader(peer.node) ? 0..<plan.reactors : Int(edge.value)..<Int(edge.value) + 1
       for reactor in reactors { post(.brokerReplies([reply], from: peer.node), reactor) }
     case .formation(let message): received(message, from: peer.node)
-    case .statusRequest(let ticket, _): links.answer(.statusReply(ticket: ticket, reports.encoded(at: now)), on: peer.connection)
+    case .statusRequest(let ticket, _): for page in reports.pages(at: now) { links.offer(status: page, ticket: ticket, on: peer.connection) }
     case .statusReply(_, let bytes): if reports.store(bytes, at: now) { plan.sharedState.statusChanged() }
     case .order(let shard, let order):
       guard isValid(shard), plan.hasShards, peer.roles.contains(.broker) else { return }

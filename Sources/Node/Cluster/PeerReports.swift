@@ -7,6 +7,8 @@ struct PeerReports {
   /// Older reports are ignored.
   static let maximumAge = TimeSpan.seconds(5)
   static let maximumCount = 1024
+  /// The next report begins a new page if a page would get larger than this.
+  static let pageBytes = 1 << 20
   /// Nodes report every second, and edges receive the reports up to a second later.
   static let recentAge = TimeSpan.milliseconds(2500)
 
@@ -41,7 +43,7 @@ struct PeerReports {
 
   /// Stores the report of this node.
   mutating func store(_ report: NodeReport, at now: Instant) {
-    guard entries[report.node] != nil || entries.count < PeerReports.maximumCount else { return }
+    guard makeRoom(for: report.node, at: now) else { return }
     entries[report.node] = Entry(report: report, receivedAt: now)
   }
 
@@ -54,7 +56,7 @@ struct PeerReports {
     while let (report, age) = reader.next() {
       let at = now.before(age)
       if let known = entries[report.node], known.receivedAt > at { continue }
-      guard entries[report.node] != nil || entries.count < PeerReports.maximumCount else { continue }
+      guard makeRoom(for: report.node, at: now) else { continue }
       isNews = isNews || entries[report.node].map { !report.hasSameStatus(as: $0.report) } ?? true
       let clock = report.systemTime.map { (NodeClock.offset(of: $0, at: at), report.clusterTime.map { NodeClock.offset(of: $0, at: at) }) }
       entries[report.node] = Entry(report: report, receivedAt: at, clock: clock)
@@ -62,13 +64,29 @@ struct PeerReports {
     return isNews
   }
 
-  /// Encodes all fresh reports for another node.
-  func encoded(at now: Instant) -> Bytes {
+  /// Returns whether a report of `node` can be stored. Nodes that no longer report must not keep out new ones.
+  private mutating func makeRoom(for node: NodeID, at now: Instant) -> Bool {
+    guard entries[node] == nil, entries.count >= PeerReports.maximumCount else { return true }
+    entries = entries.filter { now - $0.value.receivedAt < PeerReports.maximumAge }
+    return entries.count < PeerReports.maximumCount
+  }
+
+  /// Encodes all fresh reports for another node. Each page has whole reports, and is one message.
+  func pages(at now: Instant) -> [Bytes] {
+    var pages: [Bytes] = []
     var buffer = ByteBuffer()
+    var ends: [Int] = []
     for heard in entries.values.sorted(by: { $0.report.node < $1.report.node }) where now - heard.receivedAt < PeerReports.maximumAge {
       heard.report.encode(age: now - heard.receivedAt, into: &buffer)
+      ends.append(buffer.count)
     }
-    return buffer.freeze()
+    let all = buffer.freeze()
+    var start = 0
+    for (index, end) in ends.enumerated() where index + 1 == ends.count || ends[index + 1] - start > PeerReports.pageBytes {
+      pages.append(all.slice(start..<end))
+      start = end
+    }
+    return pages
   }
 }
 

@@ -59,7 +59,7 @@ extension HTTPSession {
     if let earlier = reader.gap {
       gap.from = earlier.from
       gap.reason = earlier.reason
-      gap.skipped = earlier.skipped.flatMap { first in gap.skipped.map { first + $0 } }
+      gap.skipped = earlier.skipped.flatMap { first in gap.skipped.map { first &+ $0 } }
     }
     reader.gap = gap
   }
@@ -274,8 +274,7 @@ extension HTTPService {
       let told = audience.waiters.filter { $0.position < end }
       audience.waiters.removeAll { $0.position < end }
       if let oldest = audience.stream.oldestUnsent {
-        fanout.latencies[Transport.longPoll.rawValue].record(
-          milliseconds: host.wallTime.milliseconds - oldest.milliseconds, times: told.count)
+        fanout.latencies[Transport.longPoll.rawValue].record(from: oldest, to: host.wallTime, times: told.count)
       }
       var sharedFrom = UInt64.max
       var shared: RenderArena.Piece?

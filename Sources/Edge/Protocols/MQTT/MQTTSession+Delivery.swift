@@ -76,8 +76,7 @@ extension MQTTSession {
       edge.mqtt.traffic.payloadBytesSent += record.payload.count
       // Once the client has caught up, its latency counts like that of any other subscriber.
       if let reader = connection.reader, reader.isInParkedList {
-        edge.fanout.latencies[Transport.mqtt.rawValue].record(
-          milliseconds: edge.host.wallTime.milliseconds - record.time.milliseconds, times: 1)
+        edge.fanout.latencies[Transport.mqtt.rawValue].record(from: record.time, to: edge.host.wallTime, times: 1)
       }
     }
     return outcome

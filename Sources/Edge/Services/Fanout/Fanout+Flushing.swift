@@ -101,8 +101,7 @@ extension Fanout {
     audience.isDirty = false
     if let oldest = audience.stream.oldestUnsent {
       audience.stream.oldestUnsent = nil
-      latencies[self[audience.format].transport.rawValue].record(
-        milliseconds: wallTime.milliseconds - oldest.milliseconds, times: audience.members.count)
+      latencies[self[audience.format].transport.rawValue].record(from: oldest, to: wallTime, times: audience.members.count)
     }
     // All members have been visited since the last bytes were appended, so every member that is not stalled has
     // everything.

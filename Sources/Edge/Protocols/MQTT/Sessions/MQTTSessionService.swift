@@ -53,11 +53,11 @@ final class MQTTSessionService: EdgeService {
       // The same publisher ID for all connections of a session identifies the client's own messages.
       if opening.expiry > 0 { session.publisher = UInt32(truncatingIfNeeded: opened.identity) | 1 }
       session.resumeSession(opened.kept, connection, persistence)
-    case .success: preconditionFailure("unexpected reply to opening a session")
     case .failure(.quotaExceeded), .failure(.overloaded):
       // MQTT 3.1.1 has no code for a quota. This one indicates that the client can try again.
       session.rejectConnect(connection, session.channel.version == .v5 ? .quotaExceeded : .serverUnavailable, "The session limit has been reached.")
-    case .failure:
+    // Another node can send any kind of answer.
+    case .success, .failure:
       session.rejectConnect(connection, .serverUnavailable, "The session is not available at the moment. Try again.")
     }
   }
