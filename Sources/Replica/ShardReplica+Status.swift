@@ -17,12 +17,13 @@ extension ShardReplica {
   }
 
   private var newestTopics: [ReplicaStatus.Topic] {
-    let count = state.topics.count
+    let topics = state.topics
+    let count = topics.count
     return (max(0, count - ReplicaStatus.namedTopics)..<count).reversed().compactMap { index in
-      let name = state.topics.withTopic(at: index) { Bytes(copying: $0) }
+      let name = topics.withTopic(at: index) { Bytes(copying: $0) }
       // Topics that start with `$` are internal.
       guard name.count <= ReplicaStatus.longestTopicName, name.count > 0, name[0] != UInt8(ascii: "$") else { return nil }
-      return ReplicaStatus.Topic(name: name, messages: state.topics.head(at: index).count)
+      return ReplicaStatus.Topic(name: name, messages: topics.head(at: index).count)
     }
   }
 

@@ -6,8 +6,9 @@ import Feeds
 import Journal
 import MQTT
 import Reading
-import Replica
 import Wire
+
+@testable import Replica
 
 /// A real edge with real shards. Only sockets, files and time are simulated.
 final class FuzzedNode: EdgeHost, NodeServices, ShardTransport {
@@ -100,8 +101,10 @@ final class FuzzedNode: EdgeHost, NodeServices, ShardTransport {
 
   private func checkShards() {
     for shard in shards {
-      let condition = shard.replica!.status.condition
-      insist(condition == .ok, "a shard has stopped: \(condition)")
+      let replica = shard.replica.take()!
+      let failure = replica.failure
+      shard.replica = consume replica
+      insist(failure == nil, "a shard has stopped: \(failure ?? "")")
     }
   }
 
