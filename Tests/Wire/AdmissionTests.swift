@@ -29,7 +29,7 @@ struct AdmissionTests {
 
   @Test("A node of this cluster, or of no cluster yet, is accepted")
   mutating func welcome() {
-    #expect(admission.decide(Self.hello()) == .accept(version: 1))
+    #expect(admission.decide(Self.hello()) == .accept(version: NodeHello.supportedVersions.upperBound))
     #expect(reason(Self.hello(3, cluster: nil)) == nil)
     admission.own.cluster = nil
     #expect(reason(Self.hello(4)) == nil)
@@ -112,7 +112,9 @@ struct AdmissionTests {
     #expect(reason(Self.hello(2, incarnation: 10)) == nil)
     for node in 0..<WireLimits.nodes + 50 { admission.learn(NodeID(UInt64(1000 + node)), incarnation: 7) }
     #expect(reason(Self.hello(2, incarnation: 9)) == .oldIncarnation)
-    for node in 1..<WireLimits.nodes { #expect(admission.decide(Self.hello(UInt64(100_000 + node))) == .accept(version: 1)) }
+    for node in 1..<WireLimits.nodes {
+      #expect(admission.decide(Self.hello(UInt64(100_000 + node))) == .accept(version: NodeHello.supportedVersions.upperBound))
+    }
     #expect(reason(Self.hello(3)) == .crowded)
     admission.linkClosed(Self.hello(100_001))
     #expect(reason(Self.hello(3)) == nil)

@@ -22,8 +22,7 @@ let examples = [
   """#,
   #"""
   http 0 POST /v1/events|Content-Type: application/json||{"consumer":"c","since":"earliest","topics":[<2,0:"t/@",>"a"]}
-  http 0 POST /v1/consumers/c/ack||{"cursor":"v1~$C<1,0:~@.1>"}
-  http 0 POST /v1/consumers/c/ack||{"cursor":"v1~$C<1,1:~@.2>"}
+  times 2 http 0 POST /v1/consumers/c/ack||{"cursor":"v1~$C~$J.1"}
   """#,
   #"""
   times 2 http 0 GET /v1/events?consumer=c$I&topic=a&ack=auto
@@ -58,18 +57,20 @@ let examples = [
   close 2
   """#,
   #"""
-  http 0 POST /v1/topics/s||x
-  http 0 DELETE /v1/streams/s
+  http 0 POST /v1/topics/a||x
+  http 0 POST /v1/topics/a|Tidings-Close: true
+  http 0 GET /v1/streams/a
+  http 0 DELETE /v1/streams/a
   """#,
   #"""
-  http 0 PUT /v1/streams/s|Content-Type: text/plain|Stream-TTL: 60||<2,0:x>
-  times 2 http 0 POST /v1/streams/s|Content-Type: text/plain|Producer-Id: p<1,0:x>|Producer-Epoch: 0|Producer-Seq: $J|Stream-Seq: $I||x
-  http 1 GET /v1/streams/s?offset=$O&live=long-poll&timeout=2&cursor=1
-  http 2 GET /v1/streams/s?offset=-1&live=sse&cursor=1
-  h2 3 GET /v1/streams/s?offset=-1&live=stream
-  http 0 POST /v1/streams/s|Stream-Closed: true
-  http 0 HEAD /v1/streams/s
-  http 0 DELETE /v1/streams/s
+  http 0 PUT /v1/streams/a|Content-Type: text/plain|Stream-TTL: 60||<2,0:x>
+  times 2 http 0 POST /v1/streams/a|Content-Type: text/plain|Producer-Id: p<1,0:x>|Producer-Epoch: 0|Producer-Seq: $J|Stream-Seq: $I||x
+  http 1 GET /v1/streams/a?offset=$O&live=long-poll&timeout=2&cursor=1
+  http 2 GET /v1/streams/a?offset=-1&live=sse&cursor=1
+  h2 3 GET /v1/streams/a?offset=-1&live=stream
+  http 0 POST /v1/streams/a|Stream-Closed: true
+  http 0 HEAD /v1/streams/a
+  http 0 DELETE /v1/streams/a
   """#,
   #"""
   http 0 PUT /v1/streams/j|Content-Type: application/json|Stream-Expires-At: 2027-01-15T08:01:00Z||[<2,0:@,>1]
@@ -80,8 +81,12 @@ let examples = [
   pad 1
   http 0 PUT /v1/streams/f0$P|Content-Type: text/plain||<4,0:x>
   times 2 http 0 PUT /v1/streams/f$I$P|Stream-Forked-From: /v1/streams/f$J$P|Content-Type: text/plain||x
-  http 0 PUT /v1/streams/g|Stream-Forked-From: /v1/streams/f0$P|Stream-Fork-Offset: 0000000000000000_0000000000000000|Stream-Fork-Sub-Offset: 2
-  http 0 GET /v1/streams/f1$P
-  times 2 http 0 DELETE /v1/streams/f$J$P
+  """#,
+  #"""
+  http 0 PUT /v1/streams/f0|Content-Type: text/plain|Stream-TTL: 2||<4,0:x>
+  times 2 http 0 PUT /v1/streams/f$I|Stream-Forked-From: /v1/streams/f$J|Stream-Fork-Offset: 0000000000000000_0000000000000000|Stream-Fork-Sub-Offset: 2
+  http 0 GET /v1/streams/f1
+  wait 1
+  times 2 http 0 DELETE /v1/streams/f$J
   """#,
 ]

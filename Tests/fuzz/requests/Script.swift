@@ -21,10 +21,13 @@ final class Script {
   private var connections: [String: FuzzedNode.Socket] = [:]
   private var padding = 1
   /// Keeps one input quick.
-  private var bytesLeft = 256 << 10
+  private static let maximumBytes = 256 << 10
+  private var bytesLeft = Script.maximumBytes
   private var secondsLeft = 700
 
   private static let token = try! TokenSigner(secret: FuzzedNode.secret).sign(claims: Bytes(#"{"sub":"root"}"#))!
+
+  var isLarge: Bool { Self.maximumBytes - bytesLeft > 16 << 10 }
 
   func run(_ script: [UInt8]) {
     for line in script.split(separator: 10) {
@@ -62,7 +65,7 @@ final class Script {
       secondsLeft -= seconds
       node.wait(seconds: seconds)
     case "restart", "crash":
-      bytesLeft -= 32 << 10
+      bytesLeft -= 4 << 10
       node.restart(inOrder: verb.text == "restart")
     case "cluster": node.usesLinks = true
     case "access": node.enforceAccess()
