@@ -34,6 +34,9 @@ final class FuzzedNode: EdgeHost, NodeServices, ShardTransport {
   }
 
   var usesLinks = false
+  /// The size of the records since the last start. A short script can store much, for example with forks of forks.
+  private var storedBytes = 0
+  var hasStoredEnough: Bool { storedBytes > 1 << 20 }
   private(set) var lastStreamOffset = "-1"
   private(set) var instant = Instant.zero + .seconds(1)
   private(set) var wallTime = WallTime(milliseconds: 1_800_000_000_000)
@@ -53,6 +56,7 @@ final class FuzzedNode: EdgeHost, NodeServices, ShardTransport {
   // MARK: Starting and stopping
 
   private func start() {
+    storedBytes = 0
     var journal = JournalSettings()
     (journal.segmentBytes, journal.firstReserveBytes, journal.largestReserveBytes) = (64 << 10, 4 << 10, 16 << 10)
     for (number, shard) in shards.enumerated() {
@@ -147,6 +151,7 @@ final class FuzzedNode: EdgeHost, NodeServices, ShardTransport {
       edge.deliverPushes()
       edge.flushOutput()
       if !needsTurn, !hasReplies, events.isEmpty, !edge.hasRequests { return }
+      if hasStoredEnough { return }
     }
     insist(false, "the node stays busy without any input")
   }
@@ -180,6 +185,7 @@ final class FuzzedNode: EdgeHost, NodeServices, ShardTransport {
 
   func send(_ request: ShardRequest, to id: ShardID) {
     var request = request
+    if case .publish(let batch) = request.operation { storedBytes += batch.records.count }
     if usesLinks, case .request(_, let arrived) = passLink(.request(id, request)) { request = arrived }
     let shard = shards[id.index]
     shard.replica?.receive(request, at: instant, wall: wallTime, into: &shard.output)

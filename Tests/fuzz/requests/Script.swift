@@ -30,7 +30,7 @@ final class Script {
   var isLarge: Bool { Self.maximumBytes - bytesLeft > 16 << 10 }
 
   func run(_ script: [UInt8]) {
-    for line in script.split(separator: 10) {
+    for line in script.split(separator: 10) where bytesLeft > 0 {
       let (verb, rest) = line.cut(at: " ")
       if verb.text == "times" {
         let (count, step) = rest.cut(at: " ")
@@ -39,6 +39,7 @@ final class Script {
         perform(expand(line, 0)[...])
       }
       node.settle()
+      if node.hasStoredEnough { bytesLeft = 0 }
     }
     // The first start reads the log, and the second one the snapshots.
     node.restart(inOrder: false)
