@@ -13,6 +13,8 @@ from test_socket_protocol import Client
 
 
 class Operations(NodeTest):
+    options = ("--hosts", "x.example")
+
     def metrics(self):
         response = self.fetch("GET", "/metrics")
         self.assertEqual(response.status, 200)
@@ -139,7 +141,7 @@ class Operations(NodeTest):
 
 
 class AnyOrigin(NodeTest):
-    options = ("--origins", "https://app.example.com,https://*.example.org")
+    options = ("--origins", "https://app.example.com,https://*.example.org", "--hosts", "x.example")
 
     def test_listed_origins(self):
         """--origins allows the listed origins, and no longer those on the same machine"""
