@@ -6,7 +6,7 @@ import pathlib
 import unittest
 
 from harness.cluster import Cluster
-from harness.mqtt import Client, ClusterTestCase
+from harness.mqtt import Client, ClusterTestCase, NodeTestCase
 from harness.node import Node
 from harness.sse import SSEStream
 from harness.websocket import WebSocket
@@ -76,6 +76,37 @@ class BetweenNodesTests(unittest.TestCase):
             self.assertEqual(len(cluster.brokers[0].get("/v1/topics/large")[2]), 17 << 20)
 
 
+def set_values(node, topics):
+    for start in range(0, len(topics), 200):
+        batch = [{"topic": topic, "data": "x" * 4000, "retain": True} for topic in topics[start:start + 200]]
+        status, _, body = node.request("POST", "/v1/publish", json.dumps(batch), JSON)
+        assert status == 200, body
+
+
+def count_values(stream):
+    """Returns the number of events before the first cursor."""
+    count = 0
+    while stream.event()[0] is None:
+        count += 1
+    return count
+
+
+class ValueMemoryTests(NodeTestCase):
+    options = ("--user-memory", "4MiB")
+
+    @classmethod
+    def setUpClass(cls):
+        super().setUpClass()
+        set_values(cls.node, [f"v/{number}" for number in range(1500)])
+
+    def test_many_subscribers(self):
+        """Subscribers that start at the same time, with more current values than their user's budget, all get them"""
+        streams = [SSEStream(self.node.port, "topic=v/%23&retained=true") for _ in range(10)]
+        for stream in streams:
+            self.addCleanup(stream.close)
+        self.assertEqual([count_values(stream) for stream in streams], [1500] * 10)
+
+
 class CurrentValueTests(ClusterTestCase):
     """More current values in one shard than a message between nodes should carry."""
 
@@ -86,19 +117,13 @@ class CurrentValueTests(ClusterTestCase):
         super().setUpClass()
         cls.edge = cls.cluster.edges[0]
         cls.topics = [f"v/{{one}}/{number}" for number in range(cls.COUNT)] + [f"v/spread/{number}" for number in range(300)]
-        for start in range(0, len(cls.topics), 200):
-            batch = [{"topic": topic, "data": "x" * 4000, "retain": True} for topic in cls.topics[start:start + 200]]
-            status, _, body = cls.edge.request("POST", "/v1/publish", json.dumps(batch), JSON)
-            assert status == 200, body
+        set_values(cls.edge, cls.topics)
 
     def test_sse(self):
         """A stream gets all current values, and only then its first cursor"""
         stream = SSEStream(self.edge.port, "topic=v/%23&retained=true&format=json")
         self.addCleanup(stream.close)
-        count = 0
-        while stream.event()[0] is None:
-            count += 1
-        self.assertEqual(count, len(self.topics))
+        self.assertEqual(count_values(stream), len(self.topics))
 
     def test_polls(self):
         """Polls get the current values in several responses, each value once"""
