@@ -53,8 +53,9 @@ class PresenceTests(BrowserTestCase):
         """A page in the browser's back/forward cache is not a member. When it is shown again, it returns and receives what it missed"""
         with Node() as node:
             page = self.browser.open(node.url + EMPTY_PAGE)
-            page.run(JOIN % ("websocket", "here") + 'window.got = []; client.subscribe("news/1", (event) => got.push(event.data));')
-            page.until('room.members.has("page") && client.status.state === "connected"')
+            page.run(JOIN % ("websocket", "here") + 'window.got = []; window.news = client.subscribe("news/1", (event) => got.push(event.data));')
+            # Only a subscription that has started can miss something.
+            page.until('room.members.has("page") && client.status.state === "connected" && news.cursor !== null')
             page.run('dispatchEvent(new PageTransitionEvent("pagehide", { persisted: true }))')
             until(lambda: self.ids(node) == [], what="the page to leave")
             node.publish("news/1", "missed")
