@@ -56,6 +56,9 @@ public final class GossipPort {
   private var timerAt: Instant?
   private var onLeft: (() -> Void)?
   private var isClosed = false
+  private var nextMeetingAt = Instant.zero
+  /// A node can send from another address than the one that it advertises, and then looks unknown with every packet.
+  private static let meetingInterval = TimeSpan.seconds(2)
   /// The first half of each request's ticket. The node recognizes its own requests by it if they reach the node itself.
   private let ticketPrefix: UInt32
   /// Requests without an answer yet.
@@ -150,7 +153,15 @@ public final class GossipPort {
     }
     let packet = Bytes(copying: opened.bytes)
     withNode { node, now, output in node.receive(packet: packet.bytes, from: GossipAddress(sender), at: now, into: &output) }
-    if node.counters.refusedCluster != before { reportForeignCluster(sender) }
+    if node.counters.refusedCluster != before { reportForeignCluster(sender) } else { meetIfUnknown(GossipAddress(sender)) }
+  }
+
+  /// Exchanges states with the sender of a packet if no live member has its address. Otherwise a node that has missed the few rumours about a new or
+  /// returning member would learn of it only with its next regular exchange.
+  private func meetIfUnknown(_ sender: GossipAddress) {
+    guard loop.now >= nextMeetingAt, !members.contains(where: { $0.status.isLive && $0.address == sender }) else { return }
+    nextMeetingAt = loop.now + Self.meetingInterval
+    withNode { node, now, output in node.join([sender], at: now, into: &output) }
   }
 
   private func reportUndecryptable(_ failure: SealError, from sender: SocketAddress) {
