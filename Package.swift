@@ -2,79 +2,85 @@
 import PackageDescription
 
 // The table of all modules, each after the modules that it uses. A module may import only the modules in its row. The build checks
-// this with `--explicit-target-dependency-import-check error`, and Tests/Tidy checks the other rules.
+// this with `--explicit-target-dependency-import-check error`, and Tests/Unit/Tidy checks the other rules.
 
 enum Kind {
   /// Uses no socket, file, clock, thread, random source or logger.
   case pure
   /// May use sockets, files and threads.
   case shell
+  /// A shell that is a program.
+  case program
 }
 
 struct Module {
-  let name: String
+  let path: String
   let kind: Kind
   let imports: [String]
+
+  var name: String { String(path.split(separator: "/").last!) }
 }
 
-let engines: [(name: String, library: String?)] = [
-  ("CLinux", nil),
-  ("CChecksum", nil),
-  ("CPrefetch", nil),
-]
-
 let modules: [Module] = [
-  Module(name: "Core", kind: .pure, imports: ["CChecksum", "CPrefetch"]),
-  Module(name: "Clocks", kind: .pure, imports: ["Core"]),
-  Module(name: "JSON", kind: .pure, imports: ["Core"]),
-  Module(name: "HTTP", kind: .pure, imports: ["Core"]),
-  Module(name: "HTTP2", kind: .pure, imports: ["Core", "CNGHTTP2"]),
-  Module(name: "SSE", kind: .pure, imports: ["Core"]),
-  Module(name: "WebSocket", kind: .pure, imports: ["Core", "HTTP", "CZlib"]),
-  Module(name: "MQTT", kind: .pure, imports: ["Core"]),
-  Module(name: "Security", kind: .pure, imports: ["Core"]),
-  Module(name: "Access", kind: .pure, imports: ["Core", "JSON", "Security", "COpenSSL"]),
-  Module(name: "Feeds", kind: .pure, imports: ["Core"]),
-  Module(name: "Reading", kind: .pure, imports: ["Core", "Feeds"]),
-  Module(name: "Sessions", kind: .pure, imports: ["Core", "Feeds", "MQTT"]),
-  Module(name: "Gossip", kind: .pure, imports: ["Core"]),
-  Module(name: "Sealing", kind: .pure, imports: ["Core", "Gossip", "COpenSSL"]),
-  Module(name: "TLS", kind: .shell, imports: ["Core", "Sealing", "COpenSSL"]),
-  Module(name: "Placement", kind: .pure, imports: ["Core"]),
-  Module(name: "Journal", kind: .pure, imports: ["Core"]),
-  Module(name: "GroupLogs", kind: .pure, imports: ["Core", "Journal"]),
-  Module(name: "Raft", kind: .pure, imports: ["Core"]),
-  Module(name: "Shard", kind: .pure, imports: ["Core", "Feeds"]),
-  Module(name: "Presence", kind: .pure, imports: ["Core", "Feeds"]),
+  Module(path: "Sources/Base/Core", kind: .pure, imports: ["CChecksum", "CPrefetch"]),
+  Module(path: "Sources/Base/Clocks", kind: .pure, imports: ["Core"]),
+  Module(path: "Sources/Base/JSON", kind: .pure, imports: ["Core"]),
+  Module(path: "Sources/Protocols/HTTP", kind: .pure, imports: ["Core"]),
+  Module(path: "Sources/Protocols/HTTP2", kind: .pure, imports: ["Core", "CNGHTTP2"]),
+  Module(path: "Sources/Protocols/SSE", kind: .pure, imports: ["Core"]),
+  Module(path: "Sources/Protocols/WebSocket", kind: .pure, imports: ["Core", "HTTP", "CZlib"]),
+  Module(path: "Sources/Protocols/MQTT", kind: .pure, imports: ["Core"]),
+  Module(path: "Sources/Edge/Security", kind: .pure, imports: ["Core"]),
+  Module(path: "Sources/Edge/Access", kind: .pure, imports: ["Core", "JSON", "Security", "COpenSSL"]),
+  Module(path: "Sources/Base/Feeds", kind: .pure, imports: ["Core"]),
+  Module(path: "Sources/Edge/Reading", kind: .pure, imports: ["Core", "Feeds"]),
+  Module(path: "Sources/Features/Sessions", kind: .pure, imports: ["Core", "Feeds", "MQTT"]),
+  Module(path: "Sources/Cluster/Gossip", kind: .pure, imports: ["Core"]),
+  Module(path: "Sources/Cluster/Sealing", kind: .pure, imports: ["Core", "Gossip", "COpenSSL"]),
+  Module(path: "Sources/System/TLS", kind: .shell, imports: ["Core", "Sealing", "COpenSSL"]),
+  Module(path: "Sources/Cluster/Placement", kind: .pure, imports: ["Core"]),
+  Module(path: "Sources/Broker/Journal", kind: .pure, imports: ["Core"]),
+  Module(path: "Sources/Broker/GroupLogs", kind: .pure, imports: ["Core", "Journal"]),
+  Module(path: "Sources/Cluster/Raft", kind: .pure, imports: ["Core"]),
+  Module(path: "Sources/Broker/Shard", kind: .pure, imports: ["Core", "Feeds"]),
+  Module(path: "Sources/Features/Presence", kind: .pure, imports: ["Core", "Feeds"]),
   Module(
-    name: "Edge", kind: .pure,
+    path: "Sources/Edge/Edge", kind: .pure,
     imports: [
       "Core", "Clocks", "JSON", "HTTP", "HTTP2", "SSE", "WebSocket", "MQTT", "Security", "Access", "Feeds", "Reading", "Presence", "Sessions",
     ]),
-  Module(name: "Replica", kind: .pure, imports: ["Core", "Clocks", "Journal", "Shard", "Feeds", "Raft", "Presence", "Placement"]),
-  Module(name: "Wire", kind: .pure, imports: ["Core", "Feeds", "Journal", "Raft", "Replica", "Gossip", "Placement"]),
+  Module(path: "Sources/Broker/Replica", kind: .pure, imports: ["Core", "Clocks", "Journal", "Shard", "Feeds", "Raft", "Presence", "Placement"]),
+  Module(path: "Sources/Cluster/Wire", kind: .pure, imports: ["Core", "Feeds", "Journal", "Raft", "Replica", "Gossip", "Placement"]),
   Module(
-    name: "Simulation", kind: .pure,
+    path: "Tests/World", kind: .pure,
     imports: [
       "Core", "Clocks", "JSON", "HTTP", "SSE", "WebSocket", "MQTT", "Access", "Journal", "GroupLogs", "Shard", "Feeds", "Reading", "Sessions", "Raft",
       "Edge",
       "Replica",
       "Wire", "Placement",
     ]),
-  Module(name: "Reactor", kind: .shell, imports: ["Core", "Clocks", "CLinux"]),
-  Module(name: "Client", kind: .shell, imports: ["Core", "JSON", "HTTP", "SSE", "TLS", "CLinux"]),
-  Module(name: "Links", kind: .shell, imports: ["Core", "Clocks", "Gossip", "Sealing", "Wire", "Reactor"]),
-  Module(name: "Disks", kind: .shell, imports: ["Core", "Journal", "GroupLogs", "CLinux"]),
-  Module(name: "Broker", kind: .shell, imports: ["Core", "Feeds", "Journal", "Raft", "Shard", "Replica", "Placement", "Reactor", "Disks"]),
+  Module(path: "Sources/System/Reactor", kind: .shell, imports: ["Core", "Clocks", "CLinux"]),
+  Module(path: "Sources/System/Client", kind: .shell, imports: ["Core", "JSON", "HTTP", "SSE", "TLS", "CLinux"]),
+  Module(path: "Sources/Cluster/Links", kind: .shell, imports: ["Core", "Clocks", "Gossip", "Sealing", "Wire", "Reactor"]),
+  Module(path: "Sources/System/Disks", kind: .shell, imports: ["Core", "Journal", "GroupLogs", "CLinux"]),
   Module(
-    name: "Node", kind: .shell,
+    path: "Sources/Broker/Broker", kind: .shell, imports: ["Core", "Feeds", "Journal", "Raft", "Shard", "Replica", "Placement", "Reactor", "Disks"]),
+  Module(
+    path: "Sources/Node", kind: .shell,
     imports: [
       "Core", "Clocks", "JSON", "HTTP", "MQTT", "Security", "Access", "Feeds", "Journal", "GroupLogs", "Raft", "Replica", "Gossip", "Placement",
       "Sealing",
       "Wire", "TLS", "Reactor",
       "Disks", "Links", "Broker", "Edge", "Client",
     ]),
-  Module(name: "Bench", kind: .shell, imports: ["Core", "JSON", "HTTP", "WebSocket", "CLinux"]),
+  Module(path: "Sources/Programs/Bench", kind: .shell, imports: ["Core", "JSON", "HTTP", "WebSocket", "CLinux"]),
+  Module(path: "Sources/Programs/Terminal", kind: .shell, imports: ["Core", "Node"]),
+  Module(
+    path: "Sources/Programs/tidings", kind: .program,
+    imports: [
+      "CLinux", "Core", "JSON", "HTTP", "Feeds", "Journal", "Replica", "Disks", "Reactor", "TLS", "Access", "Security", "Node", "Client", "Terminal",
+    ]),
+  Module(path: "Sources/Programs/tidings-lab", kind: .program, imports: ["Core", "Reactor", "Node", "Terminal", "Bench", "World"]),
 ]
 
 let strict: [SwiftSetting] = [
@@ -93,11 +99,11 @@ func dependencies(_ names: [String]) -> [Target.Dependency] {
   names.map { .byName(name: $0) }
 }
 
-let engineTargets: [Target] =
-  engines.map { .target(name: $0.name, path: "Sources/\($0.name)", cSettings: [.define("_GNU_SOURCE")]) } + [
-    .systemLibrary(name: "CZlib", path: "Sources/CZlib", pkgConfig: "zlib", providers: [.apt(["zlib1g-dev"])]),
-    .systemLibrary(name: "CNGHTTP2", path: "Sources/CNGHTTP2", pkgConfig: "libnghttp2", providers: [.apt(["libnghttp2-dev"])]),
-    .systemLibrary(name: "COpenSSL", path: "Sources/COpenSSL", pkgConfig: "openssl", providers: [.apt(["libssl-dev"])]),
+let cTargets: [Target] =
+  ["CLinux", "CChecksum", "CPrefetch"].map { .target(name: $0, path: "Sources/System/C/\($0)", cSettings: [.define("_GNU_SOURCE")]) } + [
+    .systemLibrary(name: "CZlib", path: "Sources/System/C/CZlib", pkgConfig: "zlib", providers: [.apt(["zlib1g-dev"])]),
+    .systemLibrary(name: "CNGHTTP2", path: "Sources/System/C/CNGHTTP2", pkgConfig: "libnghttp2", providers: [.apt(["libnghttp2-dev"])]),
+    .systemLibrary(name: "COpenSSL", path: "Sources/System/C/COpenSSL", pkgConfig: "openssl", providers: [.apt(["libssl-dev"])]),
   ]
 
 /// With `TIDINGS_MODULE=Journal`, the package contains only that module, its dependencies and its tests. Building and testing then
@@ -111,10 +117,13 @@ func closure(of name: String) -> Set<String> {
 }
 
 let moduleTargets: [Target] = modules.map { module in
-  .target(
+  if module.kind == .program {
+    return .executableTarget(name: module.name, dependencies: dependencies(module.imports), path: module.path, swiftSettings: strict + release)
+  }
+  return .target(
     name: module.name,
     dependencies: dependencies(module.imports),
-    path: "Sources/\(module.name)",
+    path: module.path,
     exclude: ["README.md"],
     resources: module.name == "Edge" ? [.embedInCode("Web")] : [],
     swiftSettings: strict + release)
@@ -123,67 +132,58 @@ let moduleTargets: [Target] = modules.map { module in
 /// The modules that all tests can import.
 let testSupport = ["Core", "TestSupport"]
 
-func tests(_ name: String, _ imports: [String], exclude: [String] = []) -> Target {
+func tests(_ folder: String, _ imports: [String], exclude: [String] = []) -> Target {
   .testTarget(
-    name: "\(name)Tests",
+    name: folder.split(separator: "/").last! + "Tests",
     dependencies: dependencies(imports + testSupport.filter { !imports.contains($0) }),
-    path: "Tests/\(name)",
+    path: "Tests/\(folder)",
     exclude: exclude,
     swiftSettings: strict)
 }
 
 let testTargets: [Target] =
   [
-    .target(name: "TestSupport", dependencies: ["Core"], path: "Tests/TestSupport", swiftSettings: strict),
-    tests("Core", ["Core"]),
-    tests("Clocks", ["Clocks"]),
-    tests("JSON", ["JSON"]),
-    tests("HTTP", ["HTTP"]),
-    tests("HTTP2", ["HTTP2", "Clocks", "CNGHTTP2"]),
-    tests("SSE", ["SSE"]),
-    tests("WebSocket", ["WebSocket", "HTTP"]),
-    tests("MQTT", ["MQTT"]),
-    tests("Security", ["Security"]),
-    tests("Access", ["Access", "Security"]),
-    tests("Feeds", ["Feeds"]),
-    tests("Reading", ["Reading", "Feeds"]),
-    tests("Sessions", ["Sessions", "MQTT", "Feeds"]),
-    tests("Gossip", ["Gossip"]),
-    tests("Sealing", ["Sealing", "Gossip"]),
-    tests("TLS", ["TLS", "Sealing", "COpenSSL"]),
-    tests("Placement", ["Placement"]),
-    tests("Journal", ["Journal"]),
-    tests("GroupLogs", ["GroupLogs", "Journal"]),
-    tests("Raft", ["Raft"], exclude: ["Scenarios"]),
-    tests("Shard", ["Shard", "Feeds"]),
-    tests("Presence", ["Presence", "Feeds"]),
-    tests("Replica", ["Replica", "Journal", "Shard", "Feeds", "Placement"]),
-    tests("Wire", ["Wire", "Feeds", "Journal", "Raft", "Replica", "Placement"]),
-    tests("Simulation", ["Simulation"]),
-    tests("Reactor", ["Reactor", "Clocks"]),
-    tests("Links", ["Links", "Clocks", "Wire", "Feeds", "Placement", "Gossip", "Sealing", "Reactor"]),
-    tests("Disks", ["Disks", "GroupLogs", "Journal"]),
+    .target(name: "TestSupport", dependencies: ["Core"], path: "Tests/Unit/TestSupport", swiftSettings: strict),
+    tests("Unit/Base/Core", ["Core"]),
+    tests("Unit/Base/Clocks", ["Clocks"]),
+    tests("Unit/Base/JSON", ["JSON"]),
+    tests("Unit/Protocols/HTTP", ["HTTP"]),
+    tests("Unit/Protocols/HTTP2", ["HTTP2", "Clocks", "CNGHTTP2"]),
+    tests("Unit/Protocols/SSE", ["SSE"]),
+    tests("Unit/Protocols/WebSocket", ["WebSocket", "HTTP"]),
+    tests("Unit/Protocols/MQTT", ["MQTT"]),
+    tests("Unit/Edge/Security", ["Security"]),
+    tests("Unit/Edge/Access", ["Access", "Security"]),
+    tests("Unit/Base/Feeds", ["Feeds"]),
+    tests("Unit/Edge/Reading", ["Reading", "Feeds"]),
+    tests("Unit/Features/Sessions", ["Sessions", "MQTT", "Feeds"]),
+    tests("Unit/Cluster/Gossip", ["Gossip"]),
+    tests("Unit/Cluster/Sealing", ["Sealing", "Gossip"]),
+    tests("Unit/System/TLS", ["TLS", "Sealing", "COpenSSL"]),
+    tests("Unit/Cluster/Placement", ["Placement"]),
+    tests("Unit/Broker/Journal", ["Journal"]),
+    tests("Unit/Broker/GroupLogs", ["GroupLogs", "Journal"]),
+    tests("Unit/Cluster/Raft", ["Raft"], exclude: ["Scenarios"]),
+    tests("Unit/Broker/Shard", ["Shard", "Feeds"]),
+    tests("Unit/Features/Presence", ["Presence", "Feeds"]),
+    tests("Unit/Broker/Replica", ["Replica", "Journal", "Shard", "Feeds", "Placement"]),
+    tests("Unit/Cluster/Wire", ["Wire", "Feeds", "Journal", "Raft", "Replica", "Placement"]),
+    tests("Scenarios", ["World"]),
+    tests("Unit/System/Reactor", ["Reactor", "Clocks"]),
+    tests("Unit/Cluster/Links", ["Links", "Clocks", "Wire", "Feeds", "Placement", "Gossip", "Sealing", "Reactor"]),
+    tests("Unit/System/Disks", ["Disks", "GroupLogs", "Journal"]),
     tests(
-      "Edge",
+      "Unit/Edge/Edge",
       ["Edge", "Access", "Clocks", "HTTP", "JSON", "MQTT", "WebSocket", "SSE", "Feeds", "Reading", "Presence", "Security", "Sessions", "Reactor"]),
-    tests("Node", ["Node", "Edge", "JSON", "MQTT", "Placement", "Reactor", "Security"]),
-    tests("Client", ["Client", "HTTP", "JSON"]),
-    tests("Bench", ["Bench", "JSON"]),
-    tests("Tidy", []),
+    tests("Unit/Node", ["Node", "Edge", "JSON", "MQTT", "Placement", "Reactor", "Security"]),
+    tests("Unit/System/Client", ["Client", "HTTP", "JSON"]),
+    tests("Unit/Programs/Bench", ["Bench", "JSON"]),
+    tests("Unit/Tidy", []),
   ]
 
-let program = Target.executableTarget(
-  name: "tidings",
-  dependencies: dependencies([
-    "CLinux", "Core", "JSON", "HTTP", "Feeds", "Journal", "Replica", "Disks", "Reactor", "TLS", "Access", "Security", "Node", "Client", "Bench",
-    "Simulation",
-  ]),
-  path: "Sources/tidings",
-  swiftSettings: strict + release)
-
 @MainActor func targets() -> [Target] {
-  let all = engineTargets + moduleTargets + testTargets
-  guard let chosenModule else { return all + [program] }
+  let all = cTargets + moduleTargets + testTargets
+  guard let chosenModule else { return all }
   guard let tests = testTargets.first(where: { $0.name == chosenModule + "Tests" }) else {
     fatalError("TIDINGS_MODULE=\(chosenModule): this module does not exist or has no tests")
   }
@@ -196,7 +196,7 @@ let program = Target.executableTarget(
 
 let package = Package(
   name: "tidings",
-  products: chosenModule == nil ? [.executable(name: "tidings", targets: ["tidings"])] : [],
+  products: chosenModule == nil ? modules.filter { $0.kind == .program }.map { .executable(name: $0.name, targets: [$0.name]) } : [],
   targets: targets(),
   swiftLanguageModes: [.v6]
 )

@@ -1,5 +1,5 @@
 # The HTTP API of a Tidings node. See http.md for explanations and examples.
-# Tests/Conformance/test_openapi.py checks a running node against this file, with schemathesis.
+# Tests/System/conformance/test_openapi.py checks a running node against this file, with schemathesis.
 openapi: 3.1.0
 info:
   title: Tidings

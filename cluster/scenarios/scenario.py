@@ -7,7 +7,7 @@ import signal
 import sys
 import time
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "Tests" / "Process"))
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "Tests" / "System"))
 
 from harness.cluster import Cluster  # noqa: E402, F401
 from harness.node import until  # noqa: E402, F401

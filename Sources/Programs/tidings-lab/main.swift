@@ -1,0 +1,32 @@
+import Glibc
+import Node
+import Terminal
+
+let help = """
+  The tools for work on Tidings itself.
+
+  Usage: tidings-lab COMMAND [OPTION…]
+
+    tidings-lab bench SCENARIO  measure performance: fanout, publish, idle, storm
+    tidings-lab sim --seed N    test simulated clusters with injected failures
+
+  'tidings-lab COMMAND --help' shows the options of a command.
+
+  """
+
+do {
+  let words = Array(CommandLine.arguments.dropFirst(2))
+  switch CommandLine.arguments.dropFirst().first {
+  case "bench": exit(try BenchCommand.run(words))
+  case "sim": exit(try SimCommand.run(words))
+  case "--help", "-h", "help": Console.print(help)
+  case let other:
+    throw UsageError(other.map { "unknown command '\($0)'" } ?? "no command given", hint: "run 'tidings-lab --help' to see all commands")
+  }
+} catch let error as UsageError {
+  Console.show(problem: error.problem, hint: error.hint)
+  exit(ExitCode.usage)
+} catch {
+  Console.show(problem: "\(error)", hint: "")
+  exit(ExitCode.failed)
+}

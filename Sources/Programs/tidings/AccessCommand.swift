@@ -1,0 +1,98 @@
+import Access
+import Client
+import Core
+import HTTP
+import JSON
+import Node
+import Terminal
+
+/// `tidings access`: explains what allows or forbids a request, and converts the rules of Mosquitto.
+enum AccessCommand {
+  private static let description = CommandDescription(
+    name: "tidings access", synopsis: "explain [OPTION…] USER publish|subscribe TOPIC, explain USER status|admin, or convert FILE",
+    summary: "Explain whether a client may do something, and which rule decides. Or convert an ACL file of Mosquitto into rules.",
+    options: [
+      OptionDescription("access", "FILE", default: "TIDINGS_ACCESS", "a file with rules; without one, the command asks the node at --url"),
+      OptionDescription("claim", "NAME=VALUE", "a claim of the user's token; can be repeated"),
+      OptionDescription("jwt", "TOKEN", "use the user, claims and grants of this token; needs --jwt-secret-file or --jwt-keys"),
+      OptionDescription("jwt-secret-file", "FILE", "as on the node"),
+      OptionDescription("jwt-keys", "FILE", "as on the node"),
+    ] + NodeConnection.options,
+    operands: 1...4,
+    notes: [
+      "USER is a name, or '-' for a client that has not signed in. With --jwt, leave out USER. The exit code is 0 if the request is allowed.",
+      "The node at --url explains its decisions only to administrators.",
+    ],
+    examples: [
+      "tidings access explain --access access ann subscribe orders/42", "tidings access explain --access access - status",
+      "tidings access convert /etc/mosquitto/acl >access",
+    ])
+
+  static func run(_ words: [String]) throws -> Int32 {
+    let arguments = try Arguments(reading: words, for: description)
+    if arguments.has("help") {
+      Console.print(description.helpText)
+      return ExitCode.ok
+    }
+    var operands = arguments.operands[...]
+    switch operands.popFirst() {
+    case "explain": return try explain(arguments, operands)
+    case "convert" where operands.count == 1:
+      let rules = try AccessOptions.rules(fromMosquitto: operands[operands.startIndex])
+      Console.print(rules)
+      guard rules.contains(MosquittoRules.notConverted) else { return ExitCode.ok }
+      Console.show(problem: "some lines have no equivalent", hint: "search for '\(MosquittoRules.notConverted)' in the result, and decide what to do")
+      return ExitCode.failed
+    default:
+      throw UsageError("unknown action", hint: "write 'tidings access explain USER subscribe TOPIC' or 'tidings access convert FILE'")
+    }
+  }
+
+  private static func explain(_ arguments: Arguments, _ words: ArraySlice<String>) throws -> Int32 {
+    var operands = words
+    let identity = try identity(arguments, &operands)
+    guard let action = operands.first, operands.count <= 2 else {
+      throw UsageError("it is unclear what the client wants to do", hint: "\(AccessRequestError.hint)")
+    }
+    let topic = operands.count == 2 ? operands.last : nil
+    let request: AccessPolicy.Request
+    do throws(AccessRequestError) { request = try AccessPolicy.Request(action, topic) } catch { throw UsageError("\(error)") }
+    let isAllowed: Bool
+    let reason: String
+    if let file = arguments.text("access") ?? ProcessEnvironment.variables["TIDINGS_ACCESS"] {
+      let explanation = try AccessOptions.policy(file).explain(request, by: identity)
+      (isAllowed, reason) = (explanation.isAllowed, explanation.description)
+    } else {
+      guard !arguments.has("jwt") else { throw UsageError("--jwt needs the rules of the node", hint: "add --access FILE") }
+      (isAllowed, reason) = try ask(arguments, identity, action, topic)
+    }
+    let subject = identity.user.map { "'\($0)'" } ?? (identity.isSignedIn ? "a client with this token" : "a client that has not signed in")
+    Console.print("\(isAllowed ? "yes" : "no"), \(subject) may \(isAllowed ? "" : "not ")\(operands.joined(separator: " ")): \(reason)\n")
+    return isAllowed ? ExitCode.ok : ExitCode.failed
+  }
+
+  /// Asks a node, which knows its current rules.
+  private static func ask(_ arguments: Arguments, _ identity: Identity, _ action: String, _ topic: String?) throws -> (Bool, String) {
+    var parameters = [("action", action)] + (topic.map { [("topic", $0)] } ?? []) + (identity.user.map { [("user", $0)] } ?? [])
+    parameters += arguments.texts("claim").map { ("claim", $0) }
+    let query = parameters.map { "\($0.0)=\(RequestTarget.percentEncoded($0.1))" }.joined(separator: "&")
+    let response = try NodeConnection.client(arguments).performExpectingSuccess(ClientRequest(.get, "/v1/access?\(query)"))
+    let answer = try JSONValue(parsing: response.body.bytes)
+    guard let isAllowed = answer["allowed"]?.boolean, let reason = answer["reason"]?.string else {
+      throw ClientError.malformedResponse("it does not say whether the request is allowed")
+    }
+    return (isAllowed, reason)
+  }
+
+  private static func identity(_ arguments: Arguments, _ operands: inout ArraySlice<String>) throws(UsageError) -> Identity {
+    if let token = arguments.text("jwt") {
+      return try AccessOptions.identity(of: token, secretFile: arguments.text("jwt-secret-file"), keyFiles: arguments.texts("jwt-keys"))
+    }
+    guard let name = operands.popFirst() else { throw UsageError("the user is missing", hint: "write '-' for a client that has not signed in") }
+    var identity = Identity(user: name == "-" ? nil : name)
+    for claim in arguments.texts("claim") {
+      guard identity.addClaim(claim) else { throw UsageError("--claim \(claim) has no value", hint: "write --claim NAME=VALUE") }
+    }
+    return identity
+  }
+}

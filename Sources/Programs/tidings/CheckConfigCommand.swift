@@ -1,0 +1,114 @@
+import Core
+import Glibc
+import JSON
+import Node
+import Reactor
+import Terminal
+
+/// `tidings check-config`: reports all errors in a node's configuration, without starting a node.
+enum CheckConfigCommand {
+  private static let description = CommandDescription(
+    name: "tidings check-config", synopsis: "[OPTION…]",
+    summary: "Check a node's configuration without starting the node.",
+    options: [OptionDescription(switch: "json", "print the result as one JSON object")] + ServeOption.command.options,
+    notes: [
+      "This command accepts all options of 'tidings serve' and reads the same variables and the same file. The exit code is 0 if a node would "
+        + "start, otherwise 1. Run it on the machine and as the user that will run the node: the warnings depend on both."
+    ],
+    examples: ["tidings check-config --config tidings.json5", "sudo -u tidings tidings check-config --config /etc/tidings.json5 --json"])
+
+  static func run(_ words: [String]) -> Int32 {
+    var mistakes: [UsageError] = []
+    let arguments = Arguments(reading: words, for: description, mistakes: &mistakes)
+    if arguments.has("help") {
+      Console.print(description.helpText)
+      return ExitCode.ok
+    }
+    let environment = ProcessEnvironment.variables
+    var file: ConfigurationFile?
+    var secret: Bytes?
+    let processors = SystemResources.usableProcessors()
+    do throws(UsageError) {
+      if let name = ConfigurationReader.fileName(arguments: arguments, environment: environment) {
+        file = try ServeCommand.readConfigurationFile(name)
+      }
+    } catch {
+      mistakes.append(error)
+    }
+    var reading = ConfigurationReader.readAll(
+      arguments: arguments, environment: environment, file: file, hostName: ProcessEnvironment.hostName, processors: processors)
+    do throws(UsageError) {
+      if let name = reading.configuration.clusterSecretFile { secret = try ServeCommand.readSecret(name) }
+    } catch {
+      mistakes.append(error)
+    }
+    reading.configuration.clusterSecret = secret
+    let facts = MachineFacts.collect(for: reading.configuration, processors: processors)
+    let check = ConfigurationCheck(reading, earlier: mistakes, machine: facts)
+    if arguments.has("json") {
+      Console.print(json(check))
+    } else {
+      show(check)
+    }
+    return check.isValid ? ExitCode.ok : ExitCode.failed
+  }
+
+  private static func show(_ check: ConfigurationCheck) {
+    Console.print(table(check.rows))
+    for mistake in check.mistakes { Console.show(problem: mistake.problem, hint: mistake.hint) }
+    for warning in check.warnings { Console.show(warning: warning.problem, hint: warning.hint) }
+    let counts = [count(check.mistakes.count, "error"), count(check.warnings.count, "warning")].compactMap { $0 }
+    Console.printNotice(counts.isEmpty ? "no errors or warnings" : counts.joined(separator: ", "))
+  }
+
+  private static func count(_ number: Int, _ noun: String) -> String? { number == 0 ? nil : "\(number) \(noun)\(number == 1 ? "" : "s")" }
+
+  private static func table(_ rows: [ConfigurationCheck.Row]) -> String {
+    let (first, second) = (rows.map(\.option.count).max() ?? 0, min(maximumColumnWidth, rows.map(\.value.count).max() ?? 0))
+    func line(_ option: String, _ value: String, _ source: String) -> String { "\(pad(option, first))  \(pad(value, second))  \(source)\n" }
+    return Console.styled(line("OPTION", "VALUE", "FROM"), .bold)
+      + rows.map { row in
+        let text = line(row.option, row.value, row.source)
+        return row.source == "default" ? Console.styled(text, .dim) : text
+      }.joined()
+  }
+
+  /// The widest that the column of values gets. A longer value moves only the rest of its own line.
+  private static let maximumColumnWidth = 40
+
+  private static func pad(_ text: String, _ width: Int) -> String { text + String(repeating: " ", count: max(0, width - text.count)) }
+
+  private static func json(_ check: ConfigurationCheck) -> String {
+    var json = JSONWriter()
+    var buffer = ByteBuffer()
+    json.beginObject(into: &buffer)
+    json.name("ok", into: &buffer)
+    json.boolean(check.isValid, into: &buffer)
+    json.name("options", into: &buffer)
+    json.beginArray(into: &buffer)
+    for row in check.rows {
+      json.beginObject(into: &buffer)
+      for (name, text) in [("option", row.option), ("value", row.value), ("from", row.source)] {
+        json.name(text: name, into: &buffer)
+        json.string(text, into: &buffer)
+      }
+      json.endObject(into: &buffer)
+    }
+    json.endArray(into: &buffer)
+    for (name, found) in [("mistakes", check.mistakes), ("warnings", check.warnings)] {
+      json.name(text: name, into: &buffer)
+      json.beginArray(into: &buffer)
+      for each in found {
+        json.beginObject(into: &buffer)
+        json.name("problem", into: &buffer)
+        json.string(each.problem, into: &buffer)
+        json.name("hint", into: &buffer)
+        json.string(each.hint, into: &buffer)
+        json.endObject(into: &buffer)
+      }
+      json.endArray(into: &buffer)
+    }
+    json.endObject(into: &buffer)
+    return buffer.freeze().text + "\n"
+  }
+}

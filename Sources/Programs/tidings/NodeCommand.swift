@@ -1,0 +1,104 @@
+import Client
+import Core
+import Glibc
+import Node
+import Terminal
+
+/// `tidings drain` and `tidings leave`: request a change of one node and wait until it is complete.
+enum NodeCommand {
+  private static let pollInterval = TimeSpan.milliseconds(500)
+  /// A node has left the cluster when this number of consecutive statuses do not list it.
+  private static let requiredAbsences = 4
+
+  private static let drain = CommandDescription(
+    name: "tidings drain", synopsis: "[OPTION…] NODE",
+    summary: "Move shard leaderships and clients away from a node. The node keeps running and keeps its replicas.",
+    options: [
+      OptionDescription(switch: "undo", "let the node take part again"),
+      OptionDescription(switch: "no-wait", "return as soon as the cluster has accepted the command"),
+    ] + NodeConnection.options,
+    operands: 1...1,
+    notes: ["NODE is the name that 'tidings status' shows, or the node's identifier. You can send this command to any node of the cluster."],
+    examples: ["tidings drain broker-2", "tidings drain --undo broker-2"])
+
+  private static let leave = CommandDescription(
+    name: "tidings leave", synopsis: "[OPTION…] NODE",
+    summary: "Remove a node from the cluster permanently. Other nodes take over its shards and clients, and its process ends.",
+    options: [OptionDescription(switch: "no-wait", "return as soon as the cluster has accepted the command")] + NodeConnection.options,
+    operands: 1...1,
+    notes: [
+      "NODE is the name that 'tidings status' shows, or the node's identifier. Send this command to another node: the one that leaves cannot "
+        + "report that it has left.",
+      "You cannot undo this. A node that has left can only join again as a new node, with an empty data directory.",
+    ],
+    examples: ["tidings leave broker-4 --url http://broker-1:8080"])
+
+  static func runDrain(_ words: [String]) throws -> Int32 {
+    let arguments = try Arguments(reading: words, for: drain)
+    if arguments.has("help") {
+      Console.print(drain.helpText)
+      return ExitCode.ok
+    }
+    let name = arguments.operands[0]
+    let admin = NodeAdminClient(client: try NodeConnection.client(arguments))
+    if arguments.has("undo") {
+      let identity = try admin.request(.resume, for: name)
+      guard !arguments.has("no-wait") else { return ExitCode.ok }
+      try pollProgress(identity, admin, until: \.hasResumed) { _ in "'\(name)' is still draining" }
+      Console.printNotice("'\(name)' takes part again")
+      return ExitCode.ok
+    }
+    let identity = try admin.request(.drain, for: name)
+    guard !arguments.has("no-wait") else { return ExitCode.ok }
+    try pollProgress(identity, admin, until: \.hasDrained) {
+      "waiting for '\(name)': it leads \(count($0.ledShards, "shard")) and has \(count($0.connections, "client"))"
+    }
+    Console.printNotice("'\(name)' is drained; you can stop it now, or let it take part again with 'tidings drain --undo \(name)'")
+    return ExitCode.ok
+  }
+
+  static func runLeave(_ words: [String]) throws -> Int32 {
+    let arguments = try Arguments(reading: words, for: leave)
+    if arguments.has("help") {
+      Console.print(leave.helpText)
+      return ExitCode.ok
+    }
+    let name = arguments.operands[0]
+    let admin = NodeAdminClient(client: try NodeConnection.client(arguments))
+    let identity = try admin.request(.leave, for: name)
+    guard !arguments.has("no-wait") else { return ExitCode.ok }
+    // The status may not list a node yet that has just joined, so one status without it is not enough.
+    var looksLeft = 0
+    func hasLeft(_ progress: NodeAdminClient.Progress) -> Bool {
+      looksLeft = progress.hasLeft ? looksLeft + (progress.state == nil ? 1 : requiredAbsences) : 0
+      return looksLeft >= requiredAbsences
+    }
+    try pollProgress(identity, admin, until: hasLeft) {
+      "waiting for '\(name)': it stores \(count($0.storedShards, "shard")) and has \(count($0.connections, "client"))"
+    }
+    Console.printNotice("'\(name)' has left")
+    return ExitCode.ok
+  }
+
+  private static func count(_ number: Int, _ noun: String) -> String { "\(number) \(noun)\(number == 1 ? "" : "s")" }
+
+  /// Polls the status until `isDone` returns true, and prints each change.
+  private static func pollProgress(
+    _ identity: String, _ admin: NodeAdminClient, until isDone: (NodeAdminClient.Progress) -> Bool, line: (NodeAdminClient.Progress) -> String
+  ) throws(ClientError) {
+    var shown = ""
+    while true {
+      do throws(ClientError) {
+        let progress = try admin.progress(of: identity)
+        if isDone(progress) { return }
+        if line(progress) != shown {
+          shown = line(progress)
+          Console.printNotice(shown)
+        }
+      } catch {
+        guard error.isTransient else { throw error }
+      }
+      usleep(UInt32(pollInterval.nanoseconds / 1000))
+    }
+  }
+}

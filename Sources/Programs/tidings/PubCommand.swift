@@ -1,0 +1,171 @@
+import Client
+import Core
+import Glibc
+import JSON
+import Node
+import Terminal
+
+/// `tidings pub`: publishes one message, or one message per line of standard input.
+enum PubCommand {
+  private static let description = CommandDescription(
+    name: "tidings pub", synopsis: "[OPTION…] TOPIC [MESSAGE | -]", summary: "Publish one message, or one message per line of standard input.",
+    options: [
+      OptionDescription(
+        "type", "TYPE", default: PublishOptions.plainText, "content type; with a JSON type, the message must be valid JSON"),
+      OptionDescription("event", "NAME", "event type"),
+      OptionDescription(switch: "retain", "also make the message the topic's current value"),
+      OptionDescription(switch: "clear", "clear the topic's current value instead of publishing"),
+      OptionDescription(
+        switch: "close", "close the topic after the message, or after the last line: subscribers are told, and later messages are refused"),
+      OptionDescription("ttl", "TIME", "time to live"),
+      OptionDescription("key", "KEY", "idempotency key: the message is published only once, even if you repeat the command"),
+      OptionDescription("if-match", "OFFSET", "publish only if the topic's newest message has this offset"),
+      OptionDescription("ack", "KIND", default: "committed", "'committed': wait until the message is on disk; 'none': do not wait"),
+      OptionDescription(
+        switch: "events", "each line of standard input is an event with its own topic, as 'tidings export' and 'tidings sub --json' print them"),
+      OptionDescription(switch: "json", "print the node's response"),
+    ] + NodeConnection.options,
+    operands: 0...2,
+    notes: [
+      "Without MESSAGE, the whole standard input is one message. It must not be empty; to publish an empty message, write ''. With '-', each line "
+        + "is one message. With --close and without MESSAGE, text is published while it arrives, in pieces of any length. If the connection fails, "
+        + "the command retries, and nothing is lost or duplicated."
+    ],
+    examples: [
+      "tidings pub orders/42 '{\"state\":\"paid\"}' --type application/json", "seq 1000 | tidings pub numbers -",
+      "make 2>&1 | tidings pub builds/42 - --close", "model | tidings pub runs/42 --close",
+    ])
+
+  static func run(_ words: [String]) throws -> Int32 {
+    let arguments = try Arguments(reading: words, for: description)
+    if arguments.has("help") {
+      Console.print(description.helpText)
+      return ExitCode.ok
+    }
+    if arguments.has("events") { return try publishEvents(arguments) }
+    guard !arguments.operands.isEmpty else {
+      throw UsageError("TOPIC is missing", hint: "usage: \(description.name) \(description.synopsis)")
+    }
+    let options = try publishOptions(arguments)
+    let client = try NodeConnection.client(arguments)
+    if arguments.has("clear") {
+      guard arguments.operands.count == 1 else {
+        throw UsageError("--clear takes no message", hint: "leave out the message, or --clear")
+      }
+      try show(Publisher(client: client).clear(topic: options.topic), arguments)
+      return ExitCode.ok
+    }
+    if arguments.operands.count == 2, arguments.operands[1] == "-" { return try publishInput(client, options, arguments) }
+    let isOneMessage = options.isJSON || options.idempotencyKey != nil || options.ifMatch != nil
+    if arguments.operands.count == 1, options.closesTopic, !isOneMessage, isatty(0) == 0 {
+      return try publishInput(client, options, arguments, dividesLines: false)
+    }
+    let message = try readMessage(arguments)
+    if !message.isEmpty || !options.closesTopic, let complaint = options.validationError(for: message.bytes) {
+      throw UsageError("--type \(options.contentType): the message is \(complaint)", hint: "correct the message, or leave out --type")
+    }
+    try show(Publisher(client: client).publish(message, options), arguments)
+    return ExitCode.ok
+  }
+
+  private static func publishOptions(_ arguments: Arguments) throws -> PublishOptions {
+    let topic = arguments.operands[0]
+    do throws(TopicError) {
+      _ = try Topic(topic)
+    } catch {
+      throw UsageError("'\(topic)': \(error)")
+    }
+    var options = PublishOptions(topic: topic)
+    options.contentType = try header("type", arguments) ?? options.contentType
+    options.eventType = try header("event", arguments)
+    options.idempotencyKey = try header("key", arguments)
+    options.ifMatch = try header("if-match", arguments)
+    // This only reports errors early. The node gets the text as it was written.
+    if try arguments.duration("ttl", in: .milliseconds(1)...TimeSpan(nanoseconds: Int64.max)) != nil {
+      options.timeToLive = arguments.text("ttl")
+    }
+    options.retain = arguments.has("retain")
+    options.closesTopic = arguments.has("close")
+    options.waitsForCommit = try arguments.choice("ack", of: ["committed", "none"]) != "none"
+    return options
+  }
+
+  /// Returns the value of an option that is sent as a header. Headers cannot contain control characters.
+  private static func header(_ name: String, _ arguments: Arguments) throws(UsageError) -> String? {
+    guard let text = arguments.text(name) else { return nil }
+    guard !text.isEmpty, text.unicodeScalars.allSatisfy({ $0.value >= 0x20 && $0.value != 0x7f }) else {
+      throw UsageError("--\(name) is empty or contains control characters")
+    }
+    return text
+  }
+
+  private static func readMessage(_ arguments: Arguments) throws -> Bytes {
+    if arguments.operands.count == 2 { return Bytes(arguments.operands[1]) }
+    if arguments.has("close"), isatty(0) != 0 { return Bytes() }
+    guard isatty(0) == 0 else {
+      throw UsageError("there is no message", hint: "write it after the topic, or pipe it to standard input")
+    }
+    do {
+      let message = try FileReader.read(descriptor: 0, atMost: LinePublisher.maximumLineSize)
+      // Empty input usually means that a command in the pipe has failed.
+      guard !message.isEmpty || arguments.has("close") else {
+        throw UsageError("there is no message: standard input is empty", hint: "to publish an empty message, write ''")
+      }
+      return message
+    } catch let error as FileReadError {
+      throw ClientError.input(reason: error.reason)
+    }
+  }
+
+  /// Publishes each line as an event. An event contains what `--type`, `--event` and the other options set for plain messages.
+  private static func publishEvents(_ arguments: Arguments) throws -> Int32 {
+    guard arguments.operands.isEmpty || arguments.operands == ["-"] else {
+      throw UsageError("--events takes no topic", hint: "each event has its own topic: tidings pub --events <FILE")
+    }
+    for name in ["type", "event", "retain", "clear", "close", "ttl", "key", "if-match"] where arguments.text(name) != nil {
+      throw UsageError("--\(name) and --events cannot be used together", hint: "set this in each event instead")
+    }
+    var options = PublishOptions(topic: "")
+    options.linesAreEvents = true
+    options.waitsForCommit = try arguments.choice("ack", of: ["committed", "none"]) != "none"
+    return try publishInput(try NodeConnection.client(arguments), options, arguments)
+  }
+
+  private static func publishInput(
+    _ client: HTTPClient, _ options: PublishOptions, _ arguments: Arguments, dividesLines: Bool = true
+  ) throws -> Int32 {
+    for name in ["key", "if-match"] where arguments.text(name) != nil {
+      throw UsageError("--\(name) applies to one message, but '-' publishes one message per line", hint: "leave out --\(name)")
+    }
+    var generator = SystemRandomNumberGenerator()
+    let prefix = String(generator.next() as UInt64, radix: 36)
+    let publisher = LinePublisher(
+      client: client, options: options, keyPrefix: prefix, dividesLines: dividesLines, seed: generator.next()
+    ) { failure in
+      Console.printNotice("tidings: \(dividesLines ? "line" : "piece") \(failure.line): \(failure.reason)")
+    }
+    let summary = try publisher.run()
+    if options.closesTopic, summary.failed == 0 {
+      var last = options
+      last.retain = false
+      last.idempotencyKey = "\(prefix)-close"
+      _ = try Publisher(client: client).publish(Bytes(), last)
+    }
+    if arguments.has("json") {
+      Console.print("{\"published\":\(summary.published),\"failed\":\(summary.failed)}\n")
+    } else if Console.isTerminal {
+      Console.print("\(summary.published) published, \(summary.failed) failed\n")
+    }
+    return summary.failed == 0 ? ExitCode.ok : ExitCode.failed
+  }
+
+  private static func show(_ response: ClientResponse, _ arguments: Arguments) throws {
+    if arguments.has("json") {
+      Console.print(response.body.text + (response.body.text.hasSuffix("\n") ? "" : "\n"))
+    } else if Console.isTerminal, !response.body.isEmpty {
+      let document = try JSONValue(parsing: response.body.bytes)
+      let what = document["duplicate"]?.boolean == true ? "already published" : "published"
+      if let cursor = document["cursor"]?.string { Console.print(Console.styled("\(what): \(cursor)", .dim) + "\n") }
+    }
+  }
+}

@@ -1,0 +1,105 @@
+import Access
+import Core
+import JSON
+import Node
+import Reactor
+import Terminal
+
+/// `tidings token`: creates a token (JWT) that nodes with the same secret, or with the matching public key, accept.
+enum TokenCommand {
+  private static let description = CommandDescription(
+    name: "tidings token", synopsis: "[OPTION…]", summary: "Create a token with which a client can sign in.",
+    options: [
+      OptionDescription("secret-file", "FILE", "the secret of the nodes (their --jwt-secret-file)"),
+      OptionDescription("key", "FILE", "instead of a secret: a PEM file with a private key; nodes have the public key (--jwt-keys)"),
+      OptionDescription("user", "NAME", "the user, for rules such as 'user NAME …' and '{user}'"),
+      OptionDescription("publish", "FILTER", "allow to publish to these topics; can be repeated"),
+      OptionDescription("subscribe", "FILTER", "allow to subscribe to these topics; can be repeated"),
+      OptionDescription(switch: "status", "allow to see status and metrics"),
+      OptionDescription(switch: "admin", "allow everything that operators do"),
+      OptionDescription("claim", "NAME=VALUE", "add a text, for rules such as 'claim NAME=VALUE …'; can be repeated"),
+      OptionDescription("expires", "TIME", default: "1h", "how long the token is valid"),
+      OptionDescription("id", "TEXT", default: "random", "identifier with which the token can be revoked"),
+      OptionDescription("issuer", "TEXT", "the issuer, if nodes require one"),
+      OptionDescription("audience", "TEXT", "the audience, if nodes require one"),
+    ],
+    notes: ["The rules of the nodes apply as well: what a token allows is added to them."],
+    examples: [
+      "openssl rand -hex 32 >token.secret", "tidings token --secret-file token.secret --user ann --subscribe 'orders/#' --expires 8h",
+    ])
+
+  private static let expiries = TimeSpan.seconds(1)...TimeSpan.seconds(3650 * 24 * 3600)
+
+  static func run(_ words: [String]) throws -> Int32 {
+    let arguments = try Arguments(reading: words, for: description)
+    if arguments.has("help") {
+      Console.print(description.helpText)
+      return ExitCode.ok
+    }
+    let claims = try claims(arguments)
+    guard let token = try signer(arguments).sign(claims: claims) else { throw UsageError("the key cannot sign tokens") }
+    Console.print(token + "\n")
+    return ExitCode.ok
+  }
+
+  private static func signer(_ arguments: Arguments) throws(UsageError) -> TokenSigner {
+    func sign(_ option: String, _ make: () throws(TokenError) -> TokenSigner) throws(UsageError) -> TokenSigner {
+      do throws(TokenError) { return try make() } catch { throw UsageError("--\(option) \(arguments.text(option) ?? ""): \(error)") }
+    }
+    switch (arguments.text("secret-file"), arguments.text("key")) {
+    case (let file?, nil):
+      let secret = try AccessOptions.secret(in: file)
+      return try sign("secret-file") { () throws(TokenError) in try TokenSigner(secret: secret) }
+    case (nil, let file?):
+      let key: Bytes
+      do throws(FileReadError) { key = try FileReader.read(file, atMost: 1 << 20) } catch {
+        throw UsageError("--key \(file) cannot be read: \(error.reason)")
+      }
+      return try sign("key") { () throws(TokenError) in try TokenSigner(privateKey: key) }
+    default:
+      throw UsageError("there must be either --secret-file or --key", hint: "create a secret with 'openssl rand -hex 32 >token.secret'")
+    }
+  }
+
+  private static func claims(_ arguments: Arguments) throws(UsageError) -> Bytes {
+    var json = JSONWriter()
+    var buffer = ByteBuffer()
+    let now = SystemClock.wall().milliseconds / 1000
+    let span = try arguments.duration("expires", in: expiries) ?? TimeSpan.seconds(3600)
+    var generator = SystemRandomNumberGenerator()
+    json.beginObject(into: &buffer)
+    for (name, option) in [("sub", "user"), ("iss", "issuer"), ("aud", "audience")] {
+      guard let text = arguments.text(option) else { continue }
+      json.name(text: name, into: &buffer)
+      json.string(text, into: &buffer)
+    }
+    json.name("jti", into: &buffer)
+    json.string(arguments.text("id") ?? String(generator.next() as UInt64, radix: 36), into: &buffer)
+    json.member("iat", Int(now), into: &buffer)
+    json.member("exp", Int(now) + Int(span.milliseconds / 1000), into: &buffer)
+    for claim in arguments.texts("claim") {
+      let parts = claim.split(separator: "=", maxSplits: 1, omittingEmptySubsequences: false)
+      guard parts.count == 2, !parts[0].isEmpty else { throw UsageError("--claim \(claim) has no value", hint: "write --claim NAME=VALUE") }
+      json.name(text: String(parts[0]), into: &buffer)
+      json.string(String(parts[1]), into: &buffer)
+    }
+    json.name("tidings", into: &buffer)
+    json.beginObject(into: &buffer)
+    for verb in ["publish", "subscribe"] where !arguments.texts(verb).isEmpty {
+      json.name(text: verb, into: &buffer)
+      json.beginArray(into: &buffer)
+      for filter in arguments.texts(verb) {
+        do throws(TopicError) { _ = try FilterTemplate(filter) } catch { throw UsageError("--\(verb) \(filter): \(error)") }
+        json.string(filter, into: &buffer)
+      }
+      json.endArray(into: &buffer)
+    }
+    for verb in ["status", "admin"] where arguments.has(verb) {
+      json.name(text: verb, into: &buffer)
+      json.boolean(true, into: &buffer)
+    }
+    json.endObject(into: &buffer)
+    json.endObject(into: &buffer)
+    return buffer.freeze()
+  }
+}

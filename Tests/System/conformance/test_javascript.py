@@ -1,0 +1,301 @@
+"""The JavaScript package in Node.js. Tests/System/browser has more cases for the same client: kills, proxies, storage and runs on a cluster."""
+
+import json
+import pathlib
+import re
+import secrets
+import shutil
+import socket
+import unittest
+
+from harness import javascript
+from harness.access import create_token
+from harness.javascript import NodeJS
+from harness.node import BINARY, Node, free_port, until
+
+TRANSPORTS = ["websocket", "sse", "longpoll"]
+
+# `open` creates one client per transport, which records what happens to it. `each` runs a function for all of them.
+PRELUDE = """
+  globalThis.clients = [];
+  globalThis.open = (url, options = () => ({})) => (clients = %s.map((transport) => {
+    const record = { transport, got: [], errors: [], statuses: [], asked: 0 };
+    return Object.assign(record, { keep: ({ data }) => record.got.push(data), client: connect(url, {
+      transports: [transport], WebSocket: Socket, member: { id: transport }, ...options(record),
+      onStatus: (status) => record.statuses.push(status),
+      onError: (error, refused) => record.errors.push(`${refused.topic ?? refused.filters} ${error.name}`),
+    }) });
+  }));
+  globalThis.each = (action) => Promise.all(clients.map(action));
+  globalThis.failure = (promise) => promise.then(() => "no error", (error) => error.name);
+  globalThis.collect = async (events, into = []) => { for await (const { data } of events) into.push(data); return into; };
+""" % json.dumps(TRANSPORTS)
+
+
+class JavaScriptTestCase(unittest.TestCase):
+    @classmethod
+    def setUpClass(cls):
+        cls.project = javascript.install(cls)
+
+    def setUp(self):
+        self.js = self.enterContext(NodeJS(self.project))
+        self.js.run(PRELUDE)
+        self.addCleanup(self.js.run, "await each(({ client }) => client.close())")
+
+    def each(self, body):
+        """Runs statements for the client of each transport, and returns the results."""
+        return self.js.run(f"return each(async (record) => {{ const {{ client, transport, got, errors, statuses, keep }} = record; {body} }})")
+
+    def expect(self, expression, value):
+        """Waits until the expression has this value for all transports."""
+        try:
+            until(lambda: self.each(f"return {expression}") == [value] * len(TRANSPORTS), 30)
+        except AssertionError:
+            self.assertEqual(self.each(f"return {expression}"), [value] * len(TRANSPORTS))
+
+    def subscribe(self, topic, options="{}"):
+        self.each(f"record.subscription = client.subscribe('{topic}', keep, {options})")
+        self.expect("client.status.state === 'connected' && record.subscription.cursor !== null", True)
+
+
+class ClientTests(JavaScriptTestCase):
+    @classmethod
+    def setUpClass(cls):
+        super().setUpClass()
+        cls.node = cls.enterClassContext(Node())
+
+    def test_package(self):
+        """JavaScript: the package has the server's version, declares all its exports, and a program that passes tsc --strict works"""
+        package = self.project / "node_modules/tidings"
+        self.assertIn(json.loads((package / "package.json").read_text())["version"], javascript.run(BINARY, "--version").split())
+        for name in ("tidings", "react"):
+            exported, declared = (set(re.findall(r"^export (?:class|function) (\w+)", (package / (name + end)).read_text(), re.M)) for end in (".js", ".d.ts"))
+            self.assertEqual(exported, declared)
+        shutil.copy(pathlib.Path(__file__).parents[1] / "support/usage.ts", self.project)
+        javascript.run("tsc", "--strict", "--skipDefaultLibCheck", "--target", "es2022", "--module", "node16", "--typeRoots", "none", "usage.ts", cwd=self.project)
+        self.assertEqual(
+            javascript.run("timeout", "30", "node", "usage.js", self.node.url, cwd=self.project),
+            "2 true false true\n4 false FORTY-TWO\ntrue refused true connecting\n")
+
+    def test_resume(self):
+        """JavaScript: subscribers resume after a drain and a kill, with jittered back-off, and a retried publish is stored once"""
+        node = self.enterContext(Node("--drain-window", "0s"))
+        self.js.run(f"""
+          class Watched extends Socket {{
+            constructor(...options) {{ super(...options).on("message", (text) => (globalThis.drain ??= JSON.parse(text).reconnectAfter)); }}
+          }}
+          open("{node.url}", () => ({{ WebSocket: Watched }}));
+        """)
+        self.subscribe("a")
+        self.js.run("await clients[0].client.publish('a', 1, { key: 'one' })")
+        self.expect("got", [1])
+        self.assertEqual(node.terminate(), 0)
+        node.start()
+        node.publish("a", "2")
+        self.expect("got", [1, "2"])
+        self.assertEqual(self.js.evaluate("clients[0].statuses.find(({ state }) => state === 'waiting').retryIn"), self.js.evaluate("drain"))
+
+        self.each("statuses.length = 0")
+        node.kill()
+        self.js.run("globalThis.retried = clients[1].client.publish('a', 3)")
+        self.expect("statuses.filter(({ state }) => state === 'waiting').length >= 2", True)
+        node.start()
+        delays = self.each("return statuses.filter(({ state }) => state === 'waiting').map(({ retryIn }) => retryIn)")
+        # The first delay can be one that the node has sent.
+        self.assertTrue(all(each[1] <= 1_000 for each in delays), delays)
+        self.assertGreater(len({each[1] for each in delays}), 1, "the clients wait for different times")
+        self.expect("statuses.findLast(({ state }) => state === 'waiting').error.name", "UnavailableError")
+        self.js.run("await retried")
+        self.assertEqual(self.each("return (await client.publish('a', 1, { key: 'one' })).duplicate"), [True] * 3)
+        node.publish("a", "4")
+        self.expect("got", [1, "2", 3, "4"])
+
+    def test_gap_and_end(self):
+        """JavaScript: a loop reports a gap, continues after it, and ends with its topic, which then refuses messages"""
+        self.js.run(f"open('{self.node.url}')")
+        self.node.publish("ends", "first")
+        self.each("record.loop = collect(client.events('ends', { cursor: 'v1~0123456789ab~3.7', onGap: ({ reason }) => got.push(reason) }), got)")
+        self.subscribe("stays")
+        self.node.publish("ends", "last", {"Tidings-Close": "true"})
+        self.assertEqual(self.each("return record.loop"), [["foreign", "first", "last"]] * 3)
+        self.assertEqual(self.each("return failure(client.publish('ends', ''))"), ["TopicClosedError"] * 3)
+        end = self.node.json("/v1/events?topic=ends&since=earliest")["cursor"]
+        self.assertEqual(self.each(f"return collect(client.events('ends', {{ cursor: '{end}' }}))"), [[]] * 3)
+
+    def test_slow_loop(self):
+        """JavaScript: a slow loop disconnects instead of buffering without limit, and then receives everything in order"""
+        self.js.run(f"open('{self.node.url}')")
+        self.node.publish("slow", "first")
+        self.each("record.loop = client.events('slow', { since: 'earliest' }); await record.loop.next()")
+        self.expect("client.status.state", "connected")
+        batch = [{"topic": "slow", "data": number, "close": number == 2_499} for number in range(2_500)]
+        self.assertEqual(self.node.request("POST", "/v1/publish", json.dumps(batch))[0], 200)
+        self.expect("client.status.state", "closed")
+        self.assertEqual(self.each("return collect(record.loop)"), [list(range(2_500))] * 3)
+
+    def test_many_polls(self):
+        """JavaScript: many long-polls on one connection cause no warning"""
+        self.js.run(f"""
+          const client = connect("{self.node.url}", {{ transports: ["longpoll"] }});
+          await client.publish("polls", 0);
+          for await (const {{ data }} of client.events("polls", {{ since: "earliest" }})) if (data < 20) await client.publish("polls", data + 1); else break;
+        """)
+
+    def test_abort(self):
+        """JavaScript: a signal ends a subscription, a room, a loop, a relay and a publish"""
+        self.js.run(f"open('{self.node.url}')")
+        self.subscribe("quiet", "{ signal: (record.control = new AbortController()).signal }")
+        self.each(f"""
+          const {{ signal }} = record.control;
+          client.presence("room", undefined, {{ signal }});
+          record.loop = failure(collect(client.events("quiet", {{ signal }})));
+          record.publish = failure(connect("http://127.0.0.1:{free_port()}").publish("a", "", {{ signal }}));
+          record.relay = client.relay(`runs/${{transport}}`, async function* () {{ yield "word"; await new Promise(() => {{}}); }}, {{ signal }});
+          await client.events(`runs/${{transport}}`, {{ since: "earliest", signal }}).next();
+        """)
+        self.each("record.control.abort()")
+        self.assertEqual(self.each("return Promise.all([record.loop, record.publish, record.relay])"), [["AbortError", "AbortError", {"messages": 1, "stopped": True}]] * 3)
+        self.expect("client.status.state", "closed")
+        self.assertEqual(self.each("return failure(client.events('quiet', { signal: record.control.signal }).next())"), ["AbortError"] * 3)
+
+    def test_lost_producer(self):
+        """JavaScript: a loop fails if its producer is interrupted and does not continue, or is silent for too long"""
+        self.js.run(f"open('{self.node.url}')")
+        self.each("record.loop = collect(client.events('lost', { since: 'earliest' }), got).catch((error) => `${error}`)")
+        with socket.create_connection((self.node.host, self.node.port)) as producer:
+            producer.sendall(b"POST /v1/topics/lost HTTP/1.1\r\nHost: localhost\r\nTidings-Split: lines\r\nContent-Type: text/plain\r\nContent-Length: 99\r\n\r\nhalf\n")
+            self.expect("got.length", 1)
+        self.assertEqual(self.each("return failure(collect(client.events('silent', { timeout: 50 })))"), ["TimeoutError"] * 3)
+        for message in self.each("return record.loop"):
+            self.assertIn("TimeoutError: The producer was interrupted.", message)
+
+    def test_errors(self):
+        """JavaScript: an invalid topic, a wrong address and a node that does not answer have their own errors"""
+        self.js.run(f"open('{self.node.url}')")
+        self.subscribe("valid")
+        self.assertEqual(self.each("return [await failure(client.publish('a/#', '')), await failure(collect(client.events('a+b')))]"), [["InvalidRequestError"] * 2] * 3)
+        self.assertEqual(self.each("return failure(client.publish('a', 1n))"), ["TypeError"] * 3)
+        self.assertEqual(self.js.run("try { connect('localhost:8080') } catch (error) { return error.name }"), "AddressError")
+        self.assertEqual(self.js.run("""
+          const server = (await import("node:http")).createServer((_, response) => response.writeHead(404, { Connection: "close" }).end());
+          await new Promise((resolve) => server.listen(0, "127.0.0.1", resolve));
+          const client = connect(`http://127.0.0.1:${server.address().port}`);
+          return Promise.all([client.publish("a", ""), collect(client.events("a"))].map(failure)).finally(() => server.close());
+        """), ["AddressError"] * 2)
+        with socket.create_server(("127.0.0.1", 0)) as silent:
+            self.assertEqual(self.js.run(f"""
+              const client = connect("http://127.0.0.1:{silent.getsockname()[1]}", {{ retryFor: 200 }});
+              return client.publish("a", "", {{ key: "k" }}).catch((error) => [error.name, error.outcome, error.key]);
+            """), ["UnavailableError", "unknown", "k"])
+
+
+class TokenTests(JavaScriptTestCase):
+    @classmethod
+    def setUpClass(cls):
+        super().setUpClass()
+        cls.secret = secrets.token_hex(32)
+        (cls.project / "secret").write_text(cls.secret)
+        cls.rules = cls.project / "rules"
+        cls.rules.write_text("user ruled subscribe kept/#, subscribe lost/#\n")
+        cls.node = cls.enterClassContext(Node("--jwt-secret-file", str(cls.project / "secret"), "--access", str(cls.rules)))
+
+    def token(self, *topics, user="ann", lifetime=600):
+        return create_token(self.secret.encode(), user, lifetime, tidings={"publish": topics, "subscribe": topics})
+
+    def issue(self, token):
+        """Sets the token that the application returns from now on. For None, it fails."""
+        self.js.run(f"globalThis.issued = {json.dumps(token)}")
+
+    def open(self, token):
+        self.issue(token)
+        self.js.run(f"""open("{self.node.url}", (record) => ({{ token: async () => (record.asked += 1, issued ?? Promise.reject(new Error("down"))) }}))""")
+
+    def publish(self, topic, data):
+        self.node.publish(topic, data, {"Authorization": f"Bearer {self.token('#')}"})
+
+    def wait_present(self, topic):
+        def ids():
+            return [member["id"] for member in self.node.json(f"/v1/presence?topic={topic}", {"Authorization": f"Bearer {self.token('#')}"})["members"]]
+        until(lambda: sorted(ids()) == sorted(TRANSPORTS), 30, f"all clients to enter {topic}")
+
+    def test_renewal(self):
+        """JavaScript: every transport sends the token and replaces it before it expires, without a new connection"""
+        first = self.token("renewed", lifetime=6)
+        self.issue(self.token("renewed"))
+        self.js.run(f"""
+          const send = fetch;
+          globalThis.refusals = 0;
+          globalThis.fetch = (...request) => send(...request).then((response) => ((refusals += response.status === 401), response));
+          open("{self.node.url}", (record) => ({{ token: () => (record.asked++ ? issued : "{first}") }}));
+        """)
+        self.subscribe("renewed")
+        # This stream keeps the first token, so the node ends it when that expires.
+        self.node.get("/v1/events?topic=renewed", {"Authorization": f"Bearer {first}", "Accept": "text/event-stream"})
+        self.publish("renewed", "later")
+        self.expect("got", ["later"])
+        self.expect("statuses.map(({ state }) => state)", ["connecting", "connected"])
+        self.expect("[record.asked, refusals]", [2, 0])
+
+    def test_granted_later(self):
+        """JavaScript: after a refusal, the client gets a new token and can subscribe, enter and publish where that one allows it"""
+        granted = ["old"]
+        self.open(self.token(*granted))
+        self.subscribe("old")
+        self.each("client.subscribe('new', keep); client.presence('room', undefined, { enter: true })")
+        self.expect("errors.sort()", ["new ForbiddenError", "room ForbiddenError"])
+        self.assertEqual(self.each("return failure(client.publish('out', ''))"), ["ForbiddenError"] * 3)
+        self.expect("client.status.state", "connected")
+        self.each("statuses.length = errors.length = 0")
+
+        def grant(topic):
+            granted.append(topic)
+            self.issue(self.token(*granted))
+        grant("new")
+        self.subscribe("new")
+        grant("room")
+        self.each("client.presence('room', undefined, { enter: true })")
+        self.wait_present("room")
+        grant("out")
+        self.assertEqual(self.each("return failure(client.publish('out', ''))"), ["no error"] * 3)
+        for topic, got in (("old", ["old"]), ("new", ["old", "new"])):
+            self.publish(topic, topic)
+            self.expect("got", got)
+        self.expect("errors", [])
+        self.assertEqual(self.js.evaluate("clients[0].statuses"), [], "the WebSocket stays open")
+
+    def test_refused_token(self):
+        """JavaScript: the client waits for an application that gives no token, replaces a refused one, and gives up if the next is refused too"""
+        self.open(None)
+        self.each("client.subscribe('late', keep, { since: 'earliest' })")
+        self.expect("statuses.find(({ state }) => state === 'waiting')?.error.message", "The function 'token' has failed: down")
+        self.issue(self.token("late"))
+        self.publish("late", "here")
+        self.expect("got", ["here"])
+        self.each("client.close()")
+
+        self.js.run(f"""open("{self.node.url}", (record) => ({{ token: () => (record.asked++ ? issued : "wrong") }}))""")
+        self.subscribe("late")
+        self.each("client.close()")
+
+        self.open("wrong")
+        self.each("client.subscribe('late', keep)")
+        self.expect("[errors, client.status.state]", [["late AuthenticationError"], "closed"])
+        self.assertEqual(self.each("return client.publish('late', '').catch((error) => [error.name, error.outcome])"), [["AuthenticationError", "refused"]] * 3)
+        self.expect("record.asked", 3)
+
+    def test_revocation(self):
+        """JavaScript: a revocation ends only the subscriptions and rooms that it is about"""
+        self.open(self.token(user="ruled"))
+        self.each("['kept/room', 'lost/room'].map((topic) => client.presence(topic, undefined, { enter: true }))")
+        self.subscribe("lost/a")
+        self.subscribe("kept/a")
+        self.wait_present("lost/room")
+        self.rules.write_text("user ruled subscribe kept/#\n")
+        self.expect("errors.sort()", ["lost/a ForbiddenError", "lost/room ForbiddenError"])
+        self.publish("kept/a", "still")
+        self.expect("got", ["still"])
+        self.wait_present("kept/room")
+
+
+if __name__ == "__main__":
+    unittest.main()

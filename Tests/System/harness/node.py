@@ -1,0 +1,178 @@
+"""A node in its own process, with a temporary data directory."""
+
+import http.client
+import itertools
+import json
+import os
+import pathlib
+import random
+import shutil
+import signal
+import socket
+import subprocess
+import tempfile
+import time
+import urllib.parse
+
+ROOT = pathlib.Path(__file__).resolve().parents[3]
+# TIDINGS_BINARY selects another build, for example .build/debug/tidings, which compiles much faster.
+BINARY = pathlib.Path(os.environ.get("TIDINGS_BINARY") or ROOT / ".build" / "release" / "tidings")
+LAB = BINARY.with_name("tidings-lab")
+
+
+# Ports below the range that the system uses for outgoing connections, so that a restarted node finds its port free. They are above the ports in
+# the documentation, and each process of pytest has its own range.
+PORTS_PER_WORKER = 2_000
+FIRST_PORT = 20_000 + PORTS_PER_WORKER * int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw"))
+port_offsets = itertools.count(random.randrange(PORTS_PER_WORKER))
+
+
+def free_port():
+    """Returns a port that is free for TCP and UDP and was not returned before."""
+    while True:
+        port = FIRST_PORT + next(port_offsets) % PORTS_PER_WORKER
+        try:
+            with socket.socket() as stream, socket.socket(type=socket.SOCK_DGRAM) as datagrams:
+                stream.bind(("127.0.0.1", port))
+                datagrams.bind(("127.0.0.1", port))
+            return port
+        except OSError:
+            continue
+
+
+def until(condition, seconds=10.0, what="the condition"):
+    """Waits until `condition` returns a true value, and returns that value. Fails after `seconds`; `what` names the awaited event."""
+    deadline = time.monotonic() + seconds
+    while True:
+        value = condition()
+        if value:
+            return value
+        if time.monotonic() > deadline:
+            raise AssertionError(f"timed out after {seconds} s while waiting for {what}")
+        time.sleep(0.01)
+
+
+class Node:
+    host = "127.0.0.1"
+
+    def __init__(self, *options, data=None):
+        self.port = free_port()
+        self.options = options
+        self.keeps_data = data is not None
+        self.data = data or tempfile.mkdtemp(prefix="tidings-test-")
+        self.process = None
+        self.is_paused = False
+        self.log_path = pathlib.Path(tempfile.mkstemp(prefix="tidings-log-")[1])
+
+    @property
+    def address(self):
+        return f"{self.host}:{self.port}"
+
+    @property
+    def url(self):
+        return f"http://{self.address}"
+
+    def command(self):
+        mqtt = [] if "--mqtt" in self.options else ["--mqtt", "off"]
+        return [str(BINARY), "serve", "--data", self.data, "--http", self.address, *mqtt, *self.options]
+
+    def start(self, wait=True):
+        with open(self.log_path, "ab") as log:
+            self.process = subprocess.Popen(self.command(), stdout=log, stderr=log, stdin=subprocess.DEVNULL)
+        if wait:
+            self.wait_ready()
+        return self
+
+    def wait_ready(self, seconds=20.0):
+        def ready():
+            if self.process.poll() is not None:
+                raise AssertionError(f"the node exited with code {self.process.returncode}:\n{self.log()}")
+            try:
+                return self.get("/readyz", timeout=2)[0] == 200
+            except OSError:
+                return False
+        until(ready, seconds, "the node to become ready")
+
+    def kill(self):
+        """Ends the process immediately (SIGKILL). Data that was not synced survives in the page cache."""
+        self.process.send_signal(signal.SIGKILL)
+        self.process.wait()
+
+    def pause(self):
+        """Stops all threads of the node (SIGSTOP), like a machine that hangs. Returns when they have stopped."""
+        self.process.send_signal(signal.SIGSTOP)
+        os.waitpid(self.process.pid, os.WUNTRACED)
+        self.is_paused = True
+
+    def resume(self):
+        self.process.send_signal(signal.SIGCONT)
+        self.is_paused = False
+
+    def terminate(self, seconds=20.0):
+        self.process.send_signal(signal.SIGTERM)
+        return self.process.wait(seconds)
+
+    def stop(self):
+        """Kills the node in any state and deletes its files. For cleanup."""
+        if self.process and self.process.poll() is None:
+            self.kill()
+        if not self.keeps_data:
+            shutil.rmtree(self.data, ignore_errors=True)
+        self.log_path.unlink(missing_ok=True)
+
+    def log(self):
+        return self.log_path.read_text(errors="replace")[-4000:]
+
+    def __enter__(self):
+        return self.start()
+
+    def __exit__(self, kind, error, trace):
+        if error is not None and self.log_path.exists():
+            print(f"-- end of the node's log:\n{self.log()}")
+        self.stop()
+
+    def processor_time(self):
+        """Returns the CPU time of the node so far, in seconds."""
+        fields = pathlib.Path(f"/proc/{self.process.pid}/stat").read_text().rsplit(")", 1)[1].split()
+        return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+
+    def memory(self):
+        """Returns the resident memory of the node in bytes."""
+        return int(pathlib.Path(f"/proc/{self.process.pid}/statm").read_text().split()[1]) * os.sysconf("SC_PAGE_SIZE")
+
+    # -- Requests
+
+    def request(self, method, path, body=None, headers=None, timeout=10):
+        """Sends one request on a new connection. Returns (status, headers, body)."""
+        connection = http.client.HTTPConnection(self.host, self.port, timeout=timeout)
+        try:
+            connection.request(method, path, body=body, headers=headers or {})
+            response = connection.getresponse()
+            return response.status, response.headers, response.read()
+        except http.client.HTTPException as error:
+            # If the node dies while it responds, report this like a refused connection.
+            raise ConnectionError(str(error)) from error
+        finally:
+            connection.close()
+
+    def get(self, path, headers=None, timeout=10):
+        return self.request("GET", path, headers=headers, timeout=timeout)
+
+    def json(self, path, headers=None):
+        status, _, body = self.get(path, headers)
+        assert status == 200, f"{path}: {status} {body[:500]}"
+        return json.loads(body)
+
+    def metric(self, name):
+        """Returns the sum of a metric over all its labels."""
+        total = 0.0
+        for line in self.get("/metrics")[2].decode().splitlines():
+            if line.startswith((name + " ", name + "{")):
+                total += float(line.rsplit(" ", 1)[1])
+        return total
+
+    def publish(self, topic, body, headers=None, method="POST"):
+        path = "/v1/topics/" + urllib.parse.quote(topic)
+        status, _, response = self.request(method, path, body=body.encode() if isinstance(body, str) else body, headers=headers)
+        assert status == 200, f"publish to {topic}: {status} {response[:500]}"
+        return json.loads(response)

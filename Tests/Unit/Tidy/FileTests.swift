@@ -1,0 +1,111 @@
+import Foundation
+import Testing
+
+/// Rules for all files of the repository.
+@Suite("Files")
+struct FileTests {
+  static let maximumLines = 500
+  static let warningLines = 400
+  static let maximumReadmeLines = 40
+
+  private var checkedFiles: [SourceFile] {
+    SourceTree.here.files.filter { file in
+      [".swift", ".c", ".h", ".py", ".js", ".html", ".md", ".sh"].contains { file.path.hasSuffix($0) }
+        || ["Tests/run", "cluster/up", ".ci/run"].contains(file.path)
+    }
+  }
+
+  @Test("No file is longer than 500 lines, and files with more than 400 lines are listed")
+  func length() {
+    for file in checkedFiles {
+      // The page and the browser client must each be a single file.
+      if file.path.hasPrefix("Sources/Edge/Edge/Web/") { continue }
+      #expect(file.lineCount <= FileTests.maximumLines, "\(file.path) has \(file.lineCount) lines; split it by subject")
+      if file.lineCount > FileTests.warningLines, file.lineCount <= FileTests.maximumLines {
+        print("long: \(file.path) has \(file.lineCount) lines")
+      }
+    }
+  }
+
+  @Test("No comment marks unfinished work")
+  func noUnfinishedWork() {
+    // The words are split, so that this file does not violate the rule itself.
+    let words = ["TO" + "DO", "FIX" + "ME", "XX" + "X"]
+    for file in checkedFiles where !file.path.hasSuffix(".md") {
+      for (index, line) in file.lines.enumerated() {
+        let found = line.split { !$0.isLetter }.first { words.contains(String($0)) }
+        #expect(found == nil, "\(file.path):\(index + 1) contains \(found ?? "")")
+      }
+    }
+  }
+
+  @Test("No file contains a path of a developer's machine")
+  func noMachinePaths() {
+    let paths = ["work", "root", "home"].map { "/" + $0 + "/" }
+    for file in SourceTree.here.files {
+      for (index, line) in file.lines.enumerated() {
+        for path in paths {
+          // Accept such a name within a longer path or address, such as a directory "network" or a URL.
+          guard let range = line.range(of: path) else { continue }
+          let before = range.lowerBound == line.startIndex ? nil : line[line.index(before: range.lowerBound)]
+          let isPartOfLonger = before.map { $0.isLetter || $0.isNumber || $0 == "." || $0 == "-" || $0 == "_" || $0 == "}" } ?? false
+          #expect(isPartOfLonger, "\(file.path):\(index + 1) contains \(path)")
+        }
+      }
+    }
+  }
+
+  @Test("There are no placeholder files")
+  func noPlaceholders() {
+    for file in SourceTree.here.files {
+      #expect(!file.path.hasSuffix("/Placeholder.swift"), "\(file.path)")
+    }
+  }
+
+  @Test("Every module has a README with 3 to 40 lines")
+  func readmes() throws {
+    for row in ModuleTable.here.rows where !row.name.hasPrefix("tidings") {
+      let readme = try #require(SourceTree.here.file("\(row.path)/README.md"), "\(row.path) has no README.md")
+      #expect(readme.lineCount <= FileTests.maximumReadmeLines, "\(readme.path) has \(readme.lineCount) lines")
+      let said = readme.lines.filter { !$0.allSatisfy(\.isWhitespace) && !$0.hasPrefix("#") }
+      #expect(said.count >= 3, "\(readme.path) has fewer than 3 lines of text")
+    }
+  }
+
+  @Test("Every link in a document refers to an existing file")
+  func links() {
+    let inline = /\]\(([^)\s#]+)(?:#[^)\s]*)?\)/
+    for file in SourceTree.here.files where file.path.hasSuffix(".md") {
+      let folder = file.path.split(separator: "/").dropLast()
+      for match in file.text.matches(of: inline) {
+        let target = String(match.1)
+        if target.contains("://") || target.hasPrefix("mailto:") { continue }
+        var path = target.hasPrefix("/") ? [] : folder.map(String.init)
+        for part in target.split(separator: "/") {
+          switch part {
+          case ".": continue
+          case "..": path = path.dropLast()
+          default: path.append(String(part))
+          }
+        }
+        #expect(SourceTree.here.exists(path.joined(separator: "/")), "\(file.path) links to \(target), which does not exist")
+      }
+    }
+  }
+
+  @Test("The walkthrough follows a message through at most 15 source files")
+  func walkthrough() throws {
+    let walkthrough = try #require(SourceTree.here.file("docs/walkthrough.md"), "docs/walkthrough.md is missing")
+    let path = try #require(walkthrough.text.split(separator: "## After a crash").first)
+    let stops = Set(path.matches(of: /\]\(\.\.\/Sources\/([^)]+\.swift)\)/).map(\.1))
+    #expect((8...15).contains(stops.count), "the walkthrough links to \(stops.count) source files")
+  }
+
+  @Test("The example protocol in the documentation is the one that the tests run, and has less than 150 lines")
+  func exampleProtocol() throws {
+    let document = try #require(SourceTree.here.file("docs/adding-a-protocol.md"))
+    let example = try #require(SourceTree.here.file("Tests/Unit/Edge/Edge/LineProtocol.swift"))
+    #expect(document.text.contains("```swift\n\(example.text)```"), "copy Tests/Unit/Edge/Edge/LineProtocol.swift into docs/adding-a-protocol.md")
+    #expect(example.lineCount < 150)
+  }
+}

@@ -1,0 +1,27 @@
+/// The table of modules in Package.swift, parsed from its text, so that tests can compare it with the source files.
+struct ModuleTable {
+  struct Row {
+    let path: String
+    let isPure: Bool
+    let imports: [String]
+
+    var name: String { String(path.split(separator: "/").last!) }
+  }
+
+  static let here = ModuleTable(SourceTree.here.file("Package.swift")?.text ?? "")
+
+  let rows: [Row]
+
+  init(_ package: String) {
+    var rows: [Row] = []
+    let module = /\w+\(\s*path: "([^"]+)", kind: \.(\w+),\s*imports: \[([^\]]*)\]\)/
+    for match in package.matches(of: module) {
+      rows.append(Row(path: String(match.1), isPure: match.2 == "pure", imports: ModuleTable.quotedNames(match.3)))
+    }
+    self.rows = rows
+  }
+
+  private static func quotedNames(_ list: Substring) -> [String] {
+    list.matches(of: /"(\w+)"/).map { String($0.1) }
+  }
+}

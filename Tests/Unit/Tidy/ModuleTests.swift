@@ -1,0 +1,94 @@
+import Testing
+
+/// Rules for the dependencies between modules.
+@Suite("Modules")
+struct ModuleTests {
+  /// The toolchain modules that shell modules may import. Pure modules may import none.
+  static let toolchainModules: Set<String> = ["Foundation", "FoundationEssentials", "Glibc", "Synchronization"]
+
+  @Test("Every folder of Sources with Swift code has a row in the table of modules, except the client libraries")
+  func tableIsComplete() {
+    let rows = ModuleTable.here.rows
+    #expect(rows.contains { $0.name == "Core" && $0.isPure })
+    #expect(rows.contains { $0.name == "tidings" })
+    // The client libraries are packages of their own.
+    for file in SourceTree.here.files
+    where file.path.hasPrefix("Sources/") && file.path.hasSuffix(".swift") && !file.path.hasPrefix("Sources/Clients/") {
+      #expect(rows.contains { file.path.hasPrefix($0.path + "/") }, "\(file.path) belongs to no row in Package.swift")
+    }
+    for row in rows { #expect(!SourceTree.here.swiftFiles(of: row).isEmpty, "\(row.path) has no Swift files") }
+  }
+
+  @Test("A module only imports modules above it in the table")
+  func importsOnlyModulesAbove() {
+    var seen: Set<String> = []
+    let names = Set(ModuleTable.here.rows.map(\.name))
+    for row in ModuleTable.here.rows {
+      for imported in row.imports where names.contains(imported) {
+        #expect(seen.contains(imported), "\(row.name) imports \(imported), which is below it in the table")
+      }
+      seen.insert(row.name)
+    }
+  }
+
+  @Test("Pure modules only import pure modules")
+  func pureImportsOnlyPure() {
+    let shells = Set(ModuleTable.here.rows.filter { !$0.isPure }.map(\.name))
+    for row in ModuleTable.here.rows where row.isPure {
+      #expect(shells.isDisjoint(with: row.imports), "\(row.name) is pure, but imports \(shells.intersection(row.imports))")
+    }
+  }
+
+  @Test("Modules only import what their row lists, and pure modules nothing from the toolchain")
+  func imports() {
+    for row in ModuleTable.here.rows {
+      let allowed = Set(row.imports).union(row.isPure ? [] : ModuleTests.toolchainModules)
+      for file in SourceTree.here.swiftFiles(of: row) {
+        for (number, code) in file.codeLines where code.hasWord("import") {
+          guard
+            let match = code.firstMatch(
+              of:
+                /^\s*(?:@\w+\s+)*(?:(?:public|package|internal|private|fileprivate)\s+)?import\s+(?:(?:struct|class|enum|func|let|var|typealias|protocol)\s+)?(\w+)/
+            )
+          else { continue }
+          #expect(allowed.contains(String(match.1)), "\(file.path):\(number) imports \(match.1), which the row of \(row.name) does not list")
+        }
+      }
+    }
+  }
+
+  @Test("Pure modules use no random source, clock, task or output")
+  func purity() {
+    let forbidden = [
+      ".random(": "use a SeededGenerator from the caller", ".shuffled(": "use a SeededGenerator from the caller",
+      ".shuffle(": "use a SeededGenerator from the caller", ".randomElement(": "use a SeededGenerator from the caller",
+      "SystemRandomNumberGenerator": "use a SeededGenerator from the caller", "now()": "the caller passes in the time",
+      ".now": "the caller passes in the time", "Date": "the caller passes in the time", "ContinuousClock": "the caller passes in the time",
+      "SuspendingClock": "the caller passes in the time", "Task": "pure code uses no threads", "Thread": "pure code uses no threads",
+      "async": "pure code does not wait", "await": "pure code does not wait", "print(": "return output as values",
+      "debugPrint(": "return output as values", "dump(": "return output as values",
+    ]
+    let words = forbidden.keys.sorted()
+    for row in ModuleTable.here.rows where row.isPure {
+      for file in SourceTree.here.swiftFiles(of: row) {
+        for (number, code) in file.codeLines {
+          for word in words where code.hasWord(word) {
+            Issue.record("\(file.path):\(number) uses '\(word)' in a pure module; \(forbidden[word]!)")
+          }
+        }
+      }
+    }
+  }
+
+  @Test("No type has the name of its module")
+  func typeNames() {
+    for row in ModuleTable.here.rows {
+      for file in SourceTree.here.swiftFiles(of: row) {
+        for (number, code) in file.codeLines
+        where ["struct", "class", "enum", "actor", "protocol", "typealias"].contains(where: { code.hasWord("\($0) \(row.name)") }) {
+          Issue.record("\(file.path):\(number) declares a type with its module's name, which hides the module's other types")
+        }
+      }
+    }
+  }
+}

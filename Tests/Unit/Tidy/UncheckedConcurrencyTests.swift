@@ -1,0 +1,39 @@
+import Testing
+
+/// Limits the places where concurrency checks of the compiler are disabled.
+@Suite("Unchecked concurrency")
+struct UncheckedConcurrencyTests {
+  /// The files that may use `@unchecked Sendable` or `nonisolated(unsafe)`, and why this is safe there.
+  static let allowedFiles: [String: String] = [
+    "Sources/Base/Core/ByteBuffer.swift": "the memory has one owner, the value itself, which cannot be copied",
+    "Sources/Base/Core/Bytes.swift": "nothing writes to the memory once it is shared",
+    "Sources/Base/Core/CompactBytes.swift": "nothing writes to the memory once it is shared",
+    "Sources/System/Reactor/Mailbox.swift": "the messages are protected by the mutex, the flag is atomic, and the event descriptor never changes",
+    "Sources/System/Reactor/ReactorThread.swift": "one thread creates the value and passes it to exactly one other thread",
+    "Sources/System/Disks/WorkQueue.swift": "the address of the futex never changes, and its word is only changed atomically",
+    "Sources/Base/Feeds/ShardRequest.swift": "a batch is passed on, never shared",
+    "Sources/Protocols/HTTP2/HTTP2Server.swift": "nghttp2's table of functions is complete before it is shared, and never changes",
+    "Sources/System/TLS/TLSRecords.swift": "OpenSSL's table of functions is complete before it is shared, and never changes",
+    "Sources/System/TLS/TLSCertificate.swift": "OpenSSL counts references atomically, and nothing changes the certificate or the key",
+    "Sources/System/TLS/TLSServerContext.swift": "nothing changes after the initializer, and OpenSSL's contexts can be used by all threads",
+    "Sources/System/TLS/ClientAuthorities.swift": "nothing changes after the initializer, and OpenSSL counts references atomically",
+    "Sources/System/TLS/TLSClientContext.swift": "nothing changes after the initializer, and OpenSSL's contexts can be used by all threads",
+    "Sources/Edge/Access/TokenKeys.swift": "OpenSSL counts references atomically, and nothing changes the key",
+  ]
+
+  @Test("Only the listed files use unchecked Sendable or unsafe isolation, each with a reason")
+  func onlyListedFiles() {
+    var used: Set<String> = []
+    for file in SourceTree.here.files where file.path.hasPrefix("Sources/") && file.path.hasSuffix(".swift") {
+      for (number, code) in file.codeLines where code.hasWord("@unchecked Sendable") || code.hasWord("nonisolated(unsafe)") {
+        used.insert(file.path)
+        #expect(
+          UncheckedConcurrencyTests.allowedFiles[file.path] != nil,
+          "\(file.path):\(number) disables a concurrency check, but is not in `allowedFiles`")
+      }
+    }
+    for path in UncheckedConcurrencyTests.allowedFiles.keys.sorted() where !used.contains(path) {
+      Issue.record("\(path) is in `allowedFiles`, but no longer disables a concurrency check")
+    }
+  }
+}
