@@ -11,7 +11,7 @@ x-node: &node
     context: ..
     dockerfile: docker/Dockerfile
   environment: &environment
-    TIDINGS_AUTH: none # Everyone who can reach the load balancer has access. Read docs/security.md before you open it to other machines.
+    TIDINGS_AUTH: none # Everyone who can reach the load balancer has access. Read docs/operate/security.md before you open it to other machines.
     TIDINGS_CLUSTER: 0.0.0.0:7400 # Other nodes connect to the address that the container's host name resolves to.
     TIDINGS_JOIN: broker:7400 # This name resolves to all brokers.
     TIDINGS_CLUSTER_SECRET_FILE: /run/secrets/cluster-secret

@@ -1,4 +1,4 @@
-# The HTTP API of a Tidings node. See http.md for explanations and examples.
+# The HTTP API of a Tidings node. See reference/http.md for explanations and examples.
 # Tests/System/conformance/test_openapi.py checks a running node against this file, with schemathesis.
 openapi: 3.1.0
 info:
@@ -17,7 +17,7 @@ info:
 servers:
   - url: http://127.0.0.1:8080
     description: A node on this machine
-externalDocs: {description: HTTP reference, url: http.md}
+externalDocs: {description: HTTP reference, url: reference/http.md}
 tags:
   - {name: publish, description: Publish messages and set current values}
   - {name: follow, description: Subscribe to messages and read them}
@@ -187,7 +187,7 @@ paths:
     summary: A topic as a durable stream
     description: >-
       The [Durable Streams protocol](https://github.com/durable-streams/durable-streams). Its own documentation describes all headers, and
-      [durable-streams.md](durable-streams.md) what is special here. `/v1/stream/{topic}` is the same.
+      [durable-streams.md](guides/durable-streams.md) what is special here. `/v1/stream/{topic}` is the same.
     parameters:
       - $ref: "#/components/parameters/topicInPath"
     put:
@@ -491,8 +491,8 @@ paths:
       operationId: webSocket
       tags: [publish, follow]
       summary: Open a WebSocket with the subprotocol tidings.v1
-      description: Publish, subscribe, and use consumers and presence over one connection. See websocket.md for the messages.
-      externalDocs: {description: WebSocket reference, url: websocket.md}
+      description: Publish, subscribe, and use consumers and presence over one connection. See reference/websocket.md for the messages.
+      externalDocs: {description: WebSocket reference, url: reference/websocket.md}
       parameters:
         - {name: Connection, in: header, required: true, schema: {const: Upgrade}}
         - {name: Upgrade, in: header, required: true, schema: {const: websocket}}
@@ -526,8 +526,8 @@ paths:
       operationId: mqttSocket
       tags: [publish, follow]
       summary: Open a WebSocket for MQTT
-      description: MQTT 3.1, 3.1.1 and 5.0 in binary frames. See mqtt.md.
-      externalDocs: {description: MQTT reference, url: mqtt.md}
+      description: MQTT 3.1, 3.1.1 and 5.0 in binary frames. See reference/mqtt.md.
+      externalDocs: {description: MQTT reference, url: reference/mqtt.md}
       parameters:
         - {name: Connection, in: header, required: true, schema: {const: Upgrade}}
         - {name: Upgrade, in: header, required: true, schema: {const: websocket}}
@@ -861,7 +861,7 @@ paths:
       operationId: metrics
       tags: [operate]
       summary: Metrics in Prometheus text format
-      externalDocs: {description: List of metrics, url: operations.md}
+      externalDocs: {description: List of metrics, url: operate/operations.md}
       responses:
         "200":
           description: Metrics in version 0.0.4 of the format.
@@ -976,7 +976,7 @@ paths:
       operationId: browserClient
       tags: [pages]
       summary: The browser client
-      externalDocs: {description: Browser client guide, url: browser.md}
+      externalDocs: {description: Browser client guide, url: guides/browser.md}
       parameters: *page
       responses: *script
 

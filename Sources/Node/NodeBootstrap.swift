@@ -108,7 +108,7 @@ final class NodeBootstrap {
       log.error(
         "group-log",
         "\(each.name) is damaged, so these shards may lack their newest messages. In a cluster, this broker copies them from the others."
-          + " Without other replicas, they can be read but refuse publishes: see 'Damage' in docs/operations.md.",
+          + " Without other replicas, they can be read but refuse publishes: see 'Damage' in docs/operate/operations.md.",
         ["damage": LogValue("\(each.damage)"), "shards": LogValue(shards), "kept-as": LogValue(each.quarantinedAs ?? "nothing")])
     }
     guard replay.rounds > 0 else { return }
@@ -203,7 +203,7 @@ final class NodeBootstrap {
       throw NodeStartError(
         event: "data-directory",
         message: "The file 'birth' in data directory \(configuration.dataDirectory) is damaged. Nothing was changed. Restore the file"
-          + " from any backup (it never changes once the node is in a cluster), or see 'A broker is lost' in docs/operations.md.")
+          + " from any backup (it never changes once the node is in a cluster), or see 'A broker is lost' in docs/operate/operations.md.")
     }
     return record
   }

@@ -3,7 +3,7 @@
 usage: Tests/Long/measure_sessions.py [SESSIONS [RETURNING]]
 
 Creates SESSIONS (100,000) persistent MQTT sessions with three filters each, and measures publishing with and without them. Then reconnects
-RETURNING (10,000) of the clients and checks that each receives every missed message once. This is not a test; docs/performance.md contains
+RETURNING (10,000) of the clients and checks that each receives every missed message once. This is not a test; docs/operate/performance.md contains
 the results.
 """
 

@@ -2,7 +2,7 @@
 """Measures what `tidings-lab bench` cannot measure alone.
 usage: Tests/Long/measure_speed.py latency | idle | access | subscribing | snapshots | silence | loops | replay
 
-This is not a test; docs/performance.md contains the results.
+This is not a test; docs/operate/performance.md contains the results.
 """
 
 import asyncio

@@ -1,4 +1,4 @@
-# Alert rules for Prometheus: `rule_files: [alerts.yaml]`. Each job is one cluster. docs/operations.md describes the alerts.
+# Alert rules for Prometheus: `rule_files: [alerts.yaml]`. Each job is one cluster. docs/operate/operations.md describes the alerts.
 groups:
   - name: tidings
     rules:

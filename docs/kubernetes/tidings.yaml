@@ -89,7 +89,7 @@ spec:
             - {name: TIDINGS_JOIN, value: "broker:7400"}
             - {name: TIDINGS_BOOTSTRAP_EXPECT, value: "3"}
             - {name: TIDINGS_CLUSTER_SECRET_FILE, value: /run/secrets/tidings/cluster-secret}
-            - {name: TIDINGS_AUTH, value: none} # Everyone who can connect has access: see docs/security.md.
+            - {name: TIDINGS_AUTH, value: none} # Everyone who can connect has access: see docs/operate/security.md.
             - {name: TIDINGS_MQTT, value: "off"}
           ports:
             - {name: http, containerPort: 8080}

@@ -113,7 +113,7 @@ final class NodePlan: Sendable {
         log.error(
           "corrupt",
           "The log of shard \(shard) is damaged. Check the disk. In a cluster, this broker copies the shard from the others."
-            + " On a standalone node, see 'Damage' in docs/operations.md.", range)
+            + " On a standalone node, see 'Damage' in docs/operate/operations.md.", range)
       }
     case .journalFailed(let reason):
       log.error(
@@ -121,13 +121,13 @@ final class NodePlan: Sendable {
         ["shard": number, "error": LogValue(reason)])
     case .damaged(let reason):
       log.error(
-        "damaged", "Part of the log of shard \(shard) is damaged. See 'Damage' in docs/operations.md.",
+        "damaged", "Part of the log of shard \(shard) is damaged. See 'Damage' in docs/operate/operations.md.",
         ["shard": number, "error": LogValue(reason)])
     case .unreadable(let reason):
       log.error(
         "unreadable",
         "The files of shard \(shard) cannot be read, so this node serves only its other shards. Check the disk and the folder shards/\(shard),"
-          + " then restart the node. See 'Damage' in docs/operations.md.", ["shard": number, "error": LogValue(reason)])
+          + " then restart the node. See 'Damage' in docs/operate/operations.md.", ["shard": number, "error": LogValue(reason)])
     case .outdated(let reason):
       log.info(
         "outdated", "This broker cannot continue its log of shard \(shard). It copies the whole log from the other brokers.",

@@ -301,7 +301,7 @@ final class ClusterService: LinkHost, GossipHost {
       plan.log.warning(
         "node-died",
         "\(plan.sharedState.name(of: node)) no longer responds. Its clients reconnect to other nodes."
-          + " Start it again, or see 'A broker is lost' in docs/operations.md.", logFields(of: node))
+          + " Start it again, or see 'A broker is lost' in docs/operate/operations.md.", logFields(of: node))
     case .left(let node):
       plan.log.info("node-left", "\(plan.sharedState.name(of: node)) was stopped.", logFields(of: node))
       links.disconnect(from: node)

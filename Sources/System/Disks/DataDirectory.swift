@@ -176,7 +176,7 @@ extension DataDirectoryError: CustomStringConvertible {
       }
     case .damagedIdentity(let path):
       "the identity file in data directory \(path) is missing or damaged; nothing was changed; restore the file from any"
-        + " backup (it does not change once the node belongs to a cluster), or see 'A broker is lost' in docs/operations.md"
+        + " backup (it does not change once the node belongs to a cluster), or see 'A broker is lost' in docs/operate/operations.md"
     case .damagedShardList(let path):
       "the file 'holds' in data directory \(path) is missing or damaged; nothing was changed; write the numbers of the folders in 'shards' into it,"
         + " in one line, separated by spaces"

@@ -348,8 +348,8 @@ class ExampleTests(BrowserTestCase):
                 until(lambda: example.node.json(f"/v1/events?consumer={name}&ack=explicit")["events"] == [], 10, f"{name} to have no unfinished jobs")
 
     def test_start(self):
-        """The page from docs/start.md shows earlier and new messages"""
-        with Document(ROOT / "docs" / "start.md") as start:
+        """The page from docs/tutorials/start.md shows earlier and new messages"""
+        with Document(ROOT / "docs" / "tutorials" / "start.md") as start:
             file, = [block for block in start.blocks if block.words == ["index.html"]]
             (start.directory / "index.html").write_text(start.localize("\n".join(file.lines)))
             commands = [command for block in start.blocks if block.kind == "console" for command, _ in block.steps()]

@@ -1,4 +1,4 @@
-"""The code of docs/react.md and the hooks of the JavaScript package, under StrictMode. The page and the node are on different sites."""
+"""The code of docs/tutorials/react.md and the hooks of the JavaScript package, under StrictMode. The page and the node are on different sites."""
 
 import http.server
 import json
@@ -49,7 +49,7 @@ class ReactTests(BrowserTestCase):
         cls.node = cls.enterClassContext(Node("--jwt-secret-file", f"{project}/secret", "--access", f"{project}/rules", "--origins", cls.site))
         cls.everything = create_token(cls.secret.encode(), "app", 600, tidings={"publish": ["#"], "subscribe": ["#"]})
 
-        for block in blocks(ROOT / "docs/react.md"):
+        for block in blocks(ROOT / "docs/tutorials/react.md"):
             if block.words:
                 (project / block.words[0]).write_text("\n".join(block.lines).replace(ADDRESS, cls.node.address))
         (project / "hooks.jsx").write_text(HOOKS)

@@ -1,4 +1,4 @@
-"""The recipes in docs/models.md work with the official clients of OpenAI and Anthropic, and a fake model."""
+"""The recipes in docs/guides/models.md work with the official clients of OpenAI and Anthropic, and a fake model."""
 
 import http.server
 import json
@@ -110,7 +110,7 @@ class ModelTests(NodeTest):
         """With the FastAPI application, an answer survives a reload, stop hangs up on the model, and a shutdown tells the readers"""
         model, python, environment = self.start_model()
         folder = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory()))
-        (recipe,) = [block for block in blocks(ROOT / "docs" / "models.md") if block.words == ["app.py"]]
+        (recipe,) = [block for block in blocks(ROOT / "docs" / "guides" / "models.md") if block.words == ["app.py"]]
         (folder / "app.py").write_text("\n".join(recipe.lines).replace("127.0.0.1:8080", self.node.address))
         # Requests wait at this socket until the application has started.
         with socket.create_server(("127.0.0.1", 0)) as listener:
@@ -145,7 +145,7 @@ class ModelTests(NodeTest):
     def test_recipes(self):
         """The answer of each client arrives on its topic, which is then closed"""
         _, python, environment = self.start_model()
-        recipes = [block for block in blocks(ROOT / "docs" / "models.md") if block.kind == "python" and not block.words]
+        recipes = [block for block in blocks(ROOT / "docs" / "guides" / "models.md") if block.kind == "python" and not block.words]
         self.assertEqual(len(recipes), 2)
         for topic, recipe in zip(("runs/42", "runs/43"), recipes):
             with self.subTest(recipe.location):
@@ -157,7 +157,7 @@ class ModelTests(NodeTest):
 
     def test_resuming(self):
         """With the recipe for the AI SDK, an answer can be read from its beginning while it is written, and afterwards there is none"""
-        recipes = ["\n".join(block.lines) for block in blocks(ROOT / "docs" / "models.md") if block.kind == "js"]
+        recipes = ["\n".join(block.lines) for block in blocks(ROOT / "docs" / "guides" / "models.md") if block.kind == "js"]
         server, client = [recipe for recipe in recipes if "keepAnswer" in recipe or "DefaultChatTransport" in recipe]
         client = client.replace('import { DefaultChatTransport } from "ai";', SDK)
         program = (server + client).replace("127.0.0.1:8080", f"127.0.0.1:{self.port}") + RESUME

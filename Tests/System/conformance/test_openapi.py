@@ -139,7 +139,7 @@ class Description(NodeTest):
 
     def test_statuses(self):
         """The document and http.md list the same errors"""
-        table = (ROOT / "docs" / "http.md").read_text().split("## Errors")[1].split("\n## ")[0]
+        table = (ROOT / "docs" / "reference" / "http.md").read_text().split("## Errors")[1].split("\n## ")[0]
         documented_statuses = {int(status) for row in re.findall(r"^\| ([0-9, ]+) \|", table, re.MULTILINE) for status in row.split(", ")}
         described = {status for path in self.paths for method in self.methods(path) for status, _ in self.responses(path, method) if status >= 400}
         self.assertEqual(described | ANYWHERE, documented_statuses)

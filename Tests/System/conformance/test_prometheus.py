@@ -87,7 +87,7 @@ class Files(unittest.TestCase):
         """Every alert fires when it should, and not otherwise"""
         names = re.findall(r"- alert: (\w+)", RULES.read_text())
         self.assertEqual(set(names), set(ALERTS))
-        text = (ROOT / "docs" / "operations.md").read_text()
+        text = (ROOT / "docs" / "operate" / "operations.md").read_text()
         with tempfile.TemporaryDirectory() as folder:
             cases = [(name, minutes, fires, series) for name, (minutes, *both) in ALERTS.items() for series, fires in zip(both, (True, False))]
             for name, minutes, fires, series in cases + MORE:

@@ -1,4 +1,4 @@
-"""Runs the commands and transcripts in the documentation. docs/contributing.md describes the format."""
+"""Runs the commands and transcripts in the documentation. docs/internals/contributing.md describes the format."""
 
 import os
 import pathlib

@@ -1,6 +1,6 @@
 """The documentation is correct: its commands and transcripts are run, and its lists are compared with the product.
 
-docs/contributing.md describes the format.
+docs/internals/contributing.md describes the format.
 """
 
 import pathlib
@@ -21,7 +21,7 @@ STATEMENT = r"\[(MQTT-[0-9.]+-[0-9]+(?: of 3\.1\.1)?)\]"
 class DocumentationTests(unittest.TestCase):
     def test_commands(self):
         """Every command in the documentation works and prints the documented output"""
-        documents = [*sorted(DOCS.glob("*.md")), *sorted(EXAMPLES.glob("*/README.md"))]
+        documents = [path for path in sorted(DOCS.rglob("*.md")) if path.parent != EXAMPLES]
         self.assertGreater(len(documents), 16)
         ran = 0
         for path in documents:
@@ -45,7 +45,7 @@ class DocumentationTests(unittest.TestCase):
 
     def test_configuration(self):
         """configuration.md lists every option of `tidings serve` with its default"""
-        text = (DOCS / "configuration.md").read_text()
+        text = (DOCS / "reference" / "configuration.md").read_text()
         options = self.options("serve")
         self.assertGreater(len(options), 15)
         for option in options:
@@ -59,7 +59,7 @@ class DocumentationTests(unittest.TestCase):
 
     def test_command_line(self):
         """command-line.md lists every command and its options"""
-        text = (DOCS / "command-line.md").read_text()
+        text = (DOCS / "reference" / "command-line.md").read_text()
         commands = re.findall(r"^  tidings (\w+)", self.help(), re.MULTILINE)
         self.assertIn("serve", commands)
         for command in commands:
@@ -70,7 +70,7 @@ class DocumentationTests(unittest.TestCase):
 
     def test_routes(self):
         """http.md lists every route"""
-        text = (DOCS / "http.md").read_text()
+        text = (DOCS / "reference" / "http.md").read_text()
         source = (ROOT / "Sources/Edge/Edge/Protocols/HTTP/Route.swift").read_text()
         routes = set(re.findall(r'"(/[a-z0-9./-]+)"', source)) - {"/index.html"}
         self.assertGreater(len(routes), 12)
@@ -79,7 +79,7 @@ class DocumentationTests(unittest.TestCase):
 
     def test_parameters(self):
         """http.md lists every parameter for reading and every header for publishing"""
-        text = (DOCS / "http.md").read_text()
+        text = (DOCS / "reference" / "http.md").read_text()
         source = (ROOT / "Sources/Edge/Edge/Protocols/HTTP/ReadParameters.swift").read_text()
         names = re.findall(r'^    case "([a-z]+)"', source, re.MULTILINE)
         self.assertGreater(len(names), 8)
@@ -90,7 +90,7 @@ class DocumentationTests(unittest.TestCase):
 
     def test_operations(self):
         """websocket.md lists every operation and every error code"""
-        text = (DOCS / "websocket.md").read_text()
+        text = (DOCS / "reference" / "websocket.md").read_text()
         folder = ROOT / "Sources/Edge/Edge/Protocols/WebSocket"
         source = "".join(path.read_text() for path in folder.glob("*.swift"))
         operations = set(re.findall(r'\\"op\\":\\"([a-z]+)\\"', source)) | set(re.findall(r'^    case "([a-z]+)":', source, re.MULTILINE))
@@ -102,7 +102,7 @@ class DocumentationTests(unittest.TestCase):
 
     def test_metrics(self):
         """operations.md lists exactly the metrics that a node exports"""
-        text = (DOCS / "operations.md").read_text()
+        text = (DOCS / "operate" / "operations.md").read_text()
         folder = tempfile.mkdtemp(prefix="tidings-certificates-")
         self.addCleanup(shutil.rmtree, folder)
         subprocess.run([BINARY, "certificate", "--out", folder], check=True, capture_output=True)
@@ -134,7 +134,7 @@ class DocumentationTests(unittest.TestCase):
                 named.setdefault(f"MQTT-{statement}", set()).add(f"{path.stem}.test_everything")
         self.assertGreater(len(named), 100)
         shown = {}
-        for statement, tests in re.findall(r"^\| (MQTT-[^|]+?) \|[^|]+\| ([^|]+) \|$", (DOCS / "mqtt-conformance.md").read_text(), re.MULTILINE):
+        for statement, tests in re.findall(r"^\| (MQTT-[^|]+?) \|[^|]+\| ([^|]+) \|$", (DOCS / "reference" / "mqtt-conformance.md").read_text(), re.MULTILINE):
             shown[statement] = set(re.findall(r"`([^`]+)`", tests))
         self.assertEqual(shown, named)
 
@@ -170,7 +170,7 @@ class DocumentationTests(unittest.TestCase):
 
     def test_configuration_file(self):
         """A node accepts the example configuration file in configuration.md"""
-        shown = [block for block in blocks(DOCS / "configuration.md") if block.kind == "json5"]
+        shown = [block for block in blocks(DOCS / "reference" / "configuration.md") if block.kind == "json5"]
         self.assertTrue(shown)
         with tempfile.TemporaryDirectory() as folder:
             file = pathlib.Path(folder) / "tidings.json5"

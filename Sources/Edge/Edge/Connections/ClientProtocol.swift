@@ -13,7 +13,7 @@ internal import Reading
 ///   socket ◀─ write ◀────┘      ▲─ publishFinished, deliver, … ◀───┘
 /// ```
 ///
-/// No other code asks which protocol a connection speaks. To add one, see `docs/adding-a-protocol.md`.
+/// No other code asks which protocol a connection speaks. To add one, see `docs/internals/adding-a-protocol.md`.
 protocol ClientProtocol: AnyObject {
   /// What status and metrics call its clients.
   var transport: Transport { get }

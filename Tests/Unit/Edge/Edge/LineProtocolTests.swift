@@ -2,7 +2,7 @@ import Testing
 
 @testable import Edge
 
-/// The example of `docs/adding-a-protocol.md`.
+/// The example of `docs/internals/adding-a-protocol.md`.
 @Suite("A protocol that is not built in")
 struct LineProtocolTests {
   @Test("Publishes and subscribes, next to the other protocols")
