@@ -18,9 +18,11 @@ servers:
   - url: http://127.0.0.1:8080
     description: A node on this machine
 externalDocs: {description: HTTP reference, url: reference/http.md}
+# Without credentials, a client may do what the rules allow `anyone`. On a node without rules, that is everything.
+security: [{token: []}, {password: []}, {cookie: []}, {secureCookie: []}, {certificate: []}, {}]
 tags:
   - {name: publish, description: Publish messages and set current values}
-  - {name: follow, description: Subscribe to messages and read them}
+  - {name: subscribe, description: Subscribe to messages and read them}
   - {name: streams, description: Durable streams}
   - {name: consumers, description: Manage named cursors that the cluster stores}
   - {name: operate, description: Monitor and manage nodes}
@@ -53,6 +55,7 @@ paths:
               example: {topic: orders/42, cursor: v1~0123456789ab~2.1, position: "2.1", time: "2026-11-21T16:00:00.000Z", duplicate: false}
         "202": {$ref: "#/components/responses/Accepted"}
         "400": {$ref: "#/components/responses/Malformed"}
+        "401": {$ref: "#/components/responses/Unauthorized"}
         "403": {$ref: "#/components/responses/Forbidden"}
         "408": {$ref: "#/components/responses/TooSlow"}
         "409": {$ref: "#/components/responses/Conflict"}
@@ -61,6 +64,7 @@ paths:
         "414": {$ref: "#/components/responses/TargetTooLong"}
         "415": {$ref: "#/components/responses/NoMediaType"}
         "417": {$ref: "#/components/responses/NoSuchExpectation"}
+        "429": {$ref: "#/components/responses/TooMany"}
         "431": {$ref: "#/components/responses/HeadTooLarge"}
         "503": {$ref: "#/components/responses/Unavailable"}
         "507": {$ref: "#/components/responses/DiskFull"}
@@ -80,6 +84,7 @@ paths:
         "200": {$ref: "#/components/responses/Published"}
         "202": {$ref: "#/components/responses/Accepted"}
         "400": {$ref: "#/components/responses/Malformed"}
+        "401": {$ref: "#/components/responses/Unauthorized"}
         "403": {$ref: "#/components/responses/Forbidden"}
         "408": {$ref: "#/components/responses/TooSlow"}
         "409": {$ref: "#/components/responses/Conflict"}
@@ -88,12 +93,13 @@ paths:
         "414": {$ref: "#/components/responses/TargetTooLong"}
         "415": {$ref: "#/components/responses/NoMediaType"}
         "417": {$ref: "#/components/responses/NoSuchExpectation"}
+        "429": {$ref: "#/components/responses/TooMany"}
         "431": {$ref: "#/components/responses/HeadTooLarge"}
         "503": {$ref: "#/components/responses/Unavailable"}
         "507": {$ref: "#/components/responses/DiskFull"}
     get:
       operationId: currentValue
-      tags: [follow]
+      tags: [subscribe]
       summary: Read the current value
       parameters:
         - $ref: "#/components/parameters/If-None-Match"
@@ -113,11 +119,13 @@ paths:
             "*/*": {example: "on"}
         "304": {$ref: "#/components/responses/Unchanged"}
         "400": {$ref: "#/components/responses/Malformed"}
+        "401": {$ref: "#/components/responses/Unauthorized"}
         "403": {$ref: "#/components/responses/Forbidden"}
         "404": {$ref: "#/components/responses/NotFound"}
         "408": {$ref: "#/components/responses/TooSlow"}
         "414": {$ref: "#/components/responses/TargetTooLong"}
         "417": {$ref: "#/components/responses/NoSuchExpectation"}
+        "429": {$ref: "#/components/responses/TooMany"}
         "431": {$ref: "#/components/responses/HeadTooLarge"}
         "500": {$ref: "#/components/responses/Damaged"}
         "503": {$ref: "#/components/responses/Unavailable"}
@@ -132,6 +140,7 @@ paths:
       responses:
         "200": {$ref: "#/components/responses/Published"}
         "400": {$ref: "#/components/responses/Malformed"}
+        "401": {$ref: "#/components/responses/Unauthorized"}
         "403": {$ref: "#/components/responses/Forbidden"}
         "408": {$ref: "#/components/responses/TooSlow"}
         "409": {$ref: "#/components/responses/Conflict"}
@@ -140,6 +149,7 @@ paths:
         "414": {$ref: "#/components/responses/TargetTooLong"}
         "415": {$ref: "#/components/responses/NoMediaType"}
         "417": {$ref: "#/components/responses/NoSuchExpectation"}
+        "429": {$ref: "#/components/responses/TooMany"}
         "431": {$ref: "#/components/responses/HeadTooLarge"}
         "503": {$ref: "#/components/responses/Unavailable"}
         "507": {$ref: "#/components/responses/DiskFull"}
@@ -175,11 +185,13 @@ paths:
               schema: {$ref: "#/components/schemas/BatchAnswer"}
               example: {results: [{topic: b/1, cursor: v1~0123456789ab~2.1, position: "2.1", time: "2026-11-21T16:00:00.000Z", duplicate: false}], published: 1, failed: 0}
         "400": {$ref: "#/components/responses/Malformed"}
+        "401": {$ref: "#/components/responses/Unauthorized"}
         "403": {$ref: "#/components/responses/Forbidden"}
         "408": {$ref: "#/components/responses/TooSlow"}
         "413": {$ref: "#/components/responses/TooLarge"}
         "414": {$ref: "#/components/responses/TargetTooLong"}
         "417": {$ref: "#/components/responses/NoSuchExpectation"}
+        "429": {$ref: "#/components/responses/TooMany"}
         "431": {$ref: "#/components/responses/HeadTooLarge"}
         "503": {$ref: "#/components/responses/Unavailable"}
 
@@ -206,6 +218,7 @@ paths:
         "200": {description: "The stream exists, and has the same properties.", headers: &stream {Stream-Next-Offset: {$ref: "#/components/headers/Stream-Next-Offset"}, Stream-Closed: {$ref: "#/components/headers/Stream-Closed"}}}
         "201": {description: The stream is new., headers: *stream}
         "400": {$ref: "#/components/responses/Malformed"}
+        "401": {$ref: "#/components/responses/Unauthorized"}
         "403": {$ref: "#/components/responses/Forbidden"}
         "404": {$ref: "#/components/responses/NotFound"}
         "408": {$ref: "#/components/responses/TooSlow"}
@@ -234,6 +247,7 @@ paths:
         "200": {description: "The data is on disk, sent by a producer for the first time.", headers: *stream}
         "204": {description: "The data is on disk, or was already.", headers: *stream}
         "400": {$ref: "#/components/responses/Malformed"}
+        "401": {$ref: "#/components/responses/Unauthorized"}
         "403": {$ref: "#/components/responses/Forbidden"}
         "404": {$ref: "#/components/responses/NotFound"}
         "408": {$ref: "#/components/responses/TooSlow"}
@@ -271,12 +285,14 @@ paths:
         "204": {description: "A long-poll has ended without new data, or at the end of a closed stream.", headers: *stream}
         "304": {$ref: "#/components/responses/Unchanged"}
         "400": {$ref: "#/components/responses/Malformed"}
+        "401": {$ref: "#/components/responses/Unauthorized"}
         "403": {$ref: "#/components/responses/Forbidden"}
         "404": {$ref: "#/components/responses/NotFound"}
         "408": {$ref: "#/components/responses/TooSlow"}
         "410": {$ref: "#/components/responses/Gone"}
         "414": {$ref: "#/components/responses/TargetTooLong"}
         "417": {$ref: "#/components/responses/NoSuchExpectation"}
+        "429": {$ref: "#/components/responses/TooMany"}
         "431": {$ref: "#/components/responses/HeadTooLarge"}
         "500": {$ref: "#/components/responses/Damaged"}
         "503": {$ref: "#/components/responses/Unavailable"}
@@ -289,6 +305,7 @@ paths:
       responses:
         "204": {description: "Nobody can read the data any more, over any protocol."}
         "400": {$ref: "#/components/responses/Malformed"}
+        "401": {$ref: "#/components/responses/Unauthorized"}
         "403": {$ref: "#/components/responses/Forbidden"}
         "404": {$ref: "#/components/responses/NotFound"}
         "408": {$ref: "#/components/responses/TooSlow"}
@@ -296,6 +313,7 @@ paths:
         "410": {$ref: "#/components/responses/Gone"}
         "414": {$ref: "#/components/responses/TargetTooLong"}
         "417": {$ref: "#/components/responses/NoSuchExpectation"}
+        "429": {$ref: "#/components/responses/TooMany"}
         "431": {$ref: "#/components/responses/HeadTooLarge"}
         "500": {$ref: "#/components/responses/Damaged"}
         "503": {$ref: "#/components/responses/Unavailable"}
@@ -304,7 +322,7 @@ paths:
   /v1/events:
     get:
       operationId: events
-      tags: [follow]
+      tags: [subscribe]
       summary: "Read messages by poll, long-poll, SSE or NDJSON"
       description: |
         The `Accept` header selects the format:
@@ -363,6 +381,7 @@ paths:
             Retry-After: {description: "1 if the node is draining.", schema: {type: integer}}
         "304": {$ref: "#/components/responses/Unchanged"}
         "400": {$ref: "#/components/responses/Malformed"}
+        "401": {$ref: "#/components/responses/Unauthorized"}
         "403": {$ref: "#/components/responses/Forbidden"}
         "404": {$ref: "#/components/responses/NotFound"}
         "406": {$ref: "#/components/responses/NotAcceptable"}
@@ -377,7 +396,7 @@ paths:
         "503": {$ref: "#/components/responses/Unavailable"}
     post:
       operationId: eventsQuery
-      tags: [follow]
+      tags: [subscribe]
       summary: "Read messages, with the parameters in the body"
       description: For long lists of topics. Parameters in the query also apply. The method `QUERY` works the same.
       parameters:
@@ -394,7 +413,7 @@ paths:
   /v1/topics:
     get:
       operationId: topics
-      tags: [follow]
+      tags: [subscribe]
       summary: Names of stored topics
       description: Other parameters of /v1/events are validated, but have no effect.
       parameters:
@@ -414,17 +433,19 @@ paths:
                   cursor: {$ref: "#/components/schemas/Cursor"}
               example: {topics: [orders/42]}
         "400": {$ref: "#/components/responses/Malformed"}
+        "401": {$ref: "#/components/responses/Unauthorized"}
         "403": {$ref: "#/components/responses/Forbidden"}
         "408": {$ref: "#/components/responses/TooSlow"}
         "414": {$ref: "#/components/responses/TargetTooLong"}
         "417": {$ref: "#/components/responses/NoSuchExpectation"}
+        "429": {$ref: "#/components/responses/TooMany"}
         "431": {$ref: "#/components/responses/HeadTooLarge"}
         "503": {$ref: "#/components/responses/Unavailable"}
 
   /v1/history:
     get:
       operationId: history
-      tags: [follow]
+      tags: [subscribe]
       summary: "Messages of one topic, newest first"
       description: Other parameters of /v1/events are validated, but have no effect.
       parameters:
@@ -445,10 +466,12 @@ paths:
                   before: {$ref: "#/components/schemas/Cursor"}
               example: {events: [{topic: steps, position: "3.2", time: "2026-11-21T16:00:00.000Z", data: "2"}], before: v1~0123456789ab~3.2}
         "400": {$ref: "#/components/responses/Malformed"}
+        "401": {$ref: "#/components/responses/Unauthorized"}
         "403": {$ref: "#/components/responses/Forbidden"}
         "408": {$ref: "#/components/responses/TooSlow"}
         "414": {$ref: "#/components/responses/TargetTooLong"}
         "417": {$ref: "#/components/responses/NoSuchExpectation"}
+        "429": {$ref: "#/components/responses/TooMany"}
         "431": {$ref: "#/components/responses/HeadTooLarge"}
         "500": {$ref: "#/components/responses/Damaged"}
         "503": {$ref: "#/components/responses/Unavailable"}
@@ -456,7 +479,7 @@ paths:
   /v1/presence:
     get:
       operationId: presence
-      tags: [follow]
+      tags: [subscribe]
       summary: List the members present on a topic
       parameters:
         - {name: topic, in: query, required: true, description: A topic or a filter; can be repeated., schema: {type: array, minItems: 1, maxItems: 1024, items: {$ref: "#/components/schemas/Filter"}}, example: [room/1]}
@@ -479,17 +502,19 @@ paths:
                   - $ref: "#/components/schemas/PresenceOfMany"
               example: {topic: room/1, count: 1, members: [{id: ann, data: {status: busy}, since: "2026-11-21T16:00:00.000Z", connections: 1}]}
         "400": {$ref: "#/components/responses/Malformed"}
+        "401": {$ref: "#/components/responses/Unauthorized"}
         "403": {$ref: "#/components/responses/Forbidden"}
         "408": {$ref: "#/components/responses/TooSlow"}
         "414": {$ref: "#/components/responses/TargetTooLong"}
         "417": {$ref: "#/components/responses/NoSuchExpectation"}
+        "429": {$ref: "#/components/responses/TooMany"}
         "431": {$ref: "#/components/responses/HeadTooLarge"}
         "503": {$ref: "#/components/responses/Unavailable"}
 
   /v1/ws:
     get:
       operationId: webSocket
-      tags: [publish, follow]
+      tags: [publish, subscribe]
       summary: Open a WebSocket with the subprotocol tidings.v1
       description: Publish, subscribe, and use consumers and presence over one connection. See reference/websocket.md for the messages.
       externalDocs: {description: WebSocket reference, url: reference/websocket.md}
@@ -514,17 +539,19 @@ paths:
             Sec-WebSocket-Version: {schema: {const: "13"}}
           content: {application/problem+json: {schema: {$ref: "#/components/schemas/Problem"}}}
         "400": {$ref: "#/components/responses/Malformed"}
+        "401": {$ref: "#/components/responses/Unauthorized"}
         "403": {$ref: "#/components/responses/Forbidden"}
         "408": {$ref: "#/components/responses/TooSlow"}
         "414": {$ref: "#/components/responses/TargetTooLong"}
         "417": {$ref: "#/components/responses/NoSuchExpectation"}
+        "429": {$ref: "#/components/responses/TooMany"}
         "431": {$ref: "#/components/responses/HeadTooLarge"}
         "503": {$ref: "#/components/responses/Unavailable"}
 
   /mqtt:
     get:
       operationId: mqttSocket
-      tags: [publish, follow]
+      tags: [publish, subscribe]
       summary: Open a WebSocket for MQTT
       description: MQTT 3.1, 3.1.1 and 5.0 in binary frames. See reference/mqtt.md.
       externalDocs: {description: MQTT reference, url: reference/mqtt.md}
@@ -548,11 +575,13 @@ paths:
             Sec-WebSocket-Version: {schema: {const: "13"}}
           content: {application/problem+json: {schema: {$ref: "#/components/schemas/Problem"}}}
         "400": {$ref: "#/components/responses/Malformed"}
+        "401": {$ref: "#/components/responses/Unauthorized"}
         "403": {$ref: "#/components/responses/Forbidden"}
         "404": {$ref: "#/components/responses/NotFound"}
         "408": {$ref: "#/components/responses/TooSlow"}
         "414": {$ref: "#/components/responses/TargetTooLong"}
         "417": {$ref: "#/components/responses/NoSuchExpectation"}
+        "429": {$ref: "#/components/responses/TooMany"}
         "431": {$ref: "#/components/responses/HeadTooLarge"}
         "503": {$ref: "#/components/responses/Unavailable"}
 
@@ -594,7 +623,7 @@ paths:
   /v1/session:
     post:
       operationId: signIn
-      tags: [follow]
+      tags: [subscribe]
       summary: Store the token of the request in a cookie
       description: For `EventSource` and `WebSocket` of browsers, which cannot send headers.
       responses:
@@ -610,7 +639,8 @@ paths:
         "431": {$ref: "#/components/responses/HeadTooLarge"}
     delete:
       operationId: signOut
-      tags: [follow]
+      tags: [subscribe]
+      security: []
       summary: Remove the cookie
       responses:
         "204": {description: The cookie is removed.}
@@ -654,10 +684,12 @@ paths:
                         topic: {type: string, description: "The filter of a shared subscription."}
                   next: {type: string, description: "The value of `after` for the next page. The last page has none."}
         "400": {$ref: "#/components/responses/Malformed"}
+        "401": {$ref: "#/components/responses/Unauthorized"}
         "403": {$ref: "#/components/responses/Forbidden"}
         "408": {$ref: "#/components/responses/TooSlow"}
         "414": {$ref: "#/components/responses/TargetTooLong"}
         "417": {$ref: "#/components/responses/NoSuchExpectation"}
+        "429": {$ref: "#/components/responses/TooMany"}
         "431": {$ref: "#/components/responses/HeadTooLarge"}
         "503": {$ref: "#/components/responses/Unavailable"}
     delete:
@@ -672,11 +704,13 @@ paths:
             application/json:
               schema: {type: object, required: [removed], additionalProperties: false, properties: {removed: {type: integer, minimum: 0}}}
         "400": {$ref: "#/components/responses/Malformed"}
+        "401": {$ref: "#/components/responses/Unauthorized"}
         "403": {$ref: "#/components/responses/Forbidden"}
         "408": {$ref: "#/components/responses/TooSlow"}
         "413": {$ref: "#/components/responses/TooLarge"}
         "414": {$ref: "#/components/responses/TargetTooLong"}
         "417": {$ref: "#/components/responses/NoSuchExpectation"}
+        "429": {$ref: "#/components/responses/TooMany"}
         "431": {$ref: "#/components/responses/HeadTooLarge"}
         "503": {$ref: "#/components/responses/Unavailable"}
   /v1/consumers:
@@ -702,10 +736,12 @@ paths:
                   consumers: {type: array, items: {$ref: "#/components/schemas/Consumer"}}
                   next: {type: string, description: "The value of `after` for the next page. The last page has none."}
         "400": {$ref: "#/components/responses/Malformed"}
+        "401": {$ref: "#/components/responses/Unauthorized"}
         "403": {$ref: "#/components/responses/Forbidden"}
         "408": {$ref: "#/components/responses/TooSlow"}
         "414": {$ref: "#/components/responses/TargetTooLong"}
         "417": {$ref: "#/components/responses/NoSuchExpectation"}
+        "429": {$ref: "#/components/responses/TooMany"}
         "431": {$ref: "#/components/responses/HeadTooLarge"}
         "503": {$ref: "#/components/responses/Unavailable"}
   /v1/consumers/{name}:
@@ -719,11 +755,13 @@ paths:
       responses:
         "200": {$ref: "#/components/responses/Consumer"}
         "400": {$ref: "#/components/responses/Malformed"}
+        "401": {$ref: "#/components/responses/Unauthorized"}
         "403": {$ref: "#/components/responses/Forbidden"}
         "404": {$ref: "#/components/responses/NotFound"}
         "408": {$ref: "#/components/responses/TooSlow"}
         "414": {$ref: "#/components/responses/TargetTooLong"}
         "417": {$ref: "#/components/responses/NoSuchExpectation"}
+        "429": {$ref: "#/components/responses/TooMany"}
         "431": {$ref: "#/components/responses/HeadTooLarge"}
         "503": {$ref: "#/components/responses/Unavailable"}
     delete:
@@ -733,12 +771,14 @@ paths:
       responses:
         "204": {description: The consumer is deleted.}
         "400": {$ref: "#/components/responses/Malformed"}
+        "401": {$ref: "#/components/responses/Unauthorized"}
         "403": {$ref: "#/components/responses/Forbidden"}
         "404": {$ref: "#/components/responses/NotFound"}
         "408": {$ref: "#/components/responses/TooSlow"}
         "413": {$ref: "#/components/responses/TooLarge"}
         "414": {$ref: "#/components/responses/TargetTooLong"}
         "417": {$ref: "#/components/responses/NoSuchExpectation"}
+        "429": {$ref: "#/components/responses/TooMany"}
         "431": {$ref: "#/components/responses/HeadTooLarge"}
         "503": {$ref: "#/components/responses/Unavailable"}
   /v1/consumers/{name}/ack:
@@ -763,6 +803,7 @@ paths:
       responses:
         "200": {$ref: "#/components/responses/Consumer"}
         "400": {$ref: "#/components/responses/Malformed"}
+        "401": {$ref: "#/components/responses/Unauthorized"}
         "403": {$ref: "#/components/responses/Forbidden"}
         "404": {$ref: "#/components/responses/NotFound"}
         "408": {$ref: "#/components/responses/TooSlow"}
@@ -770,6 +811,7 @@ paths:
         "413": {$ref: "#/components/responses/TooLarge"}
         "414": {$ref: "#/components/responses/TargetTooLong"}
         "417": {$ref: "#/components/responses/NoSuchExpectation"}
+        "429": {$ref: "#/components/responses/TooMany"}
         "431": {$ref: "#/components/responses/HeadTooLarge"}
         "503": {$ref: "#/components/responses/Unavailable"}
 
@@ -785,10 +827,12 @@ paths:
             Cache-Control: {$ref: "#/components/headers/Cache-Control"}
           content: {application/json: {schema: {$ref: "#/components/schemas/Status"}}}
         "400": {$ref: "#/components/responses/Malformed"}
+        "401": {$ref: "#/components/responses/Unauthorized"}
         "403": {$ref: "#/components/responses/Forbidden"}
         "408": {$ref: "#/components/responses/TooSlow"}
         "414": {$ref: "#/components/responses/TargetTooLong"}
         "417": {$ref: "#/components/responses/NoSuchExpectation"}
+        "429": {$ref: "#/components/responses/TooMany"}
         "431": {$ref: "#/components/responses/HeadTooLarge"}
   /v1/cluster/events:
     get:
@@ -802,10 +846,12 @@ paths:
             Cache-Control: {$ref: "#/components/headers/Cache-Control"}
           content: {text/event-stream: {schema: {type: string}}}
         "400": {$ref: "#/components/responses/Malformed"}
+        "401": {$ref: "#/components/responses/Unauthorized"}
         "403": {$ref: "#/components/responses/Forbidden"}
         "408": {$ref: "#/components/responses/TooSlow"}
         "414": {$ref: "#/components/responses/TargetTooLong"}
         "417": {$ref: "#/components/responses/NoSuchExpectation"}
+        "429": {$ref: "#/components/responses/TooMany"}
         "431": {$ref: "#/components/responses/HeadTooLarge"}
         "503": {$ref: "#/components/responses/Unavailable"}
   /v1/cluster/nodes/{node}/drain:
@@ -830,6 +876,7 @@ paths:
                   command: {enum: [drain, resume, leave]}
               example: {node: 713ef887fbf0593b, name: broker-1, command: drain}
         "400": {$ref: "#/components/responses/Malformed"}
+        "401": {$ref: "#/components/responses/Unauthorized"}
         "403": {$ref: "#/components/responses/Forbidden"}
         "404": {$ref: "#/components/responses/NotFound"}
         "408": {$ref: "#/components/responses/TooSlow"}
@@ -837,6 +884,7 @@ paths:
         "413": {$ref: "#/components/responses/TooLarge"}
         "414": {$ref: "#/components/responses/TargetTooLong"}
         "417": {$ref: "#/components/responses/NoSuchExpectation"}
+        "429": {$ref: "#/components/responses/TooMany"}
         "431": {$ref: "#/components/responses/HeadTooLarge"}
         "503": {$ref: "#/components/responses/Unavailable"}
   /v1/cluster/nodes/{node}/resume:
@@ -869,15 +917,18 @@ paths:
             Cache-Control: {$ref: "#/components/headers/Cache-Control"}
           content: {text/plain: {schema: {type: string}}}
         "400": {$ref: "#/components/responses/Malformed"}
+        "401": {$ref: "#/components/responses/Unauthorized"}
         "403": {$ref: "#/components/responses/Forbidden"}
         "408": {$ref: "#/components/responses/TooSlow"}
         "414": {$ref: "#/components/responses/TargetTooLong"}
         "417": {$ref: "#/components/responses/NoSuchExpectation"}
+        "429": {$ref: "#/components/responses/TooMany"}
         "431": {$ref: "#/components/responses/HeadTooLarge"}
   /healthz:
     get:
       operationId: alive
       tags: [operate]
+      security: []
       summary: Check whether the node runs
       responses:
         "200": {description: The node runs., content: {text/plain: {schema: {const: "alive\n"}}}}
@@ -891,6 +942,7 @@ paths:
     get:
       operationId: ready
       tags: [operate]
+      security: []
       summary: Check whether the node can serve clients
       responses:
         "200": {description: The node can serve clients., content: {text/plain: {schema: {const: "ready\n"}}}}
@@ -905,6 +957,7 @@ paths:
     get:
       operationId: safeToContinue
       tags: [operate]
+      security: []
       summary: "Check whether it is safe to stop, upgrade or replace a broker"
       parameters:
         - {name: wait, in: query, description: "Seconds to wait for the cluster to become safe.", schema: {type: integer, minimum: 0, maximum: 600, default: 0}}
@@ -929,15 +982,18 @@ paths:
         "200": {description: The dashboard. Also available at /index.html., headers: &pageHeaders {ETag: {$ref: "#/components/headers/ETag"}, Cache-Control: {$ref: "#/components/headers/Cache-Control"}}, content: {text/html: {schema: {type: string}}}}
         "304": {$ref: "#/components/responses/Unchanged"}
         "400": {$ref: "#/components/responses/Malformed"}
+        "401": {$ref: "#/components/responses/Unauthorized"}
         "403": {$ref: "#/components/responses/Forbidden"}
         "408": {$ref: "#/components/responses/TooSlow"}
         "414": {$ref: "#/components/responses/TargetTooLong"}
         "417": {$ref: "#/components/responses/NoSuchExpectation"}
+        "429": {$ref: "#/components/responses/TooMany"}
         "431": {$ref: "#/components/responses/HeadTooLarge"}
   /dashboard.js:
     get:
       operationId: dashboardScript
       tags: [pages]
+      security: []
       summary: Part of the dashboard
       parameters: *page
       responses: &script
@@ -953,6 +1009,7 @@ paths:
     get:
       operationId: messagesScript
       tags: [pages]
+      security: []
       summary: Part of the dashboard
       parameters: *page
       responses: *script
@@ -960,6 +1017,7 @@ paths:
     get:
       operationId: dashboardStyle
       tags: [pages]
+      security: []
       summary: Part of the dashboard
       parameters: *page
       responses:
@@ -975,6 +1033,7 @@ paths:
     get:
       operationId: browserClient
       tags: [pages]
+      security: []
       summary: The browser client
       externalDocs: {description: Browser client guide, url: guides/browser.md}
       parameters: *page
@@ -984,6 +1043,7 @@ paths:
     get:
       operationId: echo
       tags: [operate]
+      security: []
       summary: Return an empty body with the Content-Type of the request
       description: Only available with `--diagnostics`; otherwise 404. A WebSocket on this path returns every message.
       responses: &echo
@@ -1000,12 +1060,19 @@ paths:
     post:
       operationId: echoBody
       tags: [operate]
+      security: []
       summary: Return the body with its Content-Type
       description: Only available with `--diagnostics`; otherwise 404.
       requestBody: {content: {text/plain: {schema: {type: string}, example: is anybody there}}}
       responses: *echo
 
 components:
+  securitySchemes:
+    token: {type: http, scheme: bearer, bearerFormat: JWT, description: "A signed token. With `--access-url`, any text that your application accepts."}
+    password: {type: http, scheme: basic, description: "A user of `--password-file`, or of your application."}
+    cookie: {type: apiKey, in: cookie, name: tidings-token, description: "A token, stored by `POST /v1/session` over HTTP."}
+    secureCookie: {type: apiKey, in: cookie, name: __Host-tidings-token, description: "A token, stored by `POST /v1/session` over HTTPS."}
+    certificate: {type: mutualTLS, description: "A client certificate from an authority in `--client-ca`. Its common name is the user."}
   parameters:
     topicInPath:
       name: topic
@@ -1070,7 +1137,7 @@ components:
           schema: {$ref: "#/components/schemas/Problem"}
           example: {type: about:blank, title: Bad Request, status: 400, detail: "Unknown parameter 'curser'."}
     Unauthorized:
-      description: "The credentials are not valid, or the request needs some. Only on nodes with access rules, for every route except health checks."
+      description: "The credentials are not valid, or the request needs some. Only on nodes with access rules."
       content:
         application/problem+json:
           schema: {$ref: "#/components/schemas/Problem"}

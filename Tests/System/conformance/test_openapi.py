@@ -13,6 +13,7 @@ import shutil
 import tempfile
 
 from harness.node import ROOT, free_port, until
+from harness.users import TestWithUsers, basic
 from support import openapi
 from support.node import NodeTest
 from support.wire import Wire, request
@@ -178,3 +179,26 @@ class Description(NodeTest):
 
     def waiting(self):
         return self.fetch("GET", "/v1/cluster").json()["nodes"][0]["connections"]["longpoll"]
+
+
+class Security(TestWithUsers):
+    def test_schemes(self):
+        """The node accepts the documented headers and cookies"""
+        node = self.start("users status\n")
+        schemes = openapi.description()["document"]["components"]["securitySchemes"]
+        self.assertEqual(node.get("/v1/cluster")[0], 401)
+        sent = [{"bearer": self.bearer("ann"), "basic": basic("ann")}[schemes[name]["scheme"]] for name in ("token", "password")]
+        sent += [{"Cookie": f"{schemes['cookie']['name']}={self.token('ann')}"}]
+        sent += [{"Cookie": f"{schemes['secureCookie']['name']}={self.token('ann')}", "X-Forwarded-Proto": "https"}]
+        for headers in sent:
+            self.assertEqual(node.get("/v1/cluster", headers)[0], 200, headers)
+
+    def test_operations(self):
+        """Exactly the operations with a security requirement refuse a wrong token, and they document that status"""
+        node = self.start("users status\n")
+        document = openapi.description()["document"]
+        for path, operations in document["paths"].items():
+            for method in operations.keys() & {"get", "post", "put", "delete"}:
+                is_protected = bool(operations[method].get("security", document["security"]))
+                status = node.request(method.upper(), re.sub(r"\{.*?\}", "a", path), None, {"Authorization": "Bearer wrong"})[0]
+                self.assertEqual((status == 401, "401" in operations[method]["responses"]), (is_protected, is_protected), f"{method} {path}: {status}")
