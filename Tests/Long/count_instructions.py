@@ -2,7 +2,7 @@
 """Counts the instructions that a node executes for one publish, without those of the kernel. Unlike times, the counts are repeatable.
 usage: Tests/Long/count_instructions.py [FOLDER FOR THE PROFILES]
 
-This is not a test; docs/operate/performance.md contains earlier results. It needs valgrind. `callgrind_annotate` shows a profile.
+This is not a test; docs/internals/lab.md contains earlier results. It needs valgrind. `callgrind_annotate` shows a profile.
 """
 
 import pathlib

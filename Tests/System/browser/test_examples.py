@@ -347,6 +347,15 @@ class ExampleTests(BrowserTestCase):
             for name in behind:
                 until(lambda: example.node.json(f"/v1/events?consumer={name}&ack=explicit")["events"] == [], 10, f"{name} to have no unfinished jobs")
 
+    def test_readme(self):
+        """The page in the README shows what its program publishes"""
+        with Document(ROOT / "README.md") as readme:
+            for block in readme.blocks:
+                if block.words and block.kind != "console":
+                    (readme.directory / block.words[0]).write_text(readme.localize("\n".join(block.lines)))
+            page = self.browser.open(readme.serve_page())
+            page.until('document.getElementById("messages").textContent === "Ann: Good morning"')
+
     def test_start(self):
         """The page from docs/tutorials/start.md shows earlier and new messages"""
         with Document(ROOT / "docs" / "tutorials" / "start.md") as start:

@@ -80,8 +80,8 @@ class ReadOnlyProxyTests(unittest.TestCase):
         self.assertEqual(self.state(), before)
 
     def test_document(self):
-        """The lines that docs/operate/security.md shows are in the configuration file"""
-        shown = [block for block in blocks(ROOT / "docs" / "operate" / "security.md") if block.kind == "nginx"]
+        """The lines that docs/operate/access/proxy.md shows are in the configuration file"""
+        shown = [block for block in blocks(ROOT / "docs" / "operate" / "access" / "proxy.md") if block.kind == "nginx" and "$is_reading" in block.lines[0]]
         self.assertEqual(len(shown), 1)
         lines = [line.strip() for line in (pathlib.Path(proxies.FILES) / proxies.ReadOnlyNginx.file).read_text().splitlines()]
         for line in shown[0].lines:

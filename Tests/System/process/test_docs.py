@@ -21,7 +21,7 @@ STATEMENT = r"\[(MQTT-[0-9.]+-[0-9]+(?: of 3\.1\.1)?)\]"
 class DocumentationTests(unittest.TestCase):
     def test_commands(self):
         """Every command in the documentation works and prints the documented output"""
-        documents = [path for path in sorted(DOCS.rglob("*.md")) if path.parent != EXAMPLES]
+        documents = [path for path in sorted(DOCS.rglob("*.md")) if path.parent != EXAMPLES] + [ROOT / "README.md"]
         self.assertGreater(len(documents), 16)
         ran = 0
         for path in documents:
@@ -64,9 +64,16 @@ class DocumentationTests(unittest.TestCase):
         self.assertIn("serve", commands)
         for command in commands:
             self.assertIn(f"## tidings {command}", text)
-        for words in [["pub"], ["sub"], ["consumers"], ["owned"], ["status"], *(["bench", each] for each in ("fanout", "publish", "idle", "storm"))]:
+        for words in [["pub"], ["sub"], ["consumers"], ["owned"], ["status"]]:
             for option in self.options(*words):
                 self.assertIn(f"`{option}", text, " ".join(words))
+
+    def test_lab(self):
+        """lab.md lists every option of the load generator"""
+        text = (DOCS / "internals" / "lab.md").read_text()
+        for scenario in ("fanout", "publish", "idle", "storm"):
+            for option in self.options("bench", scenario):
+                self.assertIn(f"`{option}", text, scenario)
 
     def test_routes(self):
         """http.md lists every route"""

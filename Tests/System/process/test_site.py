@@ -1,0 +1,74 @@
+"""The documentation builds as a site, in which every page can be found and every link works."""
+
+import html
+import os
+import re
+import shutil
+import subprocess
+import urllib.parse
+
+import pytest
+
+from harness.node import ROOT
+
+DOCS = ROOT / "docs"
+
+
+def build(docs, folder):
+    command = ["/usr/bin/python3", "-B", "-m", "mkdocs", "build", "--config-file", docs / "site" / "mkdocs.yml", "--site-dir", folder]
+    return subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
+
+
+@pytest.fixture(scope="module")
+def site(tmp_path_factory):
+    folder = tmp_path_factory.mktemp("site")
+    done = build(DOCS, folder)
+    assert done.returncode == 0, done.stdout
+    return folder
+
+
+def pages():
+    return [str(path.relative_to(DOCS).with_suffix(".html")).replace("README", "index") for path in sorted(DOCS.rglob("*.md"))]
+
+
+def test_navigation(site):
+    """Every page is in the navigation"""
+    listed = re.findall(r'<a href="([^"#]+)" class="md-nav__link', (site / "index.html").read_text())
+    assert sorted(set(listed)) == sorted(pages())
+
+
+def test_links(site):
+    """Every link, image, script and style of a page is in the site, including the headings that links refer to"""
+    texts = {str(site / page): (site / page).read_text() for page in pages()}
+    broken = []
+    for page, text in texts.items():
+        for target in set(re.findall(r'<(?:a|img|link|script)\b[^>]*? (?:href|src)="([^"]+)"', text)):
+            link = urllib.parse.urlsplit(html.unescape(target))
+            if link.scheme in ("http", "https", "mailto"):
+                continue
+            file = os.path.normpath(os.path.join(os.path.dirname(page), link.path)) if link.path else page
+            if not os.path.exists(file) or link.fragment and f'id="{urllib.parse.unquote(link.fragment)}"' not in texts.get(file, ""):
+                broken.append(f"{os.path.relpath(page, site)}: {target}")
+    assert broken == []
+
+
+def test_sources(site):
+    """A link to a source file shows that file"""
+    link = re.search(r'href="([^"]+)">A test<', (site / "site" / "index.html").read_text())[1]
+    assert test_sources.__doc__ in (site / "site" / link).read_text()
+
+
+def test_code_blocks(site):
+    """Code blocks are shown as code, also those with words for the tests after their type"""
+    for page in pages():
+        assert "<p>```" not in (site / page).read_text(), page
+    assert '<span class="filename">subscribe.py</span>' in (site / "tutorials" / "start.html").read_text()
+
+
+def test_strict(tmp_path):
+    """A link to a missing page or source file fails the build"""
+    docs = tmp_path / "docs"
+    shutil.copytree(DOCS / "site", docs / "site", ignore=shutil.ignore_patterns("*.md"))
+    (docs / "README.md").write_text("# Front page\n\n[page](missing.md), [source](../Sources/Missing.swift)\n")
+    done = build(docs, tmp_path / "built")
+    assert done.returncode != 0 and "missing.md" in done.stdout and "Missing.swift" in done.stdout, done.stdout

@@ -1,0 +1,107 @@
+"""Lets MkDocs build a site from pages that are written to be read in the repository."""
+
+import html
+import logging
+import os
+import pathlib
+import re
+
+import pygments
+from mkdocs.structure.files import Files
+from mkdocs.utils import get_relative_url
+from pygments.formatters import HtmlFormatter
+from pygments.lexers import TextLexer, find_lexer_class_for_filename
+
+DOCS = pathlib.Path(__file__).resolve().parents[1]
+ROOT = DOCS.parent
+# The site has these files as they are. It shows all others as source code: an example's index.html would replace its README.
+PUBLISHED = (".md", ".png", ".svg", "openapi.yaml")
+
+log = logging.getLogger("mkdocs.hooks")
+linked_sources = set()
+
+
+def on_config(config):
+    linked_sources.clear()
+    config["nav"] = navigation()
+
+
+def navigation():
+    """Returns the lists of the front page as sections. Other pages follow the listed page that is nearest to them."""
+    sections, places = [{"Home": "README.md"}], {}
+    for heading, text in re.findall(r"^## (.+)\n((?:(?!## ).*\n)*)", (DOCS / "README.md").read_text(), re.MULTILINE):
+        entries = []
+        sections.append({heading: entries})
+        for item in re.findall(r"^- .*\n(?: +- .*\n)*", text, re.MULTILINE):
+            pages = re.findall(r"^ *- \[(.+?)\]\((.+?\.md)\)", item, re.MULTILINE)
+            title, first = pages[0]
+            is_chapter = len(pages) > 1 or first.endswith("README.md") and any((DOCS / first).parent.glob("*/*.md"))
+            chapter = [{name: page} for name, page in pages]
+            entries.append({title: chapter if is_chapter else first})
+            for _, page in pages:
+                places[DOCS / page] = chapter if is_chapter and (page != first or len(pages) == 1) else entries
+    folders = {page.parent: place for page, place in places.items()}
+    for page in sorted(set(DOCS.rglob("*.md")) - set(places) - {DOCS / "README.md"}):
+        next(folders[folder] for folder in page.parents if folder in folders).append(page.relative_to(DOCS).as_posix())
+    return sections
+
+
+def on_files(files, config):
+    return Files([file for file in files if DOCS not in pathlib.Path(file.abs_src_path).parents or file.src_uri.endswith(PUBLISHED)])
+
+
+def on_page_markdown(markdown, page, **_):
+    """Converts what GitHub and Python-Markdown read differently, and marks the links to source files."""
+    parts = re.split(r"(^```.*?^```$)", markdown, flags=re.MULTILINE | re.DOTALL)
+    for index, part in enumerate(parts):
+        if index % 2:
+            parts[index] = re.sub(r"\A```(\S+) (.+)", name_code_block, part)
+        else:
+            # Python-Markdown needs four spaces for what belongs to an item of a list, and an empty line after an item's second paragraph.
+            part = re.sub(r"^ {2,3}(?=\S)", "    ", part, flags=re.MULTILINE)
+            part = re.sub(r"(\n\n(?: {4}.*\n)+)(?=- |\d+\. )", r"\1\n", part)
+            parts[index] = re.sub(r"(?<=\]\()[^)\s:#]+(?=[)#])", lambda link: mark_source(link[0], page), part)
+    return "".join(parts)
+
+
+def name_code_block(fence):
+    """The words after a block's type are for the tests. A file name becomes its title."""
+    return f"```{fence[1]}" if fence[1] == "console" else f'```{fence[1]} title="{fence[2]}"'
+
+
+def mark_source(link, page):
+    target = pathlib.Path(os.path.normpath((DOCS / page.file.src_uri).parent / link))
+    if DOCS in target.parents and target.name.endswith(PUBLISHED):
+        return link
+    if ROOT not in target.parents or not target.exists():
+        log.warning(f"{page.file.src_uri} links to {link}, which is not in the repository")
+        return link
+    linked_sources.add(target)
+    # MkDocs checks relative links against its own files, but leaves those with a scheme alone.
+    return f"source:{target.relative_to(ROOT)}"
+
+
+def on_page_content(content, page, **_):
+    # In a table, GitHub needs a backslash before a bar, also in code.
+    content = re.sub(r"<td>.*?</td>", lambda cell: cell[0].replace("\\|", "|"), content)
+    return re.sub(r'href="source:([^"#]+)[^"]*"', lambda link: f'href="{get_relative_url(source_page(link[1]), page.url)}"', content)
+
+
+def source_page(path):
+    # Web servers often hide names that begin with a dot.
+    return f"source/{path}.html".replace("/.", "/_")
+
+
+def on_post_build(config):
+    """Writes a page for each linked file, and for each linked folder a list of its files."""
+    formatter = HtmlFormatter(linenos="inline", nobackground=True)
+    for source in linked_sources:
+        name = str(source.relative_to(ROOT))
+        text = "\n".join(sorted(file.name for file in source.iterdir())) if source.is_dir() else source.read_text()
+        lexer = find_lexer_class_for_filename(source.name) or TextLexer
+        output = pathlib.Path(config["site_dir"], source_page(name))
+        output.parent.mkdir(parents=True, exist_ok=True)
+        output.write_text(
+            f'<!doctype html><meta charset="utf-8"><title>{html.escape(name)}</title>'
+            f"<style>{formatter.get_style_defs()} span.linenos {{ color: gray; user-select: none; }}</style>"
+            f"<h3>{html.escape(name)}</h3>{pygments.highlight(text, lexer(), formatter)}")

@@ -1,0 +1,29 @@
+# README.md in this folder explains how to build the site. hooks.py creates the navigation.
+site_name: Tidings
+site_description: A publish/subscribe server whose subscribers resume without gaps or duplicates
+docs_dir: ..
+site_dir: ../../.build/site
+strict: true
+use_directory_urls: false # The site also works from a folder, without a web server.
+hooks: [hooks.py]
+
+theme:
+  name: material
+  font: false # Pages load nothing from other servers.
+  features: [navigation.tabs, navigation.top, search.highlight]
+  palette:
+    - media: "(prefers-color-scheme: light)"
+      scheme: default
+      toggle: {icon: material/weather-night, name: Dark mode}
+    - media: "(prefers-color-scheme: dark)"
+      scheme: slate
+      toggle: {icon: material/weather-sunny, name: Light mode}
+
+markdown_extensions:
+  - pymdownx.highlight:
+      extend_pygments_lang: [{name: json5, lang: javascript}, {name: tsx, lang: typescript}]
+  - pymdownx.magiclink
+  - pymdownx.superfences
+  - toc:
+      permalink: true
+      slugify: !!python/object/apply:pymdownx.slugs.slugify {kwds: {case: lower}} # The anchors of GitHub.
