@@ -1,4 +1,5 @@
 public import Core
+import Reactor
 import Security
 
 /// A host name or IP address, and a port, to listen on or to connect to.
@@ -58,6 +59,11 @@ public struct Endpoint: Hashable, Sendable, CustomStringConvertible {
   /// Whether only this machine can reach it. A name other than `localhost` counts as reachable from other machines, because it
   /// can resolve to any address.
   public var isLoopback: Bool { ListenExposure.of(description) == .loopback }
+
+  /// Returns the endpoint with `ownHost` in place of "all addresses", which would not tell an operator where the node is.
+  func reachable(at ownHost: String) -> Endpoint {
+    SocketAddress(numericHost: host)?.isUnspecified == true ? Endpoint(host: ownHost, port: port) : self
+  }
 
   public var description: String { host.contains(":") ? "[\(host)]:\(port)" : "\(host):\(port)" }
 }

@@ -183,9 +183,10 @@ final class NodeBootstrap {
     var edge = edgeSettings(cluster ?? ClusterID(0), shards: shards)
     edge.retriesPublishes = configuration.isClustered
     edge.isForming = cluster == nil
+    let httpAddress = http.first?.reachable(at: clusterPlan?.advertisedAddress.host ?? configuration.hostName).description ?? ""
     return NodePlan(
       configuration: configuration, node: identity.node, cluster: cluster ?? ClusterID(0), shardCount: shards, seed: random.next(), store: store,
-      broker: broker, edge: edge, listeners: ListenerPool(listeners), log: log, httpAddress: addresses.first ?? "", started: started,
+      broker: broker, edge: edge, listeners: ListenerPool(listeners), log: log, httpAddress: httpAddress, started: started,
       certificates: certificates, access: access,
       clusterPlan: clusterPlan, hasCluster: cluster != nil, replicas: replicas, holdings: heldShards)
   }

@@ -102,6 +102,15 @@ class StartTests(unittest.TestCase):
         with node:
             self.assertEqual(node.get("/readyz")[0], 200)
 
+    def test_shown_address(self):
+        """A node that listens on all addresses shows its host name, or the address at which other nodes reach it"""
+        cluster = free_port()
+        for options, host in (((), os.uname().nodename), (("--cluster", f"127.0.0.1:{cluster}", "--advertise", f"127.0.0.7:{cluster}"), "127.0.0.7")):
+            node = Node("--auth", "none", *options)
+            node.options += ("--http", f"0.0.0.0:{node.port}")
+            with node:
+                self.assertEqual(node.json("/v1/cluster")["nodes"][0]["http"], f"{host}:{node.port}")
+
     def test_configuration(self):
         """Options override environment variables, which override the file. Mistakes in the file are reported with their line"""
         file = self.folder / "tidings.json5"
