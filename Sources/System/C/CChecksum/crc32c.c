@@ -2,7 +2,27 @@
 
 #include <string.h>
 
-// Uses the CRC32 instruction of SSE 4.2, which processes eight bytes at a time, or a table if the processor lacks it.
+// Uses the CRC-32C instruction of SSE 4.2 or ARMv8, which processes eight bytes at a time, or a table if the processor lacks it.
+
+#if defined(__x86_64__)
+#define WITH_INSTRUCTION __attribute__((target("sse4.2")))
+#define HAS_INSTRUCTION __builtin_cpu_supports("sse4.2")
+#define CRC_8_BYTES __builtin_ia32_crc32di
+#define CRC_4_BYTES __builtin_ia32_crc32si
+#define CRC_2_BYTES __builtin_ia32_crc32hi
+#define CRC_1_BYTE __builtin_ia32_crc32qi
+#elif defined(__aarch64__)
+#include <sys/auxv.h>
+// The instruction is optional in ARMv8.0.
+static int has_instruction;
+__attribute__((constructor)) static void detect(void) { has_instruction = (getauxval(AT_HWCAP) & HWCAP_CRC32) != 0; }
+#define WITH_INSTRUCTION __attribute__((target("crc")))
+#define HAS_INSTRUCTION has_instruction
+#define CRC_8_BYTES __builtin_arm_crc32cd
+#define CRC_4_BYTES __builtin_arm_crc32cw
+#define CRC_2_BYTES __builtin_arm_crc32ch
+#define CRC_1_BYTE __builtin_arm_crc32cb
+#endif
 
 static uint32_t table[8][256];
 
@@ -40,7 +60,7 @@ static uint32_t by_table(uint32_t crc, const uint8_t *p, size_t n) {
     return crc;
 }
 
-#if defined(__x86_64__)
+#ifdef HAS_INSTRUCTION
 static inline uint64_t word(const uint8_t *p) {
     uint64_t w;
     memcpy(&w, p, 8);
@@ -51,34 +71,34 @@ static inline uint32_t after_block(uint64_t c) {
     return moved[0][c & 0xff] ^ moved[1][(c >> 8) & 0xff] ^ moved[2][(c >> 16) & 0xff] ^ moved[3][c >> 24];
 }
 
-__attribute__((target("sse4.2"))) static uint32_t by_instruction(uint32_t crc, const uint8_t *p, size_t n) {
+WITH_INSTRUCTION static uint32_t by_instruction(uint32_t crc, const uint8_t *p, size_t n) {
     uint64_t c = crc;
     for (; n >= 3 * BLOCK; p += 3 * BLOCK, n -= 3 * BLOCK) {
         uint64_t second = 0, third = 0;
         for (int i = 0; i < BLOCK; i += 8) {
-            c = __builtin_ia32_crc32di(c, word(p + i));
-            second = __builtin_ia32_crc32di(second, word(p + BLOCK + i));
-            third = __builtin_ia32_crc32di(third, word(p + 2 * BLOCK + i));
+            c = CRC_8_BYTES(c, word(p + i));
+            second = CRC_8_BYTES(second, word(p + BLOCK + i));
+            third = CRC_8_BYTES(third, word(p + 2 * BLOCK + i));
         }
         c = after_block(after_block(c) ^ second) ^ third;
     }
-    for (; n >= 8; p += 8, n -= 8) c = __builtin_ia32_crc32di(c, word(p));
+    for (; n >= 8; p += 8, n -= 8) c = CRC_8_BYTES(c, word(p));
     if (n & 4) {
-        c = __builtin_ia32_crc32si((uint32_t)c, p[0] | p[1] << 8 | p[2] << 16 | (uint32_t)p[3] << 24);
+        c = CRC_4_BYTES((uint32_t)c, p[0] | p[1] << 8 | p[2] << 16 | (uint32_t)p[3] << 24);
         p += 4;
     }
     if (n & 2) {
-        c = __builtin_ia32_crc32hi((uint32_t)c, (uint16_t)(p[0] | p[1] << 8));
+        c = CRC_2_BYTES((uint32_t)c, (uint16_t)(p[0] | p[1] << 8));
         p += 2;
     }
-    if (n & 1) c = __builtin_ia32_crc32qi((uint32_t)c, *p);
+    if (n & 1) c = CRC_1_BYTE((uint32_t)c, *p);
     return (uint32_t)c;
 }
 #endif
 
 uint32_t tidings_crc32c(uint32_t seed, const void *bytes, size_t count) {
-#if defined(__x86_64__)
-    if (__builtin_cpu_supports("sse4.2")) return ~by_instruction(~seed, bytes, count);
+#ifdef HAS_INSTRUCTION
+    if (HAS_INSTRUCTION) return ~by_instruction(~seed, bytes, count);
 #endif
     return ~by_table(~seed, bytes, count);
 }
