@@ -2,7 +2,7 @@ import Core
 import World
 import Testing
 
-/// Runs a few seeds with all checks of a debug build. `Tests/System/process/test_simulation.py` runs many more with `tidings-lab sim`, and all deliberate bugs.
+/// Runs a few seeds with all checks of a debug build. `Tests/System/process/test_simulation.py` runs many more with `tidings-lab sim`.
 @Suite struct SimulationTests {
   @Test("A cluster keeps all guarantees during random faults", arguments: 1...8 as ClosedRange<UInt64>)
   func guaranteesHold(seed: UInt64) throws {
@@ -20,18 +20,6 @@ import Testing
       return cluster.traceHash
     }
     #expect(try trace() == trace())
-  }
-
-  @Test(
-    "The simulation detects deliberate bugs",
-    arguments: [PlantedFault.resumedOneTooLow, .acknowledgedEarly, .cursorFoldedWrongly, .producersForgotten])
-  func detectsBugs(fault: PlantedFault) {
-    let isFound = (1...20 as ClosedRange<UInt64>).contains { seed in
-      let cluster = SimulatedCluster(SimulationPlan(seed: seed, duration: .seconds(10), planted: fault))
-      do throws(Violation) { try cluster.run() } catch { return true }
-      return false
-    }
-    #expect(isFound)
   }
 
   @Test("MQTT clients keep their sessions during random faults")

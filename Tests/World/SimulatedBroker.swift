@@ -104,8 +104,6 @@ extension SimulatedCluster {
     settings.members = initialMembers.contains(broker.node) ? initialMembers : Membership(voters: [])
     settings.isClustered = true
     settings.reportsCommits = true
-    settings.faults = plan.replicaFaults
-    settings.raft.faults = plan.raftFaults
     settings.retention = plan.retention
     settings.snapshotEveryEntries = plan.snapshotEveryEntries
     settings.smallestSnapshotEveryBytes = 4 << 10
@@ -123,7 +121,6 @@ extension SimulatedCluster {
   func journalSettings(isCreated: Bool) -> JournalSettings {
     var settings = JournalSettings()
     settings.allowsNewLog = !isCreated
-    settings.faults = plan.journalFaults
     settings.segmentBytes = 32 << 10
     settings.firstReserveBytes = 4 << 10
     settings.largestReserveBytes = 8 << 10
@@ -139,7 +136,7 @@ extension SimulatedCluster {
     broker.isUp = true
     broker.incarnation += 1
     log("broker \(broker.index) starts")
-    broker.clocks.start(at: now, plan.clockFaults)
+    broker.clocks.start(at: now)
     compareClocks(of: broker)
     // In one of eight starts, the power may fail before the broker is running.
     if !isHealing, random.below(8) == 0 { broker.disk.scheduleStop(after: random.below(60), seed: random.next()) }

@@ -92,7 +92,6 @@ public final class SimulatedCluster {
     for broker in brokers {
       broker.clocks.drift = Int64(random.below(2000)) - 1000
       broker.clocks.error = plan.clocksStartAhead
-      broker.disk.skipsSyncs = plan.skipsSyncs
     }
   }
 

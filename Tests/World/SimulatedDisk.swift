@@ -12,8 +12,6 @@ final class SimulatedDisk: GroupLogFiles {
   var isFull = false
   /// The next sync fails. A power cut can then lose what it did not sync.
   var failsSync = false
-  /// Syncs report success but have no effect. This is a deliberate bug.
-  var skipsSyncs = false
   /// The number of operations until the process or the power stops, in the middle of the next one.
   private var operationsLeft: Int?
   private(set) var isOff = false
@@ -26,7 +24,6 @@ final class SimulatedDisk: GroupLogFiles {
     let copy = SimulatedDisk(shards: shardFiles.count)
     copy.shardFiles = shardFiles
     copy.logFiles = logFiles
-    copy.skipsSyncs = skipsSyncs
     return copy
   }
 
@@ -96,7 +93,7 @@ final class SimulatedDisk: GroupLogFiles {
       files.failSync(name)
       throw DiskError(.failed, operation: "sync", code: 5)
     }
-    if !skipsSyncs { files.sync(name) }
+    files.sync(name)
   }
 
   // MARK: Group logs

@@ -23,7 +23,6 @@ extension SimulatedCluster {
     var settings = GroupLogSettings()
     settings.length = plan.groupLogBytes
     settings.checkpointAfter = plan.checkpointAfter
-    settings.faults = plan.groupLogFaults
     return settings
   }
 
@@ -31,7 +30,7 @@ extension SimulatedCluster {
   func openGroupLog(_ broker: SimulatedBroker) throws(CheckError) -> Bool {
     let finding: GroupLogReplayResult
     do throws(GroupLogError) {
-      finding = try GroupLogReplay.run(broker.disk, faults: plan.groupLogFaults)
+      finding = try GroupLogReplay.run(broker.disk)
     } catch {
       log("broker \(broker.index) cannot start: \(error)")
       for host in broker.replicas { host.hasFailed = true }

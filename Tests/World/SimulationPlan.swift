@@ -1,12 +1,5 @@
-package import Clocks
 public import Core
-package import Edge
-package import GroupLogs
-package import Journal
-package import Raft
-package import Reading
-package import Replica
-package import Sessions
+internal import Journal
 
 /// Everything that a seed determines: the size of the cluster, its load and its faults. Each seed has its own mix of faults, so that
 /// rare combinations of a few faults also occur without others.
@@ -87,26 +80,6 @@ public struct SimulationPlan: Sendable {
 
   /// Only the newest writes in group logs are damaged, and only when another broker lacks them and the power fails.
   var damagesLastRounds = false
-
-  /// Deliberate bugs.
-  package var raftFaults: RaftFaults = []
-  package var replicaFaults: ReplicaFaults = []
-  package var journalFaults: JournalFaults = []
-  package var groupLogFaults: GroupLogFaults = []
-  package var persistenceFaults: SessionPersistenceFaults = []
-  package var edgeFaults: EdgeFaults = []
-  package var readingFaults: ReadingFaults = []
-  package var operationFaults: OperationFaults = []
-  package var skipsSyncs = false
-  package var clockFaults: NodeClockFaults = []
-  /// Only the first event loop of a broker receives corrections of the time.
-  package var correctsOnlyOneLoop = false
-
-  /// Creates a plan with a deliberate bug.
-  public init(seed: UInt64, duration: TimeSpan = .seconds(300), planted: PlantedFault) {
-    self.init(seed: seed, duration: duration)
-    planted.plant(in: &self)
-  }
 
   public init(seed: UInt64, duration: TimeSpan = .seconds(300)) {
     self.seed = seed

@@ -63,7 +63,6 @@ public struct NodeClock: Sendable {
   private let startedAt: Instant
   private var adjustedAt: Instant
   private var suspendedTime: TimeSpan
-  package var faults: NodeClockFaults = []
 
   /// Creates a clock that starts with the system clock of this node.
   ///
@@ -91,11 +90,6 @@ public struct NodeClock: Sendable {
   ) {
     let own = NodeClock.offset(of: system, at: now)
     addSuspendedTime(slept)
-    if faults.contains(.jumpBelieved) {
-      offset = own
-      isUsable = true
-      return
-    }
     if isSettled {
       adjust(toward: majority(of: peers.map(\.clock) + (isBroker ? [own] : []), among: brokers), at: now)
     } else {
@@ -183,7 +177,6 @@ public struct NodeClock: Sendable {
   private func majority(of clocks: [Int64], among brokers: Int) -> Int64? {
     guard brokers > 0 else { return nil }
     let sorted = clocks.sorted()
-    if faults.contains(.minorityCounts) { return sorted.max { abs($0 - offset) < abs($1 - offset) } }
     var best: (count: Int, middle: Int64)?
     for start in sorted.indices {
       let group = sorted[start...].prefix { $0 - sorted[start] <= NodeClock.tolerance }
@@ -205,15 +198,4 @@ public struct NodeClock: Sendable {
     else { return .agrees }
     return .differs(from: furthest.name, ahead: furthest.clock - own)
   }
-}
-
-/// Deliberate mistakes that the simulator must detect.
-package struct NodeClockFaults: OptionSet, Sendable {
-  package let rawValue: UInt8
-  package init(rawValue: UInt8) { self.rawValue = rawValue }
-
-  /// The system clock is used as the time.
-  package static let jumpBelieved = NodeClockFaults(rawValue: 1)
-  /// A single clock that differs is enough to change the time.
-  package static let minorityCounts = NodeClockFaults(rawValue: 2)
 }

@@ -9,7 +9,6 @@ public import Core
 public struct ShardClock: Sendable {
   @usableFromInline var time: WallTime
   private var timeSetAt: Instant
-  package var standsStill = false
 
   public init(at now: Instant) {
     time = WallTime(milliseconds: 0)
@@ -36,6 +35,6 @@ public struct ShardClock: Sendable {
 
   /// Returns the time that follows from the last known time alone.
   @usableFromInline func extrapolatedTime(at now: Instant) -> WallTime {
-    standsStill ? time : WallTime(milliseconds: time.milliseconds &+ (now - timeSetAt).nanoseconds / 10 * 9 / 1_000_000)
+    WallTime(milliseconds: time.milliseconds &+ (now - timeSetAt).nanoseconds / 10 * 9 / 1_000_000)
   }
 }

@@ -7,7 +7,6 @@ extension GroupCommit {
   mutating func checkpoint() {
     guard let log, log.containsMessages else { return }
     epochStartedAt = roundStartedAt
-    if settings.faults.contains(.resetBeforeSync) { return resetBeforeSync(log) }
     do throws(DiskError) {
       try syncLoggedFiles()
     } catch {
@@ -19,12 +18,6 @@ extension GroupCommit {
     } catch {
       removeLog(because: error)
     }
-  }
-
-  /// A deliberate mistake for tests: the log is emptied first, and a power cut can come before the files are synced.
-  private mutating func resetBeforeSync(_ log: GroupLog<Files.Log>) {
-    do throws(DiskError) { try log.reset() } catch { return failLog(because: error) }
-    clearLogged()
   }
 
   private func syncLoggedFiles() throws(DiskError) {

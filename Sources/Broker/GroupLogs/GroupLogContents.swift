@@ -20,7 +20,7 @@ struct GroupLogContents {
   private(set) var affectedShards = ShardSet()
 
   /// Reads a log. `mark` is the content of the file next to it.
-  init(of log: UnsafeRawBufferPointer, mark: GroupLogMark?, faults: GroupLogFaults = []) throws(GroupLogVersionError) {
+  init(of log: UnsafeRawBufferPointer, mark: GroupLogMark?) throws(GroupLogVersionError) {
     guard let head = try GroupLogFormat.readHeader(of: log) else {
       recordDamage(.noHeader, of: .all)
       return
@@ -30,14 +30,10 @@ struct GroupLogContents {
     if head.version == GroupLogVersion1.version {
       readVersion1(log)
     } else {
-      readRounds(log, faults)
+      readRounds(log)
     }
     if let mark, mark.epoch > epoch || mark.epoch == epoch && mark.round > lastRound { recordDamage(.endsEarly, of: .all) }
-    if faults.contains(.lastRoundSkipped), rounds > 0 { writes.removeLast(min(lastRoundWrites, writes.count)) }
   }
-
-  /// The number of writes in the last round. Only the test fault `lastRoundSkipped` uses it.
-  private var lastRoundWrites = 0
 
   private mutating func recordDamage(_ damage: GroupLogDamage, of shards: ShardSet) {
     if self.damage == nil { self.damage = damage }
@@ -46,7 +42,7 @@ struct GroupLogContents {
 
   // MARK: Rounds
 
-  private mutating func readRounds(_ log: UnsafeRawBufferPointer, _ faults: GroupLogFaults) {
+  private mutating func readRounds(_ log: UnsafeRawBufferPointer) {
     let sector = GroupLogFormat.sector
     var position = GroupLogFormat.roundsBegin
     var number: UInt64 = 1
@@ -58,15 +54,13 @@ struct GroupLogContents {
         rounds += 1
         position += count * sector
       case .damaged(let count, let altered, let shards):
-        let next = nextRound(after: position, above: number, in: log)
-        if next == nil, faults.contains(.damageIsIncomplete) { return }
         if let count {
           recordDamage(.badSector(at: altered[0]), of: read(position, count, altered: altered, of: log) ?? shards)
           lastRound = number
           position += count * sector
         } else {
           recordDamage(.badSector(at: position), of: .all)
-          guard let next else { return }
+          guard let next = nextRound(after: position, above: number, in: log) else { return }
           (position, number) = next
           continue
         }
@@ -142,8 +136,6 @@ struct GroupLogContents {
     }
     var lost = ShardSet()
     var start = 0
-    let before = writes.count
-    defer { lastRoundWrites = writes.count - before }
     while start + GroupLogFormat.writeHeaderSize <= bytes.count {
       let end = start + GroupLogFormat.writeHeaderSize
       guard isWhole(start..<end) else { return nil }

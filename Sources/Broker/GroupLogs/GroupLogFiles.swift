@@ -80,7 +80,6 @@ package struct GroupLogSettings: Sendable {
   package var checkpointAfter = TimeSpan.seconds(1)
   /// A checkpoint is made after this time in any case. A message leaves the log at the second checkpoint after it.
   package var longestEpoch = TimeSpan.seconds(20)
-  package var faults: GroupLogFaults = []
 
   package init() {}
 }

@@ -11,18 +11,14 @@ package import Journal
 /// may have lost data are *in doubt* until their logs were rebuilt or an operator has decided otherwise.
 package struct GroupLogReplay<Files: GroupLogFiles> {
   private let files: Files
-  private let faults: GroupLogFaults
   private var disks: [ShardID: Files.ShardDisk] = [:]
   private var result = GroupLogReplayResult()
 
-  private init(_ files: Files, _ faults: GroupLogFaults) {
-    self.files = files
-    self.faults = faults
-  }
+  private init(_ files: Files) { self.files = files }
 
   /// Replays all logs, one after another. No file has writes in two logs.
-  package static func run(_ files: Files, faults: GroupLogFaults = []) throws(GroupLogError) -> GroupLogReplayResult {
-    var replay = GroupLogReplay(files, faults)
+  package static func run(_ files: Files) throws(GroupLogError) -> GroupLogReplayResult {
+    var replay = GroupLogReplay(files)
     let names = try mappingDiskErrors { () throws(DiskError) in Set(try files.list()) }
     let threads = Set(names.map(\.thread)).sorted()
     // Read all logs before changing anything. If one has a newer format, everything must stay as it is.
@@ -59,14 +55,13 @@ package struct GroupLogReplay<Files: GroupLogFiles> {
     do throws(GroupLogVersionError) {
       let known = try mark?.withUnsafeBytes { bytes throws(GroupLogVersionError) in try GroupLogMark.read(bytes) }
       name = .log(thread)
-      return try log?.withUnsafeBytes { bytes throws(GroupLogVersionError) in try GroupLogContents(of: bytes, mark: known, faults: faults) }
+      return try log?.withUnsafeBytes { bytes throws(GroupLogVersionError) in try GroupLogContents(of: bytes, mark: known) }
     } catch {
       throw .newer(name.text, version: error.version)
     }
   }
 
   private mutating func reportDamage(_ damage: GroupLogDamage, _ thread: Int, _ doubtful: ShardSet) throws(DiskError) {
-    if damage == .missing, faults.contains(.missingLogIgnored) { return }
     let shards = try files.shards().filter { doubtful.contains($0) }.sorted()
     let name = GroupLogName.log(thread).text
     for shard in shards { try markInDoubt(shard, "\(name) was damaged: \(damage)") }

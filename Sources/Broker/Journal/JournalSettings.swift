@@ -24,7 +24,6 @@ public struct JournalSettings: Sendable {
   public var claimsDurability = true
   /// Whether a directory without a log can be a new one. If not, a missing log counts as lost.
   public var allowsNewLog = true
-  package var faults: JournalFaults = []
 
   public init() {}
 }

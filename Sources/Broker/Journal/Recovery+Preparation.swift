@@ -42,10 +42,8 @@ extension Recovery {
       try disk.perform(.truncate(segment.file, to: segment.end))
       segments[number].reserved = segment.end
     }
-    if !settings.faults.contains(.openedUnsynced) {
-      try rewrite(segment.file, from: unindexedStart, to: segment.end, &disk)
-      try disk.perform(.sync(segment.file))
-    }
+    try rewrite(segment.file, from: unindexedStart, to: segment.end, &disk)
+    try disk.perform(.sync(segment.file))
     let hasRoom = try reserveSpace(number, &disk)
     guard !segment.isEmpty else { return }
     // Only now, after the sync, can a footer record these entries as durable.
@@ -56,7 +54,7 @@ extension Recovery {
       return
     }
     try disk.perform(.write(segment.file, at: segment.end, footer.encoded()))
-    if !settings.faults.contains(.openedUnsynced) { try disk.perform(.sync(segment.file)) }
+    try disk.perform(.sync(segment.file))
   }
 
   /// Writes the bytes of a file again.

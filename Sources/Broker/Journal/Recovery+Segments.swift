@@ -77,14 +77,14 @@ extension Recovery {
     segments.append(segment)
     let next = segment.last.next
     // A file that an earlier opening truncated ends with an entry. Every other active file has a multiple of this length.
-    guard size % JournalLog.reserveUnit == 0 || segment.end == size || settings.faults.contains(.damageIsTornTail) else {
+    guard size % JournalLog.reserveUnit == 0 || segment.end == size else {
       report(.badEntry(segment.file, at: segment.end, expected: next))
       return false
     }
     let judgement = rest.withUnsafeBytes {
       TailCheck(rest: $0, position: segment.end, expected: next, witness: provenDurable)
     }
-    switch settings.faults.isEmpty ? judgement : judgement.applying(settings.faults) {
+    switch judgement {
     case .clean: return true
     case .unfinished(let bytes):
       verdict = .tornTail(segment.file, at: segment.end, bytes: bytes)
@@ -134,15 +134,5 @@ extension Segment {
     segment.latestTime = point.latestBefore
     segment.points.removeLast()
     return segment
-  }
-}
-
-extension TailCheck {
-  fileprivate func applying(_ faults: JournalFaults) -> TailCheck {
-    switch self {
-    case .unfinished(let bytes) where bytes > 0 && faults.contains(.tornTailIsDamage): .damaged
-    case .damaged where faults.contains(.damageIsTornTail): .unfinished(bytes: 0)
-    default: self
-    }
   }
 }

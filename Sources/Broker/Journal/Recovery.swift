@@ -122,14 +122,13 @@ struct Recovery {
   /// Checks that the log reaches the offset that is known to have been durable.
   mutating func checkProvenDurable() {
     let next = segments.last?.last.next ?? Offset(1)
-    if next <= provenDurable, !settings.faults.contains(.damageIsTornTail) { report(.missingEntries(from: next, through: provenDurable)) }
+    if next <= provenDurable { report(.missingEntries(from: next, through: provenDurable)) }
   }
 
   /// Reads the file `in.doubt`. Its existence means that entries are missing which no file here shows.
   mutating func readInDoubtFile(_ disk: inout some Disk & ~Copyable) throws(DiskError) {
     guard let reason = try readFile(.doubt, &disk) else { return }
     report(.inDoubt(reason.text))
-    if settings.faults.contains(.doubtForgotten) { try disk.perform(.delete(.doubt)) }
   }
 
   /// Reports damage. Only the first damage counts.
@@ -145,7 +144,7 @@ struct Recovery {
       let second = name == .mark ? UnsafeRawBufferPointer(rebasing: bytes.dropFirst(DurableMark.slotSpacing)) : bytes
       return ChecksummedFile.isNewer(bytes) || ChecksummedFile.isNewer(second)
     }
-    if isNewer, !settings.faults.contains(.newerIsDamage) { throw DiskError(.newerRelease, operation: "read", file: name) }
+    if isNewer { throw DiskError(.newerRelease, operation: "read", file: name) }
     return buffer.freeze()
   }
 }

@@ -289,9 +289,6 @@ struct GroupAssignments {
     return .granted
   }
 
-  /// A fault that tests inject.
-  mutating func forgetDone() { acknowledged.removeAll() }
-
   /// What is done and not in the log, in order, as far as it fits into one command. Each message comes with the range around it in which nothing
   /// is pending.
   mutating func removeDone(cursor: Offset) -> [OffsetRange] {

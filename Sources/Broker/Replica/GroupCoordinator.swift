@@ -89,11 +89,8 @@ struct GroupCoordinator {
     _modify { yield &entries[index] }
   }
 
-  mutating func removeEdge(_ edge: EdgeReactorID, isFaulty isMistaken: Bool = false) {
-    for index in entries.indices {
-      if isMistaken { entries[index].assignments.acknowledge(entries[index].assignments.pending.filter { $0.edge == edge }.map(\.offset)) }
-      entries[index].assignments.remove(edge)
-    }
+  mutating func removeEdge(_ edge: EdgeReactorID) {
+    for index in entries.indices { entries[index].assignments.remove(edge) }
   }
 
   /// The scan for the next page of a group, or nil if the group needs none now.

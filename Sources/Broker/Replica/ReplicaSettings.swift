@@ -76,7 +76,6 @@ public struct ReplicaSettings: Sendable {
 
   /// Whether the output contains the committed entries, for tests that check them.
   package var reportsCommits = false
-  package var faults: ReplicaFaults = []
 
   public var node: NodeID { raft.node }
 

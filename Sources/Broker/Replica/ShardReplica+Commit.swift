@@ -128,16 +128,6 @@ extension ShardReplica {
     }
   }
 
-  /// A fault that tests inject.
-  mutating func replyEarly(into output: inout ReplicaOutput) {
-    guard !queue.isEmpty else { return }
-    var newest = queue.removeLast()
-    answer(newest.pendingReplies, into: &output)
-    newest.pendingReplies = .noReply
-    queue.append(newest)
-    flushAnswers(into: &output)
-  }
-
   /// Collects results, so that each edge gets one reply per commit.
   mutating func answer(_ edge: EdgeReactorID, _ results: [PublishResult]) {
     guard !results.isEmpty else { return }

@@ -18,9 +18,8 @@ extension ShardReplica {
     case .open(let name, let filters, let cursor):
       addCommand(.openConsumer(name: name, filters: filters, cursor: cursor), requester, wall: wall, into: &output)
     case .acknowledge(let name, let cursor, let isReset):
-      let reset = isReset || settings.faults.contains(.cursorFoldedWrongly)
-      if commandBatch.merge(name, cursor, reset: reset, requester) { return }
-      addCommand(.acknowledge(name: name, cursor: cursor, reset: reset), requester, wall: wall, into: &output)
+      if commandBatch.merge(name, cursor, reset: isReset, requester) { return }
+      addCommand(.acknowledge(name: name, cursor: cursor, reset: isReset), requester, wall: wall, into: &output)
     case .delete(let name):
       addCommand(.deleteConsumer(name: name), requester, wall: wall, into: &output)
     }

@@ -100,11 +100,9 @@ extension ShardReplica {
   mutating func eraseDeletedMessages(of entries: ReadEntries?, into output: inout ReplicaOutput) {
     erasure.isReading = false
     guard var new = erasure.replacement.take(), let entries, let range = erasure.range else { return }
-    let faults = settings.faults
     entries.bytes.withUnsafeBytes { memory in
       for entry in RecordSequence(trusting: memory) {
-        let isNeeded = state.needsOnDisk(entry) && !(faults.contains(.erasedTooMuch) && entry.topic.last == UInt8(ascii: "1"))
-        if entry.kind == .erased || (entry.offset <= range.upperBound && !isNeeded) { new.erase(entry) } else { new.keep(entry) }
+        if entry.kind == .erased || (entry.offset <= range.upperBound && !state.needsOnDisk(entry)) { new.erase(entry) } else { new.keep(entry) }
       }
     }
     guard new.isComplete else {

@@ -35,11 +35,6 @@ extension ShardReplica {
       guard let index = groups.index(of: name) ?? (state.groups[name] == nil ? nil : groups.entry(name)) else {
         return answer(requester, nil, into: &output)
       }
-      if settings.faults.contains(.groupAnsweredEarly) {
-        groups[index].assignments.acknowledge(offsets)
-        groups[index].assignments.forgetDone()
-        return answer(requester, nil, into: &output)
-      }
       groups[index].assignments.acknowledge(offsets)
       groups[index].acknowledging.append(requester)
     case .release(let opening, let offsets):
@@ -49,20 +44,11 @@ extension ShardReplica {
       // A group that does not exist has no other members.
       guard let progress = state.groups[name] else { return answer(requester, nil, into: &output) }
       let index = groups.entry(name)
-      var claims = offsets.map { groups[index].assignments.claim($0, by: session, at: sender.edge, owner: progress.owner(of: $0)) }
-      if settings.faults.contains(.claimsGranted) { claims.removeAll() }
+      let claims = offsets.map { groups[index].assignments.claim($0, by: session, at: sender.edge, owner: progress.owner(of: $0)) }
       if claims.contains(.refused) { return answer(requester, .sessionLost, into: &output) }
       if claims.contains(.undecided) { return answer(requester, .unknownOutcome, into: &output) }
-      if settings.faults.contains(.groupAnsweredEarly) {
-        groups[index].assignments.forgetDone()
-        return answer(requester, nil, into: &output)
-      }
       // The client receives the messages after this reply. The next leader must know this, however late it hears from this edge.
-      if settings.faults.contains(.claimsGranted) {
-        groups[index].acknowledging.append(requester)
-      } else {
-        addCommand(.claimGroup(name, session: session, offsets), requester, wall: wall, into: &output)
-      }
+      addCommand(.claimGroup(name, session: session, offsets), requester, wall: wall, into: &output)
       appendAcknowledgements(index, into: &output)
     case .extendExpiry(let seconds): addCommand(.extendGroupExpiry(name, seconds: seconds), requester, wall: wall, into: &output)
     }

@@ -41,7 +41,6 @@ extension ShardReplica {
       PendingAppend(
         first: accepted > 0 ? next : lastAppended, last: lastAppended, bytes: bytes, cost: cost, pendingReplies: .results(edge, results)))
     if accepted > 0 { propose(bytes) }
-    if settings.faults.contains(.acknowledgedEarly) { replyEarly(into: &output) }
   }
 
   /// This batch is received soon. `prefetch` then loads its topics into the processor's cache.

@@ -15,7 +15,7 @@ extension ShardReplica {
     }
     switch request.start {
     case .after(let offset):
-      var scan = LogScan(request, for: requester, position: resumeOffset(after: offset))
+      var scan = LogScan(request, for: requester, position: offset)
       if offset > committed {
         guard knowsNewestOffset else { return answer(requester, .failure(readRefusal), into: &output) }
         scan.gap = ReadGap(reason: .future, from: offset, to: committed)
@@ -95,12 +95,6 @@ extension ShardReplica {
       }
     }
     continueRead(.chain(chain), wall: wall, into: &output)
-  }
-
-  private mutating func resumeOffset(after offset: Offset) -> Offset {
-    if settings.faults.isEmpty { return offset }
-    if settings.faults.contains(.resumedOneTooHigh), offset < committed { return offset.next }
-    return settings.faults.contains(.resumedOneTooLow) && offset > .zero ? Offset(offset.value - 1) : offset
   }
 
   /// Also a leader that has lost its majority and not stepped down yet.

@@ -31,8 +31,6 @@ extension ShardReplica {
 
   mutating func beginServing(into output: inout ReplicaOutput) {
     isServing = true
-    if settings.faults.contains(.keysForgotten) { state.forgetKeys() }
-    if settings.faults.contains(.producersForgotten) { state.forgetProducers() }
     gate.reset()
     stamped = max(stamped, group.lastTime)
     presence.begin(group.term, at: clock)

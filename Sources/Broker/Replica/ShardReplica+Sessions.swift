@@ -14,7 +14,6 @@ extension ShardReplica {
         sessionOwnership.recordContact(opening.owner, from: sender.edge, at: clock)
         if requestTakeover(for: opening, into: &output) { return sessionOwnership.addTakeover(opening, requester, wall: wall, at: clock) }
       }
-      if !settings.faults.isEmpty, injectFault(change, sender, into: &output) { return }
       addCommand(.session(change), requester, wall: wall, into: &output)
     case .heartbeat(let owner):
       sessionOwnership.recordContact(owner, from: sender.edge, at: clock)
@@ -24,20 +23,6 @@ extension ShardReplica {
       // The owner learned of these from entries that this leader has applied.
       reply(sender, .lost(claims.filter { !state.sessions.holds($0, owner) }), into: &output)
     }
-  }
-
-  /// Injects the faults that tests request for saves. Returns false if there is none.
-  private mutating func injectFault(_ change: SessionChange, _ sender: Requester, into output: inout ReplicaOutput) -> Bool {
-    guard case .save(var save) = change, !commandBatch.isFull, appendRefusal == nil else { return false }
-    if settings.faults.contains(.savedEarly) {
-      reply(sender, .done, into: &output)
-      commandBatch.add(.session(change), nil)
-      return true
-    }
-    guard settings.faults.contains(.epochIgnored), let session = state.sessions[save.claim.client] else { return false }
-    save.claim.epoch = session.epoch
-    commandBatch.add(.session(.save(save)), CommandRequester(sender, .session))
-    return true
   }
 
   private func reply(_ requester: Requester, _ answer: SessionReply.Answer, into output: inout ReplicaOutput) {
@@ -109,7 +94,6 @@ extension ShardReplica {
     sessionOwnership.retainWills(state.sessions.dueWills.lazy.map(\.number))
     for will in state.sessions.dueWills.prefix(SessionOwnership.maximumWills) where sessionOwnership.shouldSendWill(will.number, at: clock) {
       output.notices.append(.willDue(settings.shard, number: will.number, record: will.record))
-      if settings.faults.contains(.willForgotten) { commandBatch.add(.session(.removeWill(will.number)), nil) }
     }
   }
 }

@@ -109,17 +109,12 @@ public struct ShardReplica: ~Copyable {
     self.settings = settings
     var presenceSettings = PresenceSettings()
     presenceSettings.settlingTime = settings.presenceSettling
-    if settings.faults.contains(.deadEdgePresent) {
-      presenceSettings.gracePeriod = .seconds(1 << 30)
-      presenceSettings.heartbeatTimeout = .seconds(1 << 30)
-    }
     presence = PresenceTable(shard: settings.shard, settings: presenceSettings)
     self.group = group
     gate = PublishGate(maximumRetainedBytes: settings.maximumRetainedBytes)
     random = SeededGenerator(seed: seed)
     clock = now
     shardClock = ShardClock(at: now)
-    shardClock.standsStill = settings.faults.contains(.timeStandsStill)
     snapshots = SnapshotScheduler(lastOffset: log.snapshotOffset ?? .zero, applied: state.applied, at: now)
     self.log = log
     stateStorage = StateStorage(state)
@@ -220,7 +215,7 @@ public struct ShardReplica: ~Copyable {
   public mutating func removeEdge(_ edge: EdgeReactorID) {
     feeds.remove(edge)
     presence.edgeDisconnected(edge, at: clock)
-    groups.removeEdge(edge, isFaulty: settings.faults.contains(.lostEdgeMessagesAcknowledged))
+    groups.removeEdge(edge)
   }
 
   private mutating func changeInterest(_ change: InterestChange, for requester: Requester, into output: inout ReplicaOutput) {
@@ -230,10 +225,8 @@ public struct ShardReplica: ~Copyable {
     }
     if change.restarts { feeds.remove(requester.edge) }
     feeds.change(change, of: requester.edge, committed: committed)
-    let isTooLow = settings.faults.contains(.feedLiveTooLow) && committed > .zero
-    let liveFrom = isTooLow ? Offset(committed.value - 1) : committed
     let closed = change.add.filter { state.topics.isClosed($0) }
-    let reply = InterestReply(shard: settings.shard, ticket: requester.ticket, liveFrom: liveFrom, closed: closed)
+    let reply = InterestReply(shard: settings.shard, ticket: requester.ticket, liveFrom: committed, closed: closed)
     output.replies.append(AddressedReply(edge: requester.edge, reply: .interest(reply)))
   }
 

@@ -34,12 +34,6 @@ public struct ShardState {
 
   public init() {}
 
-  /// Removes all idempotency keys. Tests use it to prove that missing keys are detected.
-  package mutating func forgetKeys() { keys = IdempotencyKeys() }
-
-  /// Removes the producers of all durable streams, for the same purpose.
-  package mutating func forgetProducers() { streams.forgetProducers() }
-
   /// Applies one committed entry, and appends the results of its commands to `outcomes`.
   ///
   /// After an error the state is unchanged, and no further entry may be applied to it.

@@ -8,7 +8,7 @@ extension RaftGroup {
     precondition(generation <= self.generation, "the write was never requested")
     var limit = min(offset, log.last)
     if !truncations.isEmpty { truncations.removeAll { $0.generation <= generation } }
-    for cut in truncations where !settings.faults.contains(.lateReportBelieved) { limit = min(limit, Offset(cut.from.value - 1)) }
+    for cut in truncations { limit = min(limit, Offset(cut.from.value - 1)) }
     guard limit > durable else { return }
     durable = limit
     entryCache.evict(durable: durable)

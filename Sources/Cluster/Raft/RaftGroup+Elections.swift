@@ -31,22 +31,16 @@ extension RaftGroup {
     // A vote request promises nothing, so it is sent now. The replica's own vote counts once it is durable.
     let request = VoteRequest(term: term, last: log.end, isTransfer: kind == .transfer)
     for voter in otherVoters { send(.vote(request), to: voter, into: &output) }
-    if settings.faults.contains(.voteNotSaved) {
-      output.hardState = nil
-      isHardStateDurable = true
-      voteIsDurable(into: &output)
-    }
   }
 
   private var otherVoters: [NodeID] { membership.members.filter { $0 != node && membership.isVoter($0) } }
 
   /// Whether it is too early to vote for a new leader, because this replica leads or has recently heard from a leader.
   private var knowsLeader: Bool {
-    if settings.faults.contains(.leaderForgotten) { return false }
-    return role == .leader ? hasQuorum(at: clock) : clock - leaderHeardAt < settings.minimumElectionTimeout
+    role == .leader ? hasQuorum(at: clock) : clock - leaderHeardAt < settings.minimumElectionTimeout
   }
 
-  private func isUpToDate(_ last: LogPosition) -> Bool { last >= log.end || settings.faults.contains(.staleLogElected) }
+  private func isUpToDate(_ last: LogPosition) -> Bool { last >= log.end }
 
   mutating func handle(preVote request: VoteRequest, from node: NodeID, into output: inout RaftOutput) {
     if request.term > term, !isDisputed(candidate: node, request) {
@@ -94,10 +88,6 @@ extension RaftGroup {
     }
     resetElectionTimer()
     pendingVote = node
-    if settings.faults.contains(.voteNotSaved) {
-      output.hardState = nil
-      isHardStateDurable = true
-    }
     if isHardStateDurable { voteIsDurable(into: &output) }
   }
 

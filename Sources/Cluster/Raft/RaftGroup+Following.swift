@@ -80,7 +80,7 @@ extension RaftGroup {
     // Entries before the start of the log were committed, so every leader has the same ones.
     if position.offset < log.base.offset { return true }
     guard let term = log.term(at: position.offset) else { return false }
-    return term == position.term || settings.faults.contains(.conflictNotTruncated)
+    return term == position.term
   }
 
   mutating func reportContradiction(at offset: Offset, _ node: NodeID, into output: inout RaftOutput) {
@@ -101,7 +101,7 @@ extension RaftGroup {
   /// A replica that may have forgotten a term acknowledges nothing. Otherwise a leader that it helped to replace could count it.
   private var acknowledgeableOffset: Offset {
     if abstains { return .zero }
-    return settings.faults.contains(.acknowledgedBeforeDurable) ? received : min(durable, received)
+    return min(durable, received)
   }
 
   /// Sends the durable offset to the leader, if it has changed or was requested.

@@ -74,7 +74,6 @@ extension RaftGroup {
     uncommitted.append((log.last, entries.count))
     uncommittedBytes += entries.count
     for index in followers.indices { replicate(to: index, into: &output) }
-    if settings.faults.contains(.ownWriteCountedEarly) { commitReplicatedEntries(into: &output) }
   }
 
   /// Appends an entry that consensus itself creates.
@@ -119,10 +118,8 @@ extension RaftGroup {
   ///
   /// An older entry can still be replaced, no matter how many replicas have it (§3.6.2, figure 3.7).
   mutating func commitReplicatedEntries(into output: inout RaftOutput) {
-    let own = settings.faults.contains(.ownWriteCountedEarly) ? log.last : durable
-    let agreed = Offset(quorum(own: own.value) { $0.match.value })
-    guard agreed > committed else { return }
-    guard agreed >= leadershipStart || settings.faults.contains(.oldTermCommittedByCounting) else { return }
+    let agreed = Offset(quorum(own: durable.value) { $0.match.value })
+    guard agreed > committed, agreed >= leadershipStart else { return }
     commit(upTo: agreed, into: &output)
     while let oldest = uncommitted.first, oldest.last <= committed {
       uncommitted.removeFirst()

@@ -30,15 +30,11 @@ extension RaftGroup {
   /// Returns why the members cannot be changed to `target` now, regardless of who answers.
   private func rejectionReason(of target: Membership) -> MembershipChangeResult? {
     guard role == .leader else { return .notLeader(leader) }
-    guard !target.isJoint, !target.voters.isEmpty, nextStep(to: target).members.count <= Membership.maximumMembers else { return .invalid }
+    guard !target.isJoint, !target.voters.isEmpty, membership.nextStep(towards: target).members.count <= Membership.maximumMembers else { return .invalid }
     guard !membership.isJoint, memberships.currentOffset <= committed, committed >= leadershipStart, transfer == nil else { return .busy }
     guard target != membership else { return .unchanged }
     let behind = target.voters.filter { !membership.isVoter($0) && !isCaughtUp($0) }
     return behind.isEmpty ? nil : .behind(behind)
-  }
-
-  private func nextStep(to target: Membership) -> Membership {
-    settings.faults.contains(.membershipNotJoint) ? target : membership.nextStep(towards: target)
   }
 
   /// Appends the pending change once all required members have answered. Returns the result, or nil while it is pending.
@@ -49,7 +45,7 @@ extension RaftGroup {
       self.membershipChange = nil
       return refusal
     }
-    let step = nextStep(to: target)
+    let step = membership.nextStep(towards: target)
     let silent = step.members.filter { step.isVoter($0) && !hasAnswered($0) }
     let joining = target.voters.filter { !membership.isVoter($0) }
     guard step.isQuorum({ !silent.contains($0) }), !joining.contains(where: silent.contains) else {
@@ -71,7 +67,7 @@ extension RaftGroup {
 
   /// Returns whether `node` has answered a heartbeat that was sent after the change was requested.
   private func hasAnswered(_ node: NodeID) -> Bool {
-    if node == self.node || settings.faults.contains(.membersNotAsked) { return true }
+    if node == self.node { return true }
     return index(of: node).map { followers[$0].answeredAt != nil } ?? false
   }
 

@@ -120,7 +120,6 @@ extension RaftGroup {
     precondition(mark.base.offset >= committed, "the log already contains what is in the snapshot")
     counters.snapshotsInstalled += 1
     incomingSnapshot = nil
-    if settings.faults.contains(.snapshotPositionForgotten) { return output.facts.append(.snapshotInstalled(mark)) }
     log.reset(to: mark.base)
     entryCache.removeAll()
     noteTruncation(from: mark.base.offset.next)

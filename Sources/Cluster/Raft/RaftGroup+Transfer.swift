@@ -33,7 +33,7 @@ extension RaftGroup {
     guard let transfer, !transfer.hasSentTimeoutNow, transfer.target == followers[index].node, followers[index].match == log.last else { return }
     self.transfer?.hasSentTimeoutNow = true
     // The message can arrive at any time, so from now on another leader can be elected at any time in this term.
-    hasForfeitedLease = !settings.faults.contains(.leaseKeptInTransfer)
+    hasForfeitedLease = true
     send(.timeoutNow(term: term), to: transfer.target, into: &output)
   }
 }

@@ -114,7 +114,7 @@ public struct RaftGroup: ~Copyable {
     precondition(settings.minimumElectionTimeout < settings.maximumElectionTimeout && settings.heartbeatInterval < settings.minimumElectionTimeout)
     let terms = summary.terms
     let known = min(max(summary.committed, terms.base.offset), terms.last)
-    let kept = settings.faults.contains(.unsyncedLogVotedWith) ? terms.last : min(summary.durable ?? terms.last, terms.last)
+    let kept = min(summary.durable ?? terms.last, terms.last)
     // Entries of a later term prove that term, in case of a crash between the two writes. A vote in that term cannot have
     // counted, because it would have been durable before it was sent.
     let isNewer = terms.lastTerm > hardState.term

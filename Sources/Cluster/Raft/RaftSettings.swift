@@ -36,7 +36,5 @@ public struct RaftSettings: Sendable {
   /// Only replies to heartbeats that were sent after the change was requested count.
   public var membersAnswerTimeout = TimeSpan.seconds(1)
 
-  package var faults: RaftFaults = []
-
   public init(node: NodeID) { self.node = node }
 }

@@ -86,7 +86,6 @@ public final class EdgeReactor {
     self.shards = shards
     self.nodeServices = nodeServices
     fanout = Fanout(host: sockets, cluster: settings.cluster, shardCount: settings.shardCount, limits: settings.fanout)
-    fanout.renderer.isCursorTooFar = settings.faults.contains(.cursorTooFar)
     generator = HostGenerator(host: host)
     let key = EdgeKey(edge: generator.next(), for: settings.retriesPublishes ? .retryAndOrder : .order)
     publishing = PublishingService(shardCount: settings.shardCount, key: key)

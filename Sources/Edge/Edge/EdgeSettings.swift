@@ -3,7 +3,6 @@ public import Reading
 public import Core
 public import MQTT
 public import Security
-package import Sessions
 
 /// The configuration of the edge, with defaults for limits and timeouts.
 public struct EdgeSettings: Sendable {
@@ -61,9 +60,6 @@ public struct EdgeSettings: Sendable {
   public var writeTimeout = TimeSpan.seconds(60)
   /// The same limit for a connection that is already closing.
   public var closeTimeout = TimeSpan.seconds(10)
-
-  package var faults: EdgeFaults = []
-  package var sessionFaults: SessionPersistenceFaults = []
 
   public init(cluster: ClusterID, node: NodeID, nodeName: String, version: String, shardCount: Int) {
     self.cluster = cluster

@@ -46,8 +46,6 @@ open class LogReader {
   /// Whether the response has reached its limit of messages or bytes. The client sets it.
   public final var limitReached = false
   final var pendingReads: [(number: UInt32, cursors: AlignedCursors, isProbe: Bool)] = []
-  /// Only for the fault `joinedEarly`.
-  final var hasJoinedEarly = false
 
   public init(cursors: [SubscriptionCursor]) { self.cursors = cursors }
 
@@ -271,13 +269,7 @@ open class LogReader {
       let feeds = client.feeds
       let end = feeds[aligned.shard].upTo
       if current.offset <= end, feeds[aligned.shard].covers(filters(of: aligned), after: current.offset) {
-        let faults = client.readingLimits.faults
-        if feeds[aligned.shard].cache.hasPushes(after: current.offset), !faults.contains(.joinedLate) { return .deliverPushes }
-        if faults.contains(.joinedEarly), !hasJoinedEarly, feeds[aligned.shard].coverage(of: filters(of: aligned)) != current.offset {
-          hasJoinedEarly = true
-          move(aligned, to: Offset(current.offset.value - 1))
-          return .deliverPushes
-        }
+        if feeds[aligned.shard].cache.hasPushes(after: current.offset) { return .deliverPushes }
         move(aligned, to: min(end, aligned.ceiling ?? end))
         return .atEnd
       }

@@ -39,17 +39,6 @@ public struct ReadingLimits: Sendable {
   public var pageBytes = 256 << 10
   /// Bytes that a shard may always return, however many shards are read together.
   public var smallestPageBytes = 4 << 10
-  package var faults: ReadingFaults = []
 
   public init() {}
-}
-
-/// Faults that tests inject to prove that they are detected. Never set outside tests.
-package struct ReadingFaults: OptionSet, Hashable, Sendable {
-  package let rawValue: UInt8
-  package init(rawValue: UInt8) { self.rawValue = rawValue }
-
-  /// A subscriber that has caught up joins the live stream one message early, and one message late.
-  package static let joinedEarly = ReadingFaults(rawValue: 1)
-  package static let joinedLate = ReadingFaults(rawValue: 1 << 1)
 }

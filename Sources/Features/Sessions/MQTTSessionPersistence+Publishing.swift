@@ -18,7 +18,7 @@ extension MQTTSessionPersistence {
   /// Handles a message from a client whose session is stored.
   public func handlePublish(_ request: MQTTPublishRequest) -> PublishDecision {
     let (number, isNew) = number(request)
-    guard isNew || hasHeldPublishes, !faults.contains(.publishedBeforeSaved) else { return .forward(number: number) }
+    guard isNew || hasHeldPublishes else { return .forward(number: number) }
     hold(HeldPublish(request: request, number: number, awaitsSave: isNew))
     return .hold(needsSave: isNew)
   }

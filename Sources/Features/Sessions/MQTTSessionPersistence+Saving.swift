@@ -21,7 +21,7 @@ extension MQTTSessionPersistence {
     var progress = MQTTSessionProgress()
     progress.nextPacketIdentifier = channel.nextPacketIdentifier
     progress.lastNumber = lastNumber
-    if !faults.contains(.numbersNotSaved) { progress.unreleased = unreleased(of: channel) }
+    progress.unreleased = unreleased(of: channel)
     progress.inFlight = channel.messagesInFlight
     progress.backlog = backlog + redeliveries.filter { !$0.wasSent }.map(\.token)
     progress.cursors = makeCursors()

@@ -48,8 +48,6 @@ public final class MQTTSessionPersistence {
   public var isLost = false
   /// The node has assigned the client identifier.
   public var hasAssignedIdentifier = false
-  /// Faults that tests inject.
-  package var faults: SessionPersistenceFaults = []
 
   /// There is output, or will be, that must not be sent before a save.
   public private(set) var needsSave = false
@@ -77,7 +75,7 @@ public final class MQTTSessionPersistence {
   }
 
   /// Whether new output must wait for a save.
-  public var mustHoldOutput: Bool { (needsSave || !held.bytes.isEmpty) && !faults.contains(.answeredBeforeSaved) }
+  public var mustHoldOutput: Bool { needsSave || !held.bytes.isEmpty }
   public var heldBytes: Int { held.bytes.count }
   var hasHeldPublishes: Bool { !held.publishes.isEmpty }
   /// Whether a save must begin now.

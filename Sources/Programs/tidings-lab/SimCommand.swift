@@ -15,10 +15,6 @@ enum SimCommand {
       OptionDescription("seeds", "A..B", "run all these seeds"),
       OptionDescription("duration", "TIME", default: "5m", "simulated time before all failures are repaired"),
       OptionDescription("jobs", "COUNT", default: "1", "seeds to run at the same time"),
-      OptionDescription(
-        "plant", "FAULT",
-        "add a known bug, and stop at the first seed that detects it: "
-          + PlantedFault.allCases.map(\.rawValue).joined(separator: ", ")),
       OptionDescription(switch: "verbose", "with --seed: print the whole log"),
     ],
     examples: ["tidings-lab sim --seed 42", "tidings-lab sim --seeds 1..2000 --jobs 2", "tidings-lab sim --seed 42 --verbose"])
@@ -33,19 +29,13 @@ enum SimCommand {
     }
     let duration = try arguments.duration("duration", in: .seconds(10)...TimeSpan.seconds(24 * 3600)) ?? .seconds(300)
     let jobs = try arguments.number("jobs", in: 1...64) ?? 1
-    let fault = try arguments.choice("plant", of: PlantedFault.allCases.map(\.rawValue)).flatMap { PlantedFault(rawValue: $0) }
     switch (arguments.text("seed"), arguments.text("seeds")) {
     case (let text?, nil):
       guard let seed = UInt64(text) else { throw UsageError("--seed cannot be '\(text)'", hint: "write a whole number, such as --seed 42") }
-      return runOne(plan(seed, duration, fault), everything: arguments.has("verbose"))
-    case (nil, let text?): return try runAll(try range(text), jobs: jobs, stopsEarly: fault != nil) { plan($0, duration, fault) }
+      return runOne(SimulationPlan(seed: seed, duration: duration), everything: arguments.has("verbose"))
+    case (nil, let text?): return try runAll(try range(text), duration: duration, jobs: jobs)
     default: throw UsageError("use either --seed or --seeds", hint: "write, for example, --seed 42 or --seeds 1..200")
     }
-  }
-
-  private static func plan(_ seed: UInt64, _ duration: TimeSpan, _ fault: PlantedFault?) -> SimulationPlan {
-    guard let fault else { return SimulationPlan(seed: seed, duration: duration) }
-    return SimulationPlan(seed: seed, duration: duration, planted: fault)
   }
 
   private static func range(_ text: String) throws -> ClosedRange<UInt64> {
@@ -83,20 +73,18 @@ enum SimCommand {
     var violations: [(seed: UInt64, text: String)] = []
   }
 
-  private static func runAll(
-    _ seeds: ClosedRange<UInt64>, jobs: Int, stopsEarly: Bool, plan: @escaping @Sendable (UInt64) -> SimulationPlan
-  ) throws -> Int32 {
+  private static func runAll(_ seeds: ClosedRange<UInt64>, duration: TimeSpan, jobs: Int) throws -> Int32 {
     let progress = Mutex(Progress(next: seeds.lowerBound))
     let start = ContinuousClock.now
     let work: @Sendable () -> Void = {
       while true {
         let seed: UInt64? = progress.withLock { progress in
-          guard !stopsEarly || progress.violations.isEmpty, progress.next <= seeds.upperBound, progress.next >= seeds.lowerBound else { return nil }
+          guard progress.next <= seeds.upperBound, progress.next >= seeds.lowerBound else { return nil }
           defer { progress.next += 1 }
           return progress.next
         }
         guard let seed else { return }
-        let simulation = SimulatedCluster(plan(seed))
+        let simulation = SimulatedCluster(SimulationPlan(seed: seed, duration: duration))
         var violation: Violation?
         do throws(Violation) { try simulation.run() } catch { violation = error }
         progress.withLock { progress in

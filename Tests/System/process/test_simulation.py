@@ -1,4 +1,4 @@
-"""Runs whole clusters in simulated time: new seeds, seeds that once failed, and deliberate bugs that must be detected.
+"""Runs whole clusters in simulated time: new seeds, and seeds that once failed.
 
 To see what happened in a failed seed, run it again with `tidings-lab sim --seed N --duration 60s`. This gives exactly the same run.
 """
@@ -21,62 +21,6 @@ FAILED_LONG = [251, 1390]
 
 # The number of new seeds in each run of the tests.
 FRESH = 200
-
-# The first seed that detects each deliberate bug. After a change to the simulated code, other seeds do. So the test continues with the next
-# seeds, and you can speed it up again: `tidings-lab sim --plant FAULT --seeds 1..4000 --duration 60s` prints the first one.
-PLANTED = {
-    "sync-dropped": 3,
-    "acknowledged-before-commit": 1,
-    "acknowledged-before-durable": 62,
-    "vote-not-saved": 17,
-    "log-not-truncated": 5,
-    "snapshot-without-position": 6,
-    "resumed-one-too-low": 1,
-    "resumed-one-too-high": 3,
-    "feed-live-too-low": 4,
-    "keys-lost-on-leader-change": 5,
-    "cursor-folded-wrongly": 1,
-    "torn-tail-taken-for-damage": 209,
-    "damage-taken-for-torn-tail": 13,
-    "damaged-round-taken-for-torn": 15,
-    "group-log-reset-before-sync": 15,
-    "last-round-not-replayed": 4,
-    "missing-group-log-ignored": 30,
-    "doubt-forgotten-at-restart": 117,
-    "unsynced-log-voted-with": 187,
-    "stale-log-elected": 4,
-    "joint-majority-forgotten": 68,
-    "save-acknowledged-before-commit": 2,
-    "told-before-saved": 4,
-    "published-before-saved": 47,
-    "unreleased-not-saved": 1,
-    "epoch-ignored": 19,
-    "will-forgotten": 4,
-    "will-under-new-keys": 5,
-    "newer-format-taken-for-damage": 2,
-    "replaced-replica-counted": 14,
-    "safe-too-early": 8,
-    "clock-jump-believed": 2,
-    "minority-of-clocks-outvotes": 22,
-    "time-stands-still": 2,
-    "time-told-to-one-event-loop": 3,
-    "every-claim-granted": 4,
-    "group-answered-before-commit": 1,
-    "dead-edge-taken-for-done": 1,
-    "joined-one-too-early": 1,
-    "joined-one-too-late": 1,
-    "cursor-one-too-far": 1,
-    "gap-not-reported": 30,
-    "received-sent-again": 3,
-    "old-current-values": 1,
-    "long-polls-confused": 3,
-    "part-of-message-repeated": 1,
-    "dead-edge-present": 2,
-    "producers-lost-on-leader-change": 4,
-    "other-messages-erased": 1,
-}
-# How many seeds may follow the first one.
-FURTHER_SEEDS = 1000
 
 
 def sim(*words, timeout=300):
@@ -110,21 +54,9 @@ class SimulationTests(unittest.TestCase):
 
     def test_usage(self):
         """Invalid options are rejected with exit code 2"""
-        for words in [[], ["--seed", "x"], ["--seeds", "5..1"], ["--seeds", "5"], ["--seed", "1", "--seeds", "1..2"], ["--seed", "1", "--plant", "x"]]:
+        for words in [[], ["--seed", "x"], ["--seeds", "5..1"], ["--seeds", "5"], ["--seed", "1", "--seeds", "1..2"]]:
             run = sim(*words)
             self.assertEqual(run.returncode, 2, f"{words}: {run.stderr}")
-
-
-class PlantedFaultTests(unittest.TestCase):
-    def test_every_mistake_is_found(self):
-        """Each deliberate bug is detected"""
-        known = sim("--help").stdout
-        for fault, seed in PLANTED.items():
-            self.assertIn(fault, known)
-            with self.subTest(fault):
-                run = sim("--plant", fault, "--seeds", f"{seed}..{seed + FURTHER_SEEDS}", "--duration", "60s", "--jobs", "2", timeout=900)
-                self.assertNotEqual(run.returncode, 0, f"{fault} was not found within {FURTHER_SEEDS} seeds")
-                self.assertNotEqual(run.returncode, 2, run.stderr)
 
 
 if __name__ == "__main__":

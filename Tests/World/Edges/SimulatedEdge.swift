@@ -86,9 +86,6 @@ extension SimulatedCluster {
     settings.mqtt.receiveMaximum = 32
     settings.mqttIdleSaveInterval = .seconds(20)
     settings.writeTimeout = .seconds(20)
-    settings.faults = plan.edgeFaults
-    settings.reading.faults = plan.readingFaults
-    settings.sessionFaults = plan.persistenceFaults
     return settings
   }
 
@@ -97,7 +94,7 @@ extension SimulatedCluster {
     edge.incarnation += 1
     edge.pausedUntil = nil
     log("edge \(edge.index) starts")
-    edge.clocks.start(at: now, plan.clockFaults)
+    edge.clocks.start(at: now)
     for broker in edge.links.indices { edge.links[broker] = EdgeLink() }
     let host = SimulatedHost(self, edge, seed: random.next())
     edge.process = EdgeProcess(host: host, settings: edgeSettings, routerSeed: random.next())

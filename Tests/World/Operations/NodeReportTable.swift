@@ -1,17 +1,6 @@
 internal import Core
 internal import Placement
 
-/// Deliberate bugs in the simulated operations, which the simulation must detect.
-package struct OperationFaults: OptionSet, Hashable, Sendable {
-  package let rawValue: UInt8
-  package init(rawValue: UInt8) { self.rawValue = rawValue }
-
-  /// The replicas of a broker whose disk was replaced are counted until the old node is considered dead.
-  package static let replacedReplicaCounted = OperationFaults(rawValue: 1)
-  /// A node reports that it is safe to continue without waiting for newer reports of the others.
-  package static let safeTooEarly = OperationFaults(rawValue: 1 << 1)
-}
-
 /// The last report of each node, as one simulated node has received it. Real nodes also exchange reports every second.
 struct NodeReportTable {
   struct Report {
@@ -28,9 +17,9 @@ struct NodeReportTable {
 
   private(set) var reports: [NodeID: Report] = [:]
 
-  mutating func receive(_ report: Report, from node: NodeID, _ faults: OperationFaults) {
+  mutating func receive(_ report: Report, from node: NodeID) {
     // A new node on the same machine replaces the old one.
-    if !faults.contains(.replacedReplicaCounted) { remove(nodesReplacedBy: report, from: node) }
+    remove(nodesReplacedBy: report, from: node)
     if let known = reports[node], known.time > report.time { return }
     reports[node] = report
   }
@@ -41,14 +30,13 @@ struct NodeReportTable {
 
   func isAlive(_ node: NodeID, at now: Instant) -> Bool { reports[node].map { now - $0.time < NodeReportTable.suspectTimeout } ?? false }
 
-  func health(shards: Int, replicas: Int, at now: Instant, _ faults: OperationFaults) -> ClusterHealth {
-    let recent = faults.contains(.replacedReplicaCounted) ? NodeReportTable.deadTimeout : NodeReportTable.suspectTimeout
+  func health(shards: Int, replicas: Int, at now: Instant) -> ClusterHealth {
     let known = reports.sorted { $0.key < $1.key }
     let nodes = known.map { node, report in
       let silence = now - report.time
       return NodeView(
         id: node, name: "broker-\(report.machine + 1)",
-        state: silence < recent ? .alive : silence < NodeReportTable.deadTimeout ? .suspect : .dead)
+        state: silence < NodeReportTable.suspectTimeout ? .alive : silence < NodeReportTable.deadTimeout ? .suspect : .dead)
     }
     return ClusterHealth(shards: shards, replicas: replicas, nodes: nodes, reports: known.flatMap(\.value.replicas))
   }

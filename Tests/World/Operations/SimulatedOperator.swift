@@ -85,7 +85,7 @@ extension SimulatedCluster {
       let node = brokers[request.node]
       guard node.isUp, node.incarnation == request.incarnation else { return requestSafetyReport() }
       guard node.pausedUntil == nil else { return }
-      let health = node.reportTable.health(shards: plan.shards, replicas: plan.replicas, at: now, plan.operationFaults)
+      let health = node.reportTable.health(shards: plan.shards, replicas: plan.replicas, at: now)
       let answers = request.queue.evaluate(health, at: now)
       simulatedOperator.step = .waiting(request)
       guard let answer = answers.first?.answer else { return }
@@ -136,7 +136,6 @@ extension SimulatedCluster {
     guard !up.isEmpty else { return }
     let node = up[random.below(up.count)]
     var request = SafetyRequest(node: node.index, incarnation: node.incarnation, committed: ledger.shards.map(\.entries.count))
-    if plan.operationFaults.contains(.safeTooEarly) { request.queue.confirmationTime = .zero }
     request.queue.add(0, until: now + .seconds(60))
     simulatedOperator.step = .waiting(request)
   }
@@ -166,7 +165,6 @@ extension SimulatedCluster {
   /// Gives a machine an empty disk, which makes it a new node.
   private func replaceDisk(of broker: SimulatedBroker) {
     broker.replaceDisk()
-    broker.disk.skipsSyncs = plan.skipsSyncs
   }
 
   /// Returns nil if the disk of the node was replaced.
@@ -183,7 +181,7 @@ extension SimulatedCluster {
     let statuses = broker.replicas.compactMap { $0.query { $0.status } }
     let report = NodeReportTable.Report(machine: broker.index, time: now, replicas: statuses.map { $0.view(on: broker.node) })
     for other in brokers where other.isUp && (other === broker || !network.isBlocked(broker.index, other.index)) {
-      other.reportTable.receive(report, from: broker.node, plan.operationFaults)
+      other.reportTable.receive(report, from: broker.node)
     }
     try runPlacement(on: broker, statuses)
   }

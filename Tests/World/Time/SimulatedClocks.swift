@@ -41,9 +41,8 @@ struct SimulatedClocks {
   }
 
   /// Resets the time, because the process starts.
-  mutating func start(at now: Instant, _ faults: NodeClockFaults) {
+  mutating func start(at now: Instant) {
     node = NodeClock(system: system(now), at: monotonic(now))
-    node.faults = faults
     offsets = offsets.map { _ in node.offset }
     comparedBrokers = []
     confirmedAt = nil
@@ -52,7 +51,7 @@ struct SimulatedClocks {
 
   /// Compares the clocks, as real nodes do once a second and when a link is opened.
   mutating func compare(
-    with others: [(index: Int, clocks: SimulatedClocks)], brokers: Int, isBroker: Bool, at now: Instant, correctsOnlyOneLoop tellsOneLoop: Bool
+    with others: [(index: Int, clocks: SimulatedClocks)], brokers: Int, isBroker: Bool, at now: Instant
   ) {
     let own = monotonic(now)
     let peers = others.map { index, clocks in
@@ -61,7 +60,7 @@ struct SimulatedClocks {
         time: clocks.node.isSettled ? NodeClock.offset(of: clocks.node.time(at: clocks.monotonic(now)), at: own) : nil)
     }
     node.compare(system: system(now), at: own, peers: peers, brokers: brokers, isBroker: isBroker)
-    for loop in offsets.indices where loop == 0 || !tellsOneLoop { offsets[loop] = node.offset }
+    for loop in offsets.indices { offsets[loop] = node.offset }
     if node.isSettled, confirmedAt == nil { confirmedAt = SimulatedClocks.correctTime(now) }
     comparedBrokers = others.map(\.index)
     nextComparisonAt = now + .seconds(1)
@@ -72,13 +71,13 @@ extension SimulatedCluster {
   func compareClocks(of broker: SimulatedBroker) {
     let others = brokers.filter { $0 !== broker && $0.isUp && $0.pausedUntil == nil && !network.isBlocked($0.index, broker.index) }
     broker.clocks.compare(
-      with: others.map { ($0.index, $0.clocks) }, brokers: plan.brokers, isBroker: true, at: now, correctsOnlyOneLoop: plan.correctsOnlyOneLoop)
+      with: others.map { ($0.index, $0.clocks) }, brokers: plan.brokers, isBroker: true, at: now)
   }
 
   func compareClocks(of edge: SimulatedEdge) {
     let others = brokers.filter { $0.isUp && $0.pausedUntil == nil && edge.links[$0.index].number != 0 && !edge.links[$0.index].isBroken }
     edge.clocks.compare(
-      with: others.map { ($0.index, $0.clocks) }, brokers: plan.brokers, isBroker: false, at: now, correctsOnlyOneLoop: false)
+      with: others.map { ($0.index, $0.clocks) }, brokers: plan.brokers, isBroker: false, at: now)
   }
 
   /// Makes the system clock of a broker jump, and corrects it later. The clocks of a majority of the brokers stay correct. The clocks of edges

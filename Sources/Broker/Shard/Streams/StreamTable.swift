@@ -121,8 +121,6 @@ public struct StreamTable {
     }
   }
 
-  mutating func forgetProducers() { for index in 0..<table.count { table[at: index].producers.removeAll() } }
-
   /// Streams that have expired. Each call examines up to `limit` streams, and continues where the last one stopped.
   public mutating func findExpired(at time: WallTime, examining limit: Int) -> [Bytes] {
     var found: [Bytes] = []

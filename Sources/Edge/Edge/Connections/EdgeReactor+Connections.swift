@@ -174,7 +174,6 @@ extension EdgeReactor {
       switch host.send(start, count: connection.output.own.count - connection.output.sent, to: connection.socket) {
       case .bytes(let sent):
         fanout.counters.bytes += sent
-        if settings.faults.contains(.partRepeated), connection.output.sent + sent < connection.output.own.count { break }
         connection.output.sent += sent
       case .wouldBlock:
         markBlocked(connection)

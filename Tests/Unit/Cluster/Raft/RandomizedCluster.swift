@@ -29,8 +29,6 @@ final class RandomizedCluster {
   /// The leader whose messages are lost.
   var mutedLeader: Int?
   private var buffer = ByteBuffer()
-  /// Whether a promise that was sent too early is a violation itself, or only its consequences are.
-  var watchesPromises = true
   var clock = Instant.zero
   var proposed = 0
   private(set) var steps = 0
@@ -46,7 +44,7 @@ final class RandomizedCluster {
     if let traceHandler { traceHandler("\(steps) \(clock.nanoseconds / 1_000_000)ms \(line())") }
   }
 
-  init(seed: UInt64, faults: RaftFaults = [], mix chosen: FaultMix? = nil) {
+  init(seed: UInt64, mix chosen: FaultMix? = nil) {
     random = SeededGenerator(seed: seed)
     mix = chosen ?? FaultMix(&random)
     blocked = [Bool](repeating: false, count: RandomizedCluster.size * RandomizedCluster.size)
@@ -62,7 +60,6 @@ final class RandomizedCluster {
     let electionMaximum = electionMinimum + 50 + random.below(300)
     for id in ids {
       let node = TestNode(id, membership: membership, seed: random.next(), ledger: ledger) { settings in
-        settings.faults = faults
         settings.maximumAppendBytes = appendBytes
         settings.heartbeatInterval = .milliseconds(heartbeat)
         settings.minimumElectionTimeout = .milliseconds(electionMinimum)
@@ -247,7 +244,7 @@ final class RandomizedCluster {
 
   /// Sends a message. The hash covers its encoded bytes.
   private func send(_ message: RaftMessage, from: Int, to node: NodeID) {
-    if watchesPromises { ledger.check(promise: message, disk: nodes[from].disk, at: nodes[from].id) }
+    ledger.check(promise: message, disk: nodes[from].disk, at: nodes[from].id)
     if network.count >= RandomizedCluster.networkLimit { network.removeFirst(RandomizedCluster.networkLimit / 4) }
     buffer.removeAll()
     message.encode(into: &buffer)

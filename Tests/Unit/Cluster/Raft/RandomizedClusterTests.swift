@@ -29,6 +29,16 @@ struct RandomizedClusterTests {
     #expect(leaderships >= Self.seedsPerGroup)
   }
 
+  @Test("The invariants hold if one kind of fault is very frequent", arguments: 0..<4)
+  func extremeMixes(index: Int) {
+    let mixes: [FaultMix] = [.unstableLeaders, .frequentSnapshots, .stallingDisks, .frequentTransfers]
+    for seed in 0..<UInt64(Self.seedsPerGroup) {
+      let exploration = RandomizedCluster(seed: seed, mix: mixes[index])
+      exploration.run(steps: Self.stepsPerSeed)
+      #expect(exploration.ledger.violations.isEmpty, "seed \(seed)")
+    }
+  }
+
   static func trace(_ seed: UInt64) -> UInt64 {
     let exploration = RandomizedCluster(seed: seed)
     exploration.run(steps: stepsPerSeed)

@@ -83,21 +83,12 @@ struct LogReaderTests {
   @Test("Every stored message after the cursor is delivered once and in order, or reported as deleted", arguments: 1...200 as ClosedRange<UInt64>)
   func random(seed: UInt64) throws { #expect(try problem(seed: seed) == nil, "seed \(seed)") }
 
-  @Test("The random test detects a reader that joins the live stream one message too early, and one too late")
-  func detectsFaults() throws {
-    for faults in [ReadingFaults.joinedEarly, .joinedLate] {
-      let first = try (1...200 as ClosedRange<UInt64>).first { try problem(seed: $0, faults: faults) != nil }
-      #expect(first != nil)
-    }
-  }
-
   /// Reads while messages are published and deleted and the client stalls. Returns what is wrong in the end, or nil.
-  private func problem(seed: UInt64, faults: ReadingFaults = []) throws -> String? {
+  private func problem(seed: UInt64) throws -> String? {
     var chance = SeededGenerator(seed: seed)
     let shards = 1 + chance.below(4)
     // A small cache makes the reader change between reads and pushes.
     let world = ReadingWorld(shards: shards, cacheBytes: chance.below(2) == 0 ? 400 : 1 << 20)
-    world.readingLimits.faults = faults
     for _ in 0..<chance.below(30) { world.publish("a", in: chance.below(shards)) }
     let reader = try reader(world, ["#"], from: .earliest, shards: shards)
     reader.isFeedLive = true

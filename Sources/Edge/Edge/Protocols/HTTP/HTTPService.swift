@@ -24,8 +24,6 @@ final class HTTPService: EdgeService {
   private var pages: [WebPage: SharedBody] = [:]
   /// Subscribers of the cluster status.
   var statusSubscribers: [SlotKey] = []
-  /// Only for the fault `longPollsConfused`.
-  var firstLongPollResponse: RenderArena.Piece?
 
   init(_ edge: EdgeReactor) {
     self.edge = edge

@@ -290,7 +290,6 @@ extension HTTPService {
           shared = session.renderSharedResponse(audience, from: waiter.position)
           sharedMessages = audience.stream.messages(from: waiter.position)
           sharedFrom = waiter.position
-          if settings.faults.contains(.longPollsConfused), let piece = shared { shared = confusedResponse(piece) }
         }
         if session.respondToLongPoll(connection, reader, audience, isPlain ? shared : nil) {
           fanout.counters.deliveries[Transport.longPoll.rawValue] += sharedMessages
@@ -298,14 +297,6 @@ extension HTTPService {
       }
       if let shared { fanout[.json].arena.release(shared.chunk) }
     }
-  }
-
-  /// Returns the first response that any long-poll received, for the fault `longPollsConfused`.
-  func confusedResponse(_ piece: RenderArena.Piece) -> RenderArena.Piece {
-    if firstLongPollResponse == nil { firstLongPollResponse = piece } else { fanout[.json].arena.release(piece.chunk) }
-    let first = firstLongPollResponse ?? piece
-    fanout[.json].arena.retain(first.chunk)
-    return first
   }
 
   func queueRest(_ piece: RenderArena.Piece, from sent: Int, for connection: Connection) {

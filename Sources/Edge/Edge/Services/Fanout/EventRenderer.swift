@@ -11,9 +11,6 @@ final class EventRenderer {
   private var lastTime: WallTime?
   private var lastTimestamp = ByteBuffer()
 
-  /// Only for the fault `cursorTooFar`.
-  var isCursorTooFar = false
-
   init(cluster: ClusterID) {
     var buffer = ByteBuffer(capacity: 16)
     Cursor.writePrefix(cluster, into: &buffer)
@@ -41,8 +38,7 @@ final class EventRenderer {
     cursorText.append(cursorPrefix)
     for index in 0..<count {
       let position = position(index)
-      let offset = isCursorTooFar ? position.offset.next : position.offset
-      if offset > .zero { Cursor.write(position.shard, offset, into: &cursorText) }
+      if position.offset > .zero { Cursor.write(position.shard, position.offset, into: &cursorText) }
     }
     return UnsafeRawBufferPointer(start: cursorText.readPointer, count: cursorText.count)
   }

@@ -27,7 +27,7 @@ extension Connection: ReaderClient {
   }
 
   func report(_ gap: SubscriptionGap) {
-    guard let reader, !reader.onlyFindsStart, !edge.settings.faults.contains(.gapsNotReported) else { return }
+    guard let reader, !reader.onlyFindsStart else { return }
     edge.counters.gaps += 1
     client.report(gap, reader, self)
   }

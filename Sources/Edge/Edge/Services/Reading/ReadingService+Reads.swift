@@ -83,10 +83,7 @@ extension ReadingService {
       guard case .resolveStart(let then) = reader.goal else { return connection.client.readFailed(error, reader, connection) }
       connection.reader = nil
       then(edge, connection, .failure(error))
-    case .success(var page):
-      if settings.faults.contains(.currentValuesTooOld), page.isCurrentValues, !page.pieces.isEmpty {
-        if oldCurrentValues.isEmpty { oldCurrentValues = page.pieces } else { page.pieces = oldCurrentValues }
-      }
+    case .success(let page):
       if case .currentValue(let then) = reader.goal {
         connection.reader = nil
         return then(page, reply.shard)

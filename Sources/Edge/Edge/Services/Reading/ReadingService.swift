@@ -31,8 +31,6 @@ final class ReadingService: EdgeService {
   /// Messages from the shards that were not delivered yet.
   var pushes = PushSequencer()
   var isPushTimerSet = false
-  /// Only for the fault `currentValuesTooOld`.
-  var oldCurrentValues: [Bytes] = []
 
   init(_ edge: EdgeReactor) {
     self.edge = edge

@@ -101,13 +101,6 @@ extension MQTTSessionService {
         return request(shard, .change(.removeWill(number)), for: .removeWill)
       }
       let ticket = registry.ticket(for: .will(shard, number))
-      if settings.faults.contains(.willKeysRenewed) {
-        var draft = RecordDraft()
-        draft.flags = view.flags
-        return edge.publishing.enqueue(
-          draft, topic: view.topic, type: view.type, contentType: view.contentType, key: UnsafeRawBufferPointer(start: nil, count: 0),
-          properties: view.properties, payload: view.payload, PublishEntry(ticket: ticket, length: 0))
-      }
       edge.publishing.enqueue(
         encoded: bytes, to: Topic.shard(of: view.topic, among: settings.shardCount), PublishEntry(ticket: ticket, length: bytes.count))
     }

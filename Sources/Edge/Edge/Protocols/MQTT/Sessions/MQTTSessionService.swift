@@ -141,7 +141,6 @@ extension MQTTSession {
     let persistence = MQTTSessionPersistence(
       client: name, shard: client.withUnsafeBytes(edge.mqtt.sessions.shard(ofClient:)), nonce: edge.generator.next())
     persistence.hasAssignedIdentifier = isAssigned
-    persistence.faults = edge.settings.sessionFaults
     self.persistence = persistence
     let opening = SessionOpening(
       client: client, owner: edge.mqtt.sessions.registry.owner, nonce: persistence.nonce, isClean: connect.isCleanStart, expiry: expiry, will: will)
@@ -173,9 +172,6 @@ extension MQTTSession {
     }
     let subscriptions = state.subscriptions
     acceptance.session = state
-    if edge.settings.faults.contains(.receivedSentAgain) {
-      for index in state.inFlight.indices { acceptance.session?.inFlight[index].isReceived = false }
-    }
     if !kept.isExact { persistence.possibleDuplicatesUntil = edge.host.wallTime }
     for held in subscriptions {
       let identifier = held.identifier == 0 ? nil : held.identifier
