@@ -132,7 +132,6 @@ extension SimulatedCluster {
 
   func start(_ broker: SimulatedBroker) throws(CheckError) {
     guard !broker.isUp else { return }
-    try tryOlderRelease(on: broker)
     broker.isUp = true
     broker.incarnation += 1
     log("broker \(broker.index) starts")

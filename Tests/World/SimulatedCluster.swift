@@ -60,7 +60,7 @@ public final class SimulatedCluster {
   public init(_ plan: SimulationPlan, listener: ((String) -> Void)? = nil) {
     self.plan = plan
     self.listener = listener
-    simulatedOperator = SimulatedOperator(seed: plan.seed)
+    simulatedOperator = SimulatedOperator()
     random = SeededGenerator(seed: plan.seed)
     clientRandom = SeededGenerator(seed: plan.seed ^ 0x6d71_7474)
     network = SimulatedNetwork(nodes: plan.brokers + plan.edges)
@@ -135,7 +135,6 @@ public final class SimulatedCluster {
     report.replacements = simulatedOperator.replacements
     report.removals = simulatedOperator.removals
     report.restores = simulatedOperator.restores
-    report.rollbacks = simulatedOperator.rollbacks
     report.deliveries = ledger.checkedDeliveries
   }
 

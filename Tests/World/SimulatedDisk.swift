@@ -27,10 +27,6 @@ final class SimulatedDisk: GroupLogFiles {
     return copy
   }
 
-  func hasSameFiles(as other: SimulatedDisk) -> Bool {
-    logFiles.hasSameFiles(as: other.logFiles) && zip(shardFiles, other.shardFiles).allSatisfy { $0.hasSameFiles(as: $1) }
-  }
-
   /// Whether the log of the shard was not created completely yet. Its mark is created last.
   func isNewLog(_ shard: Int) -> Bool { !shardFiles[shard].names.contains(.mark) }
 

@@ -105,16 +105,6 @@ struct SimulatedFiles<Name: Hashable> {
 
   // MARK: Other releases
 
-  /// Changes files to what another release would have written.
-  mutating func rewrite(_ body: (Name, inout [UInt8]) -> Void) {
-    for index in files.indices { body(files[index].name, &files[index].content) }
-  }
-
-  func hasSameFiles(as other: SimulatedFiles) -> Bool {
-    files.count == other.files.count
-      && files.allSatisfy { file in other.files.contains { $0.name == file.name && $0.content == file.content } }
-  }
-
   // MARK: Damage
 
   /// Flips one bit of the written data. Returns false if there is none.

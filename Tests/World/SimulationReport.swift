@@ -30,8 +30,6 @@ public struct SimulationReport: Sendable {
   public var replacements = 0
   public var removals = 0
   public var restores = 0
-  /// How often an older release was started on files of a newer one. It refused each time, and changed nothing.
-  public var rollbacks = 0
   /// Rounds that were replayed from group logs, and shards that were in doubt because a group log was damaged.
   public var replayedRounds = 0
   public var shardsInDoubt = 0
@@ -69,7 +67,6 @@ public struct SimulationReport: Sendable {
     replacements += other.replacements
     removals += other.removals
     restores += other.restores
-    rollbacks += other.rollbacks
     replayedRounds += other.replayedRounds
     shardsInDoubt += other.shardsInDoubt
     stoppedShards += other.stoppedShards

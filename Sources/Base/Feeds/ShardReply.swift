@@ -20,18 +20,16 @@ public enum ShardReply: Sendable {
   indirect case feedEnded(ShardID, ShardError)
   indirect case group(GroupReply)
   indirect case stream(StreamReply)
-
-  /// A new leader tells all edges about itself, so that they do not wait for an old one that hangs. The notice has the form of a feed's end,
-  /// which edges of release 0.1.0 ignore.
-  public static func newLeader(_ leader: NodeID, of shard: ShardID) -> ShardReply { .feedEnded(shard, .notLeader(leader)) }
+  /// A new leader tells all edges about itself, so that they do not wait for an old one that hangs.
+  indirect case newLeader(NodeID, of: ShardID)
 
   /// Whether this is the notice that `broker` leads.
-  public func isNewLeader(_ broker: NodeID) -> Bool { if case .feedEnded(_, .notLeader(broker)) = self { true } else { false } }
+  public func isNewLeader(_ broker: NodeID) -> Bool { if case .newLeader(broker, _) = self { true } else { false } }
 
   /// The shard that sent this.
   public var shard: ShardID {
     switch self {
-    case .published(let shard, _), .feedEnded(let shard, _): shard
+    case .published(let shard, _), .feedEnded(let shard, _), .newLeader(_, let shard): shard
     case .read(let reply): reply.shard
     case .history(let reply): reply.shard
     case .interest(let reply): reply.shard

@@ -13,9 +13,6 @@ struct GroupLogContents {
   private(set) var lastRound: UInt64 = 0
   private(set) var epoch: UInt64 = 0
   private(set) var damage: GroupLogDamage?
-  /// Whether writes may extend a file. Release 0.1.0 did not make a new file size durable before it wrote there, so
-  /// after a power cut a file can be too short.
-  private(set) var mayExtendFiles = false
   /// The shards that may have lost data.
   private(set) var affectedShards = ShardSet()
 
@@ -26,12 +23,8 @@ struct GroupLogContents {
       return
     }
     epoch = head.epoch
-    if let length = head.length, length != log.count { recordDamage(.wrongLength(log.count, expected: length), of: .all) }
-    if head.version == GroupLogVersion1.version {
-      readVersion1(log)
-    } else {
-      readRounds(log)
-    }
+    if head.length != log.count { recordDamage(.wrongLength(log.count, expected: head.length), of: .all) }
+    readRounds(log)
     if let mark, mark.epoch > epoch || mark.epoch == epoch && mark.round > lastRound { recordDamage(.endsEarly, of: .all) }
   }
 
@@ -152,15 +145,6 @@ struct GroupLogContents {
       start = range.upperBound
     }
     return lost
-  }
-
-  private mutating func readVersion1(_ log: UnsafeRawBufferPointer) {
-    mayExtendFiles = true
-    let found = GroupLogVersion1.read(log, epoch: epoch)
-    writes = found.writes
-    rounds = found.rounds
-    lastRound = UInt64(found.rounds)
-    if let position = found.damagedAt { recordDamage(.badSector(at: position), of: .all) }
   }
 }
 

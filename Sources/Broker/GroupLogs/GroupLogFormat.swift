@@ -64,10 +64,8 @@ enum GroupLogFormat {
   }
 
   struct Header: Equatable {
-    var version: UInt32
     var epoch: UInt64
-    /// Nil in version 1, which does not store it.
-    var length: Int?
+    var length: Int
   }
 
   /// The newer copy of the header; nil if both are unreadable. After an interrupted reset the copies may differ. The
@@ -86,16 +84,11 @@ enum GroupLogFormat {
     guard bytes.number(0, UInt64.self) == magic else { return nil }
     let found = bytes.number(12, UInt32.self)
     let sum = bytes.number(8, UInt32.self)
-    if found == GroupLogVersion1.version {
-      guard sum == CRC32C.of(UnsafeRawBufferPointer(rebasing: bytes[12..<24])) else { return nil }
-      return Header(version: found, epoch: bytes.number(16, UInt64.self))
-    }
-    // From version 2 on, the checksum covers the whole sector in every version. So a newer version can be distinguished
-    // from damage.
+    // The checksum covers the whole sector in every version. So another version can be distinguished from damage.
     guard sum == CRC32C.of(UnsafeRawBufferPointer(rebasing: bytes[12...])) else { return nil }
-    guard found <= version else { throw GroupLogVersionError(version: found) }
+    guard found == version else { throw GroupLogVersionError(version: found) }
     guard let length = Int(exactly: bytes.number(24, UInt64.self)) else { return nil }
-    return Header(version: found, epoch: bytes.number(16, UInt64.self), length: length)
+    return Header(epoch: bytes.number(16, UInt64.self), length: length)
   }
 }
 

@@ -94,7 +94,7 @@ package struct GroupLogReplay<Files: GroupLogFiles> {
       let isDoubted = result.inDoubt.contains(shard) || sizes[shard]?[.doubt] != nil
       // A file's size is durable before anything is written there, and a file is removed or truncated only when no log
       // has writes for it. So a write past the end means that the file was damaged.
-      guard let size = sizes[shard]?[write.file], write.position <= size - write.bytes.count || contents.mayExtendFiles else {
+      guard let size = sizes[shard]?[write.file], write.position <= size - write.bytes.count else {
         if !isDoubted { try markInDoubt(shard, "\(write.file) is missing or has lost its end") }
         continue
       }

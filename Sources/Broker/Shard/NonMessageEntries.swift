@@ -19,9 +19,6 @@ struct NonMessageEntries {
 
   init() {}
 
-  /// Entries up to `offset` are unknown.
-  init(unknownUpTo offset: Offset) { knownAfter = offset }
-
   init?(runs: [Run], knownAfter: Offset) {
     var end = knownAfter
     for run in runs {

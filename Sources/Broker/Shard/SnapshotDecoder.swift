@@ -68,7 +68,6 @@ public struct SnapshotDecoder: ~Copyable {
       state.messages = try reader.u64()
       state.sweepAt = Int(clamping: try reader.u64())
       state.forgottenUpTo = Offset(try reader.u64())
-      state.nonMessages = NonMessageEntries(unknownUpTo: state.applied)
     case .nonMessages:
       let knownAfter = Offset(try reader.u64())
       let count = Int(try reader.u32())
@@ -81,8 +80,8 @@ public struct SnapshotDecoder: ~Copyable {
         throw ShardStateError.malformedSnapshot("runs of non-message entries out of order")
       }
       state.nonMessages = plain
-    case .topic, .oldTopic:
-      try readTopic(&reader, isOld: tag == .oldTopic)
+    case .topic:
+      try readTopic(&reader)
     case .closed:
       let topic = try reader.copiedField()
       guard topic.withUnsafeBytes({ state.topics.restoreClosed($0) }) else { throw ShardStateError.malformedSnapshot("invalid closed topic") }
@@ -129,7 +128,7 @@ public struct SnapshotDecoder: ~Copyable {
       var progress = GroupProgress(
         group: try reader.group(), cursor: try reader.groupOffset(), doneRanges: try reader.offsetRanges(), created: try reader.time(),
         updated: try reader.time())
-      if !reader.isAtEnd { progress.expiry = try reader.u32() }
+      progress.expiry = try reader.u32()
       while !reader.isAtEnd { progress.claims.append(GroupClaim(offset: try reader.groupOffset(), session: try reader.u64())) }
       guard state.groups.restore(progress) else { throw ShardStateError.malformedSnapshot("duplicate group, or invalid progress of a group") }
     case .end:
@@ -143,11 +142,11 @@ public struct SnapshotDecoder: ~Copyable {
     }
   }
 
-  private mutating func readTopic(_ reader: inout FieldReader<FormatError>, isOld: Bool) throws {
+  private mutating func readTopic(_ reader: inout FieldReader<FormatError>) throws {
     let topic = try reader.field()
     let newest = Offset(try reader.u64())
     let count = try reader.u32()
-    let (bytes, time) = isOld ? (UInt64(count) * UInt64(RecordLayout.headerSize), state.time) : (try reader.u64(), try reader.time())
+    let (bytes, time) = (try reader.u64(), try reader.time())
     var retained: Bytes?
     if !reader.isAtEnd {
       let record = Bytes(copying: reader.bytes.extracting(try reader.skip(reader.remaining)))

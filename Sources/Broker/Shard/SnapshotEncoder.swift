@@ -208,7 +208,7 @@ public struct SnapshotEncoder {
       buffer.append(ranges: progress.doneRanges)
       buffer.append(littleEndian: progress.created.milliseconds)
       buffer.append(littleEndian: progress.updated.milliseconds)
-      if progress.expiry > 0 || !progress.claims.isEmpty { buffer.append(littleEndian: progress.expiry) }
+      buffer.append(littleEndian: progress.expiry)
       for claim in progress.claims {
         buffer.append(littleEndian: claim.offset.value)
         buffer.append(littleEndian: claim.session)

@@ -4,7 +4,7 @@ internal import Core
 ///
 /// ```
 /// header       u16 version, u64 applied, i64 time, u64 messages, u64 sweep, u64 forgotten
-/// topic        name, u64 newest, u32 count, u64 bytes, i64 time, the record of the current value if any; old topics lack bytes and time
+/// topic        name, u64 newest, u32 count, u64 bytes, i64 time, the record of the current value if any
 /// closed       the name of a closed topic; after the topic
 /// stream       topic, see DurableStream+Coding
 /// hidden       digest of a deleted topic, u64 offset of the deletion
@@ -15,8 +15,8 @@ internal import Core
 /// session      client, u64 epoch, identity, nonce and number, u8 flags, u32 expiry, owner or i64 disconnect time, will, subscriptions, progress
 /// will         u64 number, client, record of a will that is due; oldest first
 /// wills        u64 newest, u64 sessions; after the due wills; only with a session or a will
-/// nonMessages  u64 known after, u32 count, then u64 first and u64 last each; missing in old snapshots
-/// group        name, filter, u64 cursor, u16 count, then u64 first and u64 last each; i64 created, i64 updated; then, if not empty,
+/// nonMessages  u64 known after, u32 count, then u64 first and u64 last each
+/// group        name, filter, u64 cursor, u16 count, then u64 first and u64 last each; i64 created, i64 updated,
 ///              u32 expiry, and u64 offset and u64 session of each claim
 /// deletions    u64 first, last and bytes, i64 since of the waiting ones; u64 first and last of the erasable ones; u64 commands; only if any
 /// end          u64 topics, u64 keys, u64 consumers
@@ -29,7 +29,6 @@ enum SnapshotFormat {
 
   enum Tag: UInt8 {
     case header = 1
-    case oldTopic = 2
     case key = 3
     case consumer = 4
     case end = 5

@@ -72,7 +72,7 @@ public enum NodeMessage: Sendable {
       }
     case .reply(_, let reply):
       switch reply {
-      case .published, .interest, .consumer, .push, .feedEnded, .presencePush, .session, .sessionNotice, .group: .live
+      case .published, .interest, .consumer, .push, .feedEnded, .newLeader, .presencePush, .session, .sessionNotice, .group: .live
       case .owned: .bulk
       // The reply to a presence announcement must stay in order with the pushes that it counts.
       case .presence(let reply):

@@ -6,7 +6,7 @@ internal import Feeds
 //   2 read           u64 ticket   u8 1 and an error, or u8 0 and a page:
 //                      u64 up to   u64 committed   u8 flags (1 current values, 2 not from the leader, 4 last, 8 more values)   u8 has gap, the gap   records
 //   3 history        u64 ticket   u8 is behind   u8 1 and an error, or u8 0, u32 count and the records
-//   4 interest       u64 ticket   u64 live from   the closed filters, if there are any
+//   4 interest       u64 ticket   u64 live from   the closed filters
 //   5 consumer       u64 ticket   u8 1 and an error, or u8 0, u32 count and the consumers
 //   6 push           u64 up to   records
 //   7 feedEnded      an error
@@ -15,6 +15,7 @@ internal import Feeds
 //  10 session        u64 ticket   u8 1 and an error, or u8 0 and a reply: see Session+Coding
 //  11 sessionNotice  see Session+Coding
 //  12 stream         u64 ticket   u8 1 and an error, or u8 0 and a status: see Stream+Coding
+//  13 newLeader      u64 node
 //  48 group          see Group+Coding
 //  49 owned          u64 ticket   u8 1 and an error, or u8 0 and a page: see Owned+Coding
 // The shard is in the header of the frame. Several pieces are written one after the other and decoded as one.
@@ -32,6 +33,7 @@ private enum Part: UInt8 {
   case session = 10
   case sessionNotice = 11
   case stream = 12
+  case newLeader = 13
   case group = 48
   case owned = 49
 }
@@ -67,7 +69,7 @@ extension ShardReply {
     case .interest(let reply):
       buffer.append(Part.interest, reply.ticket)
       buffer.append(reply.liveFrom)
-      if !reply.closed.isEmpty { try buffer.append(reply.closed, atMost: WireLimits.filters) }
+      try buffer.append(reply.closed, atMost: WireLimits.filters)
     case .consumer(let reply):
       buffer.append(Part.consumer, reply.ticket)
       guard let consumers = buffer.append(reply.result) else { return }
@@ -84,6 +86,9 @@ extension ShardReply {
     case .feedEnded(_, let refusal):
       buffer.append(Part.feedEnded.rawValue)
       buffer.append(refusal)
+    case .newLeader(let leader, _):
+      buffer.append(Part.newLeader.rawValue)
+      buffer.append(littleEndian: leader.value)
     case .presence(let reply):
       buffer.append(Part.presence, reply.ticket)
       guard let answer = buffer.append(reply.result) else { return }
@@ -180,9 +185,7 @@ extension FieldReader<WireError> {
       let result: Result<[Bytes], ShardError> = try boolean() ? .failure(try refusal()) : .success(try records(in: payload))
       return .history(HistoryReply(shard: shard, ticket: ticket, result: result, isBehind: mayBeBehind))
     case .interest:
-      var reply = InterestReply(shard: shard, ticket: try ticket(), liveFrom: try offset())
-      if !isAtEnd { reply.closed = try filters(atMost: WireLimits.filters) }
-      return .interest(reply)
+      return .interest(InterestReply(shard: shard, ticket: try ticket(), liveFrom: try offset(), closed: try filters(atMost: WireLimits.filters)))
     case .consumer:
       let ticket = try ticket()
       return .consumer(ConsumerReply(shard: shard, ticket: ticket, result: try boolean() ? .failure(try refusal()) : .success(try consumers())))
@@ -195,6 +198,7 @@ extension FieldReader<WireError> {
       guard try RecordValidator.validateAll(records, isAscending: true) <= upTo else { throw .contradiction }
       return .push(FeedPush(shard: shard, pieces: records.isEmpty ? [] : [records], upTo: upTo))
     case .feedEnded: return .feedEnded(shard, try refusal())
+    case .newLeader: return .newLeader(NodeID(try u64()), of: shard)
     case .presence:
       let ticket = try ticket()
       return .presence(PresenceReply(shard: shard, ticket: ticket, result: try boolean() ? .failure(try refusal()) : .success(try presenceAnswer())))

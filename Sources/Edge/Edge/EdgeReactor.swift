@@ -162,6 +162,8 @@ public final class EdgeReactor {
     case .read(let reply): if !reading.handleFeedCatchUp(reply) { reading.handle(reply) }
     case .interest(let reply): reading.receive(reply)
     case .feedEnded(let shard, _): reading.feedEnded(shard)
+    // Only the router needs to know.
+    case .newLeader: break
     case .history(let reply): http.handle(reply)
     case .consumer(let reply): consumers.handle(reply)
     case .owned(let reply): consumers.handle(reply)

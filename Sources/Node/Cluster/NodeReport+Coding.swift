@@ -12,36 +12,26 @@ extension NodeReport {
     buffer.append(littleEndian: UInt16(clamping: problems.count))
     for text in problems.prefix(Int(UInt16.max)) { append(Bytes(text), to: &buffer) }
     buffer.append(littleEndian: UInt16(clamping: shards.count))
-    for shard in shards {
-      buffer.append(littleEndian: shard.id.value)
-      buffer.append(UInt8((shard.isLeader ? 1 : 0) | (shard.condition == .ok ? 0 : 2) | (shard.lacksReplica ? 4 : 0) | (shard.leader == nil ? 0 : 8)))
-      buffer.append(littleEndian: shard.term)
-      buffer.append(littleEndian: shard.committed)
-      buffer.append(littleEndian: shard.topics)
-      append(shard.leaderStatus, to: &buffer)
-      append(shard.json, to: &buffer)
-    }
+    for shard in shards { append(shard, to: &buffer) }
     buffer.append(littleEndian: behind)
     latencies.encode(into: &buffer)
-    if let systemTime {
-      buffer.append(littleEndian: UInt64(bitPattern: systemTime.milliseconds))
-      buffer.append(littleEndian: mqttClients)
-      buffer.append(littleEndian: retained)
-      buffer.append(littleEndian: UInt64(bitPattern: clusterTime?.milliseconds ?? 0))
-      append(unreachable, to: &buffer)
-      for shard in shards { append(shard, to: &buffer) }
-    }
+    buffer.append(littleEndian: systemTime.milliseconds)
+    buffer.append(littleEndian: clusterTime?.milliseconds ?? 0)
+    buffer.append(littleEndian: mqttClients)
+    buffer.append(littleEndian: retained)
+    append(unreachable, to: &buffer)
     buffer.store(littleEndian: UInt32(buffer.count - start), at: start)
   }
 
-  /// Appends the fields that release 0.1.0 does not have.
   private func append(_ shard: Shard, to buffer: inout ByteBuffer) {
+    buffer.append(littleEndian: shard.id.value)
+    buffer.append(UInt8(shard.isLeader ? 1 : 0) | UInt8(shard.lacksReplica ? 2 : 0))
+    for number in [shard.term, shard.committed, shard.topics] { buffer.append(littleEndian: number) }
+    append(shard.json, to: &buffer)
     buffer.append(shard.condition.code)
     append(shard.leader.map { [$0] } ?? [], to: &buffer)
     append(shard.voters, to: &buffer)
-    append(shard.leaderStatus?.missingVoters ?? [], to: &buffer)
-    buffer.append(littleEndian: shard.leaderStatus?.committed.value ?? 0)
-    buffer.append(littleEndian: shard.leaderStatus?.replicated.value ?? 0)
+    append(shard.leaderStatus, to: &buffer)
   }
 
   private func append(_ nodes: [NodeID], to buffer: inout ByteBuffer) {
@@ -53,8 +43,10 @@ extension NodeReport {
     guard let situation else { return buffer.append(UInt8(0)) }
     buffer.append(UInt8(situation.isChanging ? 3 : 1))
     buffer.append(littleEndian: situation.load)
-    buffer.append(UInt8(clamping: situation.voters.count))
-    for voter in situation.voters.prefix(255) { buffer.append(littleEndian: voter.value) }
+    buffer.append(littleEndian: situation.committed.value)
+    buffer.append(littleEndian: situation.replicated.value)
+    append(situation.voters, to: &buffer)
+    append(situation.missingVoters, to: &buffer)
     buffer.append(UInt8(clamping: situation.learners.count))
     for learner in situation.learners.prefix(255) {
       buffer.append(littleEndian: learner.id.value)
@@ -94,40 +86,26 @@ struct NodeReportDecoder {
     }
     guard let count = integer(2) else { return nil }
     for _ in 0..<count {
-      guard let id = integer(2), let flags = integer(1), let term = integer(8), let committed = integer(8), let topics = integer(8),
-        let situation = leaderStatus(of: ShardID(UInt16(id)), ledBy: NodeID(node)), let json = byteField()
-      else { return nil }
-      report.shards.append(
-        NodeReport.Shard(
-          id: ShardID(UInt16(id)), isLeader: flags & 1 != 0, lacksReplica: flags & 4 != 0, term: term, committed: committed, topics: topics,
-          leaderStatus: situation.value, json: json, condition: flags & 2 != 0 ? .failed : .ok,
-          // Release 0.1.0 reports that there is a leader, but not which node.
-          leader: flags & 8 != 0 ? NodeID(node) : nil))
+      guard let shard = decodeShard(of: report.node) else { return nil }
+      report.shards.append(shard)
     }
-    // The following fields are newer. Older nodes do not send them, and newer nodes may send more.
     let end = start + Int(length)
-    guard position == end || (position < end && decodeNewerFields(into: &report)), position <= end else { return nil }
-    if end - position >= 8 { report.systemTime = integer(8).map { WallTime(milliseconds: Int64(bitPattern: $0)) } }
-    if end - position >= 16, let clients = integer(8), let retained = integer(8) {
-      report.mqttClients = clients
-      report.retained = retained
-    }
-    // Reports of release 0.1.0 end here.
-    if position < end {
-      guard let time = integer(8), let unreachable = nodes() else { return nil }
-      if time > 0 { report.clusterTime = WallTime(milliseconds: Int64(bitPattern: time)) }
-      report.unreachable = unreachable
-      for index in report.shards.indices {
-        guard decodeNewerFields(into: &report.shards[index]), position <= end else { return nil }
-      }
-    }
+    guard let behind = integer(8), decodeLatencies(into: &report), let systemTime = integer(8), let clusterTime = integer(8),
+      let clients = integer(8), let retained = integer(8), let unreachable = nodes(), position <= end
+    else { return nil }
+    report.behind = behind
+    report.systemTime = WallTime(milliseconds: Int64(bitPattern: systemTime))
+    if clusterTime > 0 { report.clusterTime = WallTime(milliseconds: Int64(bitPattern: clusterTime)) }
+    report.mqttClients = clients
+    report.retained = retained
+    report.unreachable = unreachable
+    // During an upgrade, a newer node may send more fields.
     position = end
     return (report, .milliseconds(Int(age)))
   }
 
-  private mutating func decodeNewerFields(into report: inout NodeReport) -> Bool {
-    guard let behind = integer(8), let transports = integer(1) else { return false }
-    report.behind = behind
+  private mutating func decodeLatencies(into report: inout NodeReport) -> Bool {
+    guard let transports = integer(1) else { return false }
     for _ in 0..<transports {
       guard let transport = integer(1), let buckets = integer(1) else { return false }
       var counts: [UInt32] = []
@@ -140,17 +118,14 @@ struct NodeReportDecoder {
     return true
   }
 
-  private mutating func decodeNewerFields(into shard: inout NodeReport.Shard) -> Bool {
-    guard let code = integer(1), let condition = ReplicaView.Condition(code: UInt8(code)), let leader = nodes(), let voters = nodes(),
-      let missing = nodes(), let committed = integer(8), let replicated = integer(8)
-    else { return false }
-    shard.condition = condition
-    shard.leader = leader.first
-    shard.voters = voters
-    shard.leaderStatus?.missingVoters = missing
-    shard.leaderStatus?.committed = Offset(committed)
-    shard.leaderStatus?.replicated = Offset(replicated)
-    return true
+  private mutating func decodeShard(of node: NodeID) -> NodeReport.Shard? {
+    guard let id = integer(2), let flags = integer(1), let term = integer(8), let committed = integer(8), let topics = integer(8),
+      let json = byteField(), let code = integer(1), let condition = ReplicaView.Condition(code: UInt8(code)), let leader = nodes(),
+      let voters = nodes(), let status = leaderStatus(of: ShardID(UInt16(id)), ledBy: node)
+    else { return nil }
+    return NodeReport.Shard(
+      id: ShardID(UInt16(id)), isLeader: flags & 1 != 0, lacksReplica: flags & 2 != 0, term: term, committed: committed, topics: topics,
+      leaderStatus: status.value, json: json, condition: condition, leader: leader.first, voters: voters)
   }
 
   private mutating func nodes() -> [NodeID]? {
@@ -167,12 +142,13 @@ struct NodeReportDecoder {
   private mutating func leaderStatus(of shard: ShardID, ledBy leader: NodeID) -> (value: ShardStatus?, Void)? {
     guard let flags = integer(1), flags < 4 else { return nil }
     guard flags & 1 != 0 else { return (nil, ()) }
-    guard let load = integer(8), let voterCount = integer(1) else { return nil }
-    var situation = ShardStatus(shard: shard, voters: [], leader: leader, isChanging: flags & 2 != 0, load: load)
-    for _ in 0..<voterCount {
-      guard let voter = integer(8) else { return nil }
-      situation.voters.append(NodeID(voter))
+    guard let load = integer(8), let committed = integer(8), let replicated = integer(8), let voters = nodes(), let missing = nodes() else {
+      return nil
     }
+    var situation = ShardStatus(shard: shard, voters: voters, leader: leader, isChanging: flags & 2 != 0, load: load)
+    situation.committed = Offset(committed)
+    situation.replicated = Offset(replicated)
+    situation.missingVoters = missing
     guard let learnerCount = integer(1) else { return nil }
     for _ in 0..<learnerCount {
       guard let learner = integer(8), let isCaughtUp = integer(1) else { return nil }

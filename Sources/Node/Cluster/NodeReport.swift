@@ -37,9 +37,9 @@ struct NodeReport: Sendable {
   /// The number of subscribers that are catching up.
   var behind: UInt64 = 0
   var latencies = LatencyTable()
-  /// The node's system clock when it sent the report; nil for older nodes.
-  var systemTime: WallTime?
-  /// The agreed time, if there was one; nil for older nodes.
+  /// The node's system clock when it sent the report.
+  var systemTime = WallTime(milliseconds: 0)
+  /// The agreed time, if there was one.
   var clusterTime: WallTime?
   var mqttClients: UInt64 = 0
   /// The number of current values in the shards that the node leads.

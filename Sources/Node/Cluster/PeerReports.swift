@@ -15,7 +15,7 @@ struct PeerReports {
   private struct Entry {
     var report: NodeReport
     var receivedAt: Instant
-    /// The node's clocks, in milliseconds ahead of this node's monotonic time; nil if it did not report them.
+    /// The node's clocks, in milliseconds ahead of this node's monotonic time; nil for this node itself.
     var clock: (system: Int64, time: Int64?)?
   }
 
@@ -58,7 +58,7 @@ struct PeerReports {
       if let known = entries[report.node], known.receivedAt > at { continue }
       guard makeRoom(for: report.node, at: now) else { continue }
       isNews = isNews || entries[report.node].map { !report.hasSameStatus(as: $0.report) } ?? true
-      let clock = report.systemTime.map { (NodeClock.offset(of: $0, at: at), report.clusterTime.map { NodeClock.offset(of: $0, at: at) }) }
+      let clock = (NodeClock.offset(of: report.systemTime, at: at), report.clusterTime.map { NodeClock.offset(of: $0, at: at) })
       entries[report.node] = Entry(report: report, receivedAt: at, clock: clock)
     }
     return isNews

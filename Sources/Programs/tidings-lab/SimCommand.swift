@@ -129,7 +129,7 @@ enum SimCommand {
         + "\(report.streamsExpired) expired; \(report.streamReads) reads, all checked; "
         + "\(report.erasedBytes / 1024) KiB of deleted messages removed from the disks",
       "operator          restarted \(report.restarts) brokers, replaced \(report.replacements), removed and added \(report.removals); "
-        + "restored \(report.restores) backups; an older release refused newer files \(report.rollbacks) times",
+        + "restored \(report.restores) backups",
       "damage            found \(report.damageFound) times, repaired \(report.repaired) times; \(report.shardsInDoubt) shards in doubt; "
         + "\(report.stoppedShards) shards stopped because a majority of replicas was damaged",
       "group logs        \(report.replayedRounds) rounds replayed after restarts",

@@ -56,24 +56,6 @@ import Testing
     #expect(reader.next() == nil)
   }
 
-  @Test("A report of release 0.1.0, which has fewer fields per shard, can be decoded")
-  func olderReport() {
-    var older = report(1, shards: 2, seed: 3)
-    older.unreachable = []
-    for index in older.shards.indices {
-      older.shards[index] = NodeReport.Shard(
-        id: ShardID(index), isLeader: index == 0, term: 7, committed: 9, topics: 1, json: Bytes("{}"), condition: .full, leader: NodeID(4))
-    }
-    let whole = encode([(older, .zero)]).withUnsafeBytes { [UInt8]($0) }
-    // Newer fields: a time, a list of nodes, and for each shard its condition, leader, two lists and two offsets.
-    var bytes = Array(whole.dropLast(8 + 1 + 2 * (1 + 9 + 1 + 1 + 16)))
-    withUnsafeBytes(of: UInt32(bytes.count).littleEndian) { bytes.replaceSubrange(0..<4, with: $0) }
-    var reader = NodeReportDecoder(Bytes(bytes))
-    let found = reader.next()?.0.shards
-    #expect(found?.map(\.condition) == [.failed, .failed], "it reports that a replica cannot write, but not why")
-    #expect(found?.map(\.leader) == [NodeID(1), NodeID(1)], "it reports that there is a leader, but not which one")
-  }
-
   @Test("Truncated and corrupted reports are ignored")
   func corruptedReports() {
     let whole = encode([(report(1, shards: 2, seed: 4), .zero)])
@@ -138,9 +120,8 @@ import Testing
     var withClock = report(1, shards: 0, seed: 1)
     withClock.systemTime = WallTime(milliseconds: 10_000_000)
     withClock.clusterTime = WallTime(milliseconds: 9_000_000)
-    var silent = report(2, shards: 0, seed: 1)
-    silent.systemTime = nil
-    reports.store(encode([(withClock, .seconds(2)), (silent, .zero)]), at: now)
+    reports.store(encode([(withClock, .seconds(2))]), at: now)
+    reports.store(report(2, shards: 0, seed: 1), at: now)
     let clocks = reports.clocks(at: now)
     #expect(clocks.count == 1)
     #expect(clocks[NodeID(1)]?.system == 9_902_000)

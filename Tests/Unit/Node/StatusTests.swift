@@ -70,14 +70,16 @@ import Testing
 
   @Test("The numbers of slow subscribers and the latencies reach other nodes unchanged")
   func latenciesOfOthers() throws {
-    var reader = NodeReportDecoder(Bytes(encode(report(of: table))))
+    var sent = report(of: table)
+    (sent.mqttClients, sent.retained) = (13, 14)
+    var reader = NodeReportDecoder(Bytes(encode(sent)))
     let read = try #require(reader.next()?.0)
-    #expect(read.behind == 12)
+    #expect(read.behind == 12 && read.mqttClients == 13 && read.retained == 14)
     #expect(read.latencies.byTransport.map(\.counts) == table.byTransport.map(\.counts))
     #expect(read.latencies.byTransport[Transport.sse.rawValue].total == 4)
   }
 
-  @Test("Reports of older nodes, with fewer fields, and of newer nodes, with more fields, can be decoded")
+  @Test("A report of a newer node, with more fields, can be decoded, and one that lacks fields cannot")
   func otherVersions() throws {
     func relabelled(_ bytes: [UInt8]) -> [UInt8] {
       var bytes = bytes
@@ -85,32 +87,14 @@ import Testing
       return bytes
     }
     let plain = encode(report(of: LatencyTable()))
-    // Eight bytes for the subscribers that are behind, and one for the number of transports, which is 0.
-    let older = relabelled(Array(plain.dropLast(9)))
     let newer = relabelled(encode(report(of: table)) + [1, 2, 3, 4, 5])
-    var reader = NodeReportDecoder(Bytes(older + newer + plain))
-    let read = [reader.next(), reader.next(), reader.next()].map { $0?.0 }
-    #expect(read.map { $0?.problems } == [["reason"], ["reason"], ["reason"]])
-    #expect(read.map { $0?.behind } == [0, 12, 12])
+    var reader = NodeReportDecoder(Bytes(newer + plain))
+    let read = [reader.next(), reader.next()].map { $0?.0 }
+    #expect(read.map { $0?.problems } == [["reason"], ["reason"]])
+    #expect(read.map { $0?.behind } == [12, 12])
     for cut in 1..<9 {
       var reader = NodeReportDecoder(Bytes(relabelled(Array(plain.dropLast(cut)))))
       #expect(reader.next() == nil, "cut by \(cut)")
-    }
-  }
-
-  @Test("Reports of older nodes have no numbers of MQTT clients and current values")
-  func olderReports() throws {
-    var report = report(of: table)
-    report.systemTime = WallTime(milliseconds: 5)
-    report.mqttClients = 13
-    report.retained = 14
-    let whole = encode(report)
-    for (dropped, clients, retained) in [(0, 13, 14), (25, 0, 0)] as [(Int, UInt64, UInt64)] {
-      var bytes = Array(whole.dropLast(dropped))
-      withUnsafeBytes(of: UInt32(bytes.count).littleEndian) { bytes.replaceSubrange(0..<4, with: $0) }
-      var reader = NodeReportDecoder(Bytes(bytes))
-      let read = try #require(reader.next()?.0)
-      #expect(read.systemTime == WallTime(milliseconds: 5) && read.mqttClients == clients && read.retained == retained)
     }
   }
 

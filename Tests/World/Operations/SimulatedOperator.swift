@@ -33,12 +33,6 @@ final class SimulatedOperator {
   var replacements = 0
   var removals = 0
   var restores = 0
-  /// How often an older release was started on newer files, and refused.
-  var rollbacks = 0
-  /// The random source of these attempts. It is separate, so that they do not change the rest of the run.
-  var random: SeededGenerator
-
-  init(seed: UInt64) { random = SeededGenerator(seed: seed ^ 0x726f_6c6c_6261_636b) }
 
   var leavingBroker: Int? { if case .leaving(let broker) = step { broker } else { nil } }
 }

@@ -10,7 +10,8 @@ extension ShardRouter {
       guard routes[answer.shard.index].feedBroker == broker else { return }
       routes[answer.shard.index].clearLeaderless()
       output.replies.append(reply)
-    case .feedEnded(let shard, _) where reply.isNewLeader(broker): setLeader(broker, of: shard, at: now, into: &output)
+    case .newLeader(let leader, let shard):
+      if leader == broker { setLeader(leader, of: shard, at: now, into: &output) }
     case .feedEnded(let shard, let refusal):
       guard routes[shard.index].feedBroker == broker else { return }
       endFeed(shard.index, refusal, into: &output)

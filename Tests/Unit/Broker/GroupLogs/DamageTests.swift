@@ -177,47 +177,4 @@ private struct CrashedLog {
       #expect(scene.virtualDisk.fileIDs.map { scene.virtualDisk.contents($0) } == before && scene.virtualDisk.operations == operations)
     }
   }
-
-  @Test("The log of release 0.1.0 is applied to the files")
-  func version1() throws {
-    let disk = PowerLossDisk(seed: 1)
-    try disk.perform(.create(CrashedLog.segment, reserve: 100), of: ShardID(1))
-    var log: [UInt8] = []
-    func append<T: FixedWidthInteger>(_ value: T) { withUnsafeBytes(of: value.littleEndian) { log += $0 } }
-    func seal(from start: Int, to end: Int, at place: Int) {
-      let sum = log[start..<end].withUnsafeBytes { CRC32C.of($0) }
-      log.replaceSubrange(place..<place + 4, with: withUnsafeBytes(of: sum.littleEndian) { [UInt8]($0) })
-    }
-    func pad(to count: Int) { log += [UInt8](repeating: 0, count: count - log.count) }
-    for start in [0, 4096] {
-      log += Array("TIDEGLOG".utf8)
-      append(UInt32(0))
-      append(UInt32(1))
-      append(UInt64(77))
-      seal(from: start + 12, to: start + 24, at: start + 8)
-      pad(to: start + 4096)
-    }
-    for (sequence, text) in [(1, "hello"), (2, "world")] {
-      let start = log.count
-      log += Array("TIDEGRND".utf8)
-      append(UInt32(0))
-      append(UInt32(48 + 24 + 5))
-      for value in [77, sequence, start, 1] { append(UInt64(value)) }
-      append(UInt16(1))
-      append(UInt16(1))
-      append(UInt32(5))
-      append(UInt64(1))
-      // The second write is beyond the end of the file, because the power cut undid the growth of the file.
-      append(UInt64(sequence * 98))
-      log += Array(text.utf8)
-      seal(from: start + 12, to: log.count, at: start + 8)
-      pad(to: start + 512)
-    }
-    pad(to: log.count + 4096)
-    _ = try disk.create(.log(0), length: log.count, start: Bytes(log))
-    let finding = try GroupLogReplay.run(disk)
-    #expect(finding.rounds == 2 && finding.inDoubt.isEmpty)
-    let file = disk.contents(.journal(ShardID(1), CrashedLog.segment)) ?? []
-    #expect(String(decoding: file[98..<103], as: UTF8.self) == "hello" && String(decoding: file[196..<201], as: UTF8.self) == "world")
-  }
 }

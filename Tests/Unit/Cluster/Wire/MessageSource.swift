@@ -248,6 +248,7 @@ struct MessageSource {
       replies.append(.feedEnded(shard(), refusal))
     }
     replies.append(.published(shard(), results))
+    replies.append(.newLeader(NodeID(7), of: shard()))
     let gaps: [ReadGap?] = [
       nil, ReadGap(reason: .expired, from: Offset(.max), to: offset(), skipped: random.next()),
       ReadGap(reason: .foreign, from: .zero, to: offset()), ReadGap(reason: .future, from: .zero, to: .zero),
