@@ -22,7 +22,7 @@ struct Module {
 }
 
 let modules: [Module] = [
-  Module(path: "Sources/Base/Core", kind: .pure, imports: ["CChecksum", "CPrefetch"]),
+  Module(path: "Sources/Base/Core", kind: .pure, imports: ["CChecksum"]),
   Module(path: "Sources/Base/Clocks", kind: .pure, imports: ["Core"]),
   Module(path: "Sources/Base/JSON", kind: .pure, imports: ["Core"]),
   Module(path: "Sources/Protocols/HTTP", kind: .pure, imports: ["Core"]),
@@ -100,7 +100,7 @@ func dependencies(_ names: [String]) -> [Target.Dependency] {
 }
 
 let cTargets: [Target] =
-  ["CLinux", "CChecksum", "CPrefetch"].map { .target(name: $0, path: "Sources/System/C/\($0)", cSettings: [.define("_GNU_SOURCE")]) } + [
+  ["CLinux", "CChecksum"].map { .target(name: $0, path: "Sources/System/C/\($0)", cSettings: [.define("_GNU_SOURCE")]) } + [
     .systemLibrary(name: "CZlib", path: "Sources/System/C/CZlib", pkgConfig: "zlib", providers: [.apt(["zlib1g-dev"])]),
     .systemLibrary(name: "CNGHTTP2", path: "Sources/System/C/CNGHTTP2", pkgConfig: "libnghttp2", providers: [.apt(["libnghttp2-dev"])]),
     .systemLibrary(name: "COpenSSL", path: "Sources/System/C/COpenSSL", pkgConfig: "openssl", providers: [.apt(["libssl-dev"])]),

@@ -46,22 +46,6 @@ public struct Metric: Sendable, Hashable {
   }
 }
 
-/// Converts a histogram's values to base units, and selects the powers of two that become bucket bounds.
-public struct HistogramScale: Sendable {
-  let unit: Double
-  let exponents: ClosedRange<Int>
-
-  public init(unit: Double, exponents: ClosedRange<Int>) {
-    self.unit = unit
-    self.exponents = exponents
-  }
-
-  /// Converts nanoseconds to seconds, with bounds from 33 µs to 69 s.
-  public static let nanoseconds = HistogramScale(unit: 1e-9, exponents: 15...36)
-  /// Keeps bytes, with bounds from 64 B to 64 MiB.
-  public static let bytes = HistogramScale(unit: 1, exponents: 6...26)
-}
-
 /// Writes metrics in Prometheus' text format, version 0.0.4.
 ///
 /// The format requires all samples of one metric in a row. So values that each reactor records are merged or summed first.
@@ -89,25 +73,6 @@ public struct MetricsWriter: ~Copyable {
     begin(metric)
     sample(metric.name, "", labels, bound: nil)
     append(value)
-    buffer.append(UInt8(ascii: "\n"))
-  }
-
-  public mutating func write(_ metric: Metric, _ histogram: Histogram, _ scale: HistogramScale, _ labels: Labels = [:]) {
-    precondition(metric.kind == .histogram, "'\(metric.name)' is not a histogram")
-    begin(metric)
-    for exponent in scale.exponents {
-      sample(metric.name, "_bucket", labels, bound: Double(UInt64(1) << UInt64(exponent)) * scale.unit)
-      buffer.append(decimal: histogram.count(upToPowerOfTwo: exponent))
-      buffer.append(UInt8(ascii: "\n"))
-    }
-    sample(metric.name, "_bucket", labels, bound: .infinity)
-    buffer.append(decimal: histogram.count)
-    buffer.append(UInt8(ascii: "\n"))
-    sample(metric.name, "_sum", labels, bound: nil)
-    append(Double(histogram.sum) * scale.unit)
-    buffer.append(UInt8(ascii: "\n"))
-    sample(metric.name, "_count", labels, bound: nil)
-    buffer.append(decimal: histogram.count)
     buffer.append(UInt8(ascii: "\n"))
   }
 

@@ -118,19 +118,6 @@ public struct ByteBuffer: ~Copyable, @unchecked Sendable {
     used &+= 8 &- zeroes
   }
 
-  /// Adds one to the decimal number that ends before `end`. Returns false, and changes nothing, if it would need another digit.
-  @inlinable @inline(__always) public mutating func incrementDecimal(before end: Int) -> Bool {
-    precondition(end >= 0 && end <= count, "the number is outside the buffer")
-    return withUnsafeMutableBytes { text in
-      var at = end - 1
-      while at >= 0, text[at] == UInt8(ascii: "9") { at -= 1 }
-      guard at >= 0, text[at].isDigit else { return false }
-      text[at] += 1
-      for nine in at + 1..<end { text[nine] = UInt8(ascii: "0") }
-      return true
-    }
-  }
-
   /// One digit in each byte, the first in the lowest. Each step divides all parts of the word at once, by a multiplication and a shift.
   @inline(__always) private static func eightDigits(_ value: UInt64) -> UInt64 {
     let halves = value / 10_000 | (value % 10_000) << 32

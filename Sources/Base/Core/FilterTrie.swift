@@ -125,11 +125,6 @@ public struct FilterTrie {
     if wildcardCount > 0 { matchWildcards(topic, into: &found) }
   }
 
-  /// Prepares `match` for these topics.
-  public mutating func prefetch(_ step: Prefetch.Step, of topics: Prefetch.Keys, found: (UInt32) -> Void = { _ in }) {
-    exactFilters.prefetch(step, of: topics) { found($0.first) }
-  }
-
   private mutating func matchWildcards(_ topic: UnsafeRawBufferPointer, into found: inout [UInt32]) {
     let isSystem = Topic.isSystem(topic)
     stack.clear()

@@ -1,4 +1,4 @@
-/// Counts latencies in 15 fixed buckets. It is small enough to be sent to other nodes every second; `Histogram` is more precise.
+/// Counts latencies in 15 fixed buckets. It is small enough to be sent to other nodes every second.
 public struct LatencyHistogram: Sendable {
   /// The upper bounds of the buckets in milliseconds. The last bucket has no upper bound.
   public static let bounds: [Int64] = [1, 2, 5, 10, 25, 50, 100, 250, 500, 1000, 2500, 5000, 10_000, 30_000]

@@ -48,8 +48,8 @@ public protocol ShardTransport: AnyObject {
 
 /// Unstamped records that one edge reactor has collected for one shard in one turn of its event loop.
 ///
-/// The edge hands the batch over to the shard and touches it again only when no other reference to it is left. So only one thread uses it at a time,
-/// which makes `@unchecked Sendable` correct.
+/// The edge hands the batch over to the shard and never touches it again. So only one thread uses it at a time, which makes
+/// `@unchecked Sendable` correct.
 public final class PublishBatch: @unchecked Sendable {
   /// The encoded records, in the order of `entries`.
   public var records: ByteBuffer
@@ -67,14 +67,6 @@ public final class PublishBatch: @unchecked Sendable {
   public init(capacity: Int = 0) {
     records = ByteBuffer(capacity: capacity > 0 ? capacity + PublishBatch.footerRoom : 0)
     entries = []
-  }
-
-  /// Removes all records, and makes room for new ones.
-  public func restart(bytes: Int, entries count: Int) {
-    records.removeAll()
-    _ = records.reserve(bytes + PublishBatch.footerRoom)
-    entries.clear()
-    entries.reserveCapacity(count)
   }
 }
 

@@ -29,8 +29,6 @@ public final class BrokerReactor {
   var shardsByNumber: [HostedShard?] = []
   /// The shards with work in this turn.
   var changedShards: [HostedShard] = []
-  /// Publishes that follow each other are handled together, see `Prefetch`.
-  private var publishes: [(shard: HostedShard, request: ShardRequest)] = []
   /// The replies of this turn, for the edge on this reactor and for the others.
   private var ownReplies: [ShardReply] = []
   private var outbox: [(edge: EdgeReactorID, replies: [ShardReply])] = []
@@ -127,14 +125,13 @@ public final class BrokerReactor {
   }
 
   public func receive(_ mailboxMessage: BrokerMessage, at now: Instant, wall: WallTime) {
-    if case .request(let id, let request) = mailboxMessage, case .publish(let batch) = request.operation, let shard = shard(id) {
-      shard.replica.expect(batch)
-      return publishes.append((shard, request))
-    }
-    handlePublishes(at: now, wall: wall)
     switch mailboxMessage {
     case .request(let id, let request):
       guard let shard = shard(id) else { return refuse(request, of: id) }
+      if case .publish = request.operation {
+        let space = store.directory.reserve.space
+        if space.freeBytes < Self.watchedFreeBytes { shard.replica.diskSpace = withoutPendingWrites(space) }
+      }
       shard.replica.receive(request, at: now, wall: wall, into: &output)
       collectOutput(of: shard)
     case .message(let id, let node, let message):
@@ -155,18 +152,6 @@ public final class BrokerReactor {
     }
   }
 
-  private func handlePublishes(at now: Instant, wall: WallTime) {
-    guard !publishes.isEmpty else { return }
-    for step in Prefetch.Step.allCases { for index in publishes.indices { publishes[index].shard.replica.prefetch(step) } }
-    let space = store.directory.reserve.space
-    for (shard, request) in publishes {
-      if space.freeBytes < Self.watchedFreeBytes { shard.replica.diskSpace = withoutPendingWrites(space) }
-      shard.replica.receive(request, at: now, wall: wall, into: &output)
-      collectOutput(of: shard)
-    }
-    publishes.clear()
-  }
-
   /// The disk does not know of the appends that are on their way to it. A burst of them must not use the reserve.
   private func withoutPendingWrites(_ space: DiskSpace) -> DiskSpace {
     let pending = hosted.reduce(0) { $0 + $1.replica.undurableBytes }
@@ -183,7 +168,6 @@ public final class BrokerReactor {
   }
 
   private func handle(_ results: [DiskBatchResult], at now: Instant) {
-    if store.durability == .fsync { prefetchCommits(of: results) }
     for result in results {
       guard let shard = shardsByNumber[result.journal] else { continue }
       shard.batchesInProgress -= 1
@@ -196,14 +180,8 @@ public final class BrokerReactor {
     }
   }
 
-  private func prefetchCommits(of results: [DiskBatchResult]) {
-    for result in results { shardsByNumber[result.journal]?.replica.expectCommit() }
-    for step in Prefetch.Step.allCases { for result in results { shardsByNumber[result.journal]?.replica.prefetch(step) } }
-  }
-
   /// Ends a turn: submits all writes to the journal thread together, and sends each edge its replies in one message.
   public func finishTurn(at now: Instant, wall: WallTime) {
-    handlePublishes(at: now, wall: wall)
     var entries = 0
     for shard in changedShards {
       shard.replica.endTurn(at: now, wall: wall, into: &output)
@@ -266,7 +244,6 @@ public final class BrokerReactor {
 
   /// Starts an orderly stop: writes snapshots and makes everything durable. Continue with ticks until `isClosed`.
   public func close(at now: Instant, wall: WallTime) {
-    handlePublishes(at: now, wall: wall)
     isClosing = true
     for shard in hosted {
       shard.replica.close(at: now, wall: wall, into: &output)

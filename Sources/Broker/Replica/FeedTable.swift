@@ -72,8 +72,6 @@ struct FeedTable {
     return edges
   }
 
-  mutating func prefetch(_ step: Prefetch.Step, of topics: Prefetch.Keys) { trie.prefetch(step, of: topics) }
-
   mutating func beginBatch() { lastTopic = UnsafeRawBufferPointer(start: nil, count: 0) }
 
   /// Matches the record at `range` of the current batch.

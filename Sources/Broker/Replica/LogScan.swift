@@ -57,7 +57,6 @@ struct LogScan {
       for entry in RecordSequence(trusting: memory) {
         let start = end
         end += entry.length
-        Prefetch.following(entry.encoded)
         let offset = entry.lastOffset
         if offset <= position { continue }
         if offset > committed { break }

@@ -43,28 +43,6 @@ extension ShardReplica {
     if accepted > 0 { propose(bytes) }
   }
 
-  /// This batch is received soon. `prefetch` then loads its topics into the processor's cache.
-  public mutating func expect(_ batch: PublishBatch) {
-    guard stateStorage.state.topics.count >= Prefetch.minimumEntries else { return }
-    batch.records.withUnsafeBytes { topicsToPrefetch.add(topicsOf: $0) }
-    prefetchesFeeds = !settings.waitsForDisk
-  }
-
-  /// The oldest append is probably committed soon. While it waited for the disk, its topics have left the processor's cache.
-  public mutating func expectCommit() {
-    guard !queue.isEmpty, topicsToPrefetch.hashes.isEmpty, stateStorage.state.topics.count >= Prefetch.minimumEntries else { return }
-    queue[0].bytes.withUnsafeBytes { topicsToPrefetch.add(topicsOf: $0) }
-    prefetchesFeeds = true
-  }
-
-  /// Take each step for all shards before the next one, so that they wait for memory at the same time.
-  public mutating func prefetch(_ step: Prefetch.Step) {
-    guard !topicsToPrefetch.hashes.isEmpty else { return }
-    stateStorage.state.prefetch(step, of: topicsToPrefetch)
-    if prefetchesFeeds { feeds.prefetch(step, of: topicsToPrefetch) }
-    if step == Prefetch.Step.allCases.last { topicsToPrefetch.hashes.clear() }
-  }
-
   /// Decides on every record. The accepted ones are moved together and stamped. Returns their number.
   private mutating func admit(
     _ entries: [PublishEntry], _ records: inout ByteBuffer, from next: Offset, _ results: inout [PublishResult]

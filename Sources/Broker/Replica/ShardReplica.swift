@@ -31,9 +31,6 @@ public struct ShardReplica: ~Copyable {
   var spareConsensus: RaftOutput?
   let stateStorage: StateStorage
   var gate: PublishGate
-  var topicsToPrefetch = Prefetch.Keys()
-  /// Whether these topics are matched with the feeds in the same turn.
-  var prefetchesFeeds = false
   /// Uncommitted appends, oldest first.
   var queue = Queue<PendingAppend>()
   var pendingBytes = 0

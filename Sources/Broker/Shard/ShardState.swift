@@ -190,7 +190,4 @@ public struct ShardState {
 
   /// Whether `forgetTopics` has started a pass over the topics and not finished it.
   public var isForgetting: Bool { sweepAt != 0 }
-
-  /// Prepares the lookup of these topics. It changes nothing; `mutating` keeps the compiler from copying the state.
-  public mutating func prefetch(_ step: Prefetch.Step, of keys: Prefetch.Keys) { topics.prefetch(step, of: keys) }
 }

@@ -69,8 +69,6 @@ public struct TopicHeads {
     return table[at: index].newest
   }
 
-  mutating func prefetch(_ step: Prefetch.Step, of topics: Prefetch.Keys) { table.prefetch(step, of: topics) }
-
   public func head(_ topic: UnsafeRawBufferPointer) -> Head? { table[topic] }
   public func head(at index: Int) -> Head { table[at: index] }
   public func withTopic<R>(at index: Int, _ body: (UnsafeRawBufferPointer) -> R) -> R { table.withKey(at: index, body) }

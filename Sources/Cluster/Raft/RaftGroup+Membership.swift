@@ -30,7 +30,9 @@ extension RaftGroup {
   /// Returns why the members cannot be changed to `target` now, regardless of who answers.
   private func rejectionReason(of target: Membership) -> MembershipChangeResult? {
     guard role == .leader else { return .notLeader(leader) }
-    guard !target.isJoint, !target.voters.isEmpty, membership.nextStep(towards: target).members.count <= Membership.maximumMembers else { return .invalid }
+    guard !target.isJoint, !target.voters.isEmpty, membership.nextStep(towards: target).members.count <= Membership.maximumMembers else {
+      return .invalid
+    }
     guard !membership.isJoint, memberships.currentOffset <= committed, committed >= leadershipStart, transfer == nil else { return .busy }
     guard target != membership else { return .unchanged }
     let behind = target.voters.filter { !membership.isVoter($0) && !isCaughtUp($0) }

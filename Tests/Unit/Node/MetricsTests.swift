@@ -29,20 +29,17 @@ struct MetricsTests {
   @Test("A histogram has cumulative buckets, a sum and a count, in base units")
   func histogram() {
     let metric = Metric.histogram("tidings_delivery_seconds", "Publish to delivery.")
-    var histogram = Histogram()
-    for nanoseconds: UInt64 in [1_048_576, 1_048_577, 2_097_152, 1_099_511_627_776] { histogram.record(nanoseconds) }
     var writer = MetricsWriter()
-    writer.write(metric, histogram, HistogramScale(unit: 1e-9, exponents: 19...21), ["transport": "sse"])
-    let sum = Double(histogram.sum) * 1e-9
+    writer.write(metric, millisecondBounds: [5, 250, 1000], counts: [0, 1, 2, 1], sum: 4.5, ["transport": "sse"])
     #expect(
       writer.finish().text == """
         # HELP tidings_delivery_seconds Publish to delivery.
         # TYPE tidings_delivery_seconds histogram
-        tidings_delivery_seconds_bucket{transport="sse",le="\(524288.0 * 1e-9)"} 0
-        tidings_delivery_seconds_bucket{transport="sse",le="\(1048576.0 * 1e-9)"} 1
-        tidings_delivery_seconds_bucket{transport="sse",le="\(2097152.0 * 1e-9)"} 3
+        tidings_delivery_seconds_bucket{transport="sse",le="0.005"} 0
+        tidings_delivery_seconds_bucket{transport="sse",le="0.25"} 1
+        tidings_delivery_seconds_bucket{transport="sse",le="1"} 3
         tidings_delivery_seconds_bucket{transport="sse",le="+Inf"} 4
-        tidings_delivery_seconds_sum{transport="sse"} \(sum)
+        tidings_delivery_seconds_sum{transport="sse"} 4.5
         tidings_delivery_seconds_count{transport="sse"} 4
 
         """)

@@ -23,7 +23,7 @@ struct MQTTIncomingMessages {
     var isExactlyOnce: Bool { qos == MQTTQoS.exactlyOnce.rawValue }
   }
 
-  private var waiting = MQTTRingBuffer<Entry>()
+  private var waiting = Queue<Entry>()
   private var firstNumber: UInt32 = 0
   /// The reason strings of refused messages. There are only few.
   private var reasons: [(number: UInt32, text: Bytes)] = []

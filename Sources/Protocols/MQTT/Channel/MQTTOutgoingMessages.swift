@@ -1,3 +1,5 @@
+import Core
+
 /// The unacknowledged QoS 1 and 2 messages to a client, in the order in which they were sent.
 ///
 /// ```
@@ -33,7 +35,7 @@ struct MQTTOutgoingMessages {
     }
   }
 
-  private var ring = MQTTRingBuffer<Entry>()
+  private var ring = Queue<Entry>()
   private var identifiers = MQTTIdentifierSet()
   private var next: UInt16 = 1
   private var maximumInFlight = 0

@@ -4,17 +4,6 @@ import Testing
 
 @Suite("ByteBuffer")
 struct ByteBufferTests {
-  @Test(
-    "A decimal number is incremented in place, unless it needs another digit",
-    arguments: [("3.7", "3.8"), ("3.199", "3.200"), ("3.99", nil), ("9", nil), ("", nil)] as [(String, String?)])
-  func incrementing(text: String, expected: String?) {
-    var buffer = ByteBuffer()
-    buffer.append(text: text + "5")
-    let isDone = buffer.incrementDecimal(before: text.utf8.count)
-    let result = buffer.freeze().text
-    #expect(isDone == (expected != nil) && result == (expected ?? text) + "5")
-  }
-
   @Test("Appended pieces stay in order, however often the buffer grows")
   func appendsAndGrows() {
     var buffer = ByteBuffer()

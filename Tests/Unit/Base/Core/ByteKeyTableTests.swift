@@ -99,29 +99,4 @@ struct ByteKeyTableTests {
       #expect(table.isEmpty)
     }
   }
-
-  @Test("Prefetching finds the values of the keys that exist", arguments: [0, 1, 700])
-  func prefetching(count: Int) {
-    var table = ByteKeyTable<Int>()
-    var wanted = Prefetch.Keys()
-    for number in 0..<1000 {
-      withUnsafeBytes(of: number) { key in
-        if number < count { table.insert(key, default: number) }
-        wanted.hashes.append(KeyedHash.of(key))
-      }
-    }
-    var found: [Int] = []
-    for step in Prefetch.Step.allCases { table.prefetch(step, of: wanted) { found.append($0) } }
-    #expect(found == Array(0..<count))
-  }
-
-  @Test("Prefetching skips entries that have no topic")
-  func prefetchingOtherEntries() {
-    var entries = ByteBuffer()
-    let stamp = RecordStamp(offset: Offset(1), previous: .zero, time: WallTime(milliseconds: 0), term: 1)
-    [UInt8](repeating: 0, count: 32).withUnsafeBytes { ControlEntry.append(.command, body: $0, stamp: stamp, into: &entries) }
-    var wanted = Prefetch.Keys()
-    entries.withUnsafeBytes { wanted.add(topicsOf: $0) }
-    #expect(wanted.hashes.isEmpty)
-  }
 }

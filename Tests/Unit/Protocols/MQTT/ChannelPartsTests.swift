@@ -45,32 +45,4 @@ import Testing
     for identifier in UInt16(1)...0xffff where set.remove(identifier) { removed += 1 }
     #expect(removed == 0xffff && set.isEmpty)
   }
-
-  @Test("MQTTRingBuffer behaves like an array, including removals from the middle", arguments: seeds)
-  func ring(seed: UInt64) {
-    print("seed \(seed)")
-    var chance = SeededGenerator(seed: seed)
-    var ring = MQTTRingBuffer<Int>()
-    var model: [Int] = []
-    for step in 0..<5_000 {
-      switch chance.below(5) {
-      case 0 where !model.isEmpty:
-        let first = ring.removeFirst()
-        #expect(first == model.removeFirst())
-      case 1 where !model.isEmpty:
-        let index = chance.below(model.count)
-        ring.remove(at: index)
-        model.remove(at: index)
-      case 2 where !model.isEmpty:
-        let index = chance.below(model.count)
-        ring[index] = -step
-        model[index] = -step
-      default:
-        ring.append(step)
-        model.append(step)
-      }
-      #expect(ring.count == model.count && ring.first == model.first)
-      if step % 50 == 0 { #expect((0..<ring.count).map { ring[$0] } == model) }
-    }
-  }
 }

@@ -14,9 +14,7 @@ final class HTTPService: EdgeService {
   /// The head of the last response to a publish, with its second and the length of the body.
   private var lastPublishHead = ByteBuffer()
   private var lastPublish = (second: Int64.min, length: 0)
-  /// When the body was last rendered completely. The following ones belong to the same millisecond of the log.
-  private var publishSecond: Int64 = 0
-  private var publishBody = PublishResponseBody()
+  private var publishBody = ByteBuffer()
   // Reaching these through the edge would cost two reference counts for each publish.
   private let renderer: EventRenderer
   private let sockets: EdgeSockets
@@ -68,23 +66,20 @@ final class HTTPService: EdgeService {
     _ topic: UnsafeRawBufferPointer, _ position: Position, _ time: WallTime, isDuplicate: Bool, _ options: ResponseOptions,
     into buffer: inout ByteBuffer
   ) {
-    let body = publishBody.next(topic, position, time, isDuplicate: isDuplicate) ?? renderPublishBody(topic, position, time, isDuplicate: isDuplicate)
+    publishBody.removeAll()
+    renderer.appendPublished(topic, position.shard, position.offset, time, isDuplicate: isDuplicate, into: &publishBody)
+    let body = UnsafeRawBufferPointer(start: publishBody.readPointer, count: publishBody.count)
     guard options.connection == .persistent, options.origin == nil else {
       return appendResponse(.ok, "application/json", body, options, into: &buffer) { _ in }
     }
-    if lastPublish != (publishSecond, body.count) {
-      lastPublish = (publishSecond, body.count)
+    let second = sockets.wallTime.milliseconds / 1000
+    if lastPublish != (second, body.count) {
+      lastPublish = (second, body.count)
       lastPublishHead.removeAll()
       appendResponse(.ok, "application/json", body, ResponseOptions(connection: .persistent, isHead: true), into: &lastPublishHead) { _ in }
     }
     lastPublishHead.withUnsafeBytes { buffer.append($0) }
     buffer.append(body)
-  }
-
-  private func renderPublishBody(_ topic: UnsafeRawBufferPointer, _ position: Position, _ time: WallTime, isDuplicate: Bool) -> UnsafeRawBufferPointer
-  {
-    publishSecond = sockets.wallTime.milliseconds / 1000
-    return publishBody.render(topic, position, time, isDuplicate: isDuplicate, with: renderer)
   }
 
   /// The current `Date` header. It is formatted once per second.

@@ -116,7 +116,7 @@ extension HTTPSession {
       case .waiting: preconditionFailure("a batch finished before all of its messages")
       case .published(let topic, let shard, let offset, let time, let isDuplicate):
         var topic = topic
-        _ = topic.withUTF8 {
+        topic.withUTF8 {
           edge.fanout.renderer.appendPublished(UnsafeRawBufferPointer($0), shard, offset, time, isDuplicate: isDuplicate, into: &body)
         }
       case .failed(let problem):

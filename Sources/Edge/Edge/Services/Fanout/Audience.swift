@@ -9,9 +9,6 @@ internal import Reading
 ///
 /// Many clients have an audience of their own, so it is small.
 final class Audience: Hashable {
-  /// The bytes of this object, which has no padding.
-  static let size = 120
-
   /// 24 bytes, stored contiguously. A flush touches nothing else of a connection that keeps up.
   struct Member {
     var position: UInt64
@@ -95,11 +92,6 @@ final class Audience: Hashable {
   var isEmpty: Bool { members.isEmpty && others?.isEmpty != false }
 
   // MARK: Members
-
-  func prefetchFirstMember() {
-    let arrayHeader = 32
-    Prefetch.target(of: &members, bytes: arrayHeader + MemoryLayout<Member>.stride)
-  }
 
   /// The stream has new bytes: all members must be visited again.
   func startPass() {

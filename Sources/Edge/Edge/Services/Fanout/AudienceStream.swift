@@ -20,31 +20,29 @@ struct AudienceStream {
     var offset: Offset
   }
 
-  /// What a stream needs only while it is not empty. The arena passes it on to the next stream, so it is usually in the processor's cache.
+  /// What a stream needs only while it is not empty. The arena passes it on to the next stream, so that a message allocates nothing.
   final class Contents {
-    /// About the bytes of this object.
-    static let size = 176
+    /// Larger contents are freed instead.
+    fileprivate static let keptCapacity = 2048
 
     fileprivate var start: UInt64 = 0
     fileprivate var oldestUnsent: WallTime?
-    fileprivate var parts = ShortList<Part>()
-    fileprivate var marks = ShortList<Mark>()
+    fileprivate var parts: [Part] = []
+    fileprivate var marks: [Mark] = []
     /// The audience's cursor at `start`, in the order of its shards.
-    fileprivate var base = ShortList<Offset>()
+    fileprivate var base: [Offset] = []
   }
 
   private(set) var end: UInt64 = 0
   private var contents: Contents?
-  private var parts: ShortList<Part> { contents?.parts ?? ShortList() }
-  private var marks: ShortList<Mark> { contents?.marks ?? ShortList() }
+  private var parts: [Part] { contents?.parts ?? [] }
+  private var marks: [Mark] { contents?.marks ?? [] }
 
   /// When the shard's leader accepted the oldest message that some members have not been sent.
   var oldestUnsent: WallTime? {
     get { contents?.oldestUnsent }
     set { contents?.oldestUnsent = newValue }
   }
-
-  mutating func prefetch() { Prefetch.target(of: &contents, bytes: Contents.size) }
 
   private var start: UInt64 { contents?.start ?? end }
   var isEmpty: Bool { start == end }
@@ -54,7 +52,7 @@ struct AudienceStream {
   @inline(__always) mutating func begin(shards count: Int, arena: inout RenderArena, _ offset: (Int) -> Offset) {
     let contents = contents ?? arena.spareContents.popLast() ?? Contents()
     self.contents = contents
-    contents.base.removeAll()
+    contents.base.clear()
     for index in 0..<count { contents.base.append(offset(index)) }
     (contents.start, contents.oldestUnsent) = (end, nil)
   }
@@ -108,7 +106,7 @@ struct AudienceStream {
 
   /// The cursor of a member that has received everything before `position`, which is the end of a message.
   func cursor(at position: UInt64) -> [Offset] {
-    var cursor = contents.map { Array($0.base) } ?? []
+    var cursor = contents?.base ?? []
     for mark in marks where mark.end <= position && mark.shard >= 0 { cursor[Int(mark.shard)] = mark.offset }
     return cursor
   }
@@ -129,9 +127,10 @@ struct AudienceStream {
     guard position > start, let contents else { return }
     if position == end {
       for index in contents.parts.indices { arena.release(contents.parts[index].chunk) }
-      contents.parts.removeAll()
-      contents.marks.removeAll()
-      if arena.spareContents.count < RenderArena.keptContents { arena.spareContents.append(contents) }
+      contents.parts.clear()
+      contents.marks.clear()
+      let isSmall = max(contents.parts.capacity, contents.marks.capacity) <= Contents.keptCapacity
+      if isSmall, arena.spareContents.count < RenderArena.keptContents { arena.spareContents.append(contents) }
       self.contents = nil
       return
     }

@@ -43,11 +43,6 @@ final class EventRenderer {
     return UnsafeRawBufferPointer(start: cursorText.readPointer, count: cursorText.count)
   }
 
-  /// Returns the last cursor with the next offset in its last shard, or nil if that needs another digit.
-  @inline(__always) func nextCursor() -> UnsafeRawBufferPointer? {
-    cursorText.incrementDecimal(before: cursorText.count) ? UnsafeRawBufferPointer(start: cursorText.readPointer, count: cursorText.count) : nil
-  }
-
   func cursor(_ positions: [Position]) -> UnsafeRawBufferPointer { cursor(shards: positions.count) { positions[$0] } }
 
   // MARK: Events
@@ -86,32 +81,28 @@ final class EventRenderer {
     }
   }
 
-  /// Appends `{"topic","cursor","position","time","duplicate"}`. Returns where the offset ends in the cursor and in the position.
-  @discardableResult func appendPublished(
+  /// Appends `{"topic","cursor","position","time","duplicate"}`.
+  func appendPublished(
     _ topic: UnsafeRawBufferPointer, _ shard: ShardID, _ offset: Offset, _ time: WallTime, isDuplicate: Bool, into buffer: inout ByteBuffer
-  ) -> (Int, Int) {
+  ) {
     buffer.append("{\"topic\":")
     buffer.append(jsonString: topic)
     buffer.append(",\"cursor\":\"")
     appendCursor(shard, offset, into: &buffer)
-    let cursorEnd = buffer.count
     buffer.append(UInt8(ascii: "\""))
-    let positionEnd = appendPosition(shard, offset, time, into: &buffer)
+    appendPosition(shard, offset, time, into: &buffer)
     if isDuplicate { buffer.append(",\"duplicate\":true}") } else { buffer.append(",\"duplicate\":false}") }
-    return (cursorEnd, positionEnd)
   }
 
-  /// Appends the members `position` and `time`, each after a comma. Returns where the offset ends.
-  @discardableResult func appendPosition(_ shard: ShardID, _ offset: Offset, _ time: WallTime, into buffer: inout ByteBuffer) -> Int {
+  /// Appends the members `position` and `time`, each after a comma.
+  func appendPosition(_ shard: ShardID, _ offset: Offset, _ time: WallTime, into buffer: inout ByteBuffer) {
     buffer.append(",\"position\":\"")
     buffer.append(decimal: UInt64(shard.value))
     buffer.append(UInt8(ascii: "."))
     buffer.append(decimal: offset.value)
-    let end = buffer.count
     buffer.append("\",\"time\":\"")
     appendTimestamp(time, into: &buffer)
     buffer.append(UInt8(ascii: "\""))
-    return end
   }
 
   private func appendTimestamp(_ time: WallTime, into buffer: inout ByteBuffer) {

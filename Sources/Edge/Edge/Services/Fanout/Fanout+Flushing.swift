@@ -10,14 +10,6 @@ extension Fanout {
         looked += 1
         continue
       }
-      // The kernel's work has displaced the later audiences from the processor's cache. They return during this system call.
-      if looked + 2 < dirty.count {
-        prefetchAudience(dirty[looked + 2])
-        if let next = audiences[dirty[looked + 1]] {
-          next.prefetchFirstMember()
-          next.stream.prefetch()
-        }
-      }
       flush(audience, budget: &budget, outcome)
       if audience.passRemaining > 0 {
         // The other audiences go first.

@@ -28,7 +28,6 @@ final class Fanout {
   private var audiencesOfSeveralShards = 0
   private var trie = FilterTrie()
   private var matched: [UInt32] = []
-  private var topicsToPrefetch = Prefetch.Keys()
   private let formats: [RenderedMessages]
   private let singleShards: [Audience.ShardList]
   private var recordNumber: UInt64 = 0
@@ -150,24 +149,6 @@ final class Fanout {
     clocks[shard.index].observe(record.time, at: now)
     return clocks[shard.index].read(at: now, nodeTime: wallTime)
   }
-
-  /// These messages are delivered soon.
-  func expect(_ push: FeedPush) {
-    guard audiences.count >= Prefetch.minimumEntries else { return }
-    for piece in push.pieces { piece.withUnsafeBytes { topicsToPrefetch.add(topicsOf: $0) } }
-  }
-
-  /// Loads the audiences of the expected messages into the processor's cache.
-  func prefetchAudiences() {
-    defer { topicsToPrefetch.hashes.clear() }
-    guard topicsToPrefetch.hashes.count > 1 else { return }
-    matched.clear()
-    for step in Prefetch.Step.allCases { trie.prefetch(step, of: topicsToPrefetch) { matched.append($0) } }
-    for index in matched { prefetchAudience(Int(index)) }
-    for index in matched { audiences[Int(index)]?.prefetchFirstMember() }
-  }
-
-  func prefetchAudience(_ index: Int) { Prefetch.target(of: &audiences[index], bytes: Audience.size) }
 
   /// Renders the messages of one shard into the streams of the matching audiences.
   func deliver(_ push: FeedPush, now: Instant, wallTime: WallTime) {

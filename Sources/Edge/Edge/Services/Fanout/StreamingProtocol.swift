@@ -25,17 +25,14 @@ extension StreamingProtocol {
     let shardCursors = reader.cursors[0].shardCursors
     var (count, last) = (0, Offset.zero)
     for record in RecordSequence(trusting: records) {
-      let isNext = count > 0 && record.offset == last.next && shardCursors.count == 1
       (count, last) = (count + 1, record.offset)
       guard rendered.carriesCursor else {
         encoder.appendMessage(record, shard, at: time, isCurrent: false, into: &connection.output.own)
         continue
       }
-      let cursor =
-        (isNext ? renderer.nextCursor() : nil)
-        ?? renderer.cursor(shards: shardCursors.count) {
-          Position(shardCursors[$0].shard, shardCursors[$0].shard == shard ? last : shardCursors[$0].offset)
-        }
+      let cursor = renderer.cursor(shards: shardCursors.count) {
+        Position(shardCursors[$0].shard, shardCursors[$0].shard == shard ? last : shardCursors[$0].offset)
+      }
       rendered.append(record, shard, at: time, cursor: cursor, to: &connection.output.own)
     }
     _ = consume shardCursors

@@ -11,14 +11,12 @@ final class PublishingService {
 
   /// Creates the keys of messages that have none.
   private var edgeKey: EdgeKey
-  /// The last batch of each shard. It is used again when the router and the shard no longer need it.
-  private var batches: [PublishBatch]
-  /// For each shard, the size of its last batch that was sent. The next one is usually similar, so it need not grow. Nil while a batch is being filled.
-  private var sentSizes: [(bytes: Int, entries: Int)?]
+  /// For each shard, the batch that is being filled.
+  private var batches: [PublishBatch?]
+  /// For each shard, the size of its last batch that was sent. The next one is usually similar, so it need not grow.
+  private var sentSizes: [(bytes: Int, entries: Int)]
   private static let smallestReservation = 896
   private static let largestReservation = 64 << 10
-  /// A larger batch is not used again, so that an idle shard keeps little memory.
-  private static let largestReused = 4 << 10
   /// Memory for a publisher's key with its owner.
   private var ownedKey: [UInt8] = []
   /// Batches that had no room for the next record, oldest first.
@@ -36,7 +34,7 @@ final class PublishingService {
 
   init(shardCount: Int, key: EdgeKey) {
     edgeKey = key
-    batches = (0..<shardCount).map { _ in PublishBatch() }
+    batches = Array(repeating: nil, count: shardCount)
     sentSizes = batches.map { _ in (0, 0) }
   }
 
@@ -54,10 +52,9 @@ final class PublishingService {
     returning.messagesSent(at: now)
     unsentBytes = 0
     if !fullBatches.isEmpty { for (shard, batch) in exchange(&fullBatches, with: []) { send(shard, batch) } }
-    for index in batches.indices where sentSizes[index] == nil {
-      let batch = batches[index]
+    for index in batches.indices {
+      guard let batch = batches[index].take() else { continue }
       sentSizes[index] = (min(batch.records.count, Self.largestReservation), batch.entries.count)
-      if batch.records.capacity > Self.largestReused { batches[index] = PublishBatch() }
       send(ShardID(index), batch)
     }
   }
@@ -150,26 +147,22 @@ final class PublishingService {
 
   /// Whether records of this size join the shard's earlier ones in one batch. A shard refuses each batch on its own.
   func hasRoom(for bytes: Int, in shard: ShardID) -> Bool {
-    (sentSizes[shard.index] == nil ? batches[shard.index].records.count : 0) + bytes <= PublishBatch.maximumBytes
+    (batches[shard.index]?.records.count ?? 0) + bytes <= PublishBatch.maximumBytes
   }
 
   /// The batch to which a record of at most `length` bytes is added.
   private func batch(for shard: ShardID, adding length: Int, _ entry: PublishEntry) -> PublishBatch {
     hasReceivedMessage = true
     unsentBytes += length
-    if let size = sentSizes[shard.index] {
-      beginBatch(for: shard.index, like: size)
-    } else if !hasRoom(for: length, in: shard) {
-      replaceFullBatch(of: shard, before: entry)
-    }
-    return batches[shard.index]
+    guard let batch = batches[shard.index] else { return beginBatch(for: shard) }
+    return batch.records.count + length <= PublishBatch.maximumBytes ? batch : replace(batch, of: shard, before: entry)
   }
 
   /// The records of one request stay together, so those that precede `entry` move to the new batch. The protocol has checked that they fit.
-  private func replaceFullBatch(of shard: ShardID, before entry: PublishEntry) {
-    let (full, next) = (batches[shard.index], PublishBatch())
+  private func replace(_ full: PublishBatch, of shard: ShardID, before entry: PublishEntry) -> PublishBatch {
+    let next = PublishBatch()
     let kept = entry.continuesRequest ? full.entries.lastIndex { !$0.continuesRequest } ?? 0 : full.entries.count
-    guard kept > 0 else { return }
+    guard kept > 0 else { return full }
     next.entries = Array(full.entries[kept...])
     let keptBytes = next.entries.reduce(full.records.count) { $0 - $1.length }
     full.records.withUnsafeBytes { next.records.append(UnsafeRawBufferPointer(rebasing: $0[keptBytes...])) }
@@ -177,12 +170,15 @@ final class PublishingService {
     full.entries.removeLast(next.entries.count)
     fullBatches.append((shard, full))
     batches[shard.index] = next
+    return next
   }
 
-  private func beginBatch(for index: Int, like size: (bytes: Int, entries: Int)) {
-    if !isKnownUniquelyReferenced(&batches[index]) { batches[index] = PublishBatch() }
-    batches[index].restart(bytes: max(Self.smallestReservation, size.bytes), entries: max(8, size.entries))
-    sentSizes[index] = nil
+  private func beginBatch(for shard: ShardID) -> PublishBatch {
+    let size = sentSizes[shard.index]
+    let batch = PublishBatch(capacity: max(Self.smallestReservation, size.bytes))
+    batch.entries.reserveCapacity(max(8, size.entries))
+    batches[shard.index] = batch
+    return batch
   }
 
   /// The shard has answered, so the publisher's next message cannot overtake this one.

@@ -12,7 +12,6 @@ extension ReadingService {
     if !push.pieces.isEmpty { catchUpBudget.noteLiveMessage(at: now) }
     guard fanout.feeds[push.shard.index].acceptOrHold(push) else { return }
     pushes.add(push, at: now, wallTime: host.wallTime)
-    fanout.expect(push)
   }
 
   /// A shard pushes the messages that match further filters.
@@ -42,7 +41,6 @@ extension ReadingService {
   func deliverPushes(in order: PushSequencer.Order) {
     guard !pushes.isEmpty else { return }
     let (fanout, now, wallTime) = (fanout, now, host.wallTime)
-    fanout.prefetchAudiences()
     let delivered = pushes.deliver(at: now, in: fanout.hasSubscribersOfSeveralShards ? order : .byShard) { shard, record in
       fanout.deliver(record, shard, now: now, wallTime: wallTime)
     }

@@ -41,22 +41,7 @@ struct PublishingServiceTests {
     #expect(flush(\.length).isEmpty)
   }
 
-  @Test("A batch is not used again while its receiver has it, and is empty when it is used again")
-  func reuse() {
-    var held: [PublishBatch] = []
-    for number: UInt32 in 1...2 {
-      publish(number, in: 0)
-      service.flush(at: .zero) { held.append($1) }
-    }
-    #expect(held.map { $0.entries.map(\.ticket) } == [[ticket(1)], [ticket(2)]])
-    weak let last = held.last
-    held.removeAll()
-    publish(3, in: 0)
-    #expect(last?.entries.map(\.ticket) == [ticket(3)])
-    #expect(flush { Bytes(copying: $0.payload).text } == [0: ["3"]])
-  }
-
-  @Test("A large batch is freed as soon as its receiver no longer needs it")
+  @Test("A batch is freed as soon as its receiver no longer needs it")
   func largeBatch() {
     service.enqueue(EventDraft(topic: topic(in: 0), payload: Bytes([UInt8](repeating: 1, count: 100_000))), ticket(1))
     weak var sent: PublishBatch?

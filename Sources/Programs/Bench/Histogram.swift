@@ -1,33 +1,33 @@
+internal import Core
+
 /// Counts values in buckets of exponential width, so that microseconds and minutes fit into one histogram.
-///
-/// It is more precise than `LatencyHistogram`, but takes more memory. It is used for benchmarks and not sent to other nodes.
 ///
 /// Each power of two is divided into `2^precision` buckets of equal width. A value that is read from the histogram is off
 /// by at most one part in `2^precision`. Recording takes a shift, a count of leading zeros and an increment. A histogram
 /// has one owner. Several histograms are merged when a result is needed.
-public struct Histogram: Sendable {
+struct Histogram: Sendable {
   /// The number of bits below the highest one that select the bucket.
-  public let precision: Int
-  public private(set) var count: UInt64 = 0
-  public private(set) var sum: UInt64 = 0
-  public private(set) var maximum: UInt64 = 0
-  @usableFromInline var buckets: [UInt64]
+  let precision: Int
+  private(set) var count: UInt64 = 0
+  private(set) var sum: UInt64 = 0
+  private(set) var maximum: UInt64 = 0
+  var buckets: [UInt64]
 
   /// The supported values of `precision`. A histogram with precision 6 takes 30 KiB.
-  public static let validPrecisions = 0...6
+  static let validPrecisions = 0...6
 
-  public init(precision: Int = 2) {
+  init(precision: Int = 2) {
     precondition(Histogram.validPrecisions.contains(precision), "a histogram's precision is 0 to 6")
     self.precision = precision
     buckets = [UInt64](repeating: 0, count: (65 - precision) << precision)
   }
 
-  public var isEmpty: Bool { count == 0 }
+  var isEmpty: Bool { count == 0 }
 
   /// The mean of all recorded values, or 0 if there are none.
-  public var mean: Double { count == 0 ? 0 : Double(sum) / Double(count) }
+  var mean: Double { count == 0 ? 0 : Double(sum) / Double(count) }
 
-  public mutating func record(_ value: UInt64) {
+  mutating func record(_ value: UInt64) {
     buckets[bucket(of: value)] &+= 1
     count &+= 1
     sum &+= value
@@ -35,11 +35,11 @@ public struct Histogram: Sendable {
   }
 
   /// Records a duration in nanoseconds. A negative duration, which only an adjusted clock produces, counts as 0.
-  @inlinable public mutating func record(_ span: TimeSpan) {
+  mutating func record(_ span: TimeSpan) {
     record(UInt64(max(0, span.nanoseconds)))
   }
 
-  public mutating func merge(_ other: Histogram) {
+  mutating func merge(_ other: Histogram) {
     precondition(other.precision == precision, "only histograms of one precision merge")
     for index in buckets.indices { buckets[index] &+= other.buckets[index] }
     count &+= other.count
@@ -47,7 +47,7 @@ public struct Histogram: Sendable {
     maximum = max(maximum, other.maximum)
   }
 
-  public mutating func removeAll() {
+  mutating func removeAll() {
     for index in buckets.indices { buckets[index] = 0 }
     count = 0
     sum = 0
@@ -56,7 +56,7 @@ public struct Histogram: Sendable {
 
   /// Returns the value that `fraction` of all recorded values do not exceed, as the middle of its bucket. Returns 0 if
   /// nothing was recorded.
-  public func percentile(_ fraction: Double) -> Double {
+  func percentile(_ fraction: Double) -> Double {
     guard count > 0 else { return 0 }
     let target = max(1, UInt64((fraction * Double(count)).rounded(.up)))
     guard target < count else { return Double(maximum) }
@@ -69,14 +69,6 @@ public struct Histogram: Sendable {
       return min(middle, Double(maximum))
     }
     return Double(maximum)
-  }
-
-  /// Returns how many recorded values are at most `2^exponent`. This is exact, because no bucket spans a power of two.
-  public func count(upToPowerOfTwo exponent: Int) -> UInt64 {
-    let last = bucket(of: 1 << UInt64(exponent))
-    var total: UInt64 = 0
-    for index in 0...last { total &+= buckets[index] }
-    return total
   }
 
   /// Returns the bucket of `value`. Buckets include their upper bound, as in Prometheus, hence the subtraction of one.

@@ -1,6 +1,8 @@
 import Core
 import Testing
 
+@testable import Bench
+
 @Suite("Histogram")
 struct HistogramTests {
   @Test("Percentiles differ from the exact ones by at most the width of a bucket", arguments: Histogram.validPrecisions)
@@ -17,24 +19,12 @@ struct HistogramTests {
     #expect(histogram.maximum == 10_000)
   }
 
-  @Test("Counts up to a power of two are exact and include it")
-  func powersOfTwo() {
-    var histogram = Histogram()
-    for value in 0...5000 { histogram.record(UInt64(value)) }
-    for exponent in 0...12 {
-      let counted = histogram.count(upToPowerOfTwo: exponent)
-      #expect(counted == UInt64(1 << exponent) + 1)
-    }
-    #expect(histogram.count(upToPowerOfTwo: 13) == 5001)
-  }
-
   @Test("The smallest and the largest value have a bucket", arguments: Histogram.validPrecisions)
   func extremes(precision: Int) {
     var histogram = Histogram(precision: precision)
     histogram.record(0)
     histogram.record(UInt64.max)
     #expect(histogram.count == 2)
-    #expect(histogram.count(upToPowerOfTwo: 0) == 1)
     #expect(histogram.percentile(0.5) <= 1)
     #expect(histogram.percentile(1) == Double(UInt64.max))
   }
@@ -63,34 +53,5 @@ struct HistogramTests {
     #expect(histogram.percentile(0.99) == 0)
     #expect(histogram.mean == 0)
     #expect(histogram.isEmpty)
-  }
-}
-
-@Suite("Latency histogram")
-struct LatencyHistogramTests {
-  @Test("Subtracting an earlier state leaves what was recorded since")
-  func since() {
-    var generator = SeededGenerator(seed: 3)
-    var all = LatencyHistogram()
-    var later = LatencyHistogram()
-    for _ in 0..<500 { all.record(milliseconds: Int64(generator.next() % 40_000)) }
-    let earlier = all
-    for _ in 0..<200 {
-      let value = Int64(generator.next() % 40_000)
-      all.record(milliseconds: value)
-      later.record(milliseconds: value)
-    }
-    let since = all.subtracting(earlier)
-    #expect(since.counts == later.counts && since.total == 200 && since.sumMilliseconds == later.sumMilliseconds)
-    #expect(all.subtracting(all).percentile(0.5) == nil)
-    #expect(earlier.subtracting(all).total == 0, "the result is never negative")
-  }
-
-  @Test("Counts from another node are used as far as there are buckets for them")
-  func counts() {
-    let received = LatencyHistogram(counts: [1, 0, 5] + [UInt32](repeating: .max, count: 60))
-    #expect(received.counts.prefix(3) == [1, 0, 5] && received.counts.count == LatencyHistogram.bounds.count + 1)
-    #expect(received.total == received.counts.reduce(0, +))
-    #expect(LatencyHistogram(counts: []).percentile(0.99) == nil)
   }
 }
