@@ -1,5 +1,5 @@
-public import Core
-public import Feeds
+internal import Core
+internal import Feeds
 internal import Journal
 internal import Raft
 internal import Shard

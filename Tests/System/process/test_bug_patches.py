@@ -1,0 +1,17 @@
+"""The patches with which Tests/Long/bugs/run adds bugs must follow the changes of the sources."""
+
+import pathlib
+import subprocess
+
+ROOT = pathlib.Path(__file__).resolve().parents[3]
+
+
+def test_patches_apply():
+    """Each patch says what its bug is, and still applies"""
+    patches = sorted((ROOT / "Tests/Long/bugs").glob("*.patch"))
+    assert patches
+    for patch in patches:
+        assert patch.read_text().splitlines()[0].endswith("."), f"{patch.name} must begin with a sentence"
+        command = ["patch", "--strip=1", "--batch", "--forward", "--dry-run", "--input", patch]
+        result = subprocess.run(command, cwd=ROOT, capture_output=True, text=True)
+        assert result.returncode == 0, f"Update {patch.name}:\n{result.stdout}{result.stderr}"
