@@ -8,6 +8,8 @@ public import Core
 ///
 /// In a cluster it is also the idempotency key with which the edge can send the record again without creating a duplicate. A standalone
 /// node never sends a record twice. Its keys are shorter, and no one remembers them.
+///
+/// The key of a current value begins with its `Owner`, as every key of a publisher does. `RecordView.messageKey` removes it again.
 public struct EdgeKey: Sendable {
   public enum Purpose: Sendable {
     case retryAndOrder
@@ -61,6 +63,19 @@ public struct EdgeKey: Sendable {
   public static func isOrderKey(_ key: UnsafeRawBufferPointer) -> Bool { key.count == orderLength && key[0] == mark }
 }
 
+extension RecordView {
+  /// Whose quota the record uses as a current value. Empty for the implicit owner.
+  public var owner: UnsafeRawBufferPointer { Owner.split(key).owner }
+
+  /// The key that identifies the message: a publisher's key with its owner, or an `EdgeKey` without one.
+  @inline(__always) public var messageKey: UnsafeRawBufferPointer {
+    let key = key
+    guard flags.contains(.retain) else { return key }
+    let name = Owner.split(key).name
+    return key.first != EdgeKey.mark && EdgeKey.isEdgeKey(name) ? name : key
+  }
+}
+
 /// Where a message belongs among the messages of other shards.
 ///
 /// Messages that one edge received are ordered by their numbers, all others by the time at which their shards accepted them. The clocks of
@@ -75,7 +90,7 @@ public struct PublishOrder: Equatable, Sendable {
 
   @inline(__always) public init(_ record: RecordView) {
     time = record.time.milliseconds
-    let key = record.key
+    let key = record.messageKey
     guard EdgeKey.isEdgeKey(key), let start = key.baseAddress else {
       (edge, number, followsOtherShard) = (0, 0, false)
       return

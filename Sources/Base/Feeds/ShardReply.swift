@@ -74,7 +74,7 @@ public enum ShardError: Error, Sendable, Equatable {
   case streamRefused(StreamRefusal)
   /// The disk is full, and nothing was written. Requests succeed again when there is space.
   case diskFull
-  /// The current values of the shard have reached their maximum size. Nothing was written.
+  /// The current values of the shard, or those of the publisher's owner, have reached their maximum size. Nothing was written.
   case retainedFull
   /// The shard can no longer write. The text gives the cause.
   case journalFailed(String)

@@ -60,7 +60,7 @@ public struct IdempotencyKeys {
 
   /// Adds the key of a record, if it has one, and removes the keys that have expired at its time. `name` is memory for the key's name.
   @inline(__always) mutating func apply(_ record: RecordView, name: inout [UInt8]) {
-    let (key, use) = (record.key, Use(offset: record.offset, time: record.time))
+    let (key, use) = (record.messageKey, Use(offset: record.offset, time: record.time))
     if let key = EdgeKey.parts(ofRetryKey: key) {
       // The previous record had the same time, so nothing has expired since.
       if edges.insert(key, use) { return }

@@ -16,7 +16,7 @@ public struct PublishGate {
     /// An edge repeats a message whose key may have been removed.
     case retryTooLate
     case headMoved(Offset)
-    /// The current values of the shard would become too large.
+    /// The current values of the shard, or those of the record's owner, would become too large.
     case retainedFull
     /// The topic is closed. Its last record has this offset.
     case closed(Offset)
@@ -31,8 +31,7 @@ public struct PublishGate {
     var closed = ByteKeyTable<Bool>()
     var streams = ByteKeyTable<DurableStream>()
     var last = Offset.zero
-    /// By how much these records enlarge the current values, at most.
-    var retainedBytes = 0
+    var values = PendingValues()
 
     mutating func removeAll() {
       heads.removeAll()
@@ -40,7 +39,7 @@ public struct PublishGate {
       closed.removeAll()
       streams.removeAll()
       last = .zero
-      retainedBytes = 0
+      values.removeAll()
     }
   }
 
@@ -63,10 +62,13 @@ public struct PublishGate {
     _ record: RecordView, parts: Int = 0, expectedHead: Offset?, at offset: Offset, time: WallTime, over state: inout ShardState
   ) -> Decision {
     if let use = earlierUse(ofKeyIn: record, at: time, over: &state) { return .duplicate(use) }
-    if let key = EdgeKey.parts(ofRetryKey: record.key), state.keys.edges.isForgotten(key) { return .retryTooLate }
+    if let key = EdgeKey.parts(ofRetryKey: record.messageKey), state.keys.edges.isForgotten(key) { return .retryTooLate }
     let topic = record.topic
-    let growth = record.flags.contains(.retain) ? max(0, record.length - (state.topics.retainedValue(topic)?.count ?? 0)) : 0
-    if growth > 0, state.topics.retainedBytes + older.retainedBytes + newer.retainedBytes + growth > maximumRetainedBytes { return .retainedFull }
+    var growth = PendingValues.Growth()
+    if record.flags.contains(.retain) {
+      growth = currentValue(topic, over: &state).growth(to: PendingValues.Value(record))
+      guard hasRoom(for: growth, of: record, over: &state) else { return .retainedFull }
+    }
     let changesStream = StreamChange.isIn(record)
     if changesStream {
       if let refusal = changeStream(record, parts: parts, at: offset, time, over: &state) { return .streamRefused(refusal) }
@@ -92,7 +94,11 @@ public struct PublishGate {
       newer.streams.set(topic, stream)
     }
     newer.heads[at: index] = offset
-    newer.retainedBytes += growth
+    if record.flags.contains(.clear) {
+      newer.values.clear(topic)
+    } else if record.flags.contains(.retain) {
+      newer.values.set(record, growth: growth)
+    }
     newer.last = offset
     if record.flags.contains(.close) { newer.closed.set(topic, true) }
     noteKey(of: record, at: offset, time)
@@ -102,7 +108,7 @@ public struct PublishGate {
   @inline(__always) private mutating func earlierUse(ofKeyIn record: RecordView, at time: WallTime, over state: inout ShardState) -> IdempotencyKeys
     .Use?
   {
-    let key = record.key
+    let key = record.messageKey
     if let key = EdgeKey.parts(ofRetryKey: key) {
       if let use = retryKeys.use(key) { return use }
       return state.keys.edges.use(key)
@@ -115,12 +121,31 @@ public struct PublishGate {
 
   /// `earlierUse` has encoded the name of a publisher's key.
   @inline(__always) private mutating func noteKey(of record: RecordView, at offset: Offset, _ time: WallTime) {
-    let (key, use) = (record.key, IdempotencyKeys.Use(offset: offset, time: time))
+    let (key, use) = (record.messageKey, IdempotencyKeys.Use(offset: offset, time: time))
     if let key = EdgeKey.parts(ofRetryKey: key) {
       retryKeys.insert(key, use)
     } else if !key.isEmpty, !EdgeKey.isOrderKey(key) {
       keyName.withUnsafeBytes { newer.keys.set($0, use) }
     }
+  }
+
+  /// The current value of the topic, as the appended records leave it.
+  private mutating func currentValue(_ topic: UnsafeRawBufferPointer, over state: inout ShardState) -> PendingValues.Value {
+    if let pending = newer.values.values[topic] ?? older.values.values[topic] { return pending }
+    guard let stored = state.topics.retainedValue(topic) else { return PendingValues.Value() }
+    return withExtendedLifetime(stored) { PendingValues.Value(stored.recordView) }
+  }
+
+  /// Divides the room for current values as `Quota` does. Only the leader decides, so brokers with different limits still have the same state.
+  private mutating func hasRoom(for growth: PendingValues.Growth, of record: RecordView, over state: inout ShardState) -> Bool {
+    // The cluster keeps its list of brokers as a current value. Clients must not be able to prevent a change of it.
+    if Topic.isSystem(record.topic) { return true }
+    let total = state.topics.retainedBytes + older.values.growth + newer.values.growth + growth.total
+    if growth.total > 0, total > maximumRetainedBytes { return false }
+    let owner = record.owner
+    guard growth.own > 0, !owner.isEmpty else { return true }
+    let pending = (older.values.growthByOwner[owner] ?? 0) + (newer.values.growthByOwner[owner] ?? 0)
+    return (state.topics.retainedBytesByOwner[owner] ?? 0) + pending + growth.own <= Quota.share(of: maximumRetainedBytes, total: total)
   }
 
   @inline(__always) private mutating func hasStreams(_ state: inout ShardState) -> Bool {
@@ -160,6 +185,7 @@ public struct PublishGate {
     if change.deletesMessages {
       newer.heads.set(topic, .zero)
       newer.closed.set(topic, false)
+      newer.values.clear(topic)
     }
     return nil
   }
@@ -183,7 +209,7 @@ public struct PublishGate {
 
 extension ByteKeyTable {
   /// Inserts or replaces the value of a key.
-  fileprivate mutating func set(_ key: UnsafeRawBufferPointer, _ value: Value) {
+  mutating func set(_ key: UnsafeRawBufferPointer, _ value: Value) {
     let (index, inserted) = insert(key, default: value)
     if !inserted { self[at: index] = value }
   }

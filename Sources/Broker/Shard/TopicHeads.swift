@@ -1,4 +1,5 @@
 public import Core
+internal import Feeds
 
 /// What a shard stores for each topic: the newest offset and its time, the number and size of its messages, the current value, and whether it is closed.
 ///
@@ -50,6 +51,8 @@ public struct TopicHeads {
   private var retained: [Bytes] = []
   private var freeRetained: [UInt32] = []
   public private(set) var retainedBytes = 0
+  /// The same for each owner but the implicit one. It follows from the records, so a snapshot need not store it.
+  private(set) var retainedBytesByOwner = ByteKeyTable<Int>()
   /// The number of current values with a time to live, and the index in `retained` that was examined last for an expired one.
   private var expiringCount = 0
   private var expiryIndex = 0
@@ -160,7 +163,7 @@ public struct TopicHeads {
 
   private mutating func setRetained(_ record: Bytes, at index: Int) {
     dropRetained(at: index)
-    retainedBytes += record.count
+    countRetained(record, sign: 1)
     if record.recordView.timeToLiveMilliseconds > 0 { expiringCount += 1 }
     if let free = freeRetained.popLast() {
       retained[Int(free)] = record
@@ -174,11 +177,16 @@ public struct TopicHeads {
   private mutating func dropRetained(at index: Int) {
     let number = table[at: index].retained
     guard number != 0 else { return }
-    retainedBytes -= retained[Int(number) - 1].count
+    countRetained(retained[Int(number) - 1], sign: -1)
     if retained[Int(number) - 1].recordView.timeToLiveMilliseconds > 0 { expiringCount -= 1 }
     retained[Int(number) - 1] = Bytes()
     freeRetained.append(number - 1)
     table[at: index].retained = 0
+  }
+
+  private mutating func countRetained(_ record: Bytes, sign: Int) {
+    retainedBytes += sign * record.count
+    withExtendedLifetime(record) { retainedBytesByOwner.add(sign * record.count, to: record.recordView.owner) }
   }
 
   /// Whether one of the next `limit` current values has expired. Each call continues where the last one stopped.

@@ -12,6 +12,7 @@ from harness.access import create_token
 from harness.cluster import Cluster
 from harness.mqtt import wire
 from harness.node import BINARY, Node, free_port, until
+from harness.websocket import WebSocket
 
 # The harness reads the status of all nodes without signing in.
 RULES = "anyone status, subscribe news/#\nusers publish #, subscribe #\nuser root admin\n"
@@ -144,6 +145,62 @@ class SeparationTests(OwnerTestCase):
             self.connect(self.token("bob"), f"blocker-{number}", will=("ended", b"gone")).socket.close()
         self.connect(self.token("ann"), "sensor", will=("sensor/state", b"offline")).socket.close()
         until(lambda: self.call("ann", "GET", "/v1/history?topic=sensor/state")[1]["events"], 10, "the will")
+
+
+class ValueQuotaTests(OwnerTestCase):
+    # An owner has room for two values of this size in the only shard.
+    VALUE = "x" * 2000
+    LIMITS = ("--shards", "1", "--max-retained", "50KiB")
+
+    def put(self, user, topic, **headers):
+        return self.call(user, "PUT", f"/v1/topics/{topic}", self.VALUE, **headers)[0]
+
+    def test_restart(self):
+        """A user whose current values have reached the quota is told so, also after a restart, and others can still store theirs"""
+        self.node = self.enterContext(Node(*self.access_options(), *self.LIMITS))
+        self.assertEqual([self.put("greedy", "a"), self.put("greedy", "b", **{"Idempotency-Key": "k"}), self.put("greedy", "a")], [200] * 3)
+        status, problem = self.call("greedy", "PUT", "/v1/topics/c", self.VALUE)
+        self.assertEqual(status, 507)
+        self.assertIn("your share", problem["detail"])
+        self.assertEqual(self.put("modest", "m"), 200)
+        events = self.call("modest", "GET", "/v1/history?topic=a")[1]["events"]
+        self.assertEqual(len(events), 2)
+        self.assertNotIn("user:greedy", json.dumps(events))
+        self.node.kill()
+        self.node.start()
+        self.assertEqual([self.put("greedy", "c"), self.put("modest", "n"), self.put("modest", "o")], [507, 200, 507])
+        self.assertEqual(self.call("greedy", "DELETE", "/v1/topics/a")[0] // 100, 2)
+        self.assertEqual(self.put("greedy", "c"), 200)
+
+    def test_ways_of_publishing(self):
+        """Values from batches, WebSockets, MQTT and wills count for their user, also at the next leader"""
+        cluster = Cluster(brokers=3, edges=1, options=self.access_options(), broker_options=self.LIMITS)
+        self.mqtt, = cluster.serve_mqtt()
+        self.addCleanup(cluster.stop)
+        self.node = cluster.start().edges[0]
+
+        def values(user):
+            return [{"topic": f"{user}/{number}", "data": self.VALUE, "retain": True} for number in range(3)]
+        results = self.call("batch", "POST", "/v1/publish", json.dumps(values("batch")))[1]["results"]
+        self.assertEqual([result.get("error", {}).get("status") for result in results], [None, None, 507])
+
+        socket = WebSocket(self.node.port, headers=[f"Authorization: Bearer {self.token('socket')}"])
+        self.addCleanup(socket.close)
+        socket.message("welcome")
+        for value in values("socket"):
+            socket.send({"op": "publish", "ref": "r", **value})
+        self.assertEqual([socket.message().get("code") for _ in range(3)], [None, None, "retained-full"])
+
+        client = self.connect(self.token("device"), "device")
+        self.assertEqual([client.publish(f"device/{qos}/{number}", self.VALUE, qos, retain=True) for number, qos in enumerate([1, 2, 1])], [0, 0, 0x97])
+
+        for number in range(2):
+            self.connect(self.token("mortal"), f"{number}", will=(f"wills/{number}", self.VALUE.encode(), 1, True)).socket.close()
+        until(lambda: all(self.call("root", "GET", f"/v1/history?topic=wills/{number}")[1]["events"] for number in range(2)), 30, "the wills")
+
+        cluster.leader_of(0).kill()
+        until(lambda: self.put("modest", "m") == 200, 60, "a new leader")
+        self.assertEqual([self.put(user, "more") for user in ("batch", "socket", "device", "mortal")], [507] * 4)
 
 
 class AdministrationTests(OwnerTestCase):

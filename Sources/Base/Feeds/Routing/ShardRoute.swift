@@ -242,7 +242,7 @@ struct RoutedBatch {
 
   private func hasOwnKey(_ entry: Int) -> Bool {
     let position = batch.entries[firstOpen..<entry].reduce(firstPosition) { $0 + $1.length }
-    return EdgeKey.isRetryKey(RecordView(trusting: batch.records.readPointer + position).key)
+    return EdgeKey.isRetryKey(RecordView(trusting: batch.records.readPointer + position).messageKey)
   }
 
   /// Refuses all unanswered entries.

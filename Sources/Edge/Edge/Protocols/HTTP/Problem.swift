@@ -63,7 +63,10 @@ extension Problem {
     case .diskFull:
       self.init(.insufficientStorage, "The disk is full. Nothing was stored. Publishing resumes automatically when there is free space.")
     case .retainedFull:
-      self.init(.insufficientStorage, "The current values of this shard have reached --max-retained. Nothing was stored. Clear some of them.")
+      self.init(
+        .insufficientStorage,
+        "The current values of this shard have reached --max-retained, or yours have reached your share of it. Nothing was stored. Clear some of them."
+      )
     case .journalFailed:
       self.init(.unavailable, "This shard can no longer write to its disk. See the node's log, fix the disk, and restart the node.")
       retryAfterSeconds = nil

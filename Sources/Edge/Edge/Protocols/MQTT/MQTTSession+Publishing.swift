@@ -109,7 +109,7 @@ extension MQTTPublishOutcome {
       switch refusal {
       case .diskFull: self = .refusedTemporarily(.quotaExceeded, "The disk is full.")
       case .invalid: self = .refused(.implementationSpecificError, "The message exceeds a limit.")
-      case .retainedFull: self = .refused(.quotaExceeded, "The retained messages have reached their limit. Remove some of them.")
+      case .retainedFull: self = .refused(.quotaExceeded, "Your retained messages, or all together, have reached their limit. Remove some.")
       case .topicClosed: self = .refused(.implementationSpecificError, "The topic is closed. Publish to another topic.")
       case .streamRefused: self = .refused(.implementationSpecificError, "The durable stream of this topic refused the message.")
       case .damaged, .headMoved, .noSuchConsumer, .consumerDiffers, .sessionLost, .quotaExceeded:

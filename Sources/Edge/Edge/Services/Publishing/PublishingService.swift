@@ -17,7 +17,7 @@ final class PublishingService {
   private var sentSizes: [(bytes: Int, entries: Int)]
   private static let smallestReservation = 896
   private static let largestReservation = 64 << 10
-  /// Memory for a publisher's key with its owner.
+  /// Memory for a key with its owner.
   private var ownedKey: [UInt8] = []
   /// Batches that had no room for the next record, oldest first.
   private var fullBatches: [(shard: ShardID, batch: PublishBatch)] = []
@@ -82,7 +82,7 @@ final class PublishingService {
     }
   }
 
-  /// Encodes the message into its shard's batch. It is not encoded again later. Only a message with a key needs the `owner`.
+  /// Encodes the message into its shard's batch. It is not encoded again later. Only a key and a current value need the `owner`.
   func enqueue(
     _ draft: RecordDraft, topic: UnsafeRawBufferPointer, type: UnsafeRawBufferPointer, contentType: UnsafeRawBufferPointer,
     key: UnsafeRawBufferPointer, owner: @autoclosure () -> Owner = .implicit,
@@ -90,18 +90,23 @@ final class PublishingService {
     payload: UnsafeRawBufferPointer, _ entry: PublishEntry
   ) {
     let shard = Topic.shard(of: topic, among: batches.count)
-    if !key.isEmpty { owner().qualify(key, into: &ownedKey) }
-    let keyLength = key.isEmpty ? EdgeKey.retryLength : ownedKey.count
+    let isOwned = !key.isEmpty || draft.flags.contains(.retain)
+    if !key.isEmpty {
+      owner().qualify(key, into: &ownedKey)
+    } else if isOwned {
+      let owner = owner()
+      edgeKey.withNext(followsOtherShard: followsOtherShard(shard, entry.ticket)) { owner.qualify($0, into: &ownedKey) }
+    }
+    let keyLength = isOwned ? ownedKey.count : EdgeKey.retryLength
     let length = RecordLayout.headerSize + topic.count + type.count + contentType.count + keyLength + properties.count + payload.count
     let batch = batch(for: shard, adding: length, entry)
     let before = batch.records.count
-    if key.isEmpty {
-      edgeKey.withNext(followsOtherShard: followsOtherShard(shard, entry.ticket)) {
-        draft.encode(
-          topic: topic, type: type, contentType: contentType, key: $0, properties: properties, payload: payload, into: &batch.records)
+    if isOwned {
+      ownedKey.withUnsafeBytes {
+        draft.encode(topic: topic, type: type, contentType: contentType, key: $0, properties: properties, payload: payload, into: &batch.records)
       }
     } else {
-      ownedKey.withUnsafeBytes {
+      edgeKey.withNext(followsOtherShard: followsOtherShard(shard, entry.ticket)) {
         draft.encode(topic: topic, type: type, contentType: contentType, key: $0, properties: properties, payload: payload, into: &batch.records)
       }
     }

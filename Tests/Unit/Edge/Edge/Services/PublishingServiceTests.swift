@@ -90,6 +90,18 @@ struct PublishingServiceTests {
     #expect(flush { EdgeKey.parts(ofRetryKey: $0.key).map { "\($0.number)" } ?? Bytes(copying: $0.key).text } == [0: ["1", "mine", "2"]])
   }
 
+  @Test("A current value names its owner, and is retried and ordered like every other message")
+  func owners() throws {
+    for (key, retain, owner) in [("", true, "user:ann"), ("", false, "user:ann"), ("mine", true, "user:bob"), ("", true, "")] {
+      var event = EventDraft(topic: topic(in: 0), key: key, payload: Bytes("x"))
+      event.retain = retain
+      let owner = try #require(Owner(owner))
+      service.enqueue(event, owner: owner, .none)
+    }
+    let found = flush { "\(Bytes(copying: $0.owner).text) \(EdgeKey.parts(ofRetryKey: $0.messageKey)?.number ?? 0) \(PublishOrder($0).number)" }
+    #expect(found == [0: ["user:ann 1 1", " 2 2", "user:bob 0 0", " 3 3"]])
+  }
+
   @Test(
     "A message waits for the previous one only if it could overtake it",
     arguments: ["could overtake", "same shard", "other publisher", "acknowledged", "much later"])

@@ -1,0 +1,59 @@
+internal import Core
+internal import Feeds
+
+/// What records that are appended, but not applied yet, do to the current values.
+///
+/// Room that they free does not count until they are applied. So the limits hold after each of them, not only after the last one.
+struct PendingValues {
+  /// The size and the owner of a current value. Without a value, the size is 0.
+  struct Value {
+    var bytes = 0
+    /// Owners are only compared here, and a hash needs no memory.
+    var owner: UInt64 = 0
+  }
+
+  /// By how much a record enlarges all current values, and those of its owner.
+  struct Growth {
+    var total = 0
+    var own = 0
+  }
+
+  /// By topic, the value that the last of these records leaves.
+  private(set) var values = ByteKeyTable<Value>()
+  private(set) var growth = 0
+  private(set) var growthByOwner = ByteKeyTable<Int>()
+
+  mutating func set(_ record: RecordView, growth: Growth) {
+    values.set(record.topic, Value(record))
+    self.growth += growth.total
+    growthByOwner.add(growth.own, to: record.owner)
+  }
+
+  mutating func clear(_ topic: UnsafeRawBufferPointer) { values.set(topic, Value()) }
+
+  @inline(__always) mutating func removeAll() {
+    guard !values.isEmpty else { return }
+    values.removeAll()
+    growth = 0
+    growthByOwner.removeAll()
+  }
+}
+
+extension PendingValues.Value {
+  init(_ record: RecordView) { self.init(bytes: record.length, owner: KeyedHash.of(record.owner)) }
+
+  /// An owner that replaces the value of another one takes over all of its size.
+  func growth(to new: Self) -> PendingValues.Growth {
+    PendingValues.Growth(total: max(0, new.bytes - bytes), own: max(0, new.bytes - (new.owner == owner ? bytes : 0)))
+  }
+}
+
+extension ByteKeyTable where Value == Int {
+  /// Changes the bytes of an owner. The implicit owner has no quota, so it has no entry; nor has an owner without bytes.
+  mutating func add(_ bytes: Int, to owner: UnsafeRawBufferPointer) {
+    guard !owner.isEmpty, bytes != 0 else { return }
+    let index = insert(owner, default: 0).index
+    self[at: index] += bytes
+    if self[at: index] == 0 { remove(owner) }
+  }
+}

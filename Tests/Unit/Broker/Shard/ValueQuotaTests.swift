@@ -1,0 +1,117 @@
+import Core
+import Feeds
+import Testing
+
+@testable import Shard
+
+@Suite("The quota of current values") struct ValueQuotaTests {
+  /// A leader with room for 1,000 values of the usual size. An owner can have 100 of them, and one in the last quarter.
+  private struct Leader {
+    var log = LogWriter()
+    var state = ShardState()
+    var gate = PublishGate(maximumRetainedBytes: 200_000)
+    var appended: [Bytes] = []
+    var number: UInt64 = 0
+
+    /// Appends a record of `size` bytes with a key of an edge, unless the gate refuses it.
+    mutating func put(_ topic: String, by owner: String, size: Int = 200, flags: RecordFlags = .retain) -> Bool {
+      number += 1
+      // The key must be valid text for `LogWriter`.
+      let digits = (0..<8).reduce(UInt64(0)) { $0 | ((number >> UInt64(7 * $1)) & 0x7f) << UInt64(8 * $1) }
+      let edgeKey = EdgeKey.withKey(edge: 1, number: digits, for: .retryAndOrder) { String(decoding: $0, as: UTF8.self) }
+      let key = flags.contains(.retain) ? Owner(owner)!.qualify(edgeKey) : edgeKey
+      var measuring = LogWriter()
+      let payload = String(repeating: "x", count: size - measuring.record(topic, "", key: key).count)
+      let before = log
+      let record = log.record(topic, payload, key: key, flags: flags)
+      guard case .accept = admit(record) else {
+        log = before
+        return false
+      }
+      appended.append(record)
+      return true
+    }
+
+    mutating func admit(_ record: Bytes) -> PublishGate.Decision {
+      withExtendedLifetime(record) {
+        let view = record.recordView
+        return gate.admit(view, expectedHead: nil, at: view.offset, time: view.time, over: &state)
+      }
+    }
+
+    mutating func commit(_ count: Int = .max) throws {
+      for _ in 0..<min(count, appended.count) { try state.apply(appended.removeFirst()) }
+      gate.discardApplied(upTo: state.applied)
+    }
+
+    /// Returns how many of 2,000 new values are accepted.
+    mutating func fill(_ prefix: String, by owner: String) -> Int { (0..<2000).first { !put("\(prefix)/\($0)", by: owner) } ?? 2000 }
+
+    mutating func restart() throws {
+      try commit()
+      state = try ShardState(snapshot: state.snapshot())
+      gate.reset()
+    }
+  }
+
+  @Test("An owner gets a tenth, whether its values are appended, committed or restored from a snapshot")
+  func share() throws {
+    var leader = Leader()
+    var counts = [leader.fill("a", by: "ann")]
+    try leader.commit()
+    counts.append(leader.fill("b", by: "ann"))
+    try leader.restart()
+    counts += [leader.fill("c", by: "ann"), leader.fill("d", by: "bob")]
+    #expect(counts == [100, 0, 0, 100])
+  }
+
+  @Test("At its limit, an owner can replace and clear its values, and a value belongs to the owner that has set it last")
+  func replacing() throws {
+    var leader = Leader()
+    _ = (leader.fill("a", by: "ann"), leader.put("b", by: "bob"))
+    try leader.commit()
+    let answers = [
+      leader.put("a/0", by: "ann"), leader.put("a/0", by: "ann"), leader.put("a/0", by: "ann", size: 201), leader.put("b", by: "ann"),
+      leader.put("a/1", by: "bob"), leader.put("a/2", by: "ann", flags: .clear), leader.put("plain", by: "ann", flags: []),
+    ]
+    #expect(answers == [true, true, false, false, true, true, true])
+    try leader.commit()
+    let counts = [leader.fill("c", by: "ann"), leader.fill("d", by: "bob")]
+    #expect(counts == [2, 98])
+  }
+
+  @Test("Clearing values and setting them again before the commit gains no room")
+  func pipelining() throws {
+    var leader = Leader()
+    _ = leader.fill("a", by: "ann")
+    try leader.commit()
+    for number in 0..<100 { _ = leader.put("a/\(number)", by: "ann", flags: .clear) }
+    _ = leader.fill("a", by: "ann")
+    try leader.commit(100)
+    _ = leader.fill("b", by: "ann")
+    try leader.commit()
+    #expect(leader.state.topics.retainedCount == 100)
+  }
+
+  @Test("The last quarter is kept for small owners, the implicit owner can have everything, and the cluster's own value always fits")
+  func reserve() throws {
+    var leader = Leader()
+    let counts = (0..<10).map { leader.fill("t\($0)", by: "user\($0)") }
+    #expect(counts == [100, 100, 100, 100, 100, 100, 100, 50, 1, 1])
+    let rest = leader.fill("rest", by: "")
+    let answers = [leader.put("late", by: "late"), leader.put("$tidings/cluster", by: "")]
+    #expect(rest == 248 && answers == [false, true])
+  }
+
+  @Test("A current value that an edge sends again is stored once, and uses none of its owner's idempotency keys")
+  func retries() throws {
+    var leader = Leader()
+    _ = leader.put("a", by: "ann")
+    let record = leader.appended[0]
+    let pending = leader.admit(record)
+    try leader.restart()
+    let restored = leader.admit(record)
+    #expect(pending == .duplicate(.init(offset: Offset(1), time: leader.log.time)) && restored == pending)
+    #expect(leader.state.keys.edges.use((1, 1))?.offset == Offset(1))
+  }
+}
