@@ -62,6 +62,9 @@ struct ConfigurationWarnings {
     for option in ["certificate", "client-ca"] where !configuration.usesTLS && reading.isSet(option) {
       found.append(UsageError("--\(option) has no effect: the node does not listen for TLS", hint: "add --https or --mqtts"))
     }
+    if !configuration.isClustered, reading.isSet("cluster-certificate") {
+      found.append(UsageError("--cluster-certificate has no effect: the node is not part of a cluster", hint: "add --cluster or --join"))
+    }
     return found
   }
 

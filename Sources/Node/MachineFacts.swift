@@ -52,13 +52,13 @@ public struct MachineFacts: Sendable {
       facts.secretIsReadableByOthers = mode & (S_IRGRP | S_IROTH) != 0
     }
     if let file = configuration.access.tokenSecret, let mode = mode(of: file), mode & S_IROTH != 0 { facts.exposedKeys.append(file) }
-    if configuration.usesTLS, !configuration.certificateFiles.isEmpty {
-      let files = CertificateFiles(configuration)
+    if let files = CertificateFiles(configuration) {
       facts.now = SystemClock.wall()
-      facts.exposedKeys += files.pairs.map(\.key).filter { file in mode(of: file).map { $0 & S_IROTH != 0 } ?? false }
+      facts.exposedKeys += Set(files.allPairs.map(\.key)).sorted().filter { file in mode(of: file).map { $0 & S_IROTH != 0 } ?? false }
       do throws(UsageError) {
         _ = try files.loadClientAuthorities()
-        facts.certificates = .success(try files.load().map(CertificateSummary.init))
+        let loaded = try files.load() + [files.loadLinks()?.loaded].compactMap(\.self)
+        facts.certificates = .success(loaded.map(CertificateSummary.init))
       } catch {
         facts.certificates = .failure(error)
       }

@@ -130,13 +130,12 @@ final class NodeBootstrap {
   }
 
   private static func certificates(_ configuration: NodeConfiguration, _ secret: ClusterSecret) throws(NodeStartError) -> CertificateStore? {
-    guard configuration.usesTLS else { return nil }
+    guard let files = CertificateFiles(configuration) else { return nil }
     // Without a secret file, the cluster's secret is known to everyone. The clients' sessions then end with the node's process.
     var random = SystemRandomNumberGenerator()
     let ownKey: InlineArray<4, UInt64> = InlineArray { _ in random.next() }
     let tickets = configuration.clusterSecret == nil ? SessionTicketSecret(random: ownKey.span.bytes) : secret.sendingKey.sessionTickets
     do throws(UsageError) {
-      let files = CertificateFiles(configuration)
       return try CertificateStore(files, tickets: tickets)
     } catch {
       throw NodeStartError(event: "certificate", message: error.description, isConfiguration: true)

@@ -51,6 +51,9 @@ extension NodeConfiguration {
     case "cluster-secret-file":
       guard !text.isEmpty else { throw UsageError("\(location) is empty", hint: "give the name of a file") }
       clusterSecretFile = text
+    case "cluster-certificate": clusterCertificateFile = try NodeConfiguration.fileName(text, at: location)
+    case "cluster-key": clusterKeyFile = try NodeConfiguration.fileName(text, at: location)
+    case "cluster-ca": clusterAuthorityFile = try NodeConfiguration.fileName(text, at: location)
     case "advertise": advertise = try OptionValue.endpoint(text, of: location)
     case "data":
       guard !text.isEmpty else { throw UsageError("\(location) is empty", hint: "give the name of a directory") }

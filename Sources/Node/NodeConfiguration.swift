@@ -66,6 +66,10 @@ public struct NodeConfiguration: Sendable {
   public var clusterSecretFile: String?
   /// The content of that file.
   public var clusterSecret: Bytes?
+  /// With these, links use certificates instead of the secret.
+  public var clusterCertificateFile: String?
+  public var clusterKeyFile: String?
+  public var clusterAuthorityFile: String?
   public var advertise: Endpoint?
   public var dataDirectory = "./tidings-data"
   public static let defaultShards = 16
@@ -186,6 +190,13 @@ extension NodeConfiguration {
     if isClusterOff, role != .all || !join.isEmpty {
       problems.append(
         UsageError("--cluster off cannot be combined with --role or --join", hint: "remove --cluster off, or remove --role and --join"))
+    }
+    let linkFiles = [clusterCertificateFile, clusterAuthorityFile]
+    if linkFiles.contains(nil), (linkFiles + [clusterKeyFile]).contains(where: { $0 != nil }) {
+      problems.append(
+        UsageError(
+          "certificates for links need both --cluster-certificate and --cluster-ca",
+          hint: "give both, or remove them and --cluster-key so that links use the cluster secret"))
     }
     guard isClustered else { return problems }
     if role == .edge, join.isEmpty {

@@ -106,6 +106,11 @@ extension ServeOption {
     ServeOption(
       "cluster-secret-file", "FILE", .text, default: "none on loopback",
       "file with the secret of the cluster: a line of at least 16 bytes, and a second line while you change it"),
+    ServeOption(
+      "cluster-certificate", "FILE", .text, default: "none",
+      "PEM file with this node's certificate for links to other nodes, which otherwise use the secret; on all nodes or on none"),
+    ServeOption("cluster-key", "FILE", .text, default: "in the file of --cluster-certificate", "PEM file with the private key of that certificate"),
+    ServeOption("cluster-ca", "FILE", .text, default: "none", "PEM file with the authorities whose certificates identify the nodes of this cluster"),
     ServeOption("data", "FOLDER", .text, default: "./tidings-data", "data directory"),
     ServeOption(
       "shards", "COUNT", .number(Bounds.shards), default: "16",

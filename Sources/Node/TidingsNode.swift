@@ -124,7 +124,7 @@ public enum TidingsNode {
         "data": LogValue(plan.store == nil ? "none" : plan.configuration.dataDirectory), "shards": LogValue(plan.shardCount),
         "reactors": LogValue(plan.reactors),
       ])
-    if plan.certificates != nil {
+    if plan.configuration.usesTLS {
       log.info(
         "tls", "The node accepts encrypted connections.",
         ["https": LogValue(list(bootstrap.https)), "mqtts": LogValue(list(bootstrap.mqtts.map { [$0] } ?? []))])

@@ -22,18 +22,18 @@ final class LaneQueue {
     count += tail.count - before
   }
 
-  /// Passes the next bytes to `body` and removes them, unless `body` throws.
-  func consume<Failure: Error>(atMost limit: Int, _ body: (RawSpan) throws(Failure) -> Void) throws(Failure) {
+  /// Passes the next bytes to `body` and removes them.
+  func consume(atMost limit: Int, _ body: (RawSpan) -> Void) {
     if first < segments.count {
       let segment = segments[first]
       let end = min(segment.count, offset + limit)
-      try passBytes(segment.readPointer + offset, end - offset, body)
+      passBytes(segment.readPointer + offset, end - offset, body)
       extendLifetime(segment)
       advance(to: end)
       if end == segment.count { dropSegment() }
     } else {
       let end = min(tail.count, offset + limit)
-      try passBytes(tail.readPointer + offset, end - offset, body)
+      passBytes(tail.readPointer + offset, end - offset, body)
       advance(to: end)
       if end == tail.count {
         tail.removeAll(keepingCapacity: tail.capacity <= 2 * LinkBounds.segmentBytes)
@@ -42,10 +42,8 @@ final class LaneQueue {
     }
   }
 
-  private func passBytes<Failure: Error>(
-    _ start: UnsafeRawPointer, _ count: Int, _ body: (RawSpan) throws(Failure) -> Void
-  ) throws(Failure) {
-    try body(unsafe RawSpan(_unsafeStart: start, byteCount: count))
+  private func passBytes(_ start: UnsafeRawPointer, _ count: Int, _ body: (RawSpan) -> Void) {
+    body(unsafe RawSpan(_unsafeStart: start, byteCount: count))
   }
 
   private func advance(to end: Int) {

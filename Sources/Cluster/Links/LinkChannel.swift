@@ -1,37 +1,18 @@
 internal import Core
-internal import Sealing
 internal import Wire
 
-/// Converts messages to encrypted bytes and back, for one connection. It has no socket.
+/// Converts messages to bytes and back, for one connection. It has no socket.
 ///
-/// There are three lanes, each with its own stream of messages. An encrypted frame contains a piece of one lane, so a
+/// There are three lanes, each with its own stream of messages. A frame contains a piece of one lane, so a
 /// short message in one lane can interrupt a long one in another:
 ///
-///     u32 length after the header, u8 lane, ciphertext, tag; the header is authenticated
+///     u32 length after the header, u8 lane, the piece
 struct LinkChannel: ~Copyable {
   static let headerSize = 5
-  private static let tagLength = LinkLimits.sealedFrame - LinkLimits.plainFrame
 
-  /// The received data is invalid.
-  enum ChannelError: Error, Hashable {
-    case frame(LinkFrameError)
-    case wire(WireError)
-  }
-
-  private var sealer: LinkSealer
-  private var opener: LinkOpener
-  private let queues: [LaneQueue]
-  private let assemblies: [LaneAssembly]
+  private let queues = WireLane.allCases.map { _ in LaneQueue() }
+  private let assemblies = WireLane.allCases.map { LaneAssembly($0) }
   private var framesSinceBulk = 0
-
-  init(_ keys: LinkKeys) {
-    sealer = LinkSealer(keys.sending)
-    opener = LinkOpener(keys.receiving)
-    queues = WireLane.allCases.map { _ in LaneQueue() }
-    assemblies = WireLane.allCases.map { LaneAssembly($0) }
-  }
-
-  func isNearlyExhausted() -> Bool { sealer.isNearlyExhausted }
 
   func queued(_ lane: WireLane) -> Int { queues[Int(lane.rawValue)].count }
 
@@ -41,17 +22,13 @@ struct LinkChannel: ~Copyable {
     try queues[Int(message.lane.rawValue)].append(message, limit: limit)
   }
 
-  /// Encrypts the next piece. Urgent has priority over live, and live over bulk. Returns false if nothing waits.
-  mutating func sealNextFrame(into buffer: inout ByteBuffer) throws(LinkFrameError) -> Bool {
+  /// Appends a frame with the next piece. Urgent has priority over live, and live over bulk. Returns false if nothing waits.
+  mutating func writeNextFrame(into buffer: inout ByteBuffer) -> Bool {
     guard let lane = nextLane() else { return false }
-    let queue = queues[Int(lane.rawValue)]
-    try queue.consume(atMost: LinkBounds.frameBytes) { (plain: RawSpan) throws(LinkFrameError) in
-      let start = buffer.count
-      buffer.append(littleEndian: UInt32(plain.byteCount + LinkChannel.tagLength))
+    queues[Int(lane.rawValue)].consume(atMost: LinkBounds.frameBytes) { (piece: RawSpan) in
+      buffer.append(littleEndian: UInt32(piece.byteCount))
       buffer.append(lane.rawValue)
-      var header = ByteBuffer(capacity: LinkChannel.headerSize)
-      header.append(buffer.bytes.extracting(start..<buffer.count))
-      try sealer.seal(plain, header: header.bytes, into: &buffer)
+      buffer.append(piece)
     }
     return true
   }
@@ -67,32 +44,22 @@ struct LinkChannel: ~Copyable {
     return hasBulk ? .bulk : nil
   }
 
-  /// Decrypts the frame at the start of `input`. Returns its size and lane, or nil if it is incomplete.
-  mutating func open(_ input: RawSpan) throws(ChannelError) -> (taken: Int, lane: WireLane)? {
+  /// Reads the frame at the start of `input`. Returns its size and lane, or nil if it is incomplete.
+  func readFrame(_ input: RawSpan) throws(WireError) -> (taken: Int, lane: WireLane)? {
     guard input.byteCount >= LinkChannel.headerSize else { return nil }
     let length = Int(UInt32(littleEndian: unsafe input.unsafeLoadUnaligned(fromByteOffset: 0, as: UInt32.self)))
-    // Check the length before waiting for the rest. It is authenticated later.
-    guard length > LinkChannel.tagLength else { throw .frame(.tooShort(bytes: length)) }
-    guard length <= LinkBounds.frameBytes + LinkChannel.tagLength else { throw .frame(.tooLong(bytes: length)) }
-    guard let lane = WireLane(rawValue: input.byte(at: 4)) else { throw .wire(.unknownLane(input.byte(at: 4))) }
+    // Check the header before waiting for the rest.
+    guard length > 0 else { throw .truncated }
+    guard length <= LinkBounds.frameBytes else { throw .tooLong }
+    guard let lane = WireLane(rawValue: input.byte(at: 4)) else { throw .unknownLane(input.byte(at: 4)) }
     let end = LinkChannel.headerSize + length
     guard input.byteCount >= end else { return nil }
-    do throws(LinkFrameError) {
-      try opener.open(
-        input.extracting(LinkChannel.headerSize..<end), header: input.extracting(0..<LinkChannel.headerSize),
-        into: &assemblies[Int(lane.rawValue)].buffer)
-    } catch {
-      throw .frame(error)
-    }
+    assemblies[Int(lane.rawValue)].buffer.append(input.extracting(LinkChannel.headerSize..<end))
     return (end, lane)
   }
 
   /// Removes and returns the complete messages of a lane.
-  func removeCompleteMessages(_ lane: WireLane, limit: Int) throws(ChannelError) -> Bytes? {
-    do throws(WireError) {
-      return try assemblies[Int(lane.rawValue)].removeCompleteMessages(limit: limit)
-    } catch {
-      throw .wire(error)
-    }
+  func removeCompleteMessages(_ lane: WireLane, limit: Int) throws(WireError) -> Bytes? {
+    try assemblies[Int(lane.rawValue)].removeCompleteMessages(limit: limit)
   }
 }

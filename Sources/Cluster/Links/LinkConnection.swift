@@ -1,7 +1,6 @@
 internal import Clocks
 internal import Core
 internal import Reactor
-internal import Sealing
 internal import Wire
 
 /// One TCP connection of the cluster port. Only its reactor may use it.
@@ -26,29 +25,28 @@ final class LinkConnection {
   }
 
   let key: SlotKey
-  let descriptor: FileDescriptor
+  let stream: any LinkStream
   let purpose: Purpose
   let address: SocketAddress
   var phase: Phase
 
-  var handshake: LinkHandshake?
   var channel: LinkChannel?
   /// The identity of the other node, after it was accepted.
   var hello: NodeHello?
 
   /// Received bytes of an incomplete frame.
   var incompleteInput = ByteBuffer()
-  /// Encrypted bytes. Those from `sent` on were not passed to the kernel yet.
+  /// Frames. The bytes from `sent` on were not passed to the stream yet.
   var outgoing = ByteBuffer()
   var sent = 0
   /// Sent after everything that waits.
   var pendingDisconnect: NodeDisconnect?
 
-  /// The socket's buffer is full. The poller reports when it has space.
+  /// The stream's buffer is full. An event reports when it has space.
   var isBlocked = false
   /// The connection will be written to at the end of this turn.
   var isWriteScheduled = false
-  /// The socket may have more data than was read in this turn.
+  /// The stream may have more data than was read in this turn.
   var isReadDeferred = false
   var isClosed = false
   /// The connection no longer serves its purpose: the host knows that the link is gone, and a new connection may be
@@ -66,12 +64,12 @@ final class LinkConnection {
   var linkedSince: Instant?
   var roundTrip: TimeSpan?
 
-  init(key: SlotKey, descriptor: FileDescriptor, purpose: Purpose, address: SocketAddress, phase: Phase, now: Instant) {
+  init(key: SlotKey, stream: any LinkStream, purpose: Purpose, address: SocketAddress, now: Instant) {
     self.key = key
-    self.descriptor = descriptor
+    self.stream = stream
     self.purpose = purpose
     self.address = address
-    self.phase = phase
+    phase = .connecting
     lastReceivedAt = now
   }
 

@@ -80,7 +80,7 @@ public struct LinkCounters: Sendable {
   public var overflows = 0
   /// Links that were closed because the other side did not read its responses.
   public var tooSlow = 0
-  /// Frames that could not be authenticated.
+  /// Connections on which data was changed in transit.
   public var invalidFrames = 0
   /// Messages that were not sent because they were too long.
   public var messagesTooLong = 0

@@ -21,7 +21,7 @@ public struct LinkIssue: Hashable, Sendable, CustomStringConvertible {
     case replaced
     /// The other node does not read its responses.
     case tooSlow
-    /// A frame could not be authenticated.
+    /// Data was changed in transit.
     case invalidFrame
     /// A message was longer than the limit.
     case messageTooLong

@@ -58,11 +58,7 @@ extension LinkPort {
           + "The node hangs, or the network in between is broken.")
       return close(connection, "nothing was received for \(settings.silenceLimit.milliseconds) ms")
     }
-    if connection.dial != nil {
-      // A new connection gets new keys.
-      if connection.channel!.isNearlyExhausted() { return close(connection, "its keys have reached their limit") }
-      ping(connection)
-    }
+    if connection.dial != nil { ping(connection) }
     setTimer(connection, after: settings.pingPeriod)
   }
 
@@ -84,13 +80,24 @@ extension LinkPort {
     close(connection, disconnect.text)
   }
 
-  func handleInvalidData(_ connection: LinkConnection, _ failure: LinkChannel.ChannelError) {
-    switch failure {
-    case .wire(let refusal): closeWithReason(connection, admission.unreadable(refusal), isCounted: true)
-    case .frame(let failure):
+  func handleInvalidData(_ connection: LinkConnection, _ error: WireError) {
+    closeWithReason(connection, admission.unreadable(error), isCounted: true)
+  }
+
+  func handleStreamError(_ connection: LinkConnection, _ error: LinkStreamError) {
+    switch error {
+    case .ended: handleConnectionEnd(connection)
+    case .unreachable(let problem): handleUnreachable(connection, problem)
+    case .refused(let problem):
+      counts.handshakesRefused += 1
+      let direction = connection.isAccepted ? "Refused a connection from \(connection.address)" : "Cannot open a link to \(describe(connection))"
+      report(.handshakeFailed, connection, "\(direction): \(problem).")
+      // Closing with unread input would reset the connection, and the peer might not learn the reason.
+      finish(connection, problem, waitsLongest: true)
+    case .damaged(let problem):
       counts.invalidFrames += 1
-      report(.invalidFrame, connection, "The link to \(describe(connection)) was closed: \(failure).")
-      close(connection, "\(failure)")
+      report(.invalidFrame, connection, "The link to \(describe(connection)) was closed: \(problem).")
+      close(connection, problem)
     }
   }
 
@@ -128,12 +135,11 @@ extension LinkPort {
     connection.isClosed = true
     loop.cancel(connection.timer)
     connections.remove(connection.key)
-    connection.descriptor.close()
+    connection.stream.close()
     unidentified.removeAll { $0 == connection.key }
     if connection.isAnsweringGossip { gossipAnswersInProgress -= 1 }
     detach(connection, problem, waitsLongest: false)
     connection.channel = nil
-    connection.handshake = nil
   }
 
   /// Releases the purpose of a connection, for which a new connection may now be opened. The host is notified last,

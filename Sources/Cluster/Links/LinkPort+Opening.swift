@@ -1,16 +1,15 @@
 internal import Clocks
 public import Core
 public import Reactor
-internal import Sealing
 internal import Wire
 
 extension LinkPort {
   // MARK: Accepting connections
 
   /// Handles a connection that was accepted on the cluster port.
-  public func accepted(_ descriptor: FileDescriptor, from address: SocketAddress) {
+  public func accepted(_ stream: any LinkStream, from address: SocketAddress) {
     counts.accepted += 1
-    guard !isClosing else { return descriptor.close() }
+    guard !isClosing else { return stream.close() }
     if unidentified.count >= settings.maximumUnidentified, let oldest = unidentified.first.flatMap({ connections[$0] }) {
       counts.unidentifiedDropped += 1
       report(
@@ -19,18 +18,11 @@ extension LinkPort {
           + "Something scans or floods this port. Only nodes of the cluster should reach it.")
       close(oldest, "too many connections have not identified themselves")
     }
-    do throws(ReactorError) {
-      try LinkBounds.options.apply(to: descriptor)
-    } catch {
-      // The client has probably disconnected already.
-      counts.unidentifiedDropped += 1
-      return descriptor.close()
-    }
-    guard let connection = addConnection(descriptor, .accepted, address.unmapped, .handshake) else { return }
+    let connection: LinkConnection
+    // The problem was reported, and the other node retries.
+    do throws(LinkStreamError) { connection = try addConnection(stream, .accepted, address.unmapped) } catch { return }
     unidentified.append(connection.key)
-    let key = random()
-    connection.handshake = LinkHandshake.responder(secret: secret, privateKey: key.span.bytes)
-    setTimer(connection, after: settings.handshakeTimeout)
+    followStream(connection)
     read(connection)
   }
 
@@ -78,18 +70,10 @@ extension LinkPort {
 
   func openConnection(_ dial: Dial) {
     counts.dials += 1
-    switch TCPConnector.connect(to: dial.address, options: LinkBounds.options) {
-    case .failed(let error): scheduleRetry(dial, "\(error)", waitsLongest: false)
-    case .pending(let descriptor):
-      let connection = addConnection(descriptor, .dialled(dial), dial.address, .connecting)
-      dial.connection = connection?.key
-      if connection == nil { scheduleRetry(dial, "the kernel cannot watch its socket", waitsLongest: true) }
-    case .connected(let descriptor):
-      guard let connection = addConnection(descriptor, .dialled(dial), dial.address, .connecting) else {
-        return scheduleRetry(dial, "the kernel cannot watch its socket", waitsLongest: true)
-      }
-      dial.connection = connection.key
-      startHandshake(connection)
+    do throws(LinkStreamError) {
+      dial.connection = try addConnection(network.connect(to: dial.address), .dialled(dial), dial.address).key
+    } catch {
+      scheduleRetry(dial, "\(error)", waitsLongest: false)
     }
   }
 
@@ -118,45 +102,50 @@ extension LinkPort {
     counts.gossipRequests += 1
     func fail(_ text: String) { gossip?.handleAnswer(ticket, .failure(GossipRequestError(text: text))) }
     guard !isClosing else { return fail("this node is stopping") }
-    switch TCPConnector.connect(to: address, options: LinkBounds.options) {
-    case .failed(let error): fail("\(error)")
-    case .pending(let descriptor):
-      if addConnection(descriptor, .gossipRequest(ticket: ticket, request), address, .connecting) == nil {
-        fail("the kernel cannot watch its socket")
-      }
-    case .connected(let descriptor):
-      guard let connection = addConnection(descriptor, .gossipRequest(ticket: ticket, request), address, .connecting) else {
-        return fail("the kernel cannot watch its socket")
-      }
-      startHandshake(connection)
+    do throws(LinkStreamError) {
+      _ = try addConnection(network.connect(to: address), .gossipRequest(ticket: ticket, request), address)
+    } catch {
+      fail("\(error)")
     }
   }
 
   // MARK: Connecting
 
   private func addConnection(
-    _ descriptor: FileDescriptor, _ purpose: LinkConnection.Purpose, _ address: SocketAddress, _ phase: LinkConnection.Phase
-  ) -> LinkConnection? {
-    let key = connections.insert { key in
-      LinkConnection(key: key, descriptor: descriptor, purpose: purpose, address: address, phase: phase, now: now)
-    }
-    guard let connection = connections[key] else { return nil }
-    do throws(ReactorError) {
-      try loop.watch(descriptor, PollToken(kind: Self.connectionKind, key), .connection)
+    _ stream: any LinkStream, _ purpose: LinkConnection.Purpose, _ address: SocketAddress
+  ) throws(LinkStreamError) -> LinkConnection {
+    let key = connections.insert { key in LinkConnection(key: key, stream: stream, purpose: purpose, address: address, now: now) }
+    guard let connection = connections[key] else { preconditionFailure("the connection was just added") }
+    do throws(LinkStreamError) {
+      try stream.watch(PollToken(kind: Self.connectionKind, key))
     } catch {
       connections.remove(key)
-      descriptor.close()
+      stream.close()
       report(.socketError, connection, "The kernel cannot watch a socket of the cluster port, so a connection was closed: \(error).")
-      return nil
+      throw error
     }
     setTimer(connection, after: settings.connectTimeout)
     return connection
   }
 
-  func finishConnecting(_ connection: LinkConnection, _ readiness: Readiness) {
-    if let failure = TCPConnector.connectionError(of: connection.descriptor) { return handleUnreachable(connection, "\(failure)") }
-    guard readiness.contains(.writable) else { return }
-    startHandshake(connection)
+  /// Moves a new connection to the phase that its stream has reached, and sends the first message.
+  func followStream(_ connection: LinkConnection) {
+    if connection.phase == .connecting, connection.stream.state != .connecting {
+      connection.phase = .handshake
+      if case .gossipRequest = connection.purpose {
+        setTimer(connection, after: settings.gossipTimeout)
+      } else {
+        setTimer(connection, after: settings.handshakeTimeout)
+      }
+    }
+    guard connection.phase == .handshake, connection.stream.state == .open else { return }
+    connection.channel = LinkChannel()
+    connection.phase = .greeting
+    switch connection.purpose {
+    case .accepted: break
+    case .dialled: enqueue(.hello(currentHello), on: connection)
+    case .gossipRequest(let ticket, let request): enqueue(.gossipRequest(ticket: ticket, request), on: connection)
+    }
   }
 
   func handleUnreachable(_ connection: LinkConnection, _ problem: String) {
@@ -167,19 +156,6 @@ extension LinkPort {
           + "check its --cluster address and the network in between.")
     }
     close(connection, problem)
-  }
-
-  /// Starts the handshake on a new outgoing connection.
-  private func startHandshake(_ connection: LinkConnection) {
-    connection.phase = .handshake
-    let key = random()
-    connection.handshake = LinkHandshake.initiator(secret: secret, privateKey: key.span.bytes, into: &connection.outgoing)
-    if case .gossipRequest = connection.purpose {
-      setTimer(connection, after: settings.gossipTimeout)
-    } else {
-      setTimer(connection, after: settings.handshakeTimeout)
-    }
-    scheduleWrite(connection)
   }
 
   func setTimer(_ connection: LinkConnection, after span: TimeSpan) {

@@ -1,7 +1,6 @@
 internal import Clocks
 internal import Core
 internal import Reactor
-internal import Sealing
 internal import Wire
 
 extension LinkPort {
@@ -13,18 +12,21 @@ extension LinkPort {
       let limit = isUnauthenticated ? LinkBounds.unauthenticatedReadBytes : LinkBounds.readBytes
       input.removeAll()
       input.append(connection.incompleteInput.bytes)
-      switch connection.descriptor.receive(into: &input, atMost: limit) {
-      case .bytes(let count):
-        counts.bytesReceived += count
+      let mayHaveMore: Bool
+      do throws(LinkStreamError) {
+        mayHaveMore = try connection.stream.receive(into: &input, limit: limit)
+      } catch {
+        handleStreamError(connection, error)
+        // After a refusal, the connection waits for the peer's end, which may have arrived already.
+        if connection.isClosed { return } else { continue }
+      }
+      followStream(connection)
+      if input.count > connection.incompleteInput.count {
+        counts.bytesReceived += input.count - connection.incompleteInput.count
         connection.lastReceivedAt = now
         processInput(connection)
-        if connection.isClosed { return }
-        // A short read means that the socket is empty, and the poller reports new data. It does not report an end that
-        // arrived together with the data.
-        if count < limit, !connection.peerHasFinished { return }
-      case .wouldBlock: return
-      case .closed, .failed: return handleConnectionEnd(connection)
       }
+      if connection.isClosed || !mayHaveMore { return }
     }
     // Let other connections continue first.
     connection.isReadDeferred = true
@@ -36,12 +38,9 @@ extension LinkPort {
     var at = 0
     taking: while at < input.count, !connection.isClosed {
       switch connection.phase {
-      case .connecting: break taking
-      case .handshake:
-        guard let taken = continueHandshake(connection, from: at), taken > 0 else { break taking }
-        at += taken
+      case .connecting, .handshake: preconditionFailure("a stream delivers no bytes before it is open")
       case .greeting, .linked:
-        guard let taken = decryptFrame(connection, from: at), taken > 0 else { break taking }
+        guard let taken = readFrame(connection, from: at) else { break taking }
         at += taken
       case .finishing: at = input.count
       }
@@ -55,50 +54,17 @@ extension LinkPort {
     UnsafeRawBufferPointer(start: input.readPointer + at, count: input.count - at)
   }
 
-  // MARK: Handshake
-
-  /// Returns the number of bytes that the handshake has consumed; nil if it failed.
-  private func continueHandshake(_ connection: LinkConnection, from at: Int) -> Int? {
-    let progress: LinkHandshakeProgress
-    do throws(LinkHandshakeError) {
-      progress = try connection.handshake!.receive(RawSpan(_unsafeBytes: inputBytes(from: at)), into: &connection.outgoing)
-    } catch {
-      handleHandshakeError(connection, error)
-      return nil
-    }
-    if connection.unsent > 0 { scheduleWrite(connection) }
-    if let established = progress.established {
-      connection.handshake = nil
-      connection.channel = LinkChannel(established.keys)
-      connection.phase = .greeting
-      switch connection.purpose {
-      case .accepted: break
-      case .dialled: enqueue(.hello(currentHello), on: connection)
-      case .gossipRequest(let ticket, let request): enqueue(.gossipRequest(ticket: ticket, request), on: connection)
-      }
-    }
-    return progress.consumed
-  }
-
-  private func handleHandshakeError(_ connection: LinkConnection, _ refusal: LinkHandshakeError) {
-    counts.handshakesRefused += 1
-    connection.handshake = nil
-    let direction = connection.isAccepted ? "Refused a connection from \(connection.address)" : "Cannot open a link to \(describe(connection))"
-    report(.handshakeFailed, connection, "\(direction): \(refusal).")
-    finish(connection, "\(refusal)", waitsLongest: true)
-  }
-
   // MARK: Messages
 
   /// Returns the size of the next frame; nil if it is incomplete or the connection has ended.
-  private func decryptFrame(_ connection: LinkConnection, from at: Int) -> Int? {
+  private func readFrame(_ connection: LinkConnection, from at: Int) -> Int? {
     let taken: Int
     let messages: Bytes?
-    do throws(LinkChannel.ChannelError) {
-      guard let opened = try connection.channel!.open(RawSpan(_unsafeBytes: inputBytes(from: at))) else { return nil }
-      taken = opened.taken
+    do throws(WireError) {
+      guard let frame = try connection.channel!.readFrame(RawSpan(_unsafeBytes: inputBytes(from: at))) else { return nil }
+      taken = frame.taken
       let limit = connection.phase == .linked ? settings.frameLimit : LinkBounds.firstMessageBytes
-      messages = try connection.channel!.removeCompleteMessages(opened.lane, limit: limit)
+      messages = try connection.channel!.removeCompleteMessages(frame.lane, limit: limit)
     } catch {
       handleInvalidData(connection, error)
       return nil
@@ -117,7 +83,7 @@ extension LinkPort {
       do throws(WireError) {
         message = try NodeMessage(decoding: messages.slice(at..<at + frame.length), limit: settings.maximumFrame)
       } catch {
-        return handleInvalidData(connection, .wire(error))
+        return handleInvalidData(connection, error)
       }
       at += frame.length
       counts.messagesReceived += 1
@@ -138,7 +104,7 @@ extension LinkPort {
       let span = now - Instant(nanoseconds: Int64(bitPattern: stamp))
       if span >= .zero, span <= settings.silenceLimit { connection.roundTrip = span }
     case .disconnect(let disconnect): handlePeerDisconnect(disconnect, on: connection)
-    case .hello, .gossipRequest, .gossipReply: handleInvalidData(connection, .wire(.contradiction))
+    case .hello, .gossipRequest, .gossipReply: handleInvalidData(connection, .contradiction)
     case .replica, .heartbeats, .request, .reply, .formation, .order, .statusRequest, .statusReply:
       if let peer = connection.peer { host.received(message, from: peer) }
     }
@@ -168,11 +134,11 @@ extension LinkPort {
       close(connection, "answered")
       gossip?.handleAnswer(
         ticket, reply.map { .success($0) } ?? .failure(GossipRequestError(text: "it belongs to another cluster, or refused the request")))
-    default: handleInvalidData(connection, .wire(.contradiction))
+    default: handleInvalidData(connection, .contradiction)
     }
   }
 
-  private var currentHello: NodeHello {
+  var currentHello: NodeHello {
     var hello = own
     hello.clock = host.clock
     return hello

@@ -1,6 +1,5 @@
 internal import Core
 internal import Reactor
-internal import Sealing
 internal import Wire
 
 extension LinkPort {
@@ -11,7 +10,7 @@ extension LinkPort {
     scheduledWrites.append(connection)
   }
 
-  /// Encrypts and sends the output of this turn.
+  /// Sends the output of this turn.
   public func flush() {
     guard !scheduledWrites.isEmpty else { return }
     var again: [LinkConnection] = []
@@ -31,43 +30,38 @@ extension LinkPort {
   private func write(_ connection: LinkConnection) -> Bool {
     var left = LinkBounds.writeBytesPerTurn
     while left > 0 {
-      guard encryptAhead(connection) else { return false }
+      writeFramesAhead(connection)
       guard connection.unsent > 0 else {
         if connection.phase == .finishing { finishSending(connection) }
         return false
       }
-      switch connection.descriptor.send(connection.outgoing.readPointer + connection.sent, count: connection.unsent) {
-      case .bytes(let count):
-        counts.bytesSent += count
-        connection.sent += count
-        left -= count
-      case .wouldBlock:
-        connection.isBlocked = true
-        return false
-      case .closed, .failed:
-        handleConnectionEnd(connection)
+      let count: Int
+      do throws(LinkStreamError) {
+        count = try connection.stream.send(UnsafeRawBufferPointer(start: connection.outgoing.readPointer + connection.sent, count: connection.unsent))
+      } catch {
+        handleStreamError(connection, error)
         return false
       }
+      guard count > 0 else {
+        connection.isBlocked = true
+        return false
+      }
+      counts.bytesSent += count
+      connection.sent += count
+      left -= count
     }
     return true
   }
 
-  /// Encrypts some data ahead of the socket, but not so much that urgent messages are delayed. Returns false if the
-  /// connection has ended.
-  private func encryptAhead(_ connection: LinkConnection) -> Bool {
-    guard connection.unsent < LinkBounds.sendAhead / 2, connection.channel != nil else { return true }
+  /// Prepares some frames ahead of the stream, but not so many that urgent messages are delayed.
+  private func writeFramesAhead(_ connection: LinkConnection) {
+    guard connection.unsent < LinkBounds.sendAhead / 2, connection.channel != nil else { return }
     connection.outgoing.removeFirst(connection.sent)
     connection.sent = 0
-    do throws(LinkFrameError) {
-      while connection.outgoing.count < LinkBounds.sendAhead {
-        if try connection.channel!.sealNextFrame(into: &connection.outgoing) { continue }
-        guard let disconnect = connection.pendingDisconnect.take() else { break }
-        enqueueDisconnect(disconnect, on: connection)
-      }
-      return true
-    } catch {
-      close(connection, "\(error)")
-      return false
+    while connection.outgoing.count < LinkBounds.sendAhead {
+      if connection.channel!.writeNextFrame(into: &connection.outgoing) { continue }
+      guard let disconnect = connection.pendingDisconnect.take() else { break }
+      enqueueDisconnect(disconnect, on: connection)
     }
   }
 
@@ -80,12 +74,12 @@ extension LinkPort {
     }
   }
 
-  /// Closes the sending side only, so that the peer can read everything. Closing the socket now would discard unread
+  /// Closes the sending side only, so that the peer can read everything. Closing the stream now would discard unread
   /// data.
   private func finishSending(_ connection: LinkConnection) {
     guard !connection.hasFinishedSending else { return }
     connection.hasFinishedSending = true
-    connection.descriptor.finishSending()
+    connection.stream.finishSending()
     if connection.peerHasFinished { close(connection, "both sides are done") }
   }
 

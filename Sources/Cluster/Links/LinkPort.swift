@@ -1,7 +1,6 @@
 public import Clocks
 public import Core
 public import Reactor
-public import Sealing
 public import Wire
 
 /// All TCP traffic of a node's cluster port: links to other nodes, and gossip requests.
@@ -9,7 +8,7 @@ public import Wire
 /// ```
 ///   connect(to:at:) ─▶ Dial ─▶ LinkConnection ─ handshake ─ hello ─▶ linked ─ received(message) ─▶ host
 ///   accepted ────────────────▶      │   ▲                               └──── answer ◀──────────── host
-///   send(to:) ──▶ lanes ─▶ encrypt ─┘   └─ backoff ◀─ timeout, disconnect, error
+///   send(to:) ──▶ lanes ─▶ frames ──┘   └─ backoff ◀─ timeout, disconnect, error
 /// ```
 ///
 /// Each node opens a link to every node that it needs. It sends requests on the links that it opened, and answers on
@@ -24,11 +23,9 @@ public final class LinkPort {
   static let deferredReadTimer: UInt8 = 13
 
   public let settings: LinkSettings
-  let secret: ClusterSecret
+  let network: any LinkNetwork
   let loop: any LoopControl
   unowned let host: any LinkHost
-  /// Returns 32 new random bytes from the operating system.
-  let random: () -> [UInt8]
   /// Answers gossip requests.
   weak var gossip: (any GossipRequestHandler)?
 
@@ -47,22 +44,18 @@ public final class LinkPort {
   var counts = LinkCounters()
   var throttle: IssueThrottle
   var generator: SeededGenerator
-  /// The received bytes before decryption. Valid only within one call.
+  /// The received bytes. Valid only within one call.
   var input = ByteBuffer(capacity: LinkBounds.readBytes)
 
-  /// Creates the port. `random` must return 32 new random bytes from the operating system on each call.
-  public init(
-    settings: LinkSettings, secret: ClusterSecret, own: NodeHello, loop: any LoopControl, host: any LinkHost,
-    random: @escaping () -> [UInt8]
-  ) {
+  /// Creates the port. `seed` decides the delays of retries.
+  public init(settings: LinkSettings, network: any LinkNetwork, own: NodeHello, loop: any LoopControl, host: any LinkHost, seed: UInt64) {
     self.settings = settings
-    self.secret = secret
+    self.network = network
     self.loop = loop
     self.host = host
-    self.random = random
     admission = LinkAdmission(own: own)
     throttle = IssueThrottle(period: settings.issuePeriod)
-    generator = SeededGenerator(seed: random().withUnsafeBytes { $0.loadUnaligned(as: UInt64.self) })
+    generator = SeededGenerator(seed: seed)
   }
 
   var now: Instant { loop.now }
@@ -91,14 +84,16 @@ public final class LinkPort {
     return counters
   }
 
-  /// The number of open sockets, including those that are closing.
+  /// The number of open streams, including those that are closing.
   public var connectionCount: Int { connections.count }
 
   // MARK: Events of the event loop
 
   public func ready(_ token: PollToken, _ readiness: Readiness) {
     guard let connection = connections[token.slot] else { return }
-    if connection.phase == .connecting { return finishConnecting(connection, readiness) }
+    do throws(LinkStreamError) { try connection.stream.handle(readiness) } catch { return handleStreamError(connection, error) }
+    followStream(connection)
+    guard connection.phase != .connecting else { return }
     if readiness.contains(.writable), connection.isBlocked {
       connection.isBlocked = false
       scheduleWrite(connection)

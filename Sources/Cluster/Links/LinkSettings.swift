@@ -1,5 +1,4 @@
 public import Core
-internal import Reactor
 internal import Wire
 
 /// The timing of links, and the limits of their queues.
@@ -54,12 +53,10 @@ public struct LinkSettings: Sendable {
 
 /// Limits that are the same for all links.
 enum LinkBounds {
-  /// The maximum size of a frame. An urgent message waits for at most one frame and the data that is already encrypted.
+  /// The maximum size of a frame. An urgent message waits for at most one frame and the frames before it.
   static let frameBytes = 64 << 10
-  /// How much encrypted data may wait for the kernel, per connection.
+  /// How many bytes of frames may wait for the stream, per connection.
   static let sendAhead = 256 << 10
-  /// How much unsent data the kernel accepts per connection (`TCP_NOTSENT_LOWAT`).
-  static let unsentInKernel = 128 << 10
   /// While the other lanes always have data, every 16th frame is from the bulk lane, so that it is slow but never
   /// blocked.
   static let bulkShare = 16
@@ -79,10 +76,4 @@ enum LinkBounds {
   static let rememberedIssues = 1024
   /// The maximum number of datagrams that are received per turn.
   static let packetsPerTurn = 256
-
-  static var options: SocketOptions {
-    var options = SocketOptions()
-    options.unsentLowWater = unsentInKernel
-    return options
-  }
 }

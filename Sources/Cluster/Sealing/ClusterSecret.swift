@@ -59,8 +59,8 @@ public struct ClusterKey: Sendable, CustomStringConvertible, CustomReflectable {
   /// Tells a receiver which key to use. It is sent unencrypted.
   public let id: SealKeyID
   let gossipKey: SealKey
-  /// Used by two nodes to prove to each other that they have the secret.
-  let linkKey: SealKey
+  /// The pre-shared key for TLS between two nodes.
+  public let linkKey: SealKey
   public let sessionTickets: SessionTicketSecret
 
   init(_ secret: RawSpan) {

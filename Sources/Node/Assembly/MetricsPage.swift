@@ -60,7 +60,9 @@ struct MetricsPage {
         .counter("tidings_tls_handshakes_total", "TLS handshakes; resumed: the client continued an earlier session."),
         plan.clientCounts.handshakes(end), ["result": end.rawValue])
     }
-    for certificate in certificates.summaries {
+    // A series must not appear twice. Of several certificates with the same names, the one that expires first counts.
+    var seen: Set<[String]> = []
+    for certificate in certificates.summaries.sorted(by: { $0.expiresAt < $1.expiresAt }) where seen.insert(certificate.names).inserted {
       writer.write(
         .gauge("tidings_certificate_expiry_timestamp_seconds", "When the certificate expires, in seconds since 1970."),
         Int(certificate.expiresAt.milliseconds / 1000), ["names": certificate.names.joined(separator: ",")])

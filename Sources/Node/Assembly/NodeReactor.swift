@@ -67,7 +67,7 @@ final class NodeReactor: ReactorApplication {
     self.plan = plan
     self.loop = loop
     index = loop.index
-    clientHost = ClientHost(loop: loop, counts: plan.clientCounts, usesTLS: plan.certificates != nil, proxies: plan.configuration.trustedProxies)
+    clientHost = ClientHost(loop: loop, counts: plan.clientCounts, usesTLS: plan.configuration.usesTLS, proxies: plan.configuration.trustedProxies)
     lastSecondAt = loop.now
     latencyWindow = LatencyWindow(at: loop.now, transports: Transport.allCases.count)
     statusNotifier = StatusNotifier(at: loop.now)

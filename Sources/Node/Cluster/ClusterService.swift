@@ -8,6 +8,7 @@ internal import Placement
 internal import Reactor
 internal import Replica
 internal import Sealing
+internal import SecureLinks
 internal import Wire
 
 /// The part of a node that connects it to its cluster: membership, links to brokers, the formation of the cluster, and
@@ -29,6 +30,7 @@ final class ClusterService: LinkHost, GossipHost {
   /// Sends a message to a reactor of this node.
   let post: (ReactorMessage, Int) -> Void
   private var acceptor: ListenerBox?
+  private let network: TLSLinkNetwork
   private(set) var links: LinkPort!
   private(set) var gossip: GossipPort!
   private var remoteEdges = RemoteEdges()
@@ -71,13 +73,13 @@ final class ClusterService: LinkHost, GossipHost {
     self.cluster = cluster
     self.loop = loop
     self.post = post
+    network = TLSLinkNetwork(secret: cluster.secret, loop: loop) { plan.certificates?.linkContext }
     placementController = PlacementController(policy: ClusterService.placementPolicy(of: plan))
     let hello = NodeHello(
       cluster: plan.hasCluster ? plan.cluster : nil, node: plan.node, incarnation: cluster.incarnation, roles: cluster.roles,
       shards: plan.hasCluster ? UInt16(plan.shardCount) : 0, replicas: plan.hasCluster ? UInt8(plan.replicas) : 0,
       name: plan.configuration.name)
-    links = LinkPort(
-      settings: LinkSettings(), secret: cluster.secret, own: hello, loop: loop, host: self, random: ClusterService.randomBytes)
+    links = LinkPort(settings: LinkSettings(), network: network, own: hello, loop: loop, host: self, seed: plan.seed ^ 0x11235)
     if cluster.isBroker {
       formation = ClusterFormation(id: plan.node, settings: cluster.formationSettings, record: cluster.formationRecord, seed: plan.seed, at: loop.now)
     }
@@ -168,7 +170,7 @@ final class ClusterService: LinkHost, GossipHost {
   private func accept() {
     guard let acceptor else { return }
     let key = TimerKey(PollToken(kind: Self.listenerTimer).rawValue)
-    _ = loop.accept(&acceptor.acceptor, resumeKey: key) { descriptor, address in links.accepted(descriptor, from: address) }
+    _ = loop.accept(&acceptor.acceptor, resumeKey: key) { descriptor, address in links.accepted(network.accept(descriptor), from: address) }
   }
 
   /// Runs every 50 ms.

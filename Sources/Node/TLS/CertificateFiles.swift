@@ -1,7 +1,7 @@
 public import Core
 internal import TLS
 
-/// The files of `--certificate` and `--key`, as pairs, and of `--client-ca`.
+/// The files of `--certificate` and `--key`, as pairs, and of `--client-ca`; and those for links.
 struct CertificateFiles: Sendable {
   struct Pair: Sendable {
     let certificate: String
@@ -12,39 +12,70 @@ struct CertificateFiles: Sendable {
   struct Loaded: Sendable {
     let file: String
     let certificate: TLSCertificate
+    let isForLinks: Bool
   }
 
   static let maximumBytes = 1 << 20
 
-  let pairs: [Pair]
+  private let pairs: [Pair]
   private let clientAuthorities: String?
+  private let links: (pair: Pair, authorities: String)?
 
-  /// If there is no file for a key, the key is in the file of its certificate.
-  init(_ configuration: NodeConfiguration) {
+  /// Has only the files that the node uses; nil if there are none. If there is no file for a key, the key is in the file of its certificate.
+  init?(_ configuration: NodeConfiguration) {
     let keys = configuration.keyFiles
-    pairs = configuration.certificateFiles.enumerated().map { index, file in Pair(certificate: file, key: index < keys.count ? keys[index] : file) }
-    clientAuthorities = configuration.clientAuthorityFile
+    let certificates = configuration.usesTLS ? configuration.certificateFiles : []
+    pairs = certificates.enumerated().map { index, file in Pair(certificate: file, key: index < keys.count ? keys[index] : file) }
+    clientAuthorities = configuration.usesTLS ? configuration.clientAuthorityFile : nil
+    if configuration.isClustered, let file = configuration.clusterCertificateFile, let authorities = configuration.clusterAuthorityFile {
+      links = (Pair(certificate: file, key: configuration.clusterKeyFile ?? file), authorities)
+    } else {
+      links = nil
+    }
+    if pairs.isEmpty, links == nil { return nil }
   }
 
+  var allPairs: [Pair] { pairs + [links?.pair].compactMap(\.self) }
+
+  /// The certificates for clients.
   func load() throws(UsageError) -> [Loaded] {
     var loaded: [Loaded] = []
-    for pair in pairs {
-      let chain = try read(pair.certificate, option: "--certificate")
-      let key = pair.key == pair.certificate ? chain : try read(pair.key, option: "--key")
-      do throws(TLSError) {
-        loaded.append(Loaded(file: pair.certificate, certificate: try TLSCertificate(chain: chain, key: key)))
-      } catch {
-        let files = pair.key == pair.certificate ? pair.certificate : "\(pair.certificate) with --key \(pair.key)"
-        throw UsageError("--certificate \(files): \(error)", hint: "both are PEM files, such as fullchain.pem and privkey.pem of certbot")
-      }
-    }
+    for pair in pairs { loaded.append(try load(pair, isForLinks: false)) }
     return loaded
   }
 
   func loadClientAuthorities() throws(UsageError) -> ClientAuthorities? {
     guard let clientAuthorities else { return nil }
-    let text = try read(clientAuthorities, option: "--client-ca")
-    do throws(TLSError) { return try ClientAuthorities(text) } catch { throw UsageError("--client-ca \(clientAuthorities): \(error)") }
+    return try loadAuthorities(clientAuthorities, option: "--client-ca")
+  }
+
+  /// nil if links use the cluster secret.
+  func loadLinks() throws(UsageError) -> (loaded: Loaded, context: TLSLinkContext)? {
+    guard let links else { return nil }
+    let loaded = try load(links.pair, isForLinks: true)
+    let authorities = try loadAuthorities(links.authorities, option: "--cluster-ca")
+    do throws(TLSError) {
+      return (loaded, try TLSLinkContext(loaded.certificate, authorities: authorities))
+    } catch {
+      throw UsageError("--cluster-certificate \(loaded.file): \(error)")
+    }
+  }
+
+  private func load(_ pair: Pair, isForLinks: Bool) throws(UsageError) -> Loaded {
+    let (option, keyOption) = isForLinks ? ("--cluster-certificate", "--cluster-key") : ("--certificate", "--key")
+    let chain = try read(pair.certificate, option: option)
+    let key = pair.key == pair.certificate ? chain : try read(pair.key, option: keyOption)
+    do throws(TLSError) {
+      return Loaded(file: pair.certificate, certificate: try TLSCertificate(chain: chain, key: key), isForLinks: isForLinks)
+    } catch {
+      let files = pair.key == pair.certificate ? pair.certificate : "\(pair.certificate) with \(keyOption) \(pair.key)"
+      throw UsageError("\(option) \(files): \(error)", hint: "both are PEM files, such as fullchain.pem and privkey.pem of certbot")
+    }
+  }
+
+  private func loadAuthorities(_ file: String, option: String) throws(UsageError) -> ClientAuthorities {
+    let text = try read(file, option: option)
+    do throws(TLSError) { return try ClientAuthorities(text) } catch { throw UsageError("\(option) \(file): \(error)") }
   }
 
   private func read(_ file: String, option: String) throws(UsageError) -> Bytes {
@@ -57,7 +88,7 @@ struct CertificateFiles: Sendable {
 
   /// Changes when any of the files is replaced or written.
   var version: [FileVersion?] {
-    (pairs.flatMap { [$0.certificate, $0.key] } + [clientAuthorities].compactMap(\.self)).map { FileVersion(of: $0) }
+    (allPairs.flatMap { [$0.certificate, $0.key] } + [clientAuthorities, links?.authorities].compactMap(\.self)).map { FileVersion(of: $0) }
   }
 }
 
@@ -75,7 +106,7 @@ public struct CertificateSummary: Hashable, Sendable {
   /// The problem for the status, the log and `check-config`; nil if there is none.
   public func problem(at now: WallTime) -> String? {
     let name = "the certificate \(file) for \(names.joined(separator: ", "))"
-    if expiresAt <= now { return "\(name) has expired: clients refuse it" }
+    if expiresAt <= now { return "\(name) has expired: \(isForLinks ? "other nodes" : "clients") refuse it" }
     let days = daysLeft(at: now)
     guard days < CertificateSummary.warningDays, isRenewalLate(at: now) else { return nil }
     return "\(name) expires in \(days) \(days == 1 ? "day" : "days")"
@@ -83,12 +114,14 @@ public struct CertificateSummary: Hashable, Sendable {
 
   /// In milliseconds. Some certificates are valid for longer than a `TimeSpan` can be.
   private let validFor: Int64
+  private let isForLinks: Bool
 
   /// Certificates that are valid for only a few days are renewed later.
   private func isRenewalLate(at now: WallTime) -> Bool { (expiresAt.milliseconds - now.milliseconds) * 4 < validFor }
 
   init(_ loaded: CertificateFiles.Loaded) {
     file = loaded.file
+    isForLinks = loaded.isForLinks
     names = loaded.certificate.names
     expiresAt = loaded.certificate.expiresAt
     validFor = loaded.certificate.expiresAt.milliseconds - loaded.certificate.validFrom.milliseconds

@@ -4,10 +4,11 @@ internal import Sealing
 internal import Synchronization
 internal import TLS
 
-/// The certificates of the node's encrypted listeners. They are loaded again when their files change; existing connections stay.
+/// The certificates of the node's encrypted listeners and links. They are loaded again when their files change; existing connections stay.
 final class CertificateStore: Sendable {
   private struct State {
     var contexts: [ListenerProtocol: TLSServerContext]
+    var links: TLSLinkContext?
     var summaries: [CertificateSummary]
     /// Of the files that were loaded last, successfully or not.
     var version: [FileVersion?]
@@ -27,20 +28,25 @@ final class CertificateStore: Sendable {
     let version = files.version
     let loaded = try files.load()
     let clientAuthorities = try files.loadClientAuthorities()
+    let links = try files.loadLinks()
     var contexts: [ListenerProtocol: TLSServerContext] = [:]
     do throws(TLSError) {
-      for listener in ListenerProtocol.allCases {
+      for listener in ListenerProtocol.allCases where !loaded.isEmpty {
         contexts[listener] = try TLSServerContext(
           loaded.map(\.certificate), applicationProtocols: listener.applicationProtocols, clientAuthorities: clientAuthorities, tickets: tickets)
       }
     } catch {
       throw UsageError("--certificate: \(error)")
     }
-    return State(contexts: contexts, summaries: loaded.map(CertificateSummary.init), version: version)
+    let summaries = (loaded + [links?.loaded].compactMap(\.self)).map(CertificateSummary.init)
+    return State(contexts: contexts, links: links?.context, summaries: summaries, version: version)
   }
 
   /// The context for new connections.
   func context(for listener: ListenerProtocol) -> TLSServerContext? { state.withLock { $0.contexts[listener] } }
+
+  /// The context for new links; nil if they use the cluster secret.
+  var linkContext: TLSLinkContext? { state.withLock { $0.links } }
 
   var summaries: [CertificateSummary] { state.withLock(\.summaries) }
 

@@ -1,3 +1,4 @@
+internal import COpenSSL
 public import Core
 
 /// The reason why a request cannot be upgraded to WebSocket.
@@ -110,8 +111,9 @@ public struct WebSocketHandshake {
     var joined = ByteBuffer(capacity: 64)
     joined.append(key)
     joined.append("258EAFA5-E914-47DA-95CA-C5AB0DC85B11")
-    var digest = ByteBuffer(capacity: SHA1.digestLength)
-    joined.withUnsafeBytes { SHA1.append(digestOf: $0, into: &digest) }
+    var digest = [UInt8](repeating: 0, count: Int(SHA_DIGEST_LENGTH))
+    let status = EVP_Digest(joined.readPointer, joined.count, &digest, nil, EVP_sha1(), nil)
+    precondition(status == 1, "OpenSSL does not support SHA-1")
     digest.withUnsafeBytes { Base64.append(encoded: $0, into: &buffer) }
   }
 

@@ -1,7 +1,7 @@
 internal import COpenSSL
 public import Core
 
-/// The authorities whose certificates identify clients.
+/// The authorities whose certificates identify clients, or the other nodes of a cluster.
 public final class ClientAuthorities: @unchecked Sendable {
   private let certificates: [OpaquePointer]
   /// Identifies the list.

@@ -43,6 +43,12 @@ public final class TLSCertificate: @unchecked Sendable {
     EVP_PKEY_free(key)
   }
 
+  /// Makes this the certificate of an `SSL_CTX`.
+  func apply(to settings: OpaquePointer) -> Bool {
+    SSL_CTX_use_certificate(settings, certificate) == 1 && SSL_CTX_use_PrivateKey(settings, key) == 1
+      && issuers.allSatisfy { tidings_ssl_ctx_add_issuer(settings, $0) == 1 }
+  }
+
   func isValid(for serverName: UnsafePointer<CChar>) -> Bool { X509_check_host(certificate, serverName, 0, 0, nil) == 1 }
 
   /// All certificates of a PEM file. The caller frees them.

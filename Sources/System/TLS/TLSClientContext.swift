@@ -32,7 +32,6 @@ public final class TLSClientContext: @unchecked Sendable {
 
   func makeConnection(to server: String) -> OpaquePointer {
     guard let connection = SSL_new(settings) else { preconditionFailure("OpenSSL has no memory for a connection") }
-    SSL_set_connect_state(connection)
     let parameters = SSL_get0_param(connection)
     // An address is compared with the certificate's addresses, a name with its names. Only names are sent to the server (RFC 6066).
     if X509_VERIFY_PARAM_set1_ip_asc(parameters, server) != 1 {

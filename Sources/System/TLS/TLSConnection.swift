@@ -24,14 +24,17 @@ public final class TLSConnection {
   public static let maximumRecord = 5 + 16384 + 256
   /// The most plain bytes in one record.
   static let maximumPlainRecord = 16384
+  /// With TLS 1.3, the keys change after this many records, which is below the limit of AES-GCM (RFC 8446, section 5.5). OpenSSL does not count.
+  static let recordsPerKey = 1 << 24
 
   private let records: TLSRecords
   /// Keeps the context alive, which OpenSSL's functions use.
   private let context: AnyObject
-  /// OpenSSL's connection. A server needs it only for the handshake.
-  private(set) var connection: OpaquePointer?
-  /// Continues after the handshake; nil for a client.
-  private var layer: RecordLayer?
+  /// OpenSSL's connection, an `SSL`.
+  let handle: OpaquePointer
+  var recordsWithThisKey = 0
+  /// OpenSSL's number for the error that has ended the connection.
+  private(set) var failureReason: Int32?
   public private(set) var isEstablished = false
   /// Whether the client has resumed an earlier session. Only servers know it.
   public private(set) var isResumed = false
@@ -40,111 +43,111 @@ public final class TLSConnection {
   /// The protocol that both sides have agreed on (ALPN); nil if the client has named none. Only servers know it.
   public private(set) var applicationProtocol: String?
 
-  /// The server's side of a new connection.
-  public init(_ context: TLSServerContext, _ records: TLSRecords) {
+  /// Takes over a new connection of OpenSSL.
+  init(_ handle: OpaquePointer, context: AnyObject, _ records: TLSRecords) {
+    self.handle = handle
     self.context = context
     self.records = records
-    let layer = RecordLayer()
-    self.layer = layer
-    connection = context.makeConnection(for: layer)
-    attachRecords()
+    let bio = records.makeBIO()
+    SSL_set_bio(handle, bio, bio)
+  }
+
+  /// The server's side of a new connection.
+  public convenience init(_ context: TLSServerContext, _ records: TLSRecords) {
+    self.init(context.makeConnection(), context: context, records)
   }
 
   /// The client's side of a new connection. The first bytes for the server are in `records.output`.
-  public init(_ context: TLSClientContext, to server: String, _ records: TLSRecords) {
-    self.context = context
-    self.records = records
-    connection = context.makeConnection(to: server)
-    attachRecords()
-    // OpenSSL then takes a whole record at once instead of its header first.
-    SSL_set_read_ahead(connection, 1)
-    SSL_do_handshake(connection)
-    ERR_clear_error()
+  public convenience init(_ context: TLSClientContext, to server: String, _ records: TLSRecords) {
+    self.init(context.makeConnection(to: server), context: context, records)
+    sendHello()
   }
 
-  deinit { SSL_free(connection) }
+  deinit { SSL_free(handle) }
 
-  private func attachRecords() {
-    let bio = records.makeBIO()
-    SSL_set_bio(connection, bio, bio)
+  /// Begins the handshake as the client.
+  func sendHello() {
+    SSL_set_connect_state(handle)
+    SSL_do_handshake(handle)
+    ERR_clear_error()
   }
 
   /// Decrypts `bytes` into `target`, which needs `maximumRecord` bytes more than `bytes`, and returns the number of plain bytes.
   public func receive(_ bytes: UnsafeRawBufferPointer, into target: UnsafeMutableRawBufferPointer) -> (count: Int, Input) {
     precondition(target.count >= bytes.count + TLSConnection.maximumRecord, "there is no space for the decrypted bytes")
-    if let layer {
-      let (rest, input) = continueHandshake(bytes, layer)
-      return isEstablished ? layer.receive(rest, into: target.baseAddress.unsafelyUnwrapped, records) : (0, input)
-    }
+    guard failureReason == nil else { return (0, .failed(TLSError("the connection has failed before"))) }
+    // OpenSSL would take an error that other code has left on this thread for one of this connection.
+    ERR_clear_error()
     return records.offer(bytes) {
+      if !isEstablished {
+        let result = SSL_do_handshake(handle)
+        guard result == 1 else { return (0, input(after: result)) }
+        finishHandshake()
+      }
       var count = 0
       while true {
-        let read = SSL_read(connection, target.baseAddress.unsafelyUnwrapped + count, Int32(clamping: target.count - count))
-        if read > 0 {
-          count += Int(read)
-          continue
-        }
-        if !isEstablished { isEstablished = SSL_is_init_finished(connection) == 1 }
-        return (count, input(after: read))
+        let read = SSL_read(handle, target.baseAddress.unsafelyUnwrapped + count, Int32(clamping: target.count - count))
+        guard read > 0 else { return (count, input(after: read)) }
+        count += Int(read)
+        // Another call would only allocate a buffer and find nothing.
+        if records.input.isEmpty, SSL_has_pending(handle) == 0 { return (count, .open) }
       }
     }
   }
 
-  /// Passes bytes to the server's handshake, and returns those that follow it.
-  private func continueHandshake(_ bytes: UnsafeRawBufferPointer, _ layer: RecordLayer) -> (rest: UnsafeRawBufferPointer, Input) {
-    if isEstablished { return (bytes, .open) }
-    guard let connection else { return (bytes, .ended) }
-    let start = records.output.count
-    let (result, rest) = records.offer(bytes) { (SSL_do_handshake(connection), records.input) }
-    guard result == 1 else { return (rest, input(after: result)) }
-    defer { SSL_free(self.connection.take()) }
-    isEstablished = records.output.withUnsafeBytes { layer.start(after: connection, lastOutput: UnsafeRawBufferPointer(rebasing: $0[start...])) }
-    guard isEstablished else { return (rest, .failed(failure())) }
-    isResumed = SSL_session_reused(connection) == 1
+  private func finishHandshake() {
+    isEstablished = true
+    guard SSL_is_server(handle) == 1 else { return }
+    isResumed = SSL_session_reused(handle) == 1
     var name: UnsafePointer<UInt8>?
     var length: UInt32 = 0
-    SSL_get0_alpn_selected(connection, &name, &length)
+    SSL_get0_alpn_selected(handle, &name, &length)
     if length > 0 { applicationProtocol = String(decoding: UnsafeBufferPointer(start: name, count: Int(length)), as: UTF8.self) }
-    if SSL_get_verify_result(connection) == X509_V_OK { clientCertificate = SSL_get0_peer_certificate(connection).map(ClientCertificate.init) }
-    return (rest, .open)
+    if SSL_get_verify_result(handle) == X509_V_OK { clientCertificate = SSL_get0_peer_certificate(handle).map(ClientCertificate.init) }
   }
 
   private func input(after result: Int32) -> Input {
-    switch SSL_get_error(connection, result) {
+    switch SSL_get_error(handle, result) {
     case SSL_ERROR_WANT_READ: .open
     case SSL_ERROR_ZERO_RETURN: .ended
-    default: .failed(failure())
+    default: .failed(fail())
     }
   }
 
-  /// Encrypts `bytes` and appends the result to `records.output`. The connection must be established.
+  /// Encrypts `bytes` and appends the result to `records.output`. Returns false if the connection is not established or has ended.
   public func send(_ bytes: UnsafeRawBufferPointer) -> Bool {
-    if let layer { return isEstablished && layer.send(bytes, records) }
-    var position = 0
-    while position < bytes.count {
-      let count = min(bytes.count - position, TLSConnection.maximumPlainRecord)
-      guard SSL_write(connection, bytes.baseAddress.unsafelyUnwrapped + position, Int32(count)) == Int32(count) else {
-        ERR_clear_error()
-        return false
+    guard isEstablished, failureReason == nil else { return false }
+    for position in stride(from: 0, to: bytes.count, by: TLSConnection.maximumPlainRecord) {
+      if recordsWithThisKey >= TLSConnection.recordsPerKey, SSL_version(handle) == TLS1_3_VERSION {
+        guard SSL_key_update(handle, SSL_KEY_UPDATE_NOT_REQUESTED) == 1 else { return failToSend() }
+        recordsWithThisKey = 0
       }
-      position += count
+      let count = Int32(min(bytes.count - position, TLSConnection.maximumPlainRecord))
+      guard SSL_write(handle, bytes.baseAddress.unsafelyUnwrapped + position, count) == count else { return failToSend() }
+      recordsWithThisKey += 1
     }
     return true
   }
 
   /// Tells the peer that nothing more follows.
   public func finish() {
-    guard isEstablished else { return }
-    if let layer { return layer.finish(with: .closeNotify, records) }
-    SSL_shutdown(connection)
+    guard isEstablished, failureReason == nil, SSL_get_shutdown(handle) & SSL_SENT_SHUTDOWN == 0 else { return }
+    SSL_shutdown(handle)
     ERR_clear_error()
   }
 
-  private func failure() -> TLSError {
-    let verification = SSL_get_verify_result(connection)
+  private func failToSend() -> Bool {
+    _ = fail()
+    return false
+  }
+
+  private func fail() -> TLSError {
+    failureReason = ERR_GET_REASON(ERR_peek_last_error())
     let reason = TLSError.takeReason()
-    guard verification != X509_V_OK, let text = X509_verify_cert_error_string(verification) else { return TLSError(reason) }
-    let owner = SSL_is_server(connection) == 1 ? "client" : "server"
+    guard failureReason == SSL_R_CERTIFICATE_VERIFY_FAILED, let text = X509_verify_cert_error_string(SSL_get_verify_result(handle)) else {
+      return TLSError(reason)
+    }
+    let owner = SSL_is_server(handle) == 1 ? "client" : "server"
     return TLSError("the \(owner)'s certificate is not valid: \(String(cString: text))")
   }
 }

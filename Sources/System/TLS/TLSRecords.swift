@@ -7,16 +7,8 @@ public final class TLSRecords {
   private(set) var input = UnsafeRawBufferPointer(start: nil, count: 0)
   /// Encrypted bytes for the peer. The caller sends and removes them after each call.
   public var output = ByteBuffer()
-  private var ciphers = [RecordCipher?](repeating: nil, count: CipherSuite.allCases.count)
 
   public init() {}
-
-  func cipher(_ suite: CipherSuite) -> RecordCipher {
-    if let known = ciphers[suite.rawValue] { return known }
-    let new = RecordCipher(suite)
-    ciphers[suite.rawValue] = new
-    return new
-  }
 
   /// Offers `bytes` to OpenSSL while `body` runs.
   func offer<R>(_ bytes: UnsafeRawBufferPointer, _ body: () -> R) -> R {

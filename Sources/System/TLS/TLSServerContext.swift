@@ -31,11 +31,10 @@ public final class TLSServerContext: @unchecked Sendable {
 
   deinit { for identity in identities { SSL_CTX_free(identity.settings) } }
 
-  /// A new connection of OpenSSL, an `SSL`, which passes its secrets to `layer`. OpenSSL does not keep the layer alive.
-  func makeConnection(for layer: RecordLayer) -> OpaquePointer {
+  /// A new connection of OpenSSL, an `SSL`.
+  func makeConnection() -> OpaquePointer {
     guard let connection = SSL_new(identities[0].settings) else { preconditionFailure("OpenSSL has no memory for a connection") }
     SSL_set_accept_state(connection)
-    SSL_set_ex_data(connection, 0, Unmanaged.passUnretained(layer).toOpaque())
     return connection
   }
 
@@ -43,9 +42,7 @@ public final class TLSServerContext: @unchecked Sendable {
     guard let settings = SSL_CTX_new(TLS_server_method()) else { throw TLSError(TLSError.takeReason()) }
     TLSSettings.applyCommon(to: settings)
     SSL_CTX_set_options(settings, tidings_ssl_server_options)
-    guard SSL_CTX_use_certificate(settings, certificate.certificate) == 1, SSL_CTX_use_PrivateKey(settings, certificate.key) == 1,
-      certificate.issuers.allSatisfy({ tidings_ssl_ctx_add_issuer(settings, $0) == 1 }), clientAuthorities?.apply(to: settings) ?? true
-    else {
+    guard certificate.apply(to: settings), clientAuthorities?.apply(to: settings) ?? true else {
       SSL_CTX_free(settings)
       throw TLSError("the certificate cannot be used: \(TLSError.takeReason())")
     }
@@ -55,9 +52,6 @@ public final class TLSServerContext: @unchecked Sendable {
     tidings_ssl_ctx_set_session_cache_mode(settings, Int(SSL_SESS_CACHE_OFF))
     tidings_ssl_ctx_set_server_name_callback(settings, { TLSServerContext.of($2).chooseCertificate($0) }, context)
     SSL_CTX_set_alpn_select_cb(settings, { TLSServerContext.of($5).chooseProtocol($1, $2, $3, $4) }, context)
-    SSL_CTX_set_keylog_callback(settings) { connection, line in
-      if let line, let layer = SSL_get_ex_data(connection, 0) { Unmanaged<RecordLayer>.fromOpaque(layer).takeUnretainedValue().storeSecret(line) }
-    }
     SSL_CTX_set_tlsext_ticket_key_evp_cb(settings) { connection, name, vector, cipher, code, isNew in
       let context = SSL_CTX_get_ex_data(SSL_get_SSL_CTX(connection), 0)
       // A ticket of TLS 1.2 crosses the network unencrypted, and contains the keys of its connection. With the cluster secret, somebody could decrypt

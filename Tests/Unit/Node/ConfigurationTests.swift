@@ -58,7 +58,7 @@ struct ConfigurationTests {
       "reader-buffer": "64KiB", "write-timeout": "2m", "heartbeat": "5s", "drain-window": "0s", "replace-after": "90s", "rack": "b2",
       "max-connections": "7", "max-message": "2MiB",
       "https": "127.0.0.1:5", "mqtts": "127.0.0.1:6", "certificate": "c", "key": "k", "client-ca": "a", "access": "r", "access-url": "http://app",
-      "password-file": "p",
+      "password-file": "p", "cluster-certificate": "cc", "cluster-key": "ck", "cluster-ca": "ca",
       "jwt-secret-file": "t", "jwt-keys": "j", "jwt-issuer": "i", "jwt-audience": "u",
       "diagnostics": "on", "log-format": "json", "log-level": "debug",
     ]

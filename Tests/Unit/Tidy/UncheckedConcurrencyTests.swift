@@ -16,6 +16,7 @@ struct UncheckedConcurrencyTests {
     "Sources/System/TLS/TLSRecords.swift": "OpenSSL's table of functions is complete before it is shared, and never changes",
     "Sources/System/TLS/TLSCertificate.swift": "OpenSSL counts references atomically, and nothing changes the certificate or the key",
     "Sources/System/TLS/TLSServerContext.swift": "nothing changes after the initializer, and OpenSSL's contexts can be used by all threads",
+    "Sources/System/TLS/TLSLinkContext.swift": "nothing changes after the initializer, and OpenSSL's contexts can be used by all threads",
     "Sources/System/TLS/ClientAuthorities.swift": "nothing changes after the initializer, and OpenSSL counts references atomically",
     "Sources/System/TLS/TLSClientContext.swift": "nothing changes after the initializer, and OpenSSL's contexts can be used by all threads",
     "Sources/Edge/Access/TokenKeys.swift": "OpenSSL counts references atomically, and nothing changes the key",

@@ -1,3 +1,4 @@
+internal import COpenSSL
 internal import Core
 
 /// Deleted topics whose names are no longer stored, each with the offset up to which its messages were deleted.
@@ -8,7 +9,7 @@ struct HiddenTopics {
   /// Beyond this number, deleted topics keep their names until retention has passed the deletion.
   static let maximumCount = 1_000_000
   /// A key is the CRC-32C and the SHA-1 of the name.
-  static let keyLength = 4 + SHA1.digestLength
+  static let keyLength = 4 + Int(SHA_DIGEST_LENGTH)
 
   private(set) var table = ByteKeyTable<Offset>()
   /// The number of keys with each checksum. Most lookups are for other topics, and need no digest.
@@ -52,7 +53,10 @@ struct HiddenTopics {
   private static func key(of topic: UnsafeRawBufferPointer) -> Bytes {
     var key = ByteBuffer(capacity: keyLength)
     key.append(littleEndian: CRC32C.of(topic))
-    SHA1.append(digestOf: topic, into: &key)
+    let digest = key.reserve(Int(SHA_DIGEST_LENGTH)).assumingMemoryBound(to: UInt8.self)
+    let status = EVP_Digest(topic.baseAddress, topic.count, digest, nil, EVP_sha1(), nil)
+    precondition(status == 1, "OpenSSL does not support SHA-1")
+    key.advance(Int(SHA_DIGEST_LENGTH))
     return key.freeze()
   }
 

@@ -17,6 +17,8 @@
 static const uint64_t tidings_ssl_server_options =
     SSL_OP_CIPHER_SERVER_PREFERENCE | SSL_OP_PRIORITIZE_CHACHA | SSL_OP_NO_RENEGOTIATION | SSL_OP_NO_COMPRESSION;
 
+static const uint64_t tidings_ssl_key_without_exchange = SSL_OP_ALLOW_NO_DHE_KEX;
+
 static inline int tidings_ssl_ctx_set_minimum_version(SSL_CTX *context, int version) {
   return (int)SSL_CTX_set_min_proto_version(context, version);
 }
@@ -60,42 +62,20 @@ static inline int tidings_is_p256(const EVP_PKEY *key) {
 
 static inline int tidings_bio_memory(BIO *bio, char **start) { return (int)BIO_get_mem_data(bio, start); }
 
-static inline int tidings_derive(const char *function, const OSSL_PARAM *parameters, void *result, size_t length) {
-  EVP_KDF *kdf = EVP_KDF_fetch(NULL, function, NULL);
-  EVP_KDF_CTX *context = EVP_KDF_CTX_new(kdf);
-  int status = context != NULL && EVP_KDF_derive(context, result, length, parameters) == 1;
-  EVP_KDF_CTX_free(context);
-  EVP_KDF_free(kdf);
-  return status;
-}
-
-/// HKDF-Expand-Label of TLS 1.3 with an empty context (RFC 8446, section 7.1).
-static inline int tidings_tls13_expand(const char *digest, const void *secret, size_t secret_length, const char *label, void *result, size_t length) {
-  int mode = EVP_KDF_HKDF_MODE_EXPAND_ONLY;
+/// One step of HKDF with SHA-256. `context` is the salt for the mode that extracts, and the info for the one that expands.
+static inline int tidings_hkdf(int mode, const void *key, size_t key_length, const void *context, size_t context_length, void *result, size_t length) {
+  const char *name = mode == EVP_KDF_HKDF_MODE_EXTRACT_ONLY ? OSSL_KDF_PARAM_SALT : OSSL_KDF_PARAM_INFO;
   OSSL_PARAM parameters[] = {
       OSSL_PARAM_construct_int(OSSL_KDF_PARAM_MODE, &mode),
-      OSSL_PARAM_construct_utf8_string(OSSL_KDF_PARAM_DIGEST, (char *)digest, 0),
-      OSSL_PARAM_construct_octet_string(OSSL_KDF_PARAM_KEY, (void *)secret, secret_length),
-      OSSL_PARAM_construct_octet_string(OSSL_KDF_PARAM_PREFIX, "tls13 ", 6),
-      OSSL_PARAM_construct_octet_string(OSSL_KDF_PARAM_LABEL, (void *)label, strlen(label)),
+      OSSL_PARAM_construct_utf8_string(OSSL_KDF_PARAM_DIGEST, "SHA256", 0),
+      OSSL_PARAM_construct_octet_string(OSSL_KDF_PARAM_KEY, (void *)key, key_length),
+      context_length > 0 ? OSSL_PARAM_construct_octet_string(name, (void *)context, context_length) : OSSL_PARAM_construct_end(),
       OSSL_PARAM_construct_end(),
   };
-  return tidings_derive(OSSL_KDF_NAME_TLS1_3_KDF, parameters, result, length);
-}
-
-/// The key block of an established TLS 1.2 connection (RFC 5246, section 6.3).
-static inline int tidings_tls12_key_block(const SSL *connection, const char *digest, void *result, size_t length) {
-  unsigned char secret[SSL_MAX_MASTER_KEY_LENGTH], server[SSL3_RANDOM_SIZE], client[SSL3_RANDOM_SIZE];
-  OSSL_PARAM parameters[] = {
-      OSSL_PARAM_construct_utf8_string(OSSL_KDF_PARAM_DIGEST, (char *)digest, 0),
-      OSSL_PARAM_construct_octet_string(OSSL_KDF_PARAM_SECRET, secret, sizeof secret),
-      OSSL_PARAM_construct_octet_string(OSSL_KDF_PARAM_SEED, "key expansion", 13),
-      OSSL_PARAM_construct_octet_string(OSSL_KDF_PARAM_SEED, server, SSL_get_server_random(connection, server, sizeof server)),
-      OSSL_PARAM_construct_octet_string(OSSL_KDF_PARAM_SEED, client, SSL_get_client_random(connection, client, sizeof client)),
-      OSSL_PARAM_construct_end(),
-  };
-  int status = SSL_SESSION_get_master_key(SSL_get_session(connection), secret, sizeof secret) == sizeof secret &&
-               tidings_derive(OSSL_KDF_NAME_TLS1_PRF, parameters, result, length);
-  OPENSSL_cleanse(secret, sizeof secret);
+  EVP_KDF *function = EVP_KDF_fetch(NULL, OSSL_KDF_NAME_HKDF, NULL);
+  EVP_KDF_CTX *state = EVP_KDF_CTX_new(function);
+  int status = state != NULL && EVP_KDF_derive(state, result, length, parameters) == 1;
+  EVP_KDF_CTX_free(state);
+  EVP_KDF_free(function);
   return status;
 }

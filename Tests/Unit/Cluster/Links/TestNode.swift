@@ -6,6 +6,8 @@ import Links
 import Placement
 import Reactor
 import Sealing
+import SecureLinks
+import TLS
 import Testing
 import Wire
 
@@ -30,6 +32,7 @@ final class TestNode: LinkHost, GossipHost {
   var listener: TCPListener?
   private let settings: LinkSettings
   private let key: ClusterSecret
+  private let network: TLSLinkNetwork
   private var generator: SeededGenerator
 
   var events: [Event] = []
@@ -45,17 +48,18 @@ final class TestNode: LinkHost, GossipHost {
 
   init(
     _ number: UInt64, cluster: UInt64? = 7, secret text: String = clusterSecret, incarnation: UInt64 = 1,
-    settings: LinkSettings = LinkSettings(), at address: SocketAddress = loopback
+    settings: LinkSettings = LinkSettings(), at address: SocketAddress = loopback, certificates: TLSLinkContext? = nil
   ) throws {
     id = NodeID(number)
     loop = try TestLoop()
     self.settings = settings
     key = try secret(text)
+    network = TLSLinkNetwork(secret: key, loop: loop) { certificates }
     generator = SeededGenerator(seed: number &* 31 &+ incarnation)
     listener = try TCPListener.listen(address, loops: 1)[0]
     let hello = NodeHello(
       cluster: cluster.map { ClusterID($0) }, node: id, incarnation: incarnation, roles: .broker, shards: 16, replicas: 3, name: "b\(number)")
-    port = LinkPort(settings: settings, secret: key, own: hello, loop: loop, host: self, random: { [unowned self] in randomBytes() })
+    port = LinkPort(settings: settings, network: network, own: hello, loop: loop, host: self, seed: generator.next())
   }
 
   func randomBytes() -> [UInt8] { (0..<32).map { _ in UInt8(truncatingIfNeeded: generator.next() >> 9) } }
@@ -82,7 +86,7 @@ final class TestNode: LinkHost, GossipHost {
     var didSomething = false
     while let listener, case .connection(let descriptor, let peer) = listener.accept() {
       didSomething = true
-      port.accepted(descriptor, from: peer)
+      port.accepted(network.accept(descriptor), from: peer)
     }
     let happened = loop.events(
       ready: { token, readiness in

@@ -26,9 +26,7 @@ struct KnownAnswerTests {
   func derivation(input: String, salt: String, info: String, extracted: String, expanded: String) {
     let key = HKDF.extract(salt: hex(salt).span.bytes, input: hex(input).span.bytes)
     #expect(array(key.bytes) == hex(extracted))
-    var made = ByteBuffer()
-    HKDF.expand(key, info: hex(info).span.bytes, count: hex(expanded).count, into: &made)
-    #expect(array(made.bytes) == hex(expanded))
+    #expect(array(HKDF.expand(key, info: hex(info).span.bytes).bytes) == Array(hex(expanded).prefix(SealKey.length)))
   }
 
   private static func counting(_ range: Range<Int>) -> String {
@@ -78,33 +76,6 @@ struct KnownAnswerTests {
       }
       #expect(isGenuine)
       #expect(Array(made[..<plain.count]) == plain)
-    }
-  }
-
-  @Test("Key agreement matches RFC 7748")
-  func agreement() {
-    let alice = EphemeralKey(hex("77076d0a7318a57d3c16c17251b26645df4c2f87ebc0992ab177fba51db92c2a").span.bytes)
-    let bob = EphemeralKey(hex("5dab087e624a8a4b79e17f8b83800ee66f3bb1292618b6fd1c2f8b27ff88e0eb").span.bytes)
-    let alicePublic = hex("8520f0098930a754748b7ddcb43ef75a0dbf3a0d26381af4eba4a98eaa9b4e6a")
-    let bobPublic = hex("de9edb7d7b7dc1b4d35b61c2ece435373f8343c85b78674dadfc7e146f882b4f")
-    var made = ByteBuffer()
-    alice.appendPublicKey(to: &made)
-    bob.appendPublicKey(to: &made)
-    #expect(array(made.bytes) == alicePublic + bobPublic)
-    let shared = hex("4a5d9d5ba4ce2de1728e3bf480350f25e07e21c947d19e3376f09b3c1e161742")
-    #expect(alice.sharedSecret(with: bobPublic.span.bytes).map { array($0.bytes) } == shared)
-    #expect(bob.sharedSecret(with: alicePublic.span.bytes).map { array($0.bytes) } == shared)
-  }
-
-  @Test("A public key that would make the shared secret predictable is rejected")
-  func lowOrder() {
-    let key = EphemeralKey([UInt8](repeating: 9, count: 32).span.bytes)
-    for weak in [
-      String(repeating: "0", count: 64), "01" + String(repeating: "0", count: 62),
-      "e0eb7a7c3b41b8ae1656e3faf19fc46ada098deb9c32b1fd866205165f49b800",
-      "5f9c95bca3508c24b1d0b1559c83ef5b04445cc4581c8e86d8224eddd09f1157",
-    ] {
-      #expect(key.sharedSecret(with: hex(weak).span.bytes) == nil, "\(weak)")
     }
   }
 }

@@ -8,9 +8,8 @@ import Testing
 private let version13 = ["TLS_AES_128_GCM_SHA256", "TLS_AES_256_GCM_SHA384", "TLS_CHACHA20_POLY1305_SHA256"]
 private let version12 = ["ECDHE-ECDSA-AES128-GCM-SHA256", "ECDHE-ECDSA-AES256-GCM-SHA384", "ECDHE-ECDSA-CHACHA20-POLY1305"]
 
-/// The client is OpenSSL, so the two sides share no code for records.
 @Suite("Records after the handshake")
-struct RecordLayerTests {
+struct RecordTests {
   private let authority = CertificateAuthority(name: "Test authority")
   private let context: TLSServerContext
 
@@ -28,7 +27,7 @@ struct RecordLayerTests {
       SSL_CTX_set_cipher_list(settings, suite)
     }
     pair.exchange()
-    try #require(String(cString: SSL_CIPHER_get_name(SSL_get_current_cipher(pair.client.connection))) == suite)
+    try #require(String(cString: SSL_CIPHER_get_name(SSL_get_current_cipher(pair.client.handle))) == suite)
     return pair
   }
 
@@ -46,7 +45,6 @@ struct RecordLayerTests {
   @Test("Data and the end arrive in both directions, with every cipher and in any pieces", arguments: version13 + version12, [3, 5000, 1 << 20])
   func roundTrip(suite: String, size: Int) throws {
     let pair = try connect(suite) { SSL_CTX_set_block_padding($0, 64) }
-    #expect(pair.server.connection == nil, "the memory of the handshake is free")
     let parts = [1, 16_384, 16_385].map { count in (0..<count).map { UInt8(truncatingIfNeeded: $0 &* 31) } }
     for part in parts { send(part, from: pair.client) }
     pair.client.finish()
@@ -71,30 +69,14 @@ struct RecordLayerTests {
     #expect(pair.receivedByServer == [1, 2])
   }
 
-  @Test("If any byte of a record was changed, neither it nor a later one is accepted, and the client is told", arguments: version13 + version12)
-  func changedBytes(suite: String) throws {
-    for index in record([1, 2, 3], try connect(suite)).indices {
-      let pair = try connect(suite)
-      let original = record([1, 2, 3], pair)
-      var changed = original
-      changed[index] ^= 1
-      // A changed length includes the bytes that follow.
-      for bytes in [changed + [UInt8](repeating: 0, count: 256), original] {
-        pair.clientRecords.output.append(bytes)
-        pair.exchange()
-      }
-      #expect(pair.receivedByServer.isEmpty && isFailure(pair.serverEnd) && isFailure(pair.clientEnd), "byte \(index)")
-    }
-  }
-
-  @Test("A record that is repeated, early, too short, too long or not encrypted ends the connection", arguments: version13 + version12, 0..<6)
+  @Test("After a record that is changed, repeated or early, nothing is received or sent", arguments: version13 + version12, 0..<3)
   func wrongRecords(suite: String, number: Int) throws {
     let pair = try connect(suite)
     let records = (1...3).map { record([$0], pair) }
-    let wrong = [records[0], records[2], [23, 3, 3, 0, 0], [23, 3, 3, 0x41, 1], [21, 3, 3, 0, 2, 1, 0], [20, 3, 3, 0, 1, 1]]
+    let wrong = [records[0], records[2], Array(records[1].dropLast()) + [~records[1].last!]]
     pair.clientRecords.output.append(records[0] + wrong[number] + records[1])
     pair.exchange()
-    #expect(pair.receivedByServer == [1] && isFailure(pair.serverEnd))
+    #expect(pair.receivedByServer == [1] && isFailure(pair.serverEnd) && isFailure(pair.clientEnd))
     #expect(![UInt8(1)].withUnsafeBytes { pair.server.send($0) })
   }
 
@@ -102,7 +84,7 @@ struct RecordLayerTests {
   func newKeys(suite: String, isRequested: Bool) throws {
     let pair = try connect(suite)
     for number: UInt8 in 1...3 {
-      SSL_key_update(pair.client.connection, isRequested ? SSL_KEY_UPDATE_REQUESTED : SSL_KEY_UPDATE_NOT_REQUESTED)
+      SSL_key_update(pair.client.handle, isRequested ? SSL_KEY_UPDATE_REQUESTED : SSL_KEY_UPDATE_NOT_REQUESTED)
       send([number], from: pair.client)
     }
     pair.exchange()
@@ -113,11 +95,22 @@ struct RecordLayerTests {
     #expect(pair.receivedByServer == [1, 2, 3] && pair.receivedByClient == [4])
   }
 
+  @Test("The keys change before they have protected too many records")
+  func keyLimit() throws {
+    let pair = try connect(version13[0])
+    pair.server.recordsWithThisKey = TLSConnection.recordsPerKey - 1
+    for number: UInt8 in 1...3 { send([number], from: pair.server) }
+    let (data, update) = (23, 27)
+    #expect(pair.serverRecords.output.count == 3 * data + update)
+    pair.exchange()
+    #expect(pair.receivedByClient == [1, 2, 3])
+  }
+
   @Test("A client of TLS 1.2 cannot begin another handshake")
   func renegotiation() throws {
     let pair = try connect(version12[0])
-    SSL_renegotiate(pair.client.connection)
-    SSL_do_handshake(pair.client.connection)
+    SSL_renegotiate(pair.client.handle)
+    SSL_do_handshake(pair.client.handle)
     pair.exchange()
     #expect(isFailure(pair.serverEnd) && pair.clientEnd == .failed(TLSError("no renegotiation")))
   }
@@ -126,7 +119,7 @@ struct RecordLayerTests {
   func smallRecords(suite: String) throws {
     let pair = try connect(suite) { SSL_CTX_set_tlsext_max_fragment_length($0, UInt8(TLSEXT_max_fragment_length_512)) }
     send([UInt8](repeating: 9, count: 2000), from: pair.server)
-    #expect((512..<550).contains(pair.serverRecords.output.withUnsafeBytes(RecordProtection.size)))
+    #expect((512..<550).contains(pair.serverRecords.output.withUnsafeBytes { Int($0[3]) << 8 | Int($0[4]) }))
     pair.exchange()
     #expect(pair.receivedByClient.count == 2000)
   }
