@@ -24,6 +24,7 @@ struct Module {
 let modules: [Module] = [
   Module(path: "Sources/Base/Core", kind: .pure, imports: ["CChecksum"]),
   Module(path: "Sources/Base/Clocks", kind: .pure, imports: ["Core"]),
+  Module(path: "Sources/Base/Hosting", kind: .pure, imports: ["Core", "Clocks"]),
   Module(path: "Sources/Base/JSON", kind: .pure, imports: ["Core"]),
   Module(path: "Sources/Protocols/HTTP", kind: .pure, imports: ["Core"]),
   Module(path: "Sources/Protocols/HTTP2", kind: .pure, imports: ["Core", "CNGHTTP2"]),
@@ -37,7 +38,6 @@ let modules: [Module] = [
   Module(path: "Sources/Features/Sessions", kind: .pure, imports: ["Core", "Feeds", "MQTT"]),
   Module(path: "Sources/Cluster/Gossip", kind: .pure, imports: ["Core"]),
   Module(path: "Sources/Cluster/Sealing", kind: .pure, imports: ["Core", "Gossip", "COpenSSL"]),
-  Module(path: "Sources/System/TLS", kind: .shell, imports: ["Core", "Gossip", "Sealing", "COpenSSL"]),
   Module(path: "Sources/Cluster/Placement", kind: .pure, imports: ["Core"]),
   Module(path: "Sources/Broker/Journal", kind: .pure, imports: ["Core"]),
   Module(path: "Sources/Broker/GroupLogs", kind: .pure, imports: ["Core", "Journal"]),
@@ -51,37 +51,24 @@ let modules: [Module] = [
     ]),
   Module(path: "Sources/Broker/Replica", kind: .pure, imports: ["Core", "Clocks", "Journal", "Shard", "Feeds", "Raft", "Presence", "Placement"]),
   Module(path: "Sources/Cluster/Wire", kind: .pure, imports: ["Core", "Feeds", "Journal", "Raft", "Replica", "Gossip", "Placement"]),
-  Module(
-    path: "Tests/World", kind: .pure,
-    imports: [
-      "Core", "Clocks", "JSON", "HTTP", "SSE", "WebSocket", "MQTT", "Access", "Journal", "GroupLogs", "Shard", "Feeds", "Reading", "Sessions", "Raft",
-      "Edge",
-      "Replica",
-      "Wire", "Placement",
-    ]),
-  Module(path: "Sources/System/Reactor", kind: .shell, imports: ["Core", "Clocks", "CLinux"]),
+  Module(path: "Sources/Cluster/Links", kind: .pure, imports: ["Core", "Clocks", "Hosting", "Gossip", "Sealing", "Wire"]),
+  Module(path: "Sources/Broker/Disks", kind: .pure, imports: ["Core", "Hosting", "Journal", "GroupLogs"]),
+  Module(path: "Sources/Broker/Broker", kind: .pure, imports: ["Core", "Hosting", "Feeds", "Journal", "GroupLogs", "Raft", "Shard", "Replica", "Placement", "Disks"]),
+  Module(path: "Sources/Node", kind: .pure, imports: ["Core", "Clocks", "Hosting", "JSON", "HTTP", "MQTT", "Security", "Access", "Feeds", "Journal", "GroupLogs", "Raft", "Replica", "Gossip", "Placement", "Sealing", "Wire", "Disks", "Links", "Broker", "Edge"]),
+  Module(path: "Tests/World", kind: .pure, imports: ["Core", "Clocks", "Hosting", "JSON", "HTTP", "SSE", "WebSocket", "MQTT", "Access", "Journal", "GroupLogs", "Disks", "Shard", "Feeds", "Reading", "Raft", "Sealing", "Links", "Edge", "Replica", "Broker", "Node", "CNGHTTP2"]),
+  Module(path: "Sources/System/Linux", kind: .shell, imports: ["Core", "Hosting", "Journal", "Disks", "CLinux"]),
+  Module(path: "Sources/System/TLS", kind: .shell, imports: ["Core", "Gossip", "Sealing", "COpenSSL"]),
   Module(path: "Sources/System/Client", kind: .shell, imports: ["Core", "JSON", "HTTP", "SSE", "TLS", "CLinux"]),
-  Module(path: "Sources/Cluster/Links", kind: .shell, imports: ["Core", "Clocks", "Gossip", "Sealing", "Wire", "Reactor"]),
-  Module(path: "Sources/System/SecureLinks", kind: .shell, imports: ["Core", "Sealing", "TLS", "Reactor", "Links"]),
-  Module(path: "Sources/System/Disks", kind: .shell, imports: ["Core", "Journal", "GroupLogs", "CLinux"]),
-  Module(
-    path: "Sources/Broker/Broker", kind: .shell, imports: ["Core", "Feeds", "Journal", "Raft", "Shard", "Replica", "Placement", "Reactor", "Disks"]),
-  Module(
-    path: "Sources/Node", kind: .shell,
-    imports: [
-      "Core", "Clocks", "JSON", "HTTP", "MQTT", "Security", "Access", "Feeds", "Journal", "GroupLogs", "Raft", "Replica", "Gossip", "Placement",
-      "Sealing",
-      "Wire", "TLS", "Reactor",
-      "Disks", "Links", "SecureLinks", "Broker", "Edge", "Client",
-    ]),
+  Module(path: "Sources/System/SecureLinks", kind: .shell, imports: ["Core", "Sealing", "TLS", "Hosting", "Linux", "Links"]),
+  Module(path: "Sources/System/Server", kind: .shell, imports: ["Core", "Hosting", "HTTP", "Access", "Sealing", "Disks", "Links", "Edge", "Node", "Linux", "TLS", "Client", "SecureLinks"]),
   Module(path: "Sources/Programs/Bench", kind: .shell, imports: ["Core", "JSON", "HTTP", "WebSocket", "CLinux"]),
   Module(path: "Sources/Programs/Terminal", kind: .shell, imports: ["Core", "Node"]),
   Module(
     path: "Sources/Programs/tidings", kind: .program,
     imports: [
-      "CLinux", "Core", "JSON", "HTTP", "Feeds", "Journal", "Replica", "Disks", "Reactor", "TLS", "Access", "Security", "Node", "Client", "Terminal",
+      "CLinux", "Core", "JSON", "HTTP", "Feeds", "Journal", "Replica", "Disks", "Linux", "Server", "TLS", "Access", "Security", "Node", "Client", "Terminal",
     ]),
-  Module(path: "Sources/Programs/tidings-lab", kind: .program, imports: ["Core", "Reactor", "Node", "Terminal", "Bench", "World"]),
+  Module(path: "Sources/Programs/tidings-lab", kind: .program, imports: ["Core", "Linux", "Node", "Terminal", "Bench", "World"]),
 ]
 
 let strict: [SwiftSetting] = [
@@ -170,13 +157,13 @@ let testTargets: [Target] =
     tests("Unit/Broker/Replica", ["Replica", "Journal", "Shard", "Feeds", "Placement"]),
     tests("Unit/Cluster/Wire", ["Wire", "Feeds", "Journal", "Raft", "Replica", "Placement"]),
     tests("Scenarios", ["World"]),
-    tests("Unit/System/Reactor", ["Reactor", "Clocks"]),
-    tests("Unit/Cluster/Links", ["Links", "Clocks", "Wire", "Feeds", "Placement", "Gossip", "Sealing", "Reactor", "TLS", "SecureLinks"]),
-    tests("Unit/System/Disks", ["Disks", "GroupLogs", "Journal"]),
+    tests("Unit/System/Linux", ["Hosting", "Linux", "Clocks"]),
+    tests("Unit/Cluster/Links", ["Links", "Clocks", "Wire", "Feeds", "Placement", "Gossip", "Sealing", "Hosting", "Linux", "TLS", "SecureLinks"]),
+    tests("Unit/Broker/Disks", ["Disks", "Hosting", "Linux", "GroupLogs", "Journal"]),
     tests(
       "Unit/Edge/Edge",
-      ["Edge", "Access", "Clocks", "HTTP", "JSON", "MQTT", "WebSocket", "SSE", "Feeds", "Reading", "Presence", "Security", "Sessions", "Reactor"]),
-    tests("Unit/Node", ["Node", "Edge", "JSON", "MQTT", "Placement", "Reactor", "Security"]),
+      ["Edge", "Access", "Clocks", "HTTP", "JSON", "MQTT", "WebSocket", "SSE", "Feeds", "Reading", "Presence", "Security", "Sessions", "Hosting", "Linux"]),
+    tests("Unit/Node", ["Node", "Edge", "JSON", "MQTT", "Placement", "Hosting", "Linux", "Security", "Server"]),
     tests("Unit/System/Client", ["Client", "HTTP", "JSON"]),
     tests("Unit/Programs/Bench", ["Bench", "JSON"]),
     tests("Unit/Tidy", []),

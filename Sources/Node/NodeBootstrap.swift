@@ -2,12 +2,11 @@ internal import Broker
 internal import Core
 internal import Disks
 internal import Edge
-internal import Glibc
 internal import GroupLogs
+internal import Hosting
 internal import Journal
 internal import MQTT
 internal import Placement
-internal import Reactor
 internal import Sealing
 internal import Security
 
@@ -20,6 +19,14 @@ struct NodeStartError: Error {
   var isConfiguration = false
 }
 
+extension NodeStartError {
+  init(threadFailure error: SystemError) {
+    self.init(
+      event: "start", message: "The node cannot start a thread. Check the system's limits for threads, open files and memory.",
+      fields: ["error": LogValue(error)])
+  }
+}
+
 /// Prepares a node before its reactors start: opens the data directory, reads the identity and binds the addresses. Creates a
 /// `NodePlan` for each run of the reactors.
 final class NodeBootstrap {
@@ -29,7 +36,8 @@ final class NodeBootstrap {
   private var identity: NodeIdentity
   private var replicas: Int
   private let secret: ClusterSecret
-  private var random = SystemRandomNumberGenerator()
+  private let machine: any Machine
+  private let resolver: Worker
   /// The bound addresses. A port that the system has chosen stays the same in later runs.
   private(set) var addresses: [String] = []
   private var http: [Endpoint]
@@ -38,12 +46,15 @@ final class NodeBootstrap {
   /// The bound addresses for encrypted connections.
   private(set) var https: [Endpoint]
   private(set) var mqtts: Endpoint?
-  private let certificates: CertificateStore?
+  private let connections: any Connections
   private let access: AccessStore?
   private var clusterEndpoint: Endpoint
-  private let started = SystemClock.monotonic()
+  private let started: Instant
 
-  init(_ configuration: NodeConfiguration, _ log: Log) throws(NodeStartError) {
+  init(_ configuration: NodeConfiguration, _ host: any Host, _ log: Log) throws(NodeStartError) {
+    let machine = host.machine
+    self.machine = machine
+    started = machine.monotonicTime()
     self.configuration = configuration
     self.log = log
     http = configuration.http
@@ -53,25 +64,24 @@ final class NodeBootstrap {
     clusterEndpoint = configuration.clusterEndpoint
     replicas = configuration.isClustered ? configuration.replicas : 1
     secret = try NodeBootstrap.secret(configuration)
-    certificates = try NodeBootstrap.certificates(configuration, secret)
-    do throws(UsageError) { access = configuration.access.isEmpty ? nil : try AccessStore(configuration.access) } catch {
+    do throws(UsageError) { connections = try host.connections(for: configuration, secret: secret) } catch {
+      throw NodeStartError(event: "certificate", message: error.description, isConfiguration: true)
+    }
+    do throws(SystemError) { resolver = try Worker(named: "resolver", on: machine) } catch { throw NodeStartError(threadFailure: error) }
+    do throws(UsageError) { access = configuration.access.isEmpty ? nil : try AccessStore(configuration.access, on: host) } catch {
       throw NodeStartError(event: "access", message: error.description, isConfiguration: true)
     }
     let isAlone = !configuration.isClustered
     let newIdentity = NodeIdentity(
-      node: NodeID(random.next()), cluster: isAlone ? ClusterID(random.next()) : nil, shards: isAlone ? configuration.shards : 0)
+      node: NodeID(machine.randomNumber()), cluster: isAlone ? ClusterID(machine.randomNumber()) : nil, shards: isAlone ? configuration.shards : 0)
     guard configuration.role != .edge else {
       store = nil
       identity = newIdentity
       return
     }
-    do throws(DataDirectoryError) {
-      let store = try NodeBootstrap.open(configuration, newIdentity, log)
-      self.store = store
-      identity = store.directory.identity
-    } catch {
-      throw NodeStartError(event: "data-directory", message: error.description, fields: ["path": LogValue(configuration.dataDirectory)])
-    }
+    let store = try NodeBootstrap.open(configuration, newIdentity, host, log)
+    self.store = store
+    identity = store.directory.identity
     logDirectoryState()
     if isAlone, identity.cluster == nil {
       throw NodeStartError(
@@ -82,15 +92,21 @@ final class NodeBootstrap {
     }
   }
 
-  private static func open(_ configuration: NodeConfiguration, _ newIdentity: NodeIdentity, _ log: Log) throws(DataDirectoryError) -> BrokerStore {
-    let holder = "node \(configuration.name), process \(getpid()), since \(SystemClock.wall().timestamp)"
-    return try BrokerStore(
-      path: configuration.dataDirectory, fresh: newIdentity, holder: holder, durability: configuration.durability == .fsync ? .fsync : .memory,
-      onGroupLogError: { error in
+  private static func open(_ configuration: NodeConfiguration, _ newIdentity: NodeIdentity, _ host: any Host, _ log: Log) throws(NodeStartError) -> BrokerStore {
+    let holder = "node \(configuration.name), process \(host.processID), since \(host.machine.systemTime().timestamp)"
+    let directory: DataDirectory
+    do throws(DataDirectoryError) {
+      directory = try DataDirectory(path: configuration.dataDirectory, in: host.files, fresh: newIdentity, holder: holder)
+    } catch {
+      throw NodeStartError(event: "data-directory", message: error.description, fields: ["path": LogValue(configuration.dataDirectory)])
+    }
+    do throws(SystemError) {
+      return try BrokerStore(directory, on: host.machine, settings: brokerSettings(configuration)) { error in
         log.error(
           "group-log", "The group log cannot be used, so each shard syncs its own files. Publishing is slower, but no data is lost.",
           ["error": LogValue(error)])
-      })
+      }
+    } catch { throw NodeStartError(threadFailure: error) }
   }
 
   private func logDirectoryState() {
@@ -129,19 +145,6 @@ final class NodeBootstrap {
     }
   }
 
-  private static func certificates(_ configuration: NodeConfiguration, _ secret: ClusterSecret) throws(NodeStartError) -> CertificateStore? {
-    guard let files = CertificateFiles(configuration) else { return nil }
-    // Without a secret file, the cluster's secret is known to everyone. The clients' sessions then end with the node's process.
-    var random = SystemRandomNumberGenerator()
-    let ownKey: InlineArray<4, UInt64> = InlineArray { _ in random.next() }
-    let tickets = configuration.clusterSecret == nil ? SessionTicketSecret(random: ownKey.span.bytes) : secret.sendingKey.sessionTickets
-    do throws(UsageError) {
-      return try CertificateStore(files, tickets: tickets)
-    } catch {
-      throw NodeStartError(event: "certificate", message: error.description, isConfiguration: true)
-    }
-  }
-
   /// Makes the node a member of a cluster. Later plans use this cluster.
   func join(_ cluster: ClusterDescription) throws(NodeStartError) {
     identity.cluster = cluster.cluster
@@ -160,13 +163,15 @@ final class NodeBootstrap {
   }
 
   func close() {
+    resolver.finish()
     access?.stop()
     store?.stop()
   }
 
   // MARK: Plan
 
-  func plan() throws(NodeStartError) -> NodePlan {
+  /// `mailboxes` are those of the event loops.
+  func plan(mailboxes: [Mailbox<ReactorMessage>]) throws(NodeStartError) -> NodePlan {
     let record = try formationRecord()
     // If the last run ended between these two writes, the cluster was formed, but the node's identity does not contain it yet.
     if case .formed(let certificate) = record, identity.cluster == nil {
@@ -175,7 +180,7 @@ final class NodeBootstrap {
     let cluster = identity.cluster
     let listeners = try bindListeners()
     let clusterPlan = configuration.isClustered ? try clusterPlan(record) : nil
-    var broker = brokerSettings()
+    var broker = NodeBootstrap.brokerSettings(configuration)
     if configuration.isClustered, case .formed(let certificate) = record { replicas = certificate.settings.replicas }
     let heldShards = cluster == nil ? nil : try prepareShards(record, &broker)
     let shards = cluster == nil ? configuration.shards : identity.shards
@@ -184,9 +189,9 @@ final class NodeBootstrap {
     edge.isForming = cluster == nil
     let httpAddress = http.first?.reachable(at: clusterPlan?.advertisedAddress.host ?? configuration.hostName).description ?? ""
     return NodePlan(
-      configuration: configuration, node: identity.node, cluster: cluster ?? ClusterID(0), shardCount: shards, seed: random.next(), store: store,
-      broker: broker, edge: edge, listeners: ListenerPool(listeners), log: log, httpAddress: httpAddress, started: started,
-      certificates: certificates, access: access,
+      configuration: configuration, node: identity.node, cluster: cluster ?? ClusterID(0), shardCount: shards, seed: machine.randomNumber(), store: store,
+      broker: broker, edge: edge, listeners: listeners, log: log, httpAddress: httpAddress, started: started,
+      machine: machine, connections: connections, mailboxes: mailboxes, access: access,
       clusterPlan: clusterPlan, hasCluster: cluster != nil, replicas: replicas, holdings: heldShards)
   }
 
@@ -241,25 +246,23 @@ final class NodeBootstrap {
 
   private func bindListeners() throws(NodeStartError) -> [[ClientListener]] {
     var listeners = [[ClientListener]](repeating: [], count: configuration.reactors)
-    func claim(_ endpoint: Endpoint, speaking clientProtocol: ListenerProtocol, isEncrypted: Bool = false) throws(ReactorError) -> Endpoint {
-      var options = SocketOptions()
+    func claim(_ endpoint: Endpoint, speaking clientProtocol: ListenerProtocol, isEncrypted: Bool = false) throws(SystemError) -> Endpoint {
       // Limit the unsent data in the kernel too, in addition to what the node itself buffers for a client.
-      options.unsentLowWater = 128 << 10
-      let listening = try TCPListener.listen(Address(host: endpoint.host, port: endpoint.port), loops: configuration.reactors, options: options)
+      let listening = try machine.listen(on: endpoint.address, loops: configuration.reactors, unsentBytes: 128 << 10)
       for (reactor, list) in listening.enumerated() {
         listeners[reactor] += list.map { ClientListener(listener: $0, speaks: clientProtocol, isEncrypted: isEncrypted) }
       }
       guard endpoint.port == 0, let bound = listening[0].first else { return endpoint }
       return Endpoint(host: endpoint.host, port: bound.boundAddress.port)
     }
-    do throws(ReactorError) {
+    do throws(SystemError) {
       for index in http.indices { http[index] = try claim(http[index], speaking: .http) }
     } catch {
       close(listeners)
       throw NodeStartError(event: "listen", message: "Cannot listen for HTTP: \(error). Choose another address with --http.")
     }
     addresses = listeners[0].map { $0.listener.boundAddress.description }
-    do throws(ReactorError) {
+    do throws(SystemError) {
       for index in https.indices { https[index] = try claim(https[index], speaking: .http, isEncrypted: true) }
       if let endpoint = mqtts { mqtts = try claim(endpoint, speaking: .mqtt, isEncrypted: true) }
     } catch {
@@ -267,7 +270,7 @@ final class NodeBootstrap {
       throw NodeStartError(event: "listen", message: "Cannot listen for TLS: \(error). Choose another address with --https or --mqtts.")
     }
     guard let endpoint = mqtt else { return listeners }
-    do throws(ReactorError) {
+    do throws(SystemError) {
       mqtt = try claim(endpoint, speaking: .mqtt)
     } catch {
       guard configuration.isMQTTExplicit else {
@@ -286,25 +289,28 @@ final class NodeBootstrap {
   }
 
   private func clusterPlan(_ record: ClusterFormationRecord) throws(NodeStartError) -> ClusterPlan {
-    let sockets: ClusterSockets.Pair
-    do throws(ReactorError) {
-      sockets = try ClusterSockets.bind(clusterEndpoint)
+    let listener: any Listener
+    let datagrams: any DatagramSocket
+    do throws(SystemError) {
+      // TCP and UDP use the same port number.
+      listener = try machine.listen(on: clusterEndpoint.address, loops: 1, unsentBytes: nil)[0][0]
+      datagrams = try machine.bindDatagrams(to: listener.boundAddress, acceptsV4: clusterEndpoint.address.isWildcard)
     } catch {
       throw NodeStartError(event: "listen", message: "Cannot open the cluster port: \(error). Choose another address with --cluster.")
     }
-    let bound = sockets.listener.boundAddress
+    let bound = listener.boundAddress
     clusterEndpoint = Endpoint(host: clusterEndpoint.host, port: bound.port)
     let formationSettings = ClusterFormationSettings(
       expectedBrokers: configuration.expectedBrokers, shards: configuration.shards, replicas: configuration.replicas)
     return ClusterPlan(
-      role: configuration.role, secret: secret, join: configuration.join, formationSettings: formationSettings, sockets: ClusterSockets(sockets),
+      role: configuration.role, secret: secret, join: configuration.join, formationSettings: formationSettings, listener: listener, datagrams: datagrams, resolver: resolver,
       advertisedAddress: try advertised(bound), incarnation: try incarnation(), formationRecord: record)
   }
 
   /// Higher than in all earlier runs, even if the clock was set back. Other nodes refuse a node that looks like an older copy
   /// of one that they know.
   private func incarnation() throws(NodeStartError) -> UInt64 {
-    let clock = UInt64(max(1, SystemClock.wall().milliseconds))
+    let clock = UInt64(max(1, machine.systemTime().milliseconds))
     guard let store else { return clock }
     do throws(DataDirectoryError) {
       let last = try store.directory.read(.incarnation).flatMap { UInt64($0) } ?? 0
@@ -321,15 +327,15 @@ final class NodeBootstrap {
   private func advertised(_ bound: SocketAddress) throws(NodeStartError) -> SocketAddress {
     guard let configured = configuration.advertise else {
       guard bound.isUnspecified else { return bound }
-      if let own = NodeBootstrap.address(of: configuration.hostName, like: bound) { return own }
+      if let own = machine.reachableAddress(of: configuration.hostName, like: bound) { return own }
       throw NodeStartError(
         event: "listen",
         message: "--cluster \(configuration.clusterEndpoint) listens on all addresses, but the host name '\(configuration.hostName)'"
           + " resolves to no address that other nodes can reach. Set --advertise HOST:PORT.")
     }
-    do throws(ReactorError) {
-      guard let address = try Address(host: configured.host, port: configured.port == 0 ? bound.port : configured.port).resolve().first else {
-        throw ReactorError.addressUnavailable(configured.description)
+    do throws(SystemError) {
+      guard let address = try machine.resolve(Address(host: configured.host, port: configured.port == 0 ? bound.port : configured.port)).first else {
+        throw SystemError.addressUnavailable(configured.description)
       }
       return address
     } catch {
@@ -337,20 +343,9 @@ final class NodeBootstrap {
     }
   }
 
-  /// The first address of a host name that other nodes can reach and that the bound socket accepts; nil if there is none.
-  static func address(of host: String, like bound: SocketAddress) -> SocketAddress? {
-    do throws(ReactorError) {
-      return try Address(host: host, port: bound.port).resolve().first {
-        !$0.isLoopback && !$0.isUnspecified && (bound.family == .v6 || $0.family == .v4)
-      }
-    } catch {
-      return nil // An unresolvable host name is no error; it only cannot be advertised.
-    }
-  }
-
   // MARK: Settings
 
-  private func brokerSettings() -> BrokerSettings {
+  private static func brokerSettings(_ configuration: NodeConfiguration) -> BrokerSettings {
     var settings = BrokerSettings()
     let forever = Int64(100 * 365 * 24 * 3600) * 1000
     settings.retention = Retention(
@@ -358,6 +353,8 @@ final class NodeBootstrap {
     settings.topicRetention = configuration.topicRetention
     settings.maximumRetainedBytes = configuration.maximumRetainedBytes
     settings.journal.claimsDurability = configuration.durability == .fsync
+    settings.durability = configuration.durability == .fsync ? .fsync : .memory
+    configuration.adjustBroker(&settings)
     return settings
   }
 
@@ -377,6 +374,7 @@ final class NodeBootstrap {
     settings.servesMQTT = configuration.mqtt != nil || configuration.mqtts != nil
     settings.mqtt.maximumPacketSize =
       configuration.mqttMaximumPacketBytes ?? configuration.maximumMessageBytes + NodeConfiguration.mqttPacketOverhead
+    configuration.adjustEdge(&settings)
     return settings
   }
 }

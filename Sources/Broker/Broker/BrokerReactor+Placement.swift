@@ -1,6 +1,7 @@
 internal import Core
 internal import Disks
 internal import Feeds
+internal import Hosting
 internal import Placement
 internal import Raft
 internal import Replica
@@ -60,10 +61,15 @@ extension BrokerReactor {
     changedShards.removeAll { $0 === shard }
     journalBatches.removeAll { $0.journal == id.index }
     shardsBeingDeleted.insert(id)
-    let (post, readers, directory) = (postToSelf, store.readers, store.directory)
+    let (post, reader, directory) = (postToSelf, store.reader, store.directory)
     journals.detach(id.index) {
-      readers.remove(id, from: directory) { result in
-        if case .failure(let error) = result { post(.removed(id, error)) } else { post(.removed(id, nil)) }
+      reader.perform {
+        do throws(DataDirectoryError) {
+          try directory.remove(id)
+          post(.removed(id, nil))
+        } catch {
+          post(.removed(id, error))
+        }
       }
     }
     onReplicaChange(id, .deleted)

@@ -1,6 +1,7 @@
 public import Core
 public import Disks
 public import Feeds
+internal import Hosting
 internal import Journal
 public import Placement
 internal import Raft
@@ -87,6 +88,7 @@ public final class BrokerReactor {
 
   /// Opens all shards, one after another. Reactors do this in parallel. Must be called before the first message.
   public func open(at now: Instant) throws(BrokerError) {
+    settings.observer?.started(self)
     for id in shards { register(try open(id, at: now)) }
   }
 
@@ -102,16 +104,17 @@ public final class BrokerReactor {
     do throws(DataDirectoryError) {
       directory = try store.directory.shard(id)
     } catch { throw .directory(error) }
-    var disk = RealDisk(directory: directory, durability: store.durability)
+    var disk = JournalDisk(directory: directory, durability: store.durability)
     var replicaSettings = ReplicaSettings(shard: id, node: store.directory.identity.node)
     replicaSettings.waitsForDisk = store.durability == .fsync
     replicaSettings.retention = settings.retention
     replicaSettings.topicRetention = settings.topicRetention
     replicaSettings.maximumRetainedBytes = settings.maximumRetainedBytes
-    replicaSettings.recentTailBytes = settings.recentTailBytes
     replicaSettings.members = Membership(voters: isNewHere ? [] : settings.firstVoters(id))
     replicaSettings.isClustered = settings.isClustered
     if !settings.isClustered { replicaSettings.presenceSettling = .zero }
+    replicaSettings.reportsCommits = settings.observer != nil
+    settings.adjustReplica(&replicaSettings)
     var journal = settings.journal
     journal.segmentBytes = min(journal.segmentBytes, store.directory.reserve.segmentBytes)
     journal.firstReserveBytes = min(journal.firstReserveBytes, store.directory.reserve.firstGrowthBytes)
@@ -128,6 +131,7 @@ public final class BrokerReactor {
     switch mailboxMessage {
     case .request(let id, let request):
       guard let shard = shard(id) else { return refuse(request, of: id) }
+      settings.observer?.received(request, for: id)
       if case .publish = request.operation {
         let space = store.directory.reserve.space
         if space.freeBytes < Self.watchedFreeBytes { shard.replica.diskSpace = withoutPendingWrites(space) }
@@ -255,6 +259,8 @@ public final class BrokerReactor {
 
   public var statuses: [ReplicaStatus] { hosted.map { $0.replica.status } }
 
+  package func status(of id: ShardID) -> ReplicaStatus? { shard(id)?.replica.status }
+
   func shard(_ id: ShardID) -> HostedShard? { id.index < shardsByNumber.count ? shardsByNumber[id.index] : nil }
 
   func collectOutput(of shard: HostedShard) {
@@ -262,6 +268,7 @@ public final class BrokerReactor {
       shard.isDirty = true
       changedShards.append(shard)
     }
+    settings.observer?.produced(output, by: shard.id, committed: shard.replica.committed)
     if output.isEmpty { return }
     for batch in output.disk.batches { journalBatches.append(JournalBatch(journal: shard.id.index, batch)) }
     shard.batchesInProgress += output.disk.batches.count
@@ -292,12 +299,9 @@ public final class BrokerReactor {
   }
 
   private func submitReads(of shard: HostedShard) {
-    let post = postToSelf
-    let id = shard.id
+    let (post, id, directory) = (postToSelf, shard.id, shard.directory)
     for read in shard.reads {
-      store.readers.read(read.plan, in: shard.directory) { result in
-        post(.readCompleted(id, read.ticket, result.map { CheckedRead($0, of: read.plan) }))
-      }
+      store.reader.perform { post(.readCompleted(id, read.ticket, directory.read(read.plan).map { CheckedRead($0, of: read.plan) })) }
     }
     shard.reads.clear()
   }

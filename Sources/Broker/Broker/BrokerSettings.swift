@@ -1,5 +1,7 @@
 public import Core
+public import Disks
 public import Feeds
+package import GroupLogs
 public import Journal
 public import Replica
 
@@ -8,9 +10,12 @@ public struct BrokerSettings: Sendable {
   public var retention = Retention(ageMilliseconds: 24 * 3600 * 1000, bytes: 1 << 30)
   public var topicRetention: [TopicRetention] = []
   public var maximumRetainedBytes = ReplicaSettings.largestRetainedBytes
+  public var durability = Durability.fsync
+  package var groupLog = GroupLogSettings()
   public var journal = JournalSettings()
-  /// The size of the recent batches that each shard keeps in memory.
-  public var recentTailBytes = 4 << 20
+  /// Changes the sizes and times of replicas that no option sets.
+  package var adjustReplica: @Sendable (inout ReplicaSettings) -> Void = { _ in }
+  package var observer: (any BrokerObserver)?
 
   /// The edge on the same reactor.
   public var ownEdge = EdgeReactorID(0)
@@ -21,4 +26,11 @@ public struct BrokerSettings: Sendable {
   public var firstVoters: @Sendable (ShardID) -> [NodeID] = { _ in [] }
 
   public init() {}
+}
+
+/// Sees what the replicas of a node do, and changes nothing. The simulator checks the guarantees with it. It is called on their event loops.
+package protocol BrokerObserver: Sendable {
+  func started(_ broker: BrokerReactor)
+  func received(_ request: ShardRequest, for shard: ShardID)
+  func produced(_ output: borrowing ReplicaOutput, by shard: ShardID, committed: Offset)
 }

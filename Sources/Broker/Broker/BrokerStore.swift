@@ -1,26 +1,35 @@
 public import Core
 public import Disks
+internal import GroupLogs
+public import Hosting
 public import Journal
 internal import Synchronization
 
 /// The disk access that the reactors of one node share: the locked data directory, and the threads that write and read.
 public final class BrokerStore: Sendable {
   public let directory: DataDirectory
-  let journals: JournalThreads
-  let readers: ReadThread
+  let journals: JournalThread
+  /// Reads and deletes, so that no event loop waits for the disk.
+  let reader: Worker
   private let watch: DiskWatch
   /// Nil on a standalone node, and before the node joins a cluster. Only in a cluster can shards be added and removed.
   private let heldShardsIfClustered = Mutex<HeldShards?>(nil)
 
-  /// Locks the data directory, or creates it with the identity `fresh`. `holder` describes this process. `onGroupLogError` is
-  /// called on any thread when journals have to continue without a group log.
-  public init(
-    path: String, fresh: NodeIdentity, holder: String, durability: Durability, onGroupLogError: @escaping @Sendable (DiskError) -> Void
-  ) throws(DataDirectoryError) {
-    directory = try DataDirectory(path: path, fresh: fresh, holder: holder)
-    journals = JournalThreads(durability: durability, logsIn: directory, tell: onGroupLogError)
-    readers = ReadThread()
-    watch = DiskWatch(directory.reserve)
+  /// Starts the threads. `onGroupLogError` is called on any thread when journals have to continue without a group log.
+  public convenience init(
+    _ directory: DataDirectory, on machine: any Machine, settings: BrokerSettings, onGroupLogError: @escaping @Sendable (DiskError) -> Void
+  ) throws(SystemError) {
+    self.init(
+      directory,
+      try JournalThread.start(on: machine, durability: settings.durability, logsIn: directory, settings.groupLog, onLogFailure: onGroupLogError),
+      try Worker(named: "journal-read", on: machine), try DiskWatch(directory.reserve, on: machine))
+  }
+
+  private init(_ directory: DataDirectory, _ journals: JournalThread, _ reader: Worker, _ watch: DiskWatch) {
+    self.directory = directory
+    self.journals = journals
+    self.reader = reader
+    self.watch = watch
   }
 
   var heldShards: HeldShards? { heldShardsIfClustered.withLock { $0 } }
@@ -38,7 +47,7 @@ public final class BrokerStore: Sendable {
   /// Completes the submitted work and ends the threads. Call this when all reactors are closed, or when that takes too
   /// long.
   public func stop() {
-    readers.stop()
+    reader.stop()
     journals.stop()
     watch.stop()
   }

@@ -1,7 +1,7 @@
 public import Clocks
 public import Core
 public import Gossip
-public import Reactor
+public import Hosting
 public import Sealing
 internal import Wire
 
@@ -39,7 +39,7 @@ public final class GossipPort {
 
   public internal(set) var node: GossipNode
   public private(set) var portCounters = Counters()
-  private let socket: UDPSocket
+  private let socket: any DatagramSocket
   private let links: LinkPort
   private let loop: any LoopControl
   private unowned let host: any GossipHost
@@ -66,7 +66,7 @@ public final class GossipPort {
 
   /// Creates the port. `random` must return 32 new random bytes from the operating system on each call.
   public init(
-    node: GossipNode, secret: ClusterSecret, socket: UDPSocket, links: LinkPort, loop: any LoopControl, host: any GossipHost,
+    node: GossipNode, secret: ClusterSecret, socket: any DatagramSocket, links: LinkPort, loop: any LoopControl, host: any GossipHost,
     random: @escaping () -> [UInt8]
   ) {
     self.node = node
@@ -86,7 +86,7 @@ public final class GossipPort {
   deinit { datagram.deallocate() }
 
   /// Starts to receive and to probe.
-  public func start() throws(ReactorError) {
+  public func start() throws(SystemError) {
     // Level-triggered: datagrams that are left in one turn are reported again in the next.
     try loop.watch(socket.descriptor, PollToken(kind: Self.kind), .listener)
     setTimer()
@@ -218,10 +218,12 @@ public final class GossipPort {
     guard let nonce = nextNonce() else { return }
     sealed.removeAll()
     SealedPacket.seal(packet.bytes.bytes, key: sealer.sendingKeyID, nonce: nonce, with: &sealer, into: &sealed)
-    switch socket.send(sealed.readPointer, count: sealed.count, to: SocketAddress(packet.to)) {
-    case .bytes(let count): portCounters.bytesSent += count
-    // The same as a lost datagram, which the protocol tolerates.
-    case .wouldBlock, .closed, .failed: portCounters.unsent += 1
+    do throws(SystemError) {
+      try socket.send(sealed.readPointer, count: sealed.count, to: SocketAddress(packet.to))
+      portCounters.bytesSent += sealed.count
+    } catch {
+      // The same as a lost datagram, which the protocol tolerates.
+      portCounters.unsent += 1
     }
   }
 

@@ -1,5 +1,5 @@
 public import Core
-public import Reactor
+public import Hosting
 public import Wire
 
 /// The owner of a `LinkPort`. It receives links and messages, and may call the port from these methods.

@@ -1,5 +1,5 @@
 public import Core
-public import Reactor
+public import Hosting
 public import Wire
 
 /// A problem with the cluster port that users should know about.

@@ -1,6 +1,6 @@
 internal import Clocks
 public import Core
-public import Reactor
+public import Hosting
 internal import Wire
 
 extension LinkPort {

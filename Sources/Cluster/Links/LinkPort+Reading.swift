@@ -1,6 +1,6 @@
 internal import Clocks
 internal import Core
-internal import Reactor
+internal import Hosting
 internal import Wire
 
 extension LinkPort {

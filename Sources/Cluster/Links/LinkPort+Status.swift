@@ -1,5 +1,5 @@
 internal import Core
-internal import Reactor
+internal import Hosting
 
 extension LinkPort {
   /// The status of all outgoing and incoming links, sorted by node.

@@ -1,5 +1,5 @@
 internal import Core
-internal import Reactor
+internal import Hosting
 internal import Wire
 
 extension LinkPort {

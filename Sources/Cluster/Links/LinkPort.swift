@@ -1,6 +1,6 @@
 public import Clocks
 public import Core
-public import Reactor
+public import Hosting
 public import Wire
 
 /// All TCP traffic of a node's cluster port: links to other nodes, and gossip requests.

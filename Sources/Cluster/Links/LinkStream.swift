@@ -1,9 +1,11 @@
 public import Core
-public import Reactor
+public import Hosting
 
 /// Opens streams to the cluster ports of other nodes. The owner of a `LinkPort` listens, and passes incoming streams to `accepted`.
 public protocol LinkNetwork: AnyObject {
   func connect(to address: SocketAddress) throws(LinkStreamError) -> any LinkStream
+  /// The stream for a socket that the cluster port has accepted.
+  func accept(_ socket: FileDescriptor) -> any LinkStream
 }
 
 /// A stream of plain bytes to another node. It authenticates the peer and protects the bytes, so only members of the cluster can read or write them.

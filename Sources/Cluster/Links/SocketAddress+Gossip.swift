@@ -1,5 +1,5 @@
 public import Gossip
-public import Reactor
+public import Hosting
 
 extension GossipAddress {
   /// Converts the address to the format of the gossip protocol.

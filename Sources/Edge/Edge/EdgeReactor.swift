@@ -29,7 +29,7 @@ public final class EdgeReactor {
   let host: EdgeSockets
   unowned(unsafe) let shards: any ShardTransport
   /// Provides what only the whole node can answer, such as status and metrics.
-  let nodeServices: any NodeServices
+  unowned(unsafe) let nodeServices: any NodeServices
 
   let publishing: PublishingService
   let fanout: Fanout

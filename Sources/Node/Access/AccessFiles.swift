@@ -1,19 +1,22 @@
-internal import Access
-internal import Core
+package import Access
+package import Core
+package import Disks
 
 /// What decides who may do what: the files of `--access`, `--password-file`, `--jwt-secret-file` and `--jwt-keys`, and the application of
 /// `--access-url`. Keys can also be at a URL.
-struct AccessFiles: Sendable {
+package struct AccessFiles: Sendable {
   static let maximumBytes = 64 << 20
 
-  var rules: String?
+  package var rules: String?
   var passwords: String?
-  var tokenSecret: String?
-  var tokenKeys: [String] = []
+  package var tokenSecret: String?
+  package var tokenKeys: [String] = []
   var issuer: String?
   var audience: String?
   /// The URL of the operator's application.
   var application: String?
+
+  package init() {}
 
   private var all: [String] { [rules, passwords, tokenSecret].compactMap(\.self) + tokenKeys }
 
@@ -25,21 +28,32 @@ struct AccessFiles: Sendable {
 
   var keyURLs: [String] { tokenKeys.filter(KeyDownloads.isURL) }
 
-  var version: [FileVersion?] { all.filter { !KeyDownloads.isURL($0) }.map { FileVersion(of: $0) } }
+  func version(in files: any FileSystem) -> [[Int]?] { all.filter { !KeyDownloads.isURL($0) }.map(files.version) }
+
+  /// For commands, which need everything once.
+  package func loadOnce(on host: any Host) throws(UsageError) -> AccessControl {
+    _ = try applicationServer(on: host)
+    return try load(from: host.files) { url throws(UsageError) in try KeyDownloads.download(url, on: host) }
+  }
+
+  func applicationServer(on host: any Host) throws(UsageError) -> (any WebServer)? {
+    guard let application else { return nil }
+    do throws(UsageError) { return try host.webServer(at: application) } catch { throw UsageError("--access-url: \(error.problem)") }
+  }
 
   /// `keysAt` returns the keys of a URL; nil if they are not there yet.
-  func load(keysAt: (String) throws(UsageError) -> TokenKeys?) throws(UsageError) -> AccessControl {
+  func load(from files: any FileSystem, keysAt: (String) throws(UsageError) -> TokenKeys?) throws(UsageError) -> AccessControl {
     let access = try rules.map { file throws(UsageError) in
-      let text = try text(of: file, "--access")
+      let text = try Self.text(of: file, "--access", in: files)
       do throws(AccessFileError) { return try AccessFile(parsing: text) } catch { throw AccessFiles.error("--access", file, error) }
     }
     let users = try passwords.map { file throws(UsageError) in
-      let text = try text(of: file, "--password-file")
+      let text = try Self.text(of: file, "--password-file", in: files)
       do throws(AccessFileError) { return try PasswordFile(parsing: text) } catch { throw AccessFiles.error("--password-file", file, error) }
     }
     var keys = TokenKeys()
     if let tokenSecret {
-      for secret in try AccessFiles.secrets(in: tokenSecret, option: "--jwt-secret-file") {
+      for secret in try AccessFiles.secrets(in: tokenSecret, option: "--jwt-secret-file", of: files) {
         keys = keys + (try tokenKeys(from: tokenSecret, "--jwt-secret-file") { () throws(TokenError) in try TokenKeys(secret: secret) })
       }
     }
@@ -51,7 +65,7 @@ struct AccessFiles: Sendable {
         isWaitingForKeys = isWaitingForKeys || found == nil
         continue
       }
-      let text = try read(file, "--jwt-keys")
+      let text = try Self.read(file, "--jwt-keys", in: files)
       keys = keys + (try tokenKeys(from: file, "--jwt-keys") { () throws(TokenError) in try TokenKeys(parsing: text) })
     }
     let verifier = keys.isEmpty ? nil : TokenVerifier(keys, issuer: issuer, audience: audience)
@@ -61,8 +75,8 @@ struct AccessFiles: Sendable {
   }
 
   /// The secrets of a file: one in each line, or a single one of arbitrary bytes.
-  static func secrets(in file: String, option: String) throws(UsageError) -> [Bytes] {
-    let bytes = try AccessFiles().read(file, option)
+  package static func secrets(in file: String, option: String, of files: any FileSystem) throws(UsageError) -> [Bytes] {
+    let bytes = try read(file, option, in: files)
     let isText = bytes.withUnsafeBytes { $0.allSatisfy { (0x20..<0x7f).contains($0) || $0 == UInt8(ascii: "\n") || $0 == UInt8(ascii: "\r") } }
     guard isText else { return [bytes] }
     let lines = bytes.text.split(whereSeparator: \.isNewline).map { Bytes(String($0)) }
@@ -73,18 +87,18 @@ struct AccessFiles: Sendable {
     do throws(TokenError) { return try make() } catch { throw UsageError("\(option) \(file): \(error)") }
   }
 
-  static func error(_ option: String, _ file: String, _ error: AccessFileError) -> UsageError {
+  package static func error(_ option: String, _ file: String, _ error: AccessFileError) -> UsageError {
     UsageError("\(option.isEmpty ? "" : "\(option) ")\(file), line \(error.line): \(error.problem)", hint: error.hint)
   }
 
-  func text(of file: String, _ option: String) throws(UsageError) -> String {
-    let bytes = try read(file, option)
+  package static func text(of file: String, _ option: String, in files: any FileSystem) throws(UsageError) -> String {
+    let bytes = try read(file, option, in: files)
     guard let text = bytes.withUnsafeBytes({ String(validating: $0, as: UTF8.self) }) else { throw UsageError("\(option) \(file) is not UTF-8 text") }
     return text
   }
 
-  private func read(_ file: String, _ option: String) throws(UsageError) -> Bytes {
-    do throws(FileReadError) { return try FileReader.read(file, atMost: AccessFiles.maximumBytes) } catch {
+  private static func read(_ file: String, _ option: String, in files: any FileSystem) throws(UsageError) -> Bytes {
+    do throws(FileReadError) { return try files.contents(of: file, atMost: AccessFiles.maximumBytes) } catch {
       throw UsageError("\(option) \(file) cannot be read: \(error.reason)", hint: "the user that runs the node needs permission to read it")
     }
   }

@@ -1,6 +1,7 @@
 internal import Access
 internal import Core
-internal import Reactor
+internal import Disks
+internal import Hosting
 internal import Synchronization
 
 /// Who may do what on this node. The files are loaded again when they change.
@@ -12,44 +13,64 @@ final class AccessStore: Sendable {
   }
 
   private struct Version: Equatable {
-    let files: [FileVersion?]
+    let files: [[Int]?]
     let keys: Int
   }
 
   private let files: AccessFiles
+  private let fileSystem: any FileSystem
   private let downloads: KeyDownloads?
   private let state: Mutex<State>
-  private let passwords: PasswordThread
+  /// Checks one password after the other, so that guessing many cannot take a processor away from the event loops.
+  private let passwords: Worker
   private let application: ApplicationClient?
   let usages = UserUsages()
-  let passwordGate = NodePasswordGate()
+  let passwordGate: NodePasswordGate
 
-  init(_ files: AccessFiles) throws(UsageError) {
+  convenience init(_ files: AccessFiles, on host: any Host) throws(UsageError) {
+    let keyServers = try files.keyURLs.map { url throws(UsageError) in (url, try KeyDownloads.server(at: url, on: host)) }
+    let applicationServer = try files.applicationServer(on: host)
+    let threads: (downloads: KeyDownloads?, application: ApplicationClient?, passwords: Worker)
+    do throws(SystemError) {
+      threads = (
+        keyServers.isEmpty ? nil : try KeyDownloads(keyServers, on: host.machine),
+        try applicationServer.map { server throws(SystemError) in try ApplicationClient.start(server, on: host.machine) },
+        try Worker(named: "passwords", on: host.machine)
+      )
+    } catch { throw UsageError("a thread for access control cannot start: \(error)") }
+    let version = Version(files: files.version(in: host.files), keys: threads.downloads?.version ?? 0)
+    let control = try files.load(from: host.files) { url throws(UsageError) in threads.downloads?.keys(at: url) }
+    self.init(files, host, threads, State(control: control, version: version))
+  }
+
+  private init(
+    _ files: AccessFiles, _ host: any Host, _ threads: (downloads: KeyDownloads?, application: ApplicationClient?, passwords: Worker), _ state: State
+  ) {
     self.files = files
-    downloads = files.keyURLs.isEmpty ? nil : try KeyDownloads(files.keyURLs)
-    let version = Version(files: files.version, keys: downloads?.version ?? 0)
-    let downloads = downloads
-    state = Mutex(State(control: try files.load { url throws(UsageError) in downloads?.keys(at: url) }, version: version))
-    application = try files.application.map { url throws(UsageError) in try ApplicationClient(url) }
-    do throws(ReactorError) { passwords = try PasswordThread() } catch { throw UsageError("the thread that checks passwords cannot start: \(error)") }
+    fileSystem = host.files
+    downloads = threads.downloads
+    application = threads.application
+    passwords = threads.passwords
+    passwordGate = NodePasswordGate(key: Bytes(host.machine.randomBytes(32)))
+    self.state = Mutex(state)
   }
 
   var control: AccessControl { state.withLock(\.control) }
 
-  private var version: Version { Version(files: files.version, keys: downloads?.version ?? 0) }
+  private var version: Version { Version(files: files.version(in: fileSystem), keys: downloads?.version ?? 0) }
 
   /// Checks credentials on another thread, and calls `done` there.
   func check(_ credentials: CredentialCheck, then done: @escaping @Sendable (CredentialResult) -> Void) {
     switch credentials {
     case .password(let password):
-      passwords.check(password) { done($0 ? .accepted(Identity(user: password.user), validFor: nil) : .refused(PasswordCheck.wrong)) }
+      passwords.perform { done(password.run() ? .accepted(Identity(user: password.user), validFor: nil) : .refused(PasswordCheck.wrong)) }
     case .application(let credentials): application?.ask(credentials, then: done)
     }
   }
 
   /// Downloads the keys that are at a URL, from time to time. Returns what does not work with them and with the application.
-  func refresh(at now: Instant) throws(ReactorError) -> [String] {
-    try downloads?.refresh(at: now)
+  func refresh(at now: Instant) -> [String] {
+    downloads?.refresh(at: now)
     let keys = (downloads?.problems ?? []).map {
       "The keys for tokens cannot be downloaded, so the node continues with those that it has. \($0)"
     }
@@ -59,6 +80,7 @@ final class AccessStore: Sendable {
 
   func stop() {
     passwords.stop()
+    downloads?.stop()
     application?.stop()
   }
 
@@ -74,7 +96,7 @@ final class AccessStore: Sendable {
   func reload() throws(UsageError) -> AccessControl {
     let version = version
     state.withLock { $0.version = version }
-    let control = try files.load { url throws(UsageError) in downloads?.keys(at: url) }
+    let control = try files.load(from: fileSystem) { url throws(UsageError) in downloads?.keys(at: url) }
     state.withLock { $0.control = control }
     return control
   }

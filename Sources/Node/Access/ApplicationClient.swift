@@ -1,9 +1,6 @@
 internal import Access
-internal import Client
 internal import Core
-internal import Disks
-internal import HTTP
-internal import Reactor
+internal import Hosting
 internal import Synchronization
 
 /// Asks the operator's application who clients are (`--access-url`). Each thread waits for one answer at a time, over its own connection.
@@ -27,27 +24,24 @@ final class ApplicationClient: Sendable {
     var problem: String?
   }
 
-  private let url: ServerURL
-  private let target: String
+  private let machine: any Machine
   private let state = Mutex(State())
   private let queues: [WorkQueue<Question>]
-  private let threads: Mutex<[POSIXThread]>
 
-  init(_ url: String) throws(UsageError) {
-    self.url = try ApplicationClient.url(url)
-    target = self.url.target(of: url)
-    queues = (0..<ApplicationClient.threadCount).map { _ in WorkQueue() }
-    threads = Mutex([])
-    for index in queues.indices {
-      do throws(ReactorError) {
-        let thread = try POSIXThread.start(named: "access-\(index)") { self.run(index) }
-        threads.withLock { $0.append(thread) }
-      } catch { throw UsageError("a thread for --access-url cannot start: \(error)") }
+  static func start(_ server: any WebServer, on machine: any Machine) throws(SystemError) -> ApplicationClient {
+    let application = ApplicationClient(on: machine)
+    for (index, queue) in application.queues.enumerated() {
+      try queue.thread.start {
+        let client = server.makeClient(timeout: timeout, maximumResponse: maximumAnswer)
+        return { application.step(index, client) }
+      }
     }
+    return application
   }
 
-  static func url(_ text: String) throws(UsageError) -> ServerURL {
-    do throws(TextParseError) { return try ServerURL(reading: text) } catch { throw UsageError("--access-url: \(error)") }
+  private init(on machine: any Machine) {
+    self.machine = machine
+    queues = (0..<ApplicationClient.threadCount).map { WorkQueue(for: machine.makeThread(named: "access-\($0)")) }
   }
 
   /// Why the application does not answer; nil if it does.
@@ -66,38 +60,33 @@ final class ApplicationClient: Sendable {
   func stop() {
     state.withLock { $0.waiting.removeAll() }
     for queue in queues { queue.finish() }
-    for thread in threads.withLock(\.self) { thread.join() }
+    for queue in queues { queue.thread.join() }
   }
 
-  private func run(_ index: Int) {
-    let client = HTTPClient(server: url, timeout: Self.timeout, maximumResponse: Self.maximumAnswer)
+  private func step(_ index: Int, _ client: any WebClient) -> Sleep {
     var round: [Question] = []
-    while queues[index].dequeueAll(into: &round) == .work {
-      var next = round.first
-      while let question = next {
-        question.done(answer(question.credentials, client))
-        next = state.withLock { state in
-          if !state.waiting.isEmpty { return state.waiting.removeFirst() }
-          state.idle.append(index)
-          return nil
-        }
+    if queues[index].dequeueAll(into: &round) == .closed { return .ended }
+    guard var question = round.first else { return .untilWoken }
+    while true {
+      question.done(answer(question.credentials, client))
+      let next = state.withLock { state -> Question? in
+        if !state.waiting.isEmpty { return state.waiting.removeFirst() }
+        state.idle.append(index)
+        return nil
       }
+      guard let next else { return .atMost(.zero) }
+      question = next
     }
   }
 
-  private func answer(_ credentials: Credentials, _ client: HTTPClient) -> CredentialResult {
+  private func answer(_ credentials: Credentials, _ client: any WebClient) -> CredentialResult {
     guard let body = ApplicationQuestion.body(for: credentials) else { return .refused("The name, the password or the token is not valid text.") }
-    var request = ClientRequest(.post, target)
-    request.headers = [("Content-Type", "application/json"), ("Accept", "application/json")]
-    request.body = body
-    // A question changes nothing, so it can be sent twice.
-    request.isRepeatable = true
     let result: CredentialResult
-    do throws(ClientError) {
-      let response = try client.perform(request)
+    do throws(WebError) {
+      let response = try client.request(json: body)
       result = ApplicationQuestion.result(
-        status: response.status, body: response.body, maximumAge: response.maximumAge, to: credentials, at: SystemClock.wall())
-    } catch { result = .unavailable(error == .disconnected ? "it closed the connection" : error.description) }
+        status: response.status, body: response.body, maximumAge: response.maximumAge, to: credentials, at: machine.systemTime())
+    } catch { result = .unavailable(error.reason) }
     guard case .unavailable(let reason) = result else {
       state.withLock { $0.problem = nil }
       return result

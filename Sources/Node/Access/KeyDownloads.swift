@@ -1,8 +1,6 @@
 internal import Access
-internal import Client
 internal import Core
-internal import HTTP
-internal import Reactor
+internal import Hosting
 internal import Synchronization
 
 /// The key sets of `--jwt-keys` that are at a URL. They are downloaded again and again, because providers replace their keys.
@@ -21,24 +19,31 @@ final class KeyDownloads: Sendable {
     /// Changes with the keys.
     var version = 0
     var nextAt = Instant.zero
-    var thread: POSIXThread?
     var isDownloading = false
   }
 
-  private let urls: [String: ServerURL]
+  private let servers: [(url: String, server: any WebServer)]
+  private let machine: any Machine
+  private let worker: Worker
   private let state = Mutex(State())
 
-  init(_ texts: [String]) throws(UsageError) {
-    var urls: [String: ServerURL] = [:]
-    for text in texts { urls[text] = try KeyDownloads.url(text) }
-    self.urls = urls
+  convenience init(_ servers: [(url: String, server: any WebServer)], on machine: any Machine) throws(SystemError) {
+    self.init(servers, machine, try Worker(named: "token-keys", on: machine))
     download()
   }
 
+  private init(_ servers: [(url: String, server: any WebServer)], _ machine: any Machine, _ worker: Worker) {
+    self.servers = servers
+    self.machine = machine
+    self.worker = worker
+  }
+
+  func stop() { worker.finish() }
+
   static func isURL(_ text: String) -> Bool { text.contains("://") }
 
-  private static func url(_ text: String) throws(UsageError) -> ServerURL {
-    do throws(TextParseError) { return try ServerURL(reading: text) } catch { throw UsageError("--jwt-keys: \(error)") }
+  static func server(at url: String, on host: any Host) throws(UsageError) -> any WebServer {
+    do throws(UsageError) { return try host.webServer(at: url) } catch { throw UsageError("--jwt-keys: \(error.problem)") }
   }
 
   /// nil if they were never downloaded.
@@ -53,29 +58,17 @@ final class KeyDownloads: Sendable {
   func requestDownload() { state.withLock { $0.nextAt = .zero } }
 
   /// Starts a download on another thread if it is time.
-  func refresh(at now: Instant) throws(ReactorError) {
-    let finished = state.withLock { state -> POSIXThread?? in
-      guard now >= state.nextAt, !state.isDownloading else { return nil }
-      state.isDownloading = true
-      return .some(state.thread)
-    }
-    guard let previous = finished else { return }
-    previous?.join()
-    do throws(ReactorError) {
-      let thread = try POSIXThread.start(named: "token-keys") { self.download() }
-      state.withLock { $0.thread = thread }
-    } catch {
-      state.withLock { ($0.thread, $0.isDownloading, $0.nextAt) = (nil, false, now + KeyDownloads.retryInterval) }
-      throw error
-    }
+  func refresh(at now: Instant) {
+    let isDue = state.withLock { now >= $0.nextAt && !exchange(&$0.isDownloading, with: true) }
+    if isDue { worker.perform { self.download() } }
   }
 
   private func download() {
     var found: [String: Result<Bytes, UsageError>] = [:]
-    for (text, url) in urls {
-      do throws(UsageError) { found[text] = .success(try KeyDownloads.text(at: url)) } catch { found[text] = .failure(error) }
+    for (url, server) in servers {
+      do throws(UsageError) { found[url] = .success(try KeyDownloads.text(at: server)) } catch { found[url] = .failure(error) }
     }
-    let now = SystemClock.monotonic()
+    let now = machine.monotonicTime()
     state.withLock { state in
       for (url, result) in found {
         switch result {
@@ -96,16 +89,17 @@ final class KeyDownloads: Sendable {
   }
 
   /// For commands, which need the keys once.
-  static func download(_ text: String) throws(UsageError) -> TokenKeys {
-    do throws(UsageError) { return try keys(KeyDownloads.text(at: url(text))) } catch { throw UsageError("--jwt-keys \(text): \(error.problem)") }
+  static func download(_ url: String, on host: any Host) throws(UsageError) -> TokenKeys {
+    let server = try server(at: url, on: host)
+    do throws(UsageError) { return try keys(text(at: server)) } catch { throw UsageError("--jwt-keys \(url): \(error.problem)") }
   }
 
-  private static func text(at url: ServerURL) throws(UsageError) -> Bytes {
-    let response: ClientResponse
-    do throws(ClientError) {
-      response = try HTTPClient(server: url, timeout: timeout).perform(ClientRequest(.get, url.basePath.isEmpty ? "/" : ""))
-    } catch { throw UsageError("\(error == .disconnected ? "the server closed the connection" : error.description)") }
-    guard response.isSuccess else { throw UsageError("the server answered with status \(response.status)") }
+  private static func text(at server: any WebServer) throws(UsageError) -> Bytes {
+    let response: WebResponse
+    do throws(WebError) {
+      response = try server.makeClient(timeout: timeout, maximumResponse: AccessFiles.maximumBytes).request(json: nil)
+    } catch { throw UsageError(error.reason) }
+    guard (200..<300).contains(response.status) else { throw UsageError("the server answered with status \(response.status)") }
     return response.body
   }
 

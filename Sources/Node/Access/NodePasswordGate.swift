@@ -4,8 +4,10 @@ internal import Synchronization
 
 /// The `PasswordGate` that all event loops of the node share.
 final class NodePasswordGate: SharedPasswordGate, Sendable {
-  let key = Bytes((0..<32).map { _ in UInt8.random(in: 0...255) })
+  let key: Bytes
   private let gate = Mutex(PasswordGate())
+
+  init(key: Bytes) { self.key = key }
 
   func update<Result: Sendable>(_ change: (inout PasswordGate) -> Result) -> Result { gate.withLock { change(&$0) } }
 }

@@ -1,4 +1,4 @@
-internal import Reactor
+internal import Hosting
 
 /// The proxies whose header `X-Forwarded-For` says where a client connects from (`--trusted-proxies`).
 struct TrustedProxies: Sendable {

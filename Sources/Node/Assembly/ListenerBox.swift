@@ -1,15 +1,15 @@
 internal import Edge
-internal import Reactor
+internal import Hosting
 
 /// Holds an acceptor, which cannot be copied, so that an array can store it.
 final class ListenerBox {
-  var acceptor: Acceptor<TCPListener>
+  var acceptor: Acceptor
   let clientProtocol: ListenerProtocol
   let isEncrypted: Bool
 
   static let busyResponse = Array("HTTP/1.1 503 Service Unavailable\r\nRetry-After: 5\r\nContent-Length: 0\r\nConnection: close\r\n\r\n".utf8)
 
-  init(_ listener: TCPListener, rejectionResponse: [UInt8]) {
+  init(_ listener: any Listener, rejectionResponse: [UInt8]) {
     acceptor = Acceptor(listener, rejectionResponse: rejectionResponse)
     clientProtocol = .http
     isEncrypted = false
@@ -23,5 +23,5 @@ final class ListenerBox {
     isEncrypted = client.isEncrypted
   }
 
-  func close() { acceptor.source.close() }
+  func close() { acceptor.source.close(acceptor.source.descriptor) }
 }

@@ -4,7 +4,7 @@ internal import Feeds
 internal import Gossip
 internal import Links
 internal import MQTT
-internal import Reactor
+internal import Hosting
 internal import Replica
 internal import Wire
 
@@ -188,7 +188,7 @@ struct MetricsPage {
         .counter("tidings_reactor_working_seconds_total", "Time that an event loop was busy."),
         Double(report.loop.busyTime.nanoseconds) / 1e9, ["reactor": String(report.index)])
     }
-    writer.write(.gauge("tidings_allocated_bytes", "Allocated memory."), SystemResources.allocatedBytes())
+    writer.write(.gauge("tidings_allocated_bytes", "Allocated memory."), plan.machine.allocatedBytes())
   }
 
   private func cluster(_ writer: inout MetricsWriter) {

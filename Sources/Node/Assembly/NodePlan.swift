@@ -3,13 +3,17 @@ internal import Core
 internal import Disks
 internal import Edge
 internal import Journal
-internal import Reactor
+internal import Hosting
 internal import Replica
 internal import Synchronization
 
 /// The settings and shared objects of one run of the node. All reactors use the same plan.
 final class NodePlan: Sendable {
   let configuration: NodeConfiguration
+  let machine: any Machine
+  let connections: any Connections
+  /// One for each event loop.
+  let mailboxes: [Mailbox<ReactorMessage>]
   let node: NodeID
   let cluster: ClusterID
   let shardCount: Int
@@ -19,11 +23,10 @@ final class NodePlan: Sendable {
   let store: BrokerStore?
   let broker: BrokerSettings
   let edge: EdgeSettings
-  let listeners: ListenerPool
+  /// Those of each event loop. They were bound before the loops existed.
+  let listeners: [[ClientListener]]
   let sharedState = NodeSharedState()
   let clientCounts = ClientCounts()
-  /// nil if no listener uses TLS.
-  let certificates: CertificateStore?
   /// nil: everybody may do everything.
   let access: AccessStore?
   let log: Log
@@ -40,11 +43,13 @@ final class NodePlan: Sendable {
 
   init(
     configuration: NodeConfiguration, node: NodeID, cluster: ClusterID, shardCount: Int, seed: UInt64, store: BrokerStore?,
-    broker: BrokerSettings, edge: EdgeSettings, listeners: ListenerPool, log: Log, httpAddress: String, started: Instant,
-    certificates: CertificateStore? = nil, access: AccessStore? = nil, clusterPlan: ClusterPlan? = nil, hasCluster: Bool = true, replicas: Int = 1,
-    holdings: HeldShards? = nil
+    broker: BrokerSettings, edge: EdgeSettings, listeners: [[ClientListener]], log: Log, httpAddress: String, started: Instant,
+    machine: any Machine, connections: any Connections, mailboxes: [Mailbox<ReactorMessage>], access: AccessStore?, clusterPlan: ClusterPlan?,
+    hasCluster: Bool, replicas: Int, holdings: HeldShards?
   ) {
-    self.certificates = certificates
+    self.machine = machine
+    self.connections = connections
+    self.mailboxes = mailboxes
     self.access = access
     self.clusterPlan = clusterPlan
     self.hasCluster = hasCluster
@@ -70,6 +75,8 @@ final class NodePlan: Sendable {
 
   /// Whether this node has a replica of the shard.
   func holds(_ shard: ShardID) -> Bool { holdings?.contains(shard) ?? true }
+
+  var certificates: (any Certificates)? { connections.certificates }
 
   var hasShards: Bool { store != nil && hasCluster }
 
@@ -192,30 +199,14 @@ final class NodePlan: Sendable {
 
 /// A bound address for clients, and its protocol.
 struct ClientListener: Sendable {
-  let listener: TCPListener
+  let listener: any Listener
   let speaks: ListenerProtocol
   let isEncrypted: Bool
-}
-
-/// The listeners that were bound before the reactors existed. Each reactor removes its own.
-final class ListenerPool: Sendable {
-  private let perReactor: Mutex<[[ClientListener]]>
-
-  init(_ perReactor: [[ClientListener]]) { self.perReactor = Mutex(perReactor) }
-
-  func removeListeners(forReactor reactor: Int) -> [ClientListener] {
-    perReactor.withLock { shelves in
-      guard reactor < shelves.count else { return [] }
-      defer { shelves[reactor] = [] }
-      return shelves[reactor]
-    }
-  }
 }
 
 /// State that the reactors and the main thread share. Not used on hot paths.
 final class NodeSharedState: Sendable {
   private struct State {
-    var mailboxes: [Int: Mailbox<ReactorMessage>] = [:]
     var openedReactors = 0
     var endedReactors = 0
     var idleReactors: Set<Int> = []
@@ -224,6 +215,7 @@ final class NodeSharedState: Sendable {
     var peers = PeerView()
     var formationStatus = "This node is not in a cluster yet: it is searching for other nodes."
     var clockProblem: String?
+    var isClockSettled = false
   }
 
   private let state = Mutex(State())
@@ -233,8 +225,6 @@ final class NodeSharedState: Sendable {
   private let changes = Atomic<UInt64>(0)
   private let pushes = Atomic<UInt64>(0)
 
-  func register(_ mailbox: Mailbox<ReactorMessage>, at index: Int) { state.withLock { $0.mailboxes[index] = mailbox } }
-  func mailbox(at index: Int) -> Mailbox<ReactorMessage>? { state.withLock { $0.mailboxes[index] } }
   func reactorOpened() { state.withLock { $0.openedReactors += 1 } }
   func reactorEnded() { state.withLock { $0.endedReactors += 1 } }
   func failed(_ reason: String) { state.withLock { if $0.failure == nil { $0.failure = reason } } }
@@ -255,7 +245,8 @@ final class NodeSharedState: Sendable {
 
   /// What is wrong with this machine's clock, as a sentence.
   var clockProblem: String? { state.withLock { $0.clockProblem } }
-  func setClockProblem(_ trouble: String?) { state.withLock { $0.clockProblem = trouble } }
+  var isClockSettled: Bool { state.withLock { $0.isClockSettled } }
+  func setClock(problem: String?, isSettled: Bool) { state.withLock { ($0.clockProblem, $0.isClockSettled) = (problem, isSettled) } }
 
   /// Whether a reactor of a stopping node has no clients left.
   func setIdle(_ isIdle: Bool, at index: Int) {

@@ -5,7 +5,7 @@ internal import Edge
 internal import Feeds
 internal import Placement
 internal import Raft
-internal import Reactor
+internal import Hosting
 internal import Replica
 internal import Wire
 
@@ -45,7 +45,7 @@ extension NodeReactor {
   }
 
   private func makeNodeReport(_ reports: [ReactorReport]) -> NodeReport {
-    NodeReportBuilder(plan: plan, reports: reports, now: loop.now, clock: SystemClock.wall()).build()
+    NodeReportBuilder(plan: plan, reports: reports, now: loop.now, clock: plan.machine.systemTime()).build()
   }
 }
 

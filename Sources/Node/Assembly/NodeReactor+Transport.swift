@@ -2,7 +2,7 @@ internal import Broker
 internal import Core
 internal import Edge
 internal import Feeds
-internal import Reactor
+internal import Hosting
 internal import Wire
 
 /// The way from this event loop to all shards, and back.
@@ -65,8 +65,7 @@ extension NodeReactor: ShardTransport {
 
   func flushMailboxes() {
     for reactor in outgoing.indices where !outgoing[reactor].isEmpty {
-      if mailboxes[reactor] == nil { mailboxes[reactor] = plan.sharedState.mailbox(at: reactor) }
-      mailboxes[reactor]?.post(contentsOf: outgoing[reactor])
+      plan.mailboxes[reactor].post(contentsOf: outgoing[reactor])
       outgoing[reactor].clear()
     }
   }

@@ -5,7 +5,7 @@ internal import Edge
 internal import Feeds
 internal import Placement
 internal import Raft
-internal import Reactor
+internal import Hosting
 internal import Replica
 internal import Wire
 
@@ -18,7 +18,7 @@ internal import Wire
 ///                   ▲                         │
 ///                   └──── replies, pushes ◀───┘         other reactors: Mailbox
 /// ```
-final class NodeReactor: ReactorApplication {
+final class NodeReactor: EventLoopApplication {
   typealias MailboxMessage = ReactorMessage
 
   static let listenerKind: UInt8 = 2
@@ -32,7 +32,7 @@ final class NodeReactor: ReactorApplication {
   /// The maximum number of times that edge and shards exchange messages in one turn. The rest waits for the next turn.
   static let maximumExchangesPerTurn = 8
 
-  let loop: ReactorLoop<NodeReactor>
+  let loop: EventLoop<NodeReactor>
   let plan: NodePlan
   let index: Int
   private var acceptors: [ListenerBox] = []
@@ -44,14 +44,11 @@ final class NodeReactor: ReactorApplication {
   var routing: EdgeRouting?
   var clusterService: ClusterService?
   /// Only used on a standalone node. In a cluster, `ClusterService` has its own.
-  private var timekeeper = Timekeeper()
+  private var timekeeper: Timekeeper
   /// Messages for other nodes, collected during this turn.
   var peerOutbox = PeerOutbox()
   var localReplies: [ShardReply] = []
   var outgoing: [[ReactorMessage]]
-  /// Those of all reactors, once they are known. Looking one up takes a lock of the whole node.
-  var mailboxes: [Mailbox<ReactorMessage>?]
-  private var isServing = false
   private var isSnapshotTimerSet = false
   var isClosing = false
   var pendingReports = PendingReports()
@@ -63,23 +60,22 @@ final class NodeReactor: ReactorApplication {
   var maintenanceRequests = SafetyCheckQueue<ResponseTicket>()
   var maintenanceCheckedAt = Instant.zero
 
-  init(plan: NodePlan, loop: ReactorLoop<NodeReactor>) {
+  init(plan: NodePlan, loop: EventLoop<NodeReactor>) {
     self.plan = plan
     self.loop = loop
     index = loop.index
-    clientHost = ClientHost(loop: loop, counts: plan.clientCounts, usesTLS: plan.configuration.usesTLS, proxies: plan.configuration.trustedProxies)
+    clientHost = ClientHost(loop: loop, plan: plan)
+    timekeeper = Timekeeper(plan.machine)
     lastSecondAt = loop.now
     latencyWindow = LatencyWindow(at: loop.now, transports: Transport.allCases.count)
     statusNotifier = StatusNotifier(at: loop.now)
     outgoing = [[ReactorMessage]](repeating: [], count: plan.reactors)
-    mailboxes = outgoing.map { _ in nil }
   }
 
   // MARK: Start and stop
 
-  func started(on loop: ReactorLoop<NodeReactor>) {
+  func started(on loop: EventLoop<NodeReactor>) {
     let mailbox = loop.mailbox
-    plan.sharedState.register(mailbox, at: index)
     if let store = plan.store, plan.hasCluster { broker = makeBroker(store, mailbox) }
     edge = EdgeReactor(edge: EdgeReactorID(UInt32(index)), settings: plan.edge, host: clientHost, nodeServices: self, shards: self)
     if let cluster = plan.clusterPlan {
@@ -141,9 +137,9 @@ final class NodeReactor: ReactorApplication {
   }
 
   private func startServing() {
-    for listener in plan.listeners.removeListeners(forReactor: index) {
+    for listener in plan.listeners[index] {
       let box = ListenerBox(listener)
-      do throws(ReactorError) {
+      do throws(SystemError) {
         try loop.startAccepting(box.acceptor, token(of: acceptors.count))
         acceptors.append(box)
       } catch {
@@ -151,8 +147,7 @@ final class NodeReactor: ReactorApplication {
           "listen", "The node cannot accept clients on one of its addresses. Restart the node.", ["error": LogValue(error)])
       }
     }
-    isServing = true
-    do throws(ReactorError) {
+    do throws(SystemError) {
       try clusterService?.start()
     } catch {
       plan.sharedState.failed("The node stops, because it cannot use the cluster port: \(error)")
@@ -168,7 +163,7 @@ final class NodeReactor: ReactorApplication {
   func ready(_ token: PollToken, _ readiness: Readiness) {
     switch token.kind {
     case EdgeReactor.connectionKind:
-      clientHost.socketReady(token)
+      clientHost.encryption?.socketReady(token)
       edge.socketReady(token, SocketEvents(rawValue: readiness.rawValue))
     case Self.listenerKind: accept(Int(token.slot.index))
     default: if let service = clusterService, service.owns(token.kind) { service.ready(token, readiness) }
@@ -179,9 +174,9 @@ final class NodeReactor: ReactorApplication {
     guard listener < acceptors.count, !isClosing else { return }
     let key = TimerKey(PollToken(kind: Self.listenerTimer, SlotKey(index: UInt32(listener), generation: 0)).rawValue)
     let clientProtocol = acceptors[listener].clientProtocol
-    let security = acceptors[listener].isEncrypted ? plan.certificates?.context(for: clientProtocol) : nil
+    let encryption = acceptors[listener].isEncrypted ? clientHost.encryption : nil
     let outcome = loop.accept(&acceptors[listener].acceptor, resumeKey: key) { descriptor, address in
-      if let security { clientHost.encrypt(ClientSocket(descriptor.rawValue), with: security) }
+      encryption?.encrypt(descriptor, for: clientProtocol)
       edge.accept(ClientSocket(descriptor.rawValue), isFromLoopback: address.isLoopback, speaking: clientProtocol)
     }
     if case .paused(let error) = outcome {
@@ -212,7 +207,7 @@ final class NodeReactor: ReactorApplication {
     case Self.listenerTimer:
       let listener = Int(token.slot.index)
       guard listener < acceptors.count, !isClosing else { return }
-      do throws(ReactorError) {
+      do throws(SystemError) {
         try loop.resumeAccepting(&acceptors[listener].acceptor, self.token(of: listener))
       } catch {
         plan.log.error(
@@ -237,7 +232,7 @@ final class NodeReactor: ReactorApplication {
     let elapsed = loop.now - lastSecondAt
     guard elapsed >= TimeSpan.seconds(1) else { return }
     lastSecondAt = loop.now
-    clientHost.closeExpired()
+    clientHost.encryption?.closeExpired()
     let totals = edge.totals
     rateMeter.sample(published: totals.published, delivered: totals.delivered, over: elapsed)
     latencyWindow.sample(edge.latencies, at: loop.now)

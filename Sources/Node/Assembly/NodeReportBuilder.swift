@@ -3,7 +3,7 @@ internal import Edge
 internal import JSON
 internal import Placement
 internal import Raft
-internal import Reactor
+internal import Hosting
 internal import Replica
 
 /// Creates this node's report from the reports of its reactors.

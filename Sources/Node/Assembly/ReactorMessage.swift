@@ -3,7 +3,7 @@ internal import Broker
 internal import Core
 internal import Edge
 internal import Feeds
-internal import Reactor
+internal import Hosting
 internal import Wire
 
 /// A message for a reactor of this node from another thread.

@@ -3,7 +3,7 @@ internal import Edge
 internal import Feeds
 internal import Gossip
 internal import Links
-internal import Reactor
+internal import Hosting
 internal import Replica
 
 /// The state and counters of one reactor.
@@ -11,7 +11,7 @@ struct ReactorReport: Sendable {
   var index: Int
   var edge: EdgeReport
   var shards: [ReplicaStatus]
-  var loop: ReactorCounters
+  var loop: EventLoopCounters
   var rates: Rates
   /// The time from the acceptance of a message by its shard's leader until it is written to subscribers, over the last half minute, by `Transport`.
   var latencies: [LatencyHistogram]

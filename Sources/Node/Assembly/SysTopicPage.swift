@@ -1,7 +1,7 @@
 internal import Core
 internal import Edge
 internal import Placement
-internal import Reactor
+internal import Hosting
 internal import Replica
 
 /// Collects the values of the `$SYS` topics for MQTT clients: about this node from its reactors, about the cluster from its
@@ -21,7 +21,7 @@ struct SysTopicPage {
       facts.traffic += report.edge.mqtt
       facts.load += report.edge.mqttLoad
     }
-    facts.heapBytes = SystemResources.allocatedBytes()
+    facts.heapBytes = plan.machine.allocatedBytes()
     facts.retained = Int(clamping: status.sum(\.retained))
     facts.cluster = cluster
     return facts

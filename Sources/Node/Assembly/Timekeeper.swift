@@ -1,23 +1,24 @@
 internal import Clocks
 internal import Core
-internal import Reactor
+internal import Hosting
 
 /// Keeps the node's time, on its first reactor. It checks the system clock, and informs all reactors when the offset changes.
 struct Timekeeper {
   private(set) var clock: NodeClock
   private var last: (offset: Int64, isUsable: Bool)?
 
-  init() {
-    clock = NodeClock(system: SystemClock.wall(), at: SystemClock.monotonic(), suspendedTime: SystemClock.suspended())
+  init(_ machine: any Machine) {
+    clock = NodeClock(system: machine.systemTime(), at: machine.monotonicTime(), suspendedTime: machine.suspendedTime())
   }
 
   /// Call this once a second, and when a link to another broker opens. `onChange` receives each new offset, and whether it can be used.
   mutating func compare(
     with peers: [NodeClock.Peer], brokers: Int, isBroker: Bool, of plan: NodePlan, onChange: (Int64, Bool) -> Void
   ) {
+    let machine = plan.machine
     let before = (trouble: clock.finding, offset: clock.offset, wasSettled: clock.isSettled)
     clock.compare(
-      system: SystemClock.wall(), at: SystemClock.monotonic(), slept: SystemClock.suspended(), peers: peers, brokers: brokers, isBroker: isBroker)
+      system: machine.systemTime(), at: machine.monotonicTime(), slept: machine.suspendedTime(), peers: peers, brokers: brokers, isBroker: isBroker)
     let current = (offset: clock.offset, isUsable: clock.isUsable)
     if last == nil || last! != current {
       last = current
@@ -33,7 +34,7 @@ struct Timekeeper {
           + " Make sure that \(isAlone ? "this clock is" : "these clocks are") correct.", ["milliseconds": LogValue(moved)])
     }
     let trouble = clock.finding.message(on: name, isAlone: isAlone)
-    plan.sharedState.setClockProblem(trouble)
+    plan.sharedState.setClock(problem: trouble, isSettled: clock.isSettled)
     guard clock.finding.kind != before.trouble.kind else { return }
     if let trouble { plan.log.error("clock", trouble) } else { plan.log.info("clock", "The clock of \(name) is correct again.") }
     plan.sharedState.statusChanged()

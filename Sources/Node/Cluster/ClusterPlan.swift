@@ -1,9 +1,8 @@
 internal import Core
 internal import Gossip
+internal import Hosting
 internal import Placement
-internal import Reactor
 internal import Sealing
-internal import Synchronization
 internal import Wire
 
 /// The settings of a node that is part of a cluster.
@@ -13,7 +12,10 @@ struct ClusterPlan: Sendable {
   let join: [Endpoint]
   let formationSettings: ClusterFormationSettings
   /// The bound sockets of the cluster port.
-  let sockets: ClusterSockets
+  let listener: any Listener
+  let datagrams: any DatagramSocket
+  /// Resolves the names in `join`, which can block.
+  let resolver: Worker
   /// The address that other nodes connect to.
   let advertisedAddress: SocketAddress
   /// Increases with every start.
@@ -36,37 +38,6 @@ struct ClusterPlan: Sendable {
     case .all: .all
     case .broker: .broker
     case .edge: .edge
-    }
-  }
-}
-
-/// Holds the sockets of the cluster port until the first reactor starts and removes them.
-final class ClusterSockets: Sendable {
-  struct Pair: Sendable {
-    let listener: TCPListener
-    let datagrams: UDPSocket
-  }
-
-  private let pair: Mutex<Pair?>
-
-  init(_ pair: Pair) { self.pair = Mutex(pair) }
-
-  func removePair() -> Pair? {
-    pair.withLock { held in
-      defer { held = nil }
-      return held
-    }
-  }
-
-  /// Binds TCP and UDP to the same port number.
-  static func bind(_ endpoint: Endpoint) throws(ReactorError) -> Pair {
-    let listener = try TCPListener.listen(Address(host: endpoint.host, port: endpoint.port), loops: 1)[0][0]
-    do throws(ReactorError) {
-      let isEverywhere = endpoint.host == "*"
-      return Pair(listener: listener, datagrams: try UDPSocket.bind(listener.boundAddress, acceptsV4: isEverywhere))
-    } catch {
-      listener.close()
-      throw error
     }
   }
 }

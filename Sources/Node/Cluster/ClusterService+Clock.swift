@@ -2,14 +2,14 @@ internal import Clocks
 internal import Core
 internal import Gossip
 internal import Placement
-internal import Reactor
+internal import Hosting
 internal import Wire
 
 /// Compares the clocks of the nodes. Each node sends its time when a link opens, before any vote, so that no leader uses a
 /// clock that is known to be wrong.
 extension ClusterService {
   /// The time that this node sends to others: the agreed time, or the system clock while there is no agreed time.
-  var clock: WallTime { timekeeper.clock.isSettled ? timekeeper.clock.time(at: now) : SystemClock.wall() }
+  var clock: WallTime { timekeeper.clock.isSettled ? timekeeper.clock.time(at: now) : plan.machine.systemTime() }
 
   func recordClock(of hello: NodeHello) {
     guard hello.roles.contains(.broker), let clock = hello.clock else { return }

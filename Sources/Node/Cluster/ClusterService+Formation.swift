@@ -4,7 +4,7 @@ internal import Disks
 internal import Gossip
 internal import Links
 internal import Placement
-internal import Reactor
+internal import Hosting
 internal import Wire
 
 /// How brokers with empty data directories form a cluster.

@@ -3,7 +3,7 @@ internal import Core
 internal import Gossip
 internal import Links
 internal import Placement
-internal import Reactor
+internal import Hosting
 internal import Wire
 
 /// Exchanges reports between nodes. Once a second, every node sends its report to the brokers that it is linked to. Edges also

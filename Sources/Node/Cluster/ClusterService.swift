@@ -3,12 +3,11 @@ internal import Clocks
 internal import Core
 internal import Feeds
 internal import Gossip
+internal import Hosting
 internal import Links
 internal import Placement
-internal import Reactor
 internal import Replica
 internal import Sealing
-internal import SecureLinks
 internal import Wire
 
 /// The part of a node that connects it to its cluster: membership, links to brokers, the formation of the cluster, and
@@ -26,16 +25,16 @@ final class ClusterService: LinkHost, GossipHost {
 
   let plan: NodePlan
   let cluster: ClusterPlan
-  let loop: ReactorLoop<NodeReactor>
+  let loop: EventLoop<NodeReactor>
   /// Sends a message to a reactor of this node.
   let post: (ReactorMessage, Int) -> Void
   private var acceptor: ListenerBox?
-  private let network: TLSLinkNetwork
+  private let network: any LinkNetwork
   private(set) var links: LinkPort!
   private(set) var gossip: GossipPort!
   private var remoteEdges = RemoteEdges()
   /// The links on which other nodes can send requests.
-  private var acceptedLinks: Set<ConnectionID> = []
+  private var acceptedLinks: [ConnectionID] = []
   var formation: ClusterFormation?
   var reports = PeerReports()
   /// How often this edge has requested the reports.
@@ -43,7 +42,7 @@ final class ClusterService: LinkHost, GossipHost {
   /// An existing cluster, as one of its brokers described it.
   var existingCluster: ClusterDescription?
   var placementController: PlacementController
-  var timekeeper = Timekeeper()
+  var timekeeper: Timekeeper
   /// The clocks of linked nodes at the time when each link opened.
   var initialClocks: [NodeID: NodeClock.Peer] = [:]
   /// The brokers that store the same shards as this one; nil until its shards have reported them.
@@ -65,7 +64,7 @@ final class ClusterService: LinkHost, GossipHost {
   private var isResolving = false
 
   init(
-    plan: NodePlan, cluster: ClusterPlan, loop: ReactorLoop<NodeReactor>, ask: @escaping (ShardID, ShardRequest) -> Void,
+    plan: NodePlan, cluster: ClusterPlan, loop: EventLoop<NodeReactor>, ask: @escaping (ShardID, ShardRequest) -> Void,
     post: @escaping (ReactorMessage, Int) -> Void
   ) {
     self.ask = ask
@@ -73,7 +72,8 @@ final class ClusterService: LinkHost, GossipHost {
     self.cluster = cluster
     self.loop = loop
     self.post = post
-    network = TLSLinkNetwork(secret: cluster.secret, loop: loop) { plan.certificates?.linkContext }
+    network = plan.connections.linkNetwork(on: loop)
+    timekeeper = Timekeeper(plan.machine)
     placementController = PlacementController(policy: ClusterService.placementPolicy(of: plan))
     let hello = NodeHello(
       cluster: plan.hasCluster ? plan.cluster : nil, node: plan.node, incarnation: cluster.incarnation, roles: cluster.roles,
@@ -85,22 +85,16 @@ final class ClusterService: LinkHost, GossipHost {
     }
   }
 
-  private static func randomBytes() -> [UInt8] {
-    var random = SystemRandomNumberGenerator()
-    return (0..<4).flatMap { _ in withUnsafeBytes(of: random.next() as UInt64) { [UInt8]($0) } }
-  }
-
   var now: Instant { loop.now }
 
   // MARK: Start and stop
 
-  func start() throws(ReactorError) {
-    guard let sockets = cluster.sockets.removePair() else { return }
+  func start() throws(SystemError) {
     let node = GossipNode(
       id: plan.node, address: GossipAddress(cluster.advertisedAddress), profile: profile, seed: plan.seed ^ 0x60551, at: loop.now)
     gossip = GossipPort(
-      node: node, secret: cluster.secret, socket: sockets.datagrams, links: links, loop: loop, host: self, random: ClusterService.randomBytes)
-    let box = ListenerBox(sockets.listener, rejectionResponse: [])
+      node: node, secret: cluster.secret, socket: cluster.datagrams, links: links, loop: loop, host: self, random: { [machine = plan.machine] in machine.randomBytes(32) })
+    let box = ListenerBox(cluster.listener, rejectionResponse: [])
     try loop.startAccepting(box.acceptor, PollToken(kind: Self.listenerKind))
     acceptor = box
     try gossip.start()
@@ -155,7 +149,7 @@ final class ClusterService: LinkHost, GossipHost {
     switch PollToken(rawValue: timer.rawValue).kind {
     case Self.listenerTimer:
       guard let acceptor else { return }
-      do throws(ReactorError) {
+      do throws(SystemError) {
         try loop.resumeAccepting(&acceptor.acceptor, PollToken(kind: Self.listenerKind))
       } catch {
         plan.log.error(
@@ -210,7 +204,7 @@ final class ClusterService: LinkHost, GossipHost {
       "linked", dialled ? "Connected to \(hello.name)." : "\(hello.name) has connected to this node.",
       ["node": LogValue(hello.node), "name": LogValue(hello.name)])
     if plan.hasCluster, hello.cluster == plan.cluster { recordClock(of: hello) }
-    if !dialled { acceptedLinks.insert(connection) }
+    if !dialled { acceptedLinks.append(connection) }
     guard dialled, hello.roles.contains(.broker) else { return }
     if !plan.hasCluster, let found = hello.cluster, hello.shards > 0 {
       let existing = ClusterDescription(cluster: found, shards: Int(hello.shards), replicas: Int(hello.replicas))
@@ -230,7 +224,7 @@ final class ClusterService: LinkHost, GossipHost {
     if dialled {
       for reactor in 0..<plan.reactors { post(.brokerLink(node, isUp: false), reactor) }
     } else {
-      acceptedLinks.remove(connection)
+      acceptedLinks.removeAll { $0 == connection }
       let removed = remoteEdges.remove(connection)
       guard !removed.isEmpty else { return }
       for reactor in 0..<plan.reactors { post(.broker(.edgesRemoved(removed)), reactor) }
@@ -329,14 +323,18 @@ final class ClusterService: LinkHost, GossipHost {
   func gossipNeedsSeeds() {
     guard !cluster.join.isEmpty, !isResolving else { return }
     isResolving = true
-    let mailbox = loop.mailbox
-    do throws(ReactorError) {
-      try Resolver.resolve(cluster.join) { addresses, problems in mailbox.post(.joinAddresses(addresses, problems)) }
-    } catch {
-      isResolving = false
-      plan.log.error(
-        "join", "Cannot resolve the names in --join, because the system does not allow another thread. Check its limits.",
-        ["error": LogValue(error)])
+    // Each attempt resolves all names again, and uses all addresses of a name.
+    cluster.resolver.perform { [mailbox = loop.mailbox, machine = plan.machine, endpoints = cluster.join] in
+      var found: [SocketAddress] = []
+      var problems: [String] = []
+      for endpoint in endpoints {
+        do throws(SystemError) {
+          for address in try machine.resolve(endpoint.address) where !found.contains(address) { found.append(address) }
+        } catch {
+          problems.append("\(endpoint): \(error)")
+        }
+      }
+      mailbox.post(.joinAddresses(found, problems))
     }
   }
 

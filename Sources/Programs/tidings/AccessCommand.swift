@@ -4,6 +4,7 @@ import Core
 import HTTP
 import JSON
 import Node
+import Server
 import Terminal
 
 /// `tidings access`: explains what allows or forbids a request, and converts the rules of Mosquitto.

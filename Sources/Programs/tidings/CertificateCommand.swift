@@ -1,5 +1,7 @@
 import Core
+import Disks
 import Glibc
+import Linux
 import Node
 import TLS
 import Terminal

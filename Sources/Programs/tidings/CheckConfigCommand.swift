@@ -1,8 +1,10 @@
 import Core
+import Disks
 import Glibc
 import JSON
+import Linux
 import Node
-import Reactor
+import Server
 import Terminal
 
 /// `tidings check-config`: reports all errors in a node's configuration, without starting a node.
@@ -30,7 +32,7 @@ enum CheckConfigCommand {
     let processors = SystemResources.usableProcessors()
     do throws(UsageError) {
       if let name = ConfigurationReader.fileName(arguments: arguments, environment: environment) {
-        file = try ServeCommand.readConfigurationFile(name)
+        file = try NodeConfiguration.readFile(name, in: LinuxFiles())
       }
     } catch {
       mistakes.append(error)
@@ -38,7 +40,7 @@ enum CheckConfigCommand {
     var reading = ConfigurationReader.readAll(
       arguments: arguments, environment: environment, file: file, hostName: ProcessEnvironment.hostName, processors: processors)
     do throws(UsageError) {
-      if let name = reading.configuration.clusterSecretFile { secret = try ServeCommand.readSecret(name) }
+      if let name = reading.configuration.clusterSecretFile { secret = try NodeConfiguration.readSecret(name, in: LinuxFiles()) }
     } catch {
       mistakes.append(error)
     }

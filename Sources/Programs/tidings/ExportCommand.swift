@@ -2,6 +2,7 @@ import Core
 import Disks
 import Glibc
 import Journal
+import Linux
 import Node
 import Replica
 import Terminal
@@ -38,7 +39,7 @@ enum ExportCommand {
     let filters = try (arguments.operands.isEmpty ? ["#"] : arguments.operands).map { text in
       do throws(TopicError) { return try Filter(text) } catch { throw UsageError("'\(text)': \(error)") }
     }
-    let directory = try OfflineDirectory(path: path)
+    let directory = try OfflineDirectory(path: path, in: LinuxFiles())
     let shards = try directory.shards()
     if let chosen, !shards.contains(chosen) {
       throw UsageError("there is no shard \(chosen) in \(path)", hint: "the shards are \(shards.map(\.description).joined(separator: " "))")

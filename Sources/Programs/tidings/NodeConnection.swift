@@ -1,5 +1,7 @@
 import Client
 import Core
+import Disks
+import Linux
 import Node
 import Terminal
 

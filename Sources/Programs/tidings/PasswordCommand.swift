@@ -1,6 +1,8 @@
 import Access
 import Core
+import Disks
 import Glibc
+import Linux
 import Node
 import Terminal
 

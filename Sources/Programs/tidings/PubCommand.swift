@@ -1,7 +1,9 @@
 import Client
 import Core
+import Disks
 import Glibc
 import JSON
+import Linux
 import Node
 import Terminal
 

@@ -1,5 +1,6 @@
 import Core
 import Disks
+import Linux
 import Node
 import Terminal
 
@@ -28,7 +29,7 @@ enum RebuildCommand {
       throw UsageError("--data or --shard is missing", hint: "add --data DIR --shard N")
     }
     let shard = ShardID(number)
-    let directory = try OfflineDirectory(path: path)
+    let directory = try OfflineDirectory(path: path, in: LinuxFiles())
     guard try directory.shards().contains(shard), try directory.scheduleRebuild(shard) else {
       Console.show(
         problem: "shard \(shard) in \(path) has not diverged: nothing was changed",

@@ -1,4 +1,6 @@
 import Core
+import Disks
+import Linux
 import Node
 import Terminal
 
@@ -31,7 +33,7 @@ enum RestoreCommand {
       }
       cluster = given
     }
-    try RestoredDirectory.assign(cluster, toDirectoryAt: path)
+    try RestoredDirectory.assign(cluster, toDirectoryAt: path, in: LinuxFiles())
     Console.print("\(cluster)\n")
     return ExitCode.ok
   }

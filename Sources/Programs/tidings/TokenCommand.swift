@@ -1,8 +1,10 @@
 import Access
 import Core
+import Disks
 import JSON
+import Linux
 import Node
-import Reactor
+import Server
 import Terminal
 
 /// `tidings token`: creates a token (JWT) that nodes with the same secret, or with the matching public key, accept.

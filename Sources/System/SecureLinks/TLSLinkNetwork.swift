@@ -1,5 +1,6 @@
+public import Hosting
 public import Links
-public import Reactor
+internal import Linux
 public import Sealing
 public import TLS
 
@@ -41,6 +42,5 @@ public final class TLSLinkNetwork: LinkNetwork {
     }
   }
 
-  /// The stream for a socket that the cluster port has accepted.
   public func accept(_ socket: FileDescriptor) -> any LinkStream { TLSLinkStream(socket, isAccepted: true, self) }
 }

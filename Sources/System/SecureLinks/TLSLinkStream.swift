@@ -1,6 +1,7 @@
 internal import Core
+internal import Hosting
 internal import Links
-internal import Reactor
+internal import Linux
 internal import TLS
 
 /// One socket of the cluster port and its TLS connection.
@@ -33,7 +34,7 @@ final class TLSLinkStream: LinkStream {
   }
 
   func watch(_ token: PollToken) throws(LinkStreamError) {
-    do throws(ReactorError) {
+    do throws(SystemError) {
       try TLSLinkNetwork.options.apply(to: socket)
       try network.loop.watch(socket, token, .connection)
     } catch {

@@ -1,4 +1,5 @@
 import Core
+import Hosting
 import Testing
 
 @testable import Node
@@ -146,7 +147,7 @@ struct ConfigurationCheckTests {
     let found = try check(words)
     #expect(found.mistakes.count == 1 && found.mistakes[0].problem.hasPrefix(said), "\(found.mistakes)")
     #expect(!found.mistakes[0].hint.isEmpty)
-    #expect(found.reading.configuration.addressConflicts == found.mistakes)
+    #expect(found.reading.configuration.addressConflicts(Self.machine.resolve) == found.mistakes)
   }
 
   @Test(

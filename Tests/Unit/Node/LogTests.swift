@@ -1,9 +1,11 @@
 import Core
 import Glibc
 import JSON
+import Linux
 import Testing
 
 @testable import Node
+@testable import Server
 
 @Suite("Log lines")
 struct LogLineTests {
@@ -121,7 +123,7 @@ struct LogTests {
   func threads() throws {
     var ends: [Int32] = [0, 0]
     try #require(pipe(&ends) == 0)
-    let log = Log(level: .info, format: .json, descriptor: ends[1])
+    let log = Log(level: .info, format: .json, to: LogDescriptor(ends[1]), on: LinuxMachine())
     log.debug("hidden", "never built", ["n": 1])
     log.info("a", "first", ["n": 1])
     log.error("b")
@@ -135,7 +137,7 @@ struct LogTests {
   func fullPipe() throws {
     var ends: [Int32] = [0, 0]
     try #require(pipe(&ends) == 0)
-    let log = Log(level: .debug, format: .json, descriptor: ends[1])
+    let log = Log(level: .debug, format: .json, to: LogDescriptor(ends[1]), on: LinuxMachine())
     let filler = String(repeating: "x", count: 900)
     // Much more than a pipe can hold.
     for index in 0..<400 { log.debug("fill", filler, ["index": .number(index)]) }

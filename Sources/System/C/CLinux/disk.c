@@ -5,7 +5,6 @@
 #include <fcntl.h>
 #include <linux/futex.h>
 #include <linux/magic.h>
-#include <pthread.h>
 #include <string.h>
 #include <sys/stat.h>
 #include <sys/syscall.h>
@@ -102,8 +101,6 @@ int tidings_disk_bell_wait(uint32_t *bell, int64_t nanoseconds) {
   }
   return 0;
 }
-
-void tidings_disk_name_thread(const char *name) { pthread_setname_np(pthread_self(), name); }
 
 void tidings_disk_start_writing(int fd) {
   // If this is not supported, the following sync does all the work. The kernel keeps write errors with the file, and the sync

@@ -1,7 +1,8 @@
 import Core
 import Gossip
 import Links
-import Reactor
+import Hosting
+import Linux
 import Testing
 import Wire
 
@@ -77,8 +78,8 @@ struct GossipPortTests {
     defer { socket.close() }
     var packet = [UInt8](repeating: 9, count: 60)
     packet[0] = 1
-    _ = packet.withUnsafeBytes { socket.send($0.baseAddress!, count: $0.count, to: one.address) }
-    _ = packet.withUnsafeBytes { socket.send($0.baseAddress!, count: 3, to: one.address) }
+    try packet.withUnsafeBytes { try socket.send($0.baseAddress!, count: $0.count, to: one.address) }
+    try packet.withUnsafeBytes { try socket.send($0.baseAddress!, count: 3, to: one.address) }
     #expect(cluster.turn { one.gossip?.portCounters.unknownKey == 1 && one.gossip?.portCounters.malformed == 1 })
     #expect(one.issues.filter { $0.kind == .undecryptableGossip }.count == 1)
     #expect(one.issue(.undecryptableGossip)?.text.contains("--cluster-secret-file") == true)

@@ -1,6 +1,7 @@
 import Core
 import Links
-import Reactor
+import Hosting
+import Linux
 import Testing
 import Wire
 

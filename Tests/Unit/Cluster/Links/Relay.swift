@@ -1,5 +1,6 @@
 import Core
-import Reactor
+import Hosting
+import Linux
 
 /// A TCP relay between two nodes, controlled by a test. It can split, change and hold back the data.
 final class Relay {

@@ -1,26 +1,27 @@
 import Clocks
 import Core
 
-@testable import Reactor
+@testable import Hosting
+@testable import Linux
 
 /// The event loop for port tests: the real poller, and a clock that only the test moves.
 final class TestLoop: LoopControl {
   private(set) var now = Instant.zero + .seconds(1000)
   let wallTime = WallTime(milliseconds: 1_760_000_000_000)
-  private let poller: Poller
+  private let poller: EPoller
   private var timers: TimerWheel
   private var mustNotSleep = false
 
-  init() throws(ReactorError) {
-    poller = try Poller()
+  init() throws(SystemError) {
+    poller = try EPoller.make(named: "test")
     timers = TimerWheel(now: now)
   }
 
-  func watch(_ descriptor: FileDescriptor, _ token: PollToken, _ interest: Interest) throws(ReactorError) {
-    try poller.add(descriptor, token, interest)
+  func watch(_ descriptor: FileDescriptor, _ token: PollToken, _ interest: Interest) throws(SystemError) {
+    try poller.watch(descriptor, token, interest)
   }
 
-  func unwatch(_ descriptor: FileDescriptor) { poller.remove(descriptor) }
+  func unwatch(_ descriptor: FileDescriptor) { poller.unwatch(descriptor) }
   func schedule(_ key: TimerKey, at deadline: Instant) -> TimerID { timers.schedule(key, at: deadline) }
   @discardableResult func cancel(_ timer: TimerID) -> Bool { timers.cancel(timer) }
   func requestImmediateTurn() { mustNotSleep = true }
@@ -33,9 +34,10 @@ final class TestLoop: LoopControl {
   func events(ready: (PollToken, Readiness) -> Void, expired: (TimerKey) -> Void) -> Bool {
     let wasAsked = mustNotSleep
     mustNotSleep = false
-    let count = poller.wait(timeoutMilliseconds: 0)
+    poller.wait(milliseconds: 0)
+    let count = poller.events.count
     timers.advance(to: now)
-    for index in 0..<count { ready(PollToken(rawValue: poller.tokens[index]), Readiness(rawValue: poller.readiness[index])) }
+    for event in poller.events { ready(event.token, event.readiness) }
     var due = 0
     while let key = timers.popDue() {
       due += 1

@@ -4,7 +4,8 @@ import Feeds
 import Gossip
 import Links
 import Placement
-import Reactor
+import Hosting
+import Linux
 import Sealing
 import SecureLinks
 import TLS

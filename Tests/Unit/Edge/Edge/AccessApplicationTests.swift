@@ -1,6 +1,7 @@
 import Access
 import Core
-import Reactor
+import Hosting
+import Linux
 import Testing
 
 @testable import Edge

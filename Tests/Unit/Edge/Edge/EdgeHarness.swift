@@ -5,7 +5,8 @@ import Glibc
 import Testing
 
 @testable import Edge
-@testable import Reactor
+@testable import Hosting
+@testable import Linux
 
 /// An edge reactor with a simulated clock, model shards behind it, and socket pairs as its clients.
 final class EdgeHarness: ShardTransport {

@@ -3,19 +3,20 @@ import Core
 import Edge
 import Testing
 
-@testable import Reactor
+@testable import Hosting
+@testable import Linux
 
 /// An event loop for tests: a real poller with real sockets, and a clock that only tests advance.
 final class FakeLoop: EdgeHost {
   private(set) var instant = Instant.zero + .seconds(1000)
   private(set) var wallTime = WallTime(milliseconds: 1_760_000_000_000)
-  private let poller: Poller
+  private let poller: EPoller
   private var timers: TimerWheel
   private var mustNotSleep = false
   private(set) var watchedCount = 0
 
-  init() throws(ReactorError) {
-    poller = try Poller()
+  init() throws(SystemError) {
+    poller = try EPoller.make(named: "test")
     timers = TimerWheel(now: instant)
   }
 
@@ -30,7 +31,7 @@ final class FakeLoop: EdgeHost {
 
   func watch(_ socket: ClientSocket, for connection: PollToken) -> Bool {
     watchedCount += 1
-    return (try? poller.add(FileDescriptor(socket.rawValue), connection, .connection)) != nil
+    return (try? poller.watch(FileDescriptor(socket.rawValue), connection, .connection)) != nil
   }
 
   func receive(from socket: ClientSocket, into target: UnsafeMutableRawBufferPointer) -> ClientInput {
@@ -55,7 +56,7 @@ final class FakeLoop: EdgeHost {
 
   func close(_ socket: ClientSocket, discardsOutput: Bool) {
     watchedCount -= 1
-    poller.remove(FileDescriptor(socket.rawValue))
+    poller.unwatch(FileDescriptor(socket.rawValue))
     FileDescriptor(socket.rawValue).close()
   }
 
@@ -79,8 +80,9 @@ final class FakeLoop: EdgeHost {
 
   /// Delivers the socket events and timers that are due. Returns false if there were none.
   func events(ready: (PollToken, SocketEvents) -> Void, expired: (TimerKey) -> Void) -> Bool {
-    let count = poller.wait(timeoutMilliseconds: 0)
-    for index in 0..<count { ready(PollToken(rawValue: poller.tokens[index]), SocketEvents(rawValue: poller.readiness[index])) }
+    poller.wait(milliseconds: 0)
+    let count = poller.events.count
+    for event in poller.events { ready(event.token, SocketEvents(rawValue: event.readiness.rawValue)) }
     var timersDue = 0
     while let key = timers.popDue() {
       timersDue += 1

@@ -1,7 +1,8 @@
 import Core
 import Feeds
 import HTTP
-import Reactor
+import Hosting
+import Linux
 import Testing
 
 @testable import Edge

@@ -1,6 +1,7 @@
 import Core
 import Feeds
-import Reactor
+import Hosting
+import Linux
 import Reading
 import Testing
 

@@ -5,7 +5,8 @@ import SSE
 import Testing
 import WebSocket
 
-@testable import Reactor
+@testable import Hosting
+@testable import Linux
 
 /// The client's side of a connection. It sends what tests specify, and stores what it receives.
 final class TestClient {

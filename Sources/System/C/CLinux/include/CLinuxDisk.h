@@ -24,8 +24,5 @@ int tidings_disk_bypass_cache(int fd, void *block, int size);
 int tidings_disk_bell_ring(uint32_t *bell);
 int tidings_disk_bell_wait(uint32_t *bell, int64_t nanoseconds);
 
-/* Names the calling thread, for tools such as `top`. */
-void tidings_disk_name_thread(const char *name);
-
 /* Starts to write the changed pages of a file and does not wait for them. Only a sync shows whether they were written. */
 void tidings_disk_start_writing(int fd);

@@ -3,7 +3,8 @@ import Feeds
 import Testing
 
 @testable import Edge
-@testable import Reactor
+@testable import Hosting
+@testable import Linux
 
 @Suite("Fan-out, without an edge")
 final class FanoutTests {

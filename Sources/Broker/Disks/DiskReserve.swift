@@ -1,0 +1,178 @@
+internal import Core
+public import Hosting
+public import Journal
+internal import Synchronization
+
+/// Disk space that a broker keeps in a file, so that it can still expire, delete, take snapshots and start when the disk is full.
+///
+/// ```
+///  │ used │ free │ margin │ reserve: for the logs │ reserve: for snapshots and one segment │
+///                ▲ messages are refused           ▲ logs stop growing
+/// ```
+///
+/// Only a file protects the space from other programs. An operation that finds the disk full gets what it needs from the file, and the file takes
+/// back all space that becomes free. It can be used from any thread.
+public final class DiskReserve: Sendable {
+  enum Purpose {
+    /// A log grows. A follower must accept what its leader sends, so this could use any amount.
+    case log
+    /// A file is replaced by a new version.
+    case replacement
+  }
+
+  static let name = "reserve"
+  /// For the blocks that the file system needs in addition to the data.
+  private static let overhead = 32 << 10
+  /// Stands for the size of a file system that reports none.
+  private static let unlimited = 1 << 50
+
+  /// The largest segment. Erasing writes a segment again before it deletes the old one, so a small disk needs small segments.
+  public let segmentBytes: Int
+  /// The space that an empty log takes.
+  public let firstGrowthBytes: Int
+  /// The part of the reserve for the logs. The margin has the same size.
+  private let logBytes: Int
+  private let directory: DirectoryHandle
+  /// Whether `start` was called. The lock also keeps the file from taking back space that an operation is about to use.
+  private let isStarted = Mutex(false)
+  /// What the next snapshots need, for each event loop with shards.
+  private let snapshotBytes = Mutex<[Int: Int]>([:])
+  private let level = Atomic(DiskSpace.Level.ample.rawValue)
+  private let freeBytes = Atomic(DiskReserve.unlimited)
+  private let users = Atomic(1)
+
+  init(in directory: DirectoryHandle) {
+    self.directory = directory
+    let capacity = Self.measure(directory).capacity
+    segmentBytes = min(max(capacity / 16, 1 << 20), JournalSettings().segmentBytes)
+    firstGrowthBytes = min(max(capacity / 512, DiskSpace.smallestGrowth), JournalSettings().firstReserveBytes)
+    logBytes = min(max(capacity / 16, 2 << 20), 32 << 20)
+  }
+
+  /// The result of the last `refresh`.
+  public var space: DiskSpace {
+    DiskSpace(level: DiskSpace.Level(rawValue: level.load(ordering: .relaxed)) ?? .ample, freeBytes: freeBytes.load(ordering: .relaxed))
+  }
+
+  /// The number of event loops that share the free space.
+  public var userCount: Int { users.load(ordering: .relaxed) }
+
+  /// Sets the space that the next snapshots of one event loop need.
+  public func keep(snapshotBytes bytes: Int, for user: Int) {
+    snapshotBytes.withLock {
+      $0[user] = bytes
+      users.store($0.count, ordering: .relaxed)
+    }
+  }
+
+  /// Creates the file if necessary. From now on it takes back free space.
+  func start() {
+    isStarted.withLock { isStarted in
+      isStarted = true
+      // A copy of the directory can have a sparse file, which protects nothing.
+      let size = heldBytes
+      if size > 0, resize(from: 0, to: size) != nil { _ = resize(from: size, to: 0) }
+    }
+    refresh()
+  }
+
+  /// Brings the file as close to its size as the disk allows, and determines `space`.
+  func refresh() {
+    isStarted.withLock { isStarted in
+      guard isStarted else { return }
+      let protected = protectedBytes
+      let held = heldBytes
+      var free = Self.measure(directory).free
+      let size = min(protected + logBytes, held + max(0, free - Self.overhead))
+      // A quota does not show in the free space. Other errors of the disk are reported by the journals.
+      if size != held, resize(from: held, to: size)?.kind == .noSpace { free = 0 }
+
+      let spare = free + held - protected
+      // The distance keeps the level from changing with every message.
+      let wanted = 2 * logBytes + (space.level == .ample ? 0 : logBytes / 4)
+      let found: DiskSpace.Level = spare >= wanted ? .ample : spare >= logBytes / 2 ? .low : .scarce
+      level.store(found.rawValue, ordering: .relaxed)
+      freeBytes.store(max(0, spare - logBytes), ordering: .relaxed)
+    }
+  }
+
+  /// Performs an operation that takes about `bytes`. If the disk is full, it is repeated with space from the reserve.
+  func perform(needing bytes: Int, for purpose: Purpose, _ operation: () throws(DiskError) -> Void) throws(DiskError) {
+    // A log must not get the space that a replacement has borrowed and returned.
+    if purpose == .log { refresh() }
+    defer { refresh() }
+    do throws(DiskError) {
+      return try operation()
+    } catch {
+      guard error.kind == .noSpace else { throw error }
+    }
+    let failure: DiskError? = isStarted.withLock { _ in
+      let held = heldBytes
+      let size = max(held - bytes - Self.overhead, purpose == .log ? protectedBytes : 0)
+      // If this fails, the operation reports the full disk.
+      if size < held { _ = resize(from: held, to: size) }
+      do throws(DiskError) { try operation() } catch { return error }
+      return nil
+    }
+    if let failure { throw failure }
+  }
+
+  /// The part of the reserve that logs cannot use. It changes in steps, so that the file rarely does.
+  private var protectedBytes: Int {
+    let step = 256 << 10
+    return segmentBytes + snapshotBytes.withLock { $0.values.reduce(0, +) } / step * step
+  }
+
+  /// The size of the file, or 0 if there is none or it cannot be used.
+  private var heldBytes: Int {
+    do throws(DiskError) { return try directory.entries.open(Self.name, .read).size() } catch { return 0 }
+  }
+
+  private func resize(from old: Int, to new: Int) -> DiskError? {
+    do throws(DiskError) {
+      let file = try directory.entries.open(Self.name, .createIfMissing)
+      do throws(DiskError) {
+        try file.allocate(from: old, to: new)
+      } catch {
+        // A failed allocation can leave a part behind.
+        try file.truncate(to: old)
+        throw error
+      }
+      try file.truncate(to: new)
+      return nil
+    } catch {
+      return error
+    }
+  }
+
+  private static func measure(_ directory: DirectoryHandle) -> (capacity: Int, free: Int) {
+    let (capacity, free) = directory.entries.space() ?? (unlimited, unlimited)
+    return (min(capacity, unlimited), min(free, unlimited))
+  }
+}
+
+/// The thread that notices when other programs take or release disk space.
+public final class DiskWatch: Sendable {
+  private static let interval = TimeSpan.milliseconds(250)
+
+  private let queue: WorkQueue<Never>
+
+  public init(_ reserve: DiskReserve, on machine: any Machine) throws(SystemError) {
+    reserve.start()
+    let queue = WorkQueue<Never>(for: machine.makeThread(named: "disk-space"))
+    self.queue = queue
+    try queue.thread.start {
+      {
+        var none: [Never] = []
+        guard queue.dequeueAll(into: &none) != .closed else { return .ended }
+        reserve.refresh()
+        return .atMost(DiskWatch.interval)
+      }
+    }
+  }
+
+  public func stop() {
+    queue.finish()
+    queue.thread.join()
+  }
+}

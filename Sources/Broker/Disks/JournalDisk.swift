@@ -1,0 +1,111 @@
+public import Core
+package import GroupLogs
+public import Journal
+internal import Synchronization
+
+/// What must happen before a write is acknowledged.
+public enum Durability: Hashable, Sendable {
+  /// The data is on disk.
+  case fsync
+  /// The data is in the page cache of the operating system. A power cut loses it.
+  case memory
+}
+
+/// The directory of one shard as its journal sees it. Only one thread may use it at a time.
+public final class JournalDisk: Disk {
+  public let directory: DirectoryHandle
+  public let durability: Durability
+  /// Files that are written repeatedly.
+  private var openFiles: [JournalFileName: any File] = [:]
+  /// Nearly always the active segment.
+  private var lastUsed: (name: JournalFileName, file: any File)?
+
+  public init(directory: DirectoryHandle, durability: Durability = .fsync) {
+    self.directory = directory
+    self.durability = durability
+  }
+
+  /// Lists the journal's files. Also removes files left over from interrupted replacements, so call it only while
+  /// opening.
+  public func list() throws(DiskError) -> [DiskFile] {
+    var files: [DiskFile] = []
+    for (name, size) in try directory.entries.list() {
+      guard let size else { continue }
+      if let known = JournalFileName(name) {
+        files.append(DiskFile(name: known, size: size))
+      } else if name.hasSuffix(DirectoryHandle.temporarySuffix),
+        JournalFileName(String(name.dropLast(DirectoryHandle.temporarySuffix.count))) != nil
+      {
+        try directory.entries.remove(name)
+      }
+    }
+    return files
+  }
+
+  public func read(
+    _ name: JournalFileName, at position: Int, count: Int, into buffer: inout ByteBuffer
+  ) throws(DiskError) {
+    guard count > 0 else { return }
+    try file(name).read(at: position, count: count, into: &buffer)
+  }
+
+  public func perform(_ operation: DiskOperation) throws(DiskError) {
+    let name = operation.file
+    switch operation {
+    case .create(_, let reserve):
+      closeFile(name)
+      openFiles[name] = try directory.create(name.text, .createNew) { file throws(DiskError) in
+        try grow(file, to: reserve)
+        guard durability == .fsync else { return }
+        try file.sync(withMetadata: true)
+        try directory.entries.sync()
+      }
+    case .reserve(_, let upTo): try grow(file(name), to: upTo)
+    case .write(_, let position, let bytes): try file(name).write(bytes, at: position)
+    case .sync: if durability == .fsync { try file(name).sync(withMetadata: false) }
+    case .truncate(_, let length):
+      try file(name).truncate(to: length)
+      if durability == .fsync { try file(name).sync(withMetadata: true) }
+      closeFile(name) // A segment is truncated when it is complete and is not written again.
+    case .delete:
+      closeFile(name)
+      try directory.entries.remove(name.text)
+    case .replace(_, let header, let body):
+      closeFile(name)
+      // The old version of a segment is deleted next. A power cut may lose the newest messages, but not all of a segment.
+      let isSegment = if case .segment = name { true } else { false }
+      try directory.replace(name.text, with: [header, body], durable: durability == .fsync || isSegment)
+    }
+  }
+
+  private func grow(_ file: any File, to length: Int) throws(DiskError) {
+    let before = try file.size()
+    try directory.allocating(length - before, for: .log) { () throws(DiskError) in
+      do throws(DiskError) {
+        try file.allocate(from: before, to: length)
+      } catch {
+        // Some of the space may have been reserved. Release it, so that the request fails completely.
+        if error.kind == .noSpace { try file.truncate(to: before) }
+        throw error
+      }
+    }
+  }
+
+  package func withDelayedWrites<Result: Sendable>(_ body: (inout DelayedWrites) -> Result) -> Result {
+    directory.delayedWrites.withLock { body(&$0) }
+  }
+
+  package func startWriteback(_ name: JournalFileName) { if durability == .fsync { openFiles[name]?.startWriteback() } }
+
+  private func file(_ name: JournalFileName) throws(DiskError) -> any File {
+    if let lastUsed, lastUsed.name == name { return lastUsed.file }
+    let opened = if let known = openFiles[name] { known } else { try directory.entries.open(name.text, .write) }
+    openFiles[name] = opened
+    lastUsed = (name, opened)
+    return opened
+  }
+
+  private func closeFile(_ name: JournalFileName) { if openFiles.removeValue(forKey: name) != nil { lastUsed = nil } }
+}
+
+extension JournalDisk: WritableDisk {}

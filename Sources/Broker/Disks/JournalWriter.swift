@@ -1,0 +1,107 @@
+internal import Core
+internal import GroupLogs
+internal import Hosting
+internal import Journal
+
+/// The work of the writer thread, in rounds.
+final class JournalWriter {
+  private var commits: GroupCommit<GroupLogDirectory>
+  private let durability: Durability
+  private let queue: WorkQueue<WriterWork>
+  private let machine: any Machine
+  /// Nil once it was called.
+  private var onLogFailure: ((DiskError) -> Void)?
+  private var work: [WriterWork] = []
+  /// When the group log is tidied, unless work arrives before.
+  private var idleAt: Instant?
+  /// The listener of each group.
+  private var listeners: [Int: JournalListener] = [:]
+  /// The number of rounds since work last arrived in several parts.
+  private var roundsAlone = 0
+  private var lastRoundAt = Instant.zero
+  /// The size of the work for which the next round waits, and until when.
+  private var expected: (size: Int, until: Instant)?
+
+  /// After this many rounds with one part each, there is only one publisher.
+  static let patientRounds = 4
+  /// The maximum delay before the next round.
+  static let maximumPause = TimeSpan(nanoseconds: 500_000)
+  /// Without syncs, no publisher waits for a round. Under load, this pause saves most changes between the threads.
+  static let pauseWithoutSync = TimeSpan.milliseconds(1)
+  /// Rounds that follow each other more quickly are a sign of such a load.
+  static let frequentRounds = TimeSpan(nanoseconds: 500_000)
+
+  init(
+    commits: consuming GroupCommit<GroupLogDirectory>, durability: Durability, queue: WorkQueue<WriterWork>, machine: any Machine,
+    onLogFailure: @escaping (DiskError) -> Void
+  ) {
+    self.commits = commits
+    self.durability = durability
+    self.queue = queue
+    self.machine = machine
+    self.onLogFailure = onLogFailure
+  }
+
+  func step() -> Sleep {
+    if let failure = commits.logFailure { onLogFailure.take()?(failure) }
+    let now = machine.monotonicTime()
+    // A pause for publishers begins only with the first work, because it often ends before any arrives. Its timer would wake this thread for nothing.
+    if let (size, end) = expected, now < end, queue.wait(forSize: size, evenIfEmpty: durability == .memory) { return .atMost(end - now) }
+    switch queue.dequeueAll(into: &work) {
+    case .work:
+      (expected, idleAt) = (nil, nil)
+      execute(at: now)
+      // Releases the bytes before this thread sleeps.
+      work.clear()
+    case .empty:
+      idleAt = idleAt ?? commits.idleAfter.map { now + $0 }
+      guard let due = idleAt else { return .untilWoken }
+      guard now >= due else { return .atMost(due - now) }
+      idleAt = nil
+      commits.handleIdle()
+    case .closed:
+      commits.stop()
+      return .ended
+    }
+    return .atMost(.zero)
+  }
+
+  private func execute(at start: Instant) {
+    for part in work {
+      switch part {
+      case .attach(let key, let directory, let listener):
+        listeners[key.group] = listener
+        commits.attach(ShardWriter(disk: JournalDisk(directory: directory, durability: durability), shard: directory.shard, key: key))
+      case .batch(let key, let batch): commits.execute(batch, for: key)
+      case .detach(let key, let after):
+        commits.detach(key)
+        deliverResults()
+        after()
+      }
+    }
+    commits.finishRound(at: start)
+    let recent = queue.recentWork
+    roundsAlone = recent.parts > 1 ? 0 : roundsAlone + 1
+    deliverResults()
+    if durability == .memory {
+      // If the next work arrives after the pause anyway, the pause would only wake this thread once more.
+      let isFrequent = start - exchange(&lastRoundAt, with: start) < Self.frequentRounds || recent.parts > 1
+      if isFrequent { expected = (.max, machine.monotonicTime() + Self.pauseWithoutSync) }
+    } else if recent.size > 1, roundsAlone < Self.patientRounds {
+      // Publishers that have just got their results usually send their next messages at once. Without waiting for them, the first one would get a sync
+      // of its own, and all others would wait for that. A publisher that is alone does not wait.
+      let end = machine.monotonicTime()
+      expected = (recent.size, end + min(TimeSpan(nanoseconds: 2 * (end - start).nanoseconds), Self.maximumPause))
+    }
+  }
+
+  private func deliverResults() {
+    commits.drainResults { group in listeners[group.group]?.onResults(group.results) }
+  }
+}
+
+enum WriterWork: Sendable {
+  indirect case attach(JournalKey, DirectoryHandle, JournalListener)
+  case batch(JournalKey, DiskBatch)
+  indirect case detach(JournalKey, after: @Sendable () -> Void)
+}

@@ -1,0 +1,61 @@
+package import Hosting
+
+extension NodeConfiguration {
+  /// An address on which the node would listen.
+  private struct ListenAddress {
+    let option: String
+    let endpoint: Endpoint
+    /// What the endpoint's host resolves to. Empty for an unknown name: binding the address reports that error.
+    let addresses: [SocketAddress]
+
+    /// IPv4 and IPv6 have separate ports: `[::]` means all IPv6 addresses, but no IPv4 address.
+    func conflicts(with other: ListenAddress) -> Bool {
+      guard endpoint.port == other.endpoint.port, endpoint.port != 0 else { return false }
+      return addresses.contains { mine in
+        other.addresses.contains { $0.family == mine.family && ($0 == mine || $0.isUnspecified || mine.isUnspecified) }
+      }
+    }
+  }
+
+  /// Addresses that the node would bind twice.
+  func addressConflicts(_ resolve: (Endpoint) -> [SocketAddress]) -> [UsageError] {
+    func listener(_ option: String, _ endpoint: Endpoint) -> ListenAddress { ListenAddress(option: option, endpoint: endpoint, addresses: resolve(endpoint)) }
+    // In the order in which a node binds them.
+    var doors = http.map { listener("--http", $0) }
+    doors += https.map { listener("--https", $0) }
+    let web = doors
+    if let mqtt {
+      let door = listener("--mqtt", mqtt)
+      // If the default MQTT address is taken, the node starts without it.
+      if isMQTTExplicit || !web.contains(where: door.conflicts) { doors.append(door) }
+    }
+    if let mqtts { doors.append(listener("--mqtts", mqtts)) }
+    if isClustered { doors.append(listener("--cluster", clusterEndpoint)) }
+    var found: [UsageError] = []
+    for (index, door) in doors.enumerated() {
+      guard let other = doors[..<index].first(where: door.conflicts) else { continue }
+      let way = door.endpoint == other.endpoint ? "are the same address" : "overlap"
+      let off = [door.option, other.option].contains("--mqtt") ? ", or use --mqtt off" : ""
+      found.append(
+        UsageError(
+          "\(other.option) \(other.endpoint) and \(door.option) \(door.endpoint) \(way)", hint: "give \(door.option) another port\(off)"))
+    }
+    return found
+  }
+}
+
+extension Machine {
+  /// None if the name is unknown.
+  package func addresses(of endpoint: Endpoint) -> [SocketAddress] {
+    do throws(SystemError) { return try resolve(endpoint.address) } catch { return [] }
+  }
+
+  /// The first address of a host name that other nodes can reach and that the bound socket accepts; nil if there is none.
+  package func reachableAddress(of host: String, like bound: SocketAddress) -> SocketAddress? {
+    addresses(of: Endpoint(host: host, port: bound.port)).first { !$0.isLoopback && !$0.isUnspecified && (bound.family == .v6 || $0.family == .v4) }
+  }
+}
+
+extension Endpoint {
+  var address: Address { Address(host: host, port: port) }
+}

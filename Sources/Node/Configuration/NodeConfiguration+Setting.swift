@@ -1,0 +1,193 @@
+import Core
+import MQTT
+import Replica
+import Security
+
+extension NodeConfiguration {
+  /// Parses `text` and sets `option` to it. `location` says in error messages where the text was written.
+  mutating func set(_ option: ServeOption, to text: String, at location: String) throws(UsageError) {
+    switch option.name {
+    case "role": role = try NodeConfiguration.choice(text, option, at: location)
+    case "node": name = try NodeConfiguration.name(text, at: location)
+    case "http": http = try NodeConfiguration.endpoints(text, at: location)
+    case "mqtt":
+      mqtt = text == "off" ? nil : try OptionValue.endpoint(text, of: location)
+      isMQTTExplicit = true
+    case "https": https = text == "off" ? [] : try NodeConfiguration.endpoints(text, at: location)
+    case "mqtts": mqtts = text == "off" ? nil : try OptionValue.endpoint(text, of: location)
+    case "access": access.rules = try NodeConfiguration.fileName(text, at: location)
+    case "password-file": access.passwords = try NodeConfiguration.fileName(text, at: location)
+    case "jwt-secret-file": access.tokenSecret = try NodeConfiguration.fileName(text, at: location)
+    case "jwt-keys": access.tokenKeys = NodeConfiguration.splitList(text)
+    case "access-url": access.application = text
+    case "jwt-issuer": access.issuer = text
+    case "jwt-audience": access.audience = text
+    case "certificate": certificateFiles = NodeConfiguration.splitList(text)
+    case "client-ca": clientAuthorityFile = try NodeConfiguration.fileName(text, at: location)
+    case "key": keyFiles = NodeConfiguration.splitList(text)
+    case "mqtt-max-keepalive":
+      let span = try OptionValue.duration(text, in: ServeOption.Bounds.keepAlive, of: location)
+      mqttLimits.maximumKeepAlive = Int((span.milliseconds + 999) / 1000)
+    case "mqtt-max-session-expiry":
+      let span = try OptionValue.duration(text, in: ServeOption.Bounds.sessionExpiry, of: location)
+      mqttLimits.sessionExpiryMaximum = UInt32(clamping: (span.milliseconds + 999) / 1000)
+    case "mqtt-receive-maximum": mqttLimits.receiveMaximum = try OptionValue.number(text, in: ServeOption.Bounds.mqttCount, of: location)
+    case "mqtt-max-packet": mqttMaximumPacketBytes = try OptionValue.size(text, in: ServeOption.Bounds.mqttPacket, of: location)
+    case "mqtt-max-inflight": mqttLimits.maximumInFlight = try OptionValue.number(text, in: ServeOption.Bounds.mqttCount, of: location)
+    case "mqtt-max-qos":
+      mqttLimits.maximumQoS = MQTTQoS(rawValue: UInt8(try OptionValue.number(text, in: 0...2, of: location))) ?? .exactlyOnce
+    case "mqtt-topic-alias-maximum":
+      mqttLimits.topicAliasMaximum = try OptionValue.number(text, in: ServeOption.Bounds.mqttAliases, of: location)
+    case "cluster":
+      isClusterOff = text == "off"
+      cluster = isClusterOff ? nil : try OptionValue.endpoint(text, of: location)
+    case "join": join = try NodeConfiguration.endpoints(text, at: location)
+    case "bootstrap-expect": bootstrapExpect = try OptionValue.number(text, in: ServeOption.Bounds.brokers, of: location)
+    case "replicas": replicas = try OptionValue.number(text, in: ServeOption.Bounds.replicas, of: location)
+    case "replace-after": replaceAfter = try OptionValue.duration(text, in: ServeOption.Bounds.replaceAfter, of: location)
+    case "rack": rack = try NodeConfiguration.name(text, at: location, longest: ServeOption.Bounds.rack)
+    case "cluster-secret-file":
+      guard !text.isEmpty else { throw UsageError("\(location) is empty", hint: "give the name of a file") }
+      clusterSecretFile = text
+    case "cluster-certificate": clusterCertificateFile = try NodeConfiguration.fileName(text, at: location)
+    case "cluster-key": clusterKeyFile = try NodeConfiguration.fileName(text, at: location)
+    case "cluster-ca": clusterAuthorityFile = try NodeConfiguration.fileName(text, at: location)
+    case "advertise": advertise = try OptionValue.endpoint(text, of: location)
+    case "data":
+      guard !text.isEmpty else { throw UsageError("\(location) is empty", hint: "give the name of a directory") }
+      dataDirectory = text
+    case "shards": shards = try OptionValue.number(text, in: ServeOption.Bounds.shards, of: location)
+    case "retention": retention = try NodeConfiguration.retention(text, at: location)
+    case "topic-retention": topicRetention = try NodeConfiguration.topicRetention(text, at: location)
+    case "max-retained": maximumRetainedBytes = try OptionValue.size(text, in: ServeOption.Bounds.retainedBytes, of: location)
+    case "reactors": reactors = try OptionValue.number(text, in: ServeOption.Bounds.reactors, of: location)
+    case "durability": durability = try NodeConfiguration.choice(text, option, at: location)
+    case "auth":
+      authentication = try NodeConfiguration.choice(text, option, at: location)
+      isAuthenticationExplicit = true
+    case "origins": origins = try NodeConfiguration.origins(text, at: location)
+    case "user-memory": userMemoryBytes = try OptionValue.size(text, in: ServeOption.Bounds.userMemoryBytes, of: location)
+    case "hosts":
+      do throws(TextParseError) { hosts = try HostPolicy(reading: NodeConfiguration.splitList(text)) } catch {
+        throw UsageError("\(location): \(error)")
+      }
+    case "trusted-proxies": trustedProxies = try TrustedProxies(reading: NodeConfiguration.splitList(text), at: location)
+    case "reader-buffer": readerBufferBytes = try OptionValue.size(text, in: ServeOption.Bounds.readerBufferBytes, of: location)
+    case "write-timeout": writeTimeout = try OptionValue.duration(text, in: ServeOption.Bounds.writeTimeout, of: location)
+    case "heartbeat": heartbeat = try OptionValue.duration(text, in: ServeOption.Bounds.heartbeat, of: location)
+    case "drain-window": drainWindow = try OptionValue.duration(text, in: ServeOption.Bounds.drainWindow, of: location)
+    case "max-connections": maximumConnections = try OptionValue.number(text, in: ServeOption.Bounds.connections, of: location)
+    case "max-message": maximumMessageBytes = try OptionValue.size(text, in: ServeOption.Bounds.messageBytes, of: location)
+    case "diagnostics": diagnostics = try OptionValue.flag(text, of: location)
+    case "log-format": logFormat = try NodeConfiguration.choice(text, option, at: location) as LogFormat
+    case "log-level": logLevel = try NodeConfiguration.choice(text, option, at: location)
+    default: preconditionFailure("--\(option.name) is in the table of options, but nothing sets it")
+    }
+  }
+
+  private static func choice<T: RawRepresentable>(_ text: String, _ option: ServeOption, at location: String) throws(UsageError) -> T
+  where T.RawValue == String {
+    guard case .choice(let words) = option.kind else { preconditionFailure("--\(option.name) is not a choice of words") }
+    let word = try OptionValue.choice(text, of: words, for: location)
+    guard let value = T(rawValue: word) else { preconditionFailure("'\(word)' of --\(option.name) has no meaning") }
+    return value
+  }
+
+  private static func fileName(_ text: String, at location: String) throws(UsageError) -> String {
+    guard !text.isEmpty else { throw UsageError("\(location) is empty", hint: "give the name of a file") }
+    return text
+  }
+
+  /// The maximum length of a node's name, in bytes.
+  static let maximumNameBytes = 128
+
+  private static func name(_ text: String, at location: String, longest: Int = maximumNameBytes) throws(UsageError) -> String {
+    let isPlain = text.unicodeScalars.allSatisfy { $0.value >= 0x20 && !(0x7f..<0xa0).contains($0.value) }
+    guard !text.isEmpty, text.utf8.count <= longest, isPlain else {
+      throw UsageError(
+        "\(location) cannot be '\(LogText.escaped(text))'", hint: "a name has 1 to \(longest) bytes and no control characters")
+    }
+    return text
+  }
+
+  /// The maximum number of addresses in one option.
+  static let maximumAddresses = 64
+
+  private static func endpoints(_ text: String, at location: String) throws(UsageError) -> [Endpoint] {
+    let parts = splitList(text)
+    guard !parts.isEmpty, parts.count <= maximumAddresses else {
+      throw UsageError("\(location) cannot be '\(text)'", hint: "it must be 1 to \(maximumAddresses) addresses, separated by commas")
+    }
+    var endpoints: [Endpoint] = []
+    for part in parts {
+      let endpoint = try OptionValue.endpoint(part, of: location)
+      if endpoint.port != 0, endpoints.contains(endpoint) { throw UsageError("\(location) contains \(endpoint) twice") }
+      endpoints.append(endpoint)
+    }
+    return endpoints
+  }
+
+  /// Shorter or smaller limits would delete messages before subscribers can read them.
+  static let minimumRetentionAge = TimeSpan.seconds(1)
+  static let minimumRetentionBytes = 1 << 20
+
+  private static func retention(_ text: String, at location: String) throws(UsageError) -> Retention {
+    let hint = "write an age, a size, or both: 24h,1GiB"
+    let parts = splitList(text)
+    var retention = Retention(age: nil, bytes: nil)
+    guard !parts.isEmpty, parts.count <= 2 else { throw UsageError("\(location) cannot be '\(text)'", hint: hint) }
+    for part in parts {
+      // Units of size end with B, units of time do not.
+      if part.last == "B" || part.last == "b" {
+        guard retention.bytes == nil else { throw UsageError("\(location) has two sizes, '\(text)'", hint: hint) }
+        retention.bytes = try OptionValue.size(part, in: minimumRetentionBytes...Int.max, of: location)
+      } else {
+        guard retention.age == nil else { throw UsageError("\(location) has two ages, '\(text)'", hint: hint) }
+        retention.age = try OptionValue.duration(part, in: minimumRetentionAge...TimeSpan(nanoseconds: Int64.max), of: location)
+      }
+    }
+    return retention
+  }
+
+  /// The limits of `--topic-retention`. Each publish compares its topic with all filters. Messages store their time to live as 32 bits.
+  static let maximumTopicRetentions = 64
+  static let longestTopicRetention = TimeSpan.seconds(49 * 86_400)
+
+  private static func topicRetention(_ text: String, at location: String) throws(UsageError) -> [TopicRetention] {
+    let hint = "write a topic filter and an age: runs/#=1h"
+    let parts = splitList(text)
+    guard !parts.isEmpty, parts.count <= maximumTopicRetentions else {
+      throw UsageError("\(location) cannot be '\(text)'", hint: "write 1 to \(maximumTopicRetentions) topic filters with an age: runs/#=1h,chat/#=7d")
+    }
+    var rules: [TopicRetention] = []
+    for part in parts {
+      guard let equals = part.lastIndex(of: "=") else {
+        throw UsageError("\(location): '\(part)' has no age", hint: hint)
+      }
+      let filter: Filter
+      do throws(TopicError) { filter = try Filter(String(part[..<equals])) } catch {
+        throw UsageError("\(location): '\(part[..<equals])' is not a topic filter: \(error)", hint: hint)
+      }
+      let age = try OptionValue.duration(String(part[part.index(after: equals)...]), in: minimumRetentionAge...longestTopicRetention, of: location)
+      rules.append(TopicRetention(filter, milliseconds: UInt32(age.milliseconds)))
+    }
+    return rules
+  }
+
+  private static func origins(_ text: String, at location: String) throws(UsageError) -> OriginPolicy {
+    do throws(TextParseError) {
+      return try OriginPolicy(reading: text)
+    } catch {
+      throw UsageError("\(location): \(error)")
+    }
+  }
+
+  private static func splitList(_ text: String) -> [String] {
+    text.split(separator: ",").map { part in
+      var word = part[...]
+      while word.first == " " { word.removeFirst() }
+      while word.last == " " { word.removeLast() }
+      return String(word)
+    }.filter { !$0.isEmpty }
+  }
+}

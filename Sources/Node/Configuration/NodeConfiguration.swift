@@ -1,0 +1,219 @@
+package import Broker
+public import Core
+package import Edge
+public import MQTT
+internal import Replica
+public import Security
+
+/// The configuration of a node: every option of `tidings serve`, parsed and checked.
+public struct NodeConfiguration: Sendable {
+  public enum Role: String, Sendable { case all, broker, edge }
+
+  public enum Durability: String, Sendable {
+    /// Messages are on disk before they are acknowledged.
+    case fsync
+    /// Messages are in memory when they are acknowledged. The system writes them to disk later.
+    case memory
+  }
+
+  public enum Authentication: String, Sendable {
+    /// Everyone who can reach the node has full access.
+    case none
+  }
+
+  /// How much a shard keeps; nil means no limit.
+  public struct Retention: Sendable, Equatable {
+    public var age: TimeSpan?
+    public var bytes: Int?
+
+    public init(age: TimeSpan?, bytes: Int?) {
+      self.age = age
+      self.bytes = bytes
+    }
+  }
+
+  public var role = Role.all
+  /// The display name. The permanent identity is stored in the data directory.
+  public var name: String
+  /// The host name of the machine or container.
+  public let hostName: String
+  public var http = [Endpoint(host: "127.0.0.1", port: 8080)]
+  /// nil if MQTT is off.
+  public var mqtt: Endpoint? = Endpoint(host: "127.0.0.1", port: 1883)
+  /// Whether `--mqtt` was set. Then the address must be available.
+  public var isMQTTExplicit = false
+  /// The addresses for encrypted connections. They need a certificate.
+  public var https: [Endpoint] = []
+  public var mqtts: Endpoint?
+  public var certificateFiles: [String] = []
+  public var keyFiles: [String] = []
+  /// The authorities whose certificates identify clients.
+  public var clientAuthorityFile: String?
+  public var mqttLimits: MQTTChannelSettings = {
+    var limits = MQTTChannelSettings()
+    limits.sessionExpiryMaximum = 7 * 24 * 3600
+    return limits
+  }()
+  /// nil: large enough for the largest message.
+  public var mqttMaximumPacketBytes: Int?
+  /// The address for other nodes, if it was set; nil stands for the default.
+  public var cluster: Endpoint?
+  public var isClusterOff = false
+  public var join: [Endpoint] = []
+  /// The number of brokers that a new cluster waits for, if it was set.
+  public var bootstrapExpect: Int?
+  public var replicas = 3
+  public var replaceAfter = TimeSpan.seconds(600)
+  public var rack = ""
+  public var clusterSecretFile: String?
+  /// The content of that file.
+  public var clusterSecret: Bytes?
+  /// With these, links use certificates instead of the secret.
+  public var clusterCertificateFile: String?
+  public var clusterKeyFile: String?
+  public var clusterAuthorityFile: String?
+  public var advertise: Endpoint?
+  public var dataDirectory = "./tidings-data"
+  public static let defaultShards = 16
+  public var shards = defaultShards
+  public var retention = Retention(age: .seconds(24 * 3600), bytes: 1 << 30)
+  var topicRetention: [TopicRetention] = []
+  var maximumRetainedBytes = ReplicaSettings.largestRetainedBytes
+  public var reactors: Int
+  public var durability = Durability.fsync
+  public var authentication = Authentication.none
+  /// Empty: everybody may do everything.
+  package var access = AccessFiles()
+  /// Whether authentication was configured explicitly, by any source.
+  public var isAuthenticationExplicit = false
+  /// The origins whose web pages can use the node.
+  public var origins = OriginPolicy()
+  /// nil if `--hosts` is not set.
+  var hosts: HostPolicy?
+  var trustedProxies = TrustedProxies()
+  /// The maximum number of bytes buffered for one subscriber.
+  public var readerBufferBytes = 256 << 10
+  public var userMemoryBytes = 128 << 20
+  /// How long a client can read nothing while data waits for it.
+  public var writeTimeout = TimeSpan.seconds(60)
+  public var heartbeat = TimeSpan.seconds(15)
+  public var drainWindow = TimeSpan.seconds(30)
+  public var maximumConnections = 1_000_000
+  public var maximumMessageBytes = 1 << 20
+  public var diagnostics = false
+  /// nil: text on a terminal, otherwise JSON.
+  public var logFormat: LogFormat?
+  public var logLevel = LogLevel.info
+  /// Remarks that do not prevent a start. They are logged when the node starts.
+  public var notices: [String] = []
+  /// Change the sizes and times that no option sets. The simulator makes them small, so that every limit is reached within seconds.
+  package var adjustEdge: @Sendable (inout EdgeSettings) -> Void = { _ in }
+  package var adjustBroker: @Sendable (inout BrokerSettings) -> Void = { _ in }
+
+  /// The defaults. `name` is the host name, `reactors` the number of processors.
+  public init(name: String, reactors: Int) {
+    self.name = name
+    hostName = name
+    self.reactors = reactors
+  }
+}
+
+extension NodeConfiguration {
+  /// Whether the node belongs to a cluster or can join one. It then has a cluster port.
+  public var isClustered: Bool {
+    !isClusterOff && (role != .all || !join.isEmpty || (bootstrapExpect ?? 1) > 1 || cluster != nil)
+  }
+
+  public static let defaultCluster = Endpoint(host: "127.0.0.1", port: 7400)
+  public var clusterEndpoint: Endpoint { cluster ?? NodeConfiguration.defaultCluster }
+  public var expectedBrokers: Int { bootstrapExpect ?? (role == .all && join.isEmpty ? 1 : 3) }
+
+  /// Why the node must not start with this configuration; nil if it can.
+  ///
+  /// A node does not accept unauthenticated access from other machines unless the configuration explicitly allows it.
+  public var exposureProblem: UsageError? { exposureProblems.first }
+
+  /// All reasons why the node must not start with this configuration.
+  public var exposureProblems: [UsageError] {
+    guard !isAuthenticationExplicit, access.isEmpty else { return clusterProblems + certificateProblems + accessProblems }
+    return clusterProblems + certificateProblems
+      + publicListeners.map { option, open in
+        UsageError(
+          "\(option) \(open) can be reached from other machines, but access is not configured",
+          hint: "say with --access FILE who may do what, use --auth none to give everyone full access, or listen on loopback:"
+            + " \(option) 127.0.0.1:\(open.port)")
+      }
+  }
+
+  /// Addresses on which clients from other machines can connect.
+  var publicListeners: [(option: String, endpoint: Endpoint)] {
+    let web = http.map { ("--http", $0) } + https.map { ("--https", $0) }
+    return (web + (mqtt.map { [("--mqtt", $0)] } ?? []) + (mqtts.map { [("--mqtts", $0)] } ?? [])).filter { !$0.1.isLoopback }
+  }
+
+  /// The names to which the node answers; nil: all. With access control, a page under a foreign name gets no more than every other client.
+  var hostPolicy: HostPolicy? {
+    guard hosts != nil || access.isEmpty else { return nil }
+    let ownNames = [hostName] + http.map(\.host) + (advertise.map { [$0.host] } ?? [])
+    return (hosts ?? HostPolicy()).including(ownNames, privateNames: http.contains { !$0.isLoopback })
+  }
+
+  /// Whether any listener encrypts its connections.
+  package var usesTLS: Bool { !https.isEmpty || mqtts != nil }
+
+  private var accessProblems: [UsageError] {
+    if isAuthenticationExplicit, !access.isEmpty {
+      return [UsageError("--auth none gives everyone full access, but other options restrict it", hint: "remove --auth none, or the others")]
+    }
+    if access.passwords != nil, access.rules == nil {
+      return [UsageError("--password-file needs --access", hint: "without rules, users may do nothing: write 'user NAME publish FILTER' into a file")]
+    }
+    return []
+  }
+
+  private var certificateProblems: [UsageError] {
+    if usesTLS, certificateFiles.isEmpty {
+      return [
+        UsageError(
+          "\(https.isEmpty ? "--mqtts" : "--https") needs a certificate",
+          hint: "use --certificate FILE --key FILE; 'tidings certificate' makes one for development")
+      ]
+    }
+    if clientAuthorityFile != nil, access.rules == nil {
+      return [UsageError("--client-ca needs --access", hint: "write rules for the names in the certificates, such as 'user NAME publish FILTER'")]
+    }
+    if !keyFiles.isEmpty, keyFiles.count != certificateFiles.count {
+      return [
+        UsageError("--certificate has \(certificateFiles.count) files, and --key has \(keyFiles.count)", hint: "give one key for each certificate")
+      ]
+    }
+    return []
+  }
+
+  private var clusterProblems: [UsageError] {
+    var problems: [UsageError] = []
+    if isClusterOff, role != .all || !join.isEmpty {
+      problems.append(
+        UsageError("--cluster off cannot be combined with --role or --join", hint: "remove --cluster off, or remove --role and --join"))
+    }
+    let linkFiles = [clusterCertificateFile, clusterAuthorityFile]
+    if linkFiles.contains(nil), (linkFiles + [clusterKeyFile]).contains(where: { $0 != nil }) {
+      problems.append(
+        UsageError(
+          "certificates for links need both --cluster-certificate and --cluster-ca",
+          hint: "give both, or remove them and --cluster-key so that links use the cluster secret"))
+    }
+    guard isClustered else { return problems }
+    if role == .edge, join.isEmpty {
+      problems.append(
+        UsageError("--role edge needs --join to find the brokers", hint: "for example --join broker-1:7400,broker-2:7400"))
+    }
+    if !clusterEndpoint.isLoopback, clusterSecretFile == nil {
+      problems.append(
+        UsageError(
+          "--cluster \(clusterEndpoint) can be reached from other machines, but there is no cluster secret",
+          hint: "write at least 16 random bytes as one line into a file, copy it to every node, and use --cluster-secret-file FILE"))
+    }
+    return problems
+  }
+}
