@@ -2,11 +2,10 @@ public import Core
 
 /// The counters of one run, or the sum of several.
 public struct SimulationReport: Sendable {
-  /// The number of injected faults of each `FaultKind`.
-  public var faults = [Int](repeating: 0, count: FaultKind.allCases.count)
+  public var faults: [FaultKind: Int] = [:]
+  /// Starts during which the process or the power stopped at an operation of the disk.
+  public var interruptedStarts = 0
   public var simulatedTime = TimeSpan.zero
-  public var events = 0
-  public var committed = 0
   public var acknowledged = 0
   /// Messages that subscribers received. Each one was checked.
   public var deliveries = 0
@@ -30,48 +29,30 @@ public struct SimulationReport: Sendable {
   public var replacements = 0
   public var removals = 0
   public var restores = 0
-  /// Rounds that were replayed from group logs, and shards that were in doubt because a group log was damaged.
-  public var replayedRounds = 0
-  public var shardsInDoubt = 0
+  public var forks = 0
+  /// How often the guest lost its grant, and the messages that it received.
+  public var revocations = 0
+  public var guestDeliveries = 0
+  public var hostileRequests = 0
+  public var http2Connections = 0
   /// Shards that stopped because a majority of their replicas was damaged.
   public var stoppedShards = 0
-  public var lostMessages = 0
-  public var duplicatedMessages = 0
   /// The longest time from the last fault until the cluster had recovered.
   public var recoveryTime = TimeSpan.zero
 
   public init() {}
 
-  public var faultCount: Int { faults.reduce(0, +) }
+  public var faultCount: Int { faults.values.reduce(0, +) }
 
   public mutating func add(_ other: SimulationReport) {
-    for index in faults.indices { faults[index] += other.faults[index] }
-    simulatedTime = TimeSpan(nanoseconds: simulatedTime.nanoseconds + other.simulatedTime.nanoseconds)
-    events += other.events
-    committed += other.committed
-    acknowledged += other.acknowledged
-    deliveries += other.deliveries
-    gaps += other.gaps
-    mqttAcknowledged += other.mqttAcknowledged
-    mqttDeliveries += other.mqttDeliveries
-    wills += other.wills
-    streamsCreated += other.streamsCreated
-    streamsClosed += other.streamsClosed
-    streamsDeleted += other.streamsDeleted
-    streamsExpired += other.streamsExpired
-    streamReads += other.streamReads
-    erasedBytes += other.erasedBytes
-    damageFound += other.damageFound
-    repaired += other.repaired
-    restarts += other.restarts
-    replacements += other.replacements
-    removals += other.removals
-    restores += other.restores
-    replayedRounds += other.replayedRounds
-    shardsInDoubt += other.shardsInDoubt
-    stoppedShards += other.stoppedShards
-    lostMessages += other.lostMessages
-    duplicatedMessages += other.duplicatedMessages
+    faults.merge(other.faults, uniquingKeysWith: +)
+    simulatedTime = simulatedTime + other.simulatedTime
     recoveryTime = max(recoveryTime, other.recoveryTime)
+    let counters: [WritableKeyPath<SimulationReport, Int>] = [
+      \.interruptedStarts, \.acknowledged, \.deliveries, \.gaps, \.mqttAcknowledged, \.mqttDeliveries, \.wills, \.streamsCreated, \.streamsClosed,
+      \.streamsDeleted, \.streamsExpired, \.streamReads, \.erasedBytes, \.damageFound, \.repaired, \.restarts, \.replacements, \.removals,
+      \.restores, \.stoppedShards, \.forks, \.revocations, \.guestDeliveries, \.hostileRequests, \.http2Connections,
+    ]
+    for counter in counters { self[keyPath: counter] += other[keyPath: counter] }
   }
 }

@@ -1,9 +1,9 @@
 import Core
+import Linux
 import Node
-import Reactor
-import World
 import Synchronization
 import Terminal
+import World
 
 /// `tidings-lab sim`: runs whole clusters in simulated time, one per seed, injects failures and checks the guarantees.
 enum SimCommand {
@@ -15,7 +15,7 @@ enum SimCommand {
       OptionDescription("seeds", "A..B", "run all these seeds"),
       OptionDescription("duration", "TIME", default: "5m", "simulated time before all failures are repaired"),
       OptionDescription("jobs", "COUNT", default: "1", "seeds to run at the same time"),
-      OptionDescription(switch: "verbose", "with --seed: print the whole log"),
+      OptionDescription(switch: "verbose", "with --seed: print the whole log; with --seeds: print each seed before it runs"),
     ],
     examples: ["tidings-lab sim --seed 42", "tidings-lab sim --seeds 1..2000 --jobs 2", "tidings-lab sim --seed 42 --verbose"])
 
@@ -33,7 +33,7 @@ enum SimCommand {
     case (let text?, nil):
       guard let seed = UInt64(text) else { throw UsageError("--seed cannot be '\(text)'", hint: "write a whole number, such as --seed 42") }
       return runOne(SimulationPlan(seed: seed, duration: duration), everything: arguments.has("verbose"))
-    case (nil, let text?): return try runAll(try range(text), duration: duration, jobs: jobs)
+    case (nil, let text?): return try runAll(try range(text), duration: duration, jobs: jobs, isVerbose: arguments.has("verbose"))
     default: throw UsageError("use either --seed or --seeds", hint: "write, for example, --seed 42 or --seeds 1..200")
     }
   }
@@ -73,7 +73,7 @@ enum SimCommand {
     var violations: [(seed: UInt64, text: String)] = []
   }
 
-  private static func runAll(_ seeds: ClosedRange<UInt64>, duration: TimeSpan, jobs: Int) throws -> Int32 {
+  private static func runAll(_ seeds: ClosedRange<UInt64>, duration: TimeSpan, jobs: Int, isVerbose: Bool) throws -> Int32 {
     let progress = Mutex(Progress(next: seeds.lowerBound))
     let start = ContinuousClock.now
     let work: @Sendable () -> Void = {
@@ -84,6 +84,7 @@ enum SimCommand {
           return progress.next
         }
         guard let seed else { return }
+        if isVerbose { Console.printNotice("seed \(seed)") }
         let simulation = SimulatedCluster(SimulationPlan(seed: seed, duration: duration))
         var violation: Violation?
         do throws(Violation) { try simulation.run() } catch { violation = error }
@@ -119,20 +120,22 @@ enum SimCommand {
       "simulated hours   \(formatTenths(seconds / 3600))" + (wall.map { " (\(Int(seconds / max($0, 0.001))) times faster than real time)" } ?? ""),
       "faults            \(report.faultCount)",
     ]
-    for kind in FaultKind.allCases where report.faults[kind.rawValue] > 0 { lines.append("  \(report.faults[kind.rawValue]) × \(kind.name)") }
+    for kind in FaultKind.allCases { if let count = report.faults[kind] { lines.append("  \(count) × \(kind.rawValue)") } }
     lines += [
-      "network           \(report.lostMessages) messages between nodes lost, \(report.duplicatedMessages) duplicated",
+      "starts            \(report.interruptedStarts) interrupted at an operation of the disk",
       "acknowledged      \(report.acknowledged)",
       "delivered         \(report.deliveries), all checked; \(report.gaps) gap notices",
       "MQTT              \(report.mqttAcknowledged) acknowledged, \(report.mqttDeliveries) delivered, all checked; \(report.wills) wills",
       "streams           \(report.streamsCreated) created, \(report.streamsClosed) closed, \(report.streamsDeleted) deleted, "
         + "\(report.streamsExpired) expired; \(report.streamReads) reads, all checked; "
         + "\(report.erasedBytes / 1024) KiB of deleted messages removed from the disks",
+      "forks             \(report.forks) of streams with pipelining producers, all checked",
+      "access            \(report.revocations) revocations; \(report.guestDeliveries) messages to that user, all checked",
+      "other clients     \(report.http2Connections) connections with HTTP/2, \(report.hostileRequests) hostile requests",
       "operator          restarted \(report.restarts) brokers, replaced \(report.replacements), removed and added \(report.removals); "
         + "restored \(report.restores) backups",
-      "damage            found \(report.damageFound) times, repaired \(report.repaired) times; \(report.shardsInDoubt) shards in doubt; "
+      "damage            found \(report.damageFound) times, repaired \(report.repaired) times; "
         + "\(report.stoppedShards) shards stopped because a majority of replicas was damaged",
-      "group logs        \(report.replayedRounds) rounds replayed after restarts",
       "recovered         within \(formatTenths(Double(report.recoveryTime.milliseconds) / 1000)) s",
       "violations        \(violations.count)" + (violations.isEmpty ? "" : ": seeds \(violations.sorted().map(String.init).joined(separator: " "))"),
     ]

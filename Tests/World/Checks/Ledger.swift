@@ -25,7 +25,7 @@ struct Ledger {
     /// The messages among the entries, in order.
     var records: [LedgerRecord] = []
     /// The brokers that served the shard, with their terms.
-    var leaders: [(term: UInt64, broker: Int)] = []
+    var leaders: [(term: UInt64, broker: String)] = []
     /// The offset of each topic's newest message.
     var heads: [Offset]
     /// The offset of each topic's current value.
@@ -65,7 +65,7 @@ struct Ledger {
   }
 
   /// Checks and records entries that a replica has committed. `knows` is the time at which a majority confirmed the clock of its broker.
-  mutating func checkCommit(_ bytes: Bytes, shard: Int, by broker: Int, knows: WallTime?) throws(CheckError) {
+  mutating func checkCommit(_ bytes: Bytes, shard: Int, by broker: String, knows: WallTime?) throws(CheckError) {
     var problem: CheckError?
     bytes.withUnsafeBytes { memory in
       for entry in RecordSequence(trusting: memory) where problem == nil {
@@ -75,7 +75,7 @@ struct Ledger {
     if let problem { throw problem }
   }
 
-  private mutating func addEntry(_ entry: RecordView, _ shard: Int, _ broker: Int, _ knows: WallTime?) -> CheckError? {
+  private mutating func addEntry(_ entry: RecordView, _ shard: Int, _ broker: String, _ knows: WallTime?) -> CheckError? {
     let offset = entry.offset
     let digest = UInt64(entry.checksum) << 32 ^ UInt64(entry.length) << 16 ^ entry.term
     let known = shards[shard].entries.count
@@ -83,24 +83,24 @@ struct Ledger {
     if entry.kind == .erased, offset.value <= UInt64(known) { return nil }
     if offset.value <= UInt64(known) {
       guard shards[shard].entries[Int(offset.value) - 1] == digest else {
-        return CheckError("broker \(broker) committed a different entry at offset \(offset) of shard \(shard) than another broker")
+        return CheckError("\(broker) committed a different entry at offset \(offset) of shard \(shard) than another broker")
       }
       return nil
     }
     guard offset.value == UInt64(known) + 1 else {
-      return CheckError("broker \(broker) committed offset \(offset) of shard \(shard), but the newest committed offset was \(known)")
+      return CheckError("\(broker) committed offset \(offset) of shard \(shard), but the newest committed offset was \(known)")
     }
     shards[shard].entries.append(digest)
     // Entries of Raft itself are not checked, because nothing expires relative to them. A leader's first entry may have the time of the
     // entry before it.
     if entry.kind == .record || entry.kind == .command,
       let wrong = shards[shard].timeChecker.check(
-        entry.time, at: SimulatedClocks.correctTime(currentTime), isKnown: knows.map { entry.time >= $0 } ?? false)
+        entry.time, at: SimulatedMachine.correctTime(currentTime), isKnown: knows.map { entry.time >= $0 } ?? false)
     {
       return CheckError("the entry at offset \(offset) of shard \(shard) \(wrong)")
     }
     if entry.kind == .command { return applyCommands(of: entry, shard) }
-    guard entry.kind == .record, !CheckedStream.isTopic(entry.topic) else { return nil }
+    guard entry.kind == .record, !CheckedStream.isTopic(entry.topic), entry.topic.first != UInt8(ascii: "$") else { return nil }
     committedCount += 1
     let message = SimulatedMessage(entry)
     if forbiddenMessages.contains(message.number) {
@@ -172,12 +172,12 @@ struct Ledger {
   mutating func allowDuplicate(_ message: UInt32) { topicMessages.allowDuplicate(message) }
 
   /// Records a new leader, and checks that no other broker leads in the same term.
-  mutating func recordLeader(_ broker: Int, shard: Int, term: UInt64) throws(CheckError) {
+  mutating func recordLeader(_ broker: String, shard: Int, term: UInt64) throws(CheckError) {
     if let other = shards[shard].leaders.last(where: { $0.term == term }), other.broker != broker {
-      throw CheckError("brokers \(other.broker) and \(broker) both lead shard \(shard) in term \(term)")
+      throw CheckError("\(other.broker) and \(broker) both lead shard \(shard) in term \(term)")
     }
     shards[shard].leaders.append((term, broker))
-    shards[shard].timeChecker.leaderElected(at: SimulatedClocks.correctTime(currentTime))
+    shards[shard].timeChecker.leaderElected(at: SimulatedMachine.correctTime(currentTime))
   }
 
   /// Checks an acknowledgement that a publisher received.

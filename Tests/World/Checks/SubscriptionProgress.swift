@@ -50,7 +50,6 @@ struct SubscriptionProgress {
     seen = [LedgerCursor?](repeating: LedgerCursor(), count: shards)
     hasNewMessages = [Bool](repeating: false, count: shards)
     startOffsets = [Offset?](repeating: nil, count: shards)
-    resume = Cursor(cluster: SimulatedCluster.clusterID)
   }
 
   /// A reader that continues after a stored cursor.
@@ -62,12 +61,13 @@ struct SubscriptionProgress {
 
   mutating func reset(to start: SimulatedSubscriber.Start) {
     self.start = start
-    resume = start == .beginning ? Cursor(cluster: SimulatedCluster.clusterID) : nil
+    resume = nil
     for shard in seen.indices { seen[shard] = start == .beginning ? LedgerCursor() : nil }
   }
 
   /// A new connection.
-  mutating func begin() {
+  mutating func begin(in cluster: ClusterID) {
+    if start == .beginning, resume == nil { resume = Cursor(cluster: cluster) }
     isConfirmed = false
     currentValues.removeAll()
     for shard in seen.indices {

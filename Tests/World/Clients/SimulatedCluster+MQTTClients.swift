@@ -1,5 +1,4 @@
 internal import Core
-internal import Edge
 internal import MQTT
 
 /// Creates the MQTT clients, and does their random actions.
@@ -24,7 +23,7 @@ extension SimulatedCluster {
 
   func performNextAction(of client: SimulatedMQTTClient) {
     guard !client.isRemoved else { return }
-    queue.add(.client, at: now + .milliseconds(1 + clientRandom.below(2 * plan.clientMilliseconds)), target: client.index)
+    after(.milliseconds(1 + clientRandom.below(2 * plan.clientMilliseconds))) { self.performNextAction(of: client) }
     switch client.phase {
     case .disconnected: if now >= client.connectsAt { connect(client) }
     case .connecting:
@@ -49,10 +48,11 @@ extension SimulatedCluster {
     guard let edge = randomEdge else { return }
     let isClean =
       !client.isDurable || client.needsCleanStart || (client.version == .v5 && !client.isWorker && clientRandom.below(20) == 0 && !isHealing)
-    log("MQTT client \(client.index) connects to edge \(edge.index)\(isClean ? " with a clean start" : "")")
+    log("MQTT client \(client.index) connects to \(edge.name)\(isClean ? " with a clean start" : "")")
     client.connect(through: self.connect(client, to: edge, speaking: client.usesWebSocket ? .http : .mqtt), clean: isClean, self)
     var connect = MQTTConnect(client.version, clientIdentifier: client.name)
     connect.isCleanStart = isClean
+    (connect.userName, connect.password) = (Bytes(SimulatedUsers.application), Bytes(SimulatedUsers.applicationToken))
     if client.version == .v5 {
       connect.properties.receiveMaximum = client.index == 0 ? 3 : 9
       if client.isDurable { connect.properties.sessionExpiry = 3600 }

@@ -9,8 +9,8 @@ final class SimulatedConsumer: SimulatedClient {
   struct Progress {
     var isOpen = false
     /// The stored cursor is at or after `low`, and at or before `high`.
-    var low = Cursor(cluster: SimulatedCluster.clusterID)
-    var high = Cursor(cluster: SimulatedCluster.clusterID)
+    var low = Cursor(cluster: ClusterID(0))
+    var high = Cursor(cluster: ClusterID(0))
     /// The stored cursor, if it is known, and how far the messages after it have been read.
     var stored: Cursor?
     var received: Cursor?
@@ -47,7 +47,7 @@ final class SimulatedConsumer: SimulatedClient {
 
   func performNextAction(_ cluster: SimulatedCluster) {
     guard request == nil else {
-      if cluster.time - requestedAt > .seconds(30), let socket {
+      if cluster.now - requestedAt > .seconds(30), let socket {
         cluster.close(socket)
         connectionEnded(cluster)
       }
@@ -55,7 +55,7 @@ final class SimulatedConsumer: SimulatedClient {
     }
     guard !isStopped, let socket = socket ?? cluster.randomEdge.map({ cluster.connect(self, to: $0) }) else { return }
     self.socket = socket
-    requestedAt = cluster.time
+    requestedAt = cluster.now
     let name = "consumer-\(index)"
     guard progress.isOpen else {
       request = .create
@@ -77,7 +77,7 @@ final class SimulatedConsumer: SimulatedClient {
     request = .acknowledge
     // Some acknowledgements have a lower cursor than earlier ones, as if they were late. The highest must count.
     let isLate = cluster.clientRandom.below(4) == 0
-    let cursor = isLate ? Cursor(cluster: SimulatedCluster.clusterID) : received
+    let cursor = isLate ? Cursor(cluster: received.cluster) : received
     for position in cursor.positions { progress.high.advance(to: position) }
     cluster.send(HTTPExchange.request("POST", "/v1/consumers/\(name)/ack", body: "{\"cursor\":\"\(cursor)\"}"), through: socket)
   }
@@ -116,5 +116,12 @@ final class SimulatedConsumer: SimulatedClient {
     if progress.stored != cursor || progress.received == cursor { progress.received = nil }
     progress.low = cursor
     progress.stored = cursor
+  }
+}
+
+extension SimulatedCluster {
+  func performNextAction(of consumer: SimulatedConsumer) {
+    after(.milliseconds(100 + clientRandom.below(2000))) { self.performNextAction(of: consumer) }
+    consumer.performNextAction(self)
   }
 }

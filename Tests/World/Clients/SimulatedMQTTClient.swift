@@ -93,7 +93,7 @@ final class SimulatedMQTTClient: SimulatedClient {
     frames = nil
     if usesWebSocket { cluster.send(WebSocketInput.upgrade(to: "/mqtt", protocol: "mqtt"), through: socket) }
     phase = .connecting
-    phaseStartedAt = cluster.time
+    phaseStartedAt = cluster.now
     isCleanStart = clean
     if clean {
       discardSession(cluster)
@@ -112,8 +112,8 @@ final class SimulatedMQTTClient: SimulatedClient {
     guard phase != .disconnected else { return }
     socket = nil
     phase = .disconnected
-    phaseStartedAt = cluster.time
-    connectsAt = cluster.time + .milliseconds(cluster.clientRandom.below(1500))
+    phaseStartedAt = cluster.now
+    connectsAt = cluster.now + .milliseconds(cluster.clientRandom.below(1500))
     for watch in topicCheckers.indices where !isDurable || pendingRequest?.topics.contains(topicCheckers[watch].topic) == true {
       topicCheckers[watch].end()
     }
@@ -224,7 +224,7 @@ final class SimulatedMQTTClient: SimulatedClient {
     hasSession = isDurable
     needsCleanStart = false
     phase = .connected
-    phaseStartedAt = cluster.time
+    phaseStartedAt = cluster.now
     // Unacknowledged messages are sent again first, in their original order.
     for index in outgoing.indices {
       switch outgoing[index].stage {

@@ -20,15 +20,15 @@ final class SimulatedMember: SimulatedClient {
   var description: String { "member \(index)" }
   let stalledUntil = Instant.zero
 
-  func connect(to edge: SimulatedEdge, _ cluster: SimulatedCluster) {
+  func connect(to edge: SimulatedMachine, _ cluster: SimulatedCluster) {
     exchange = HTTPExchange()
     events = EventStreamInput()
     present = nil
     let socket = cluster.connect(self, to: edge)
     self.socket = socket
-    cluster.log("member \(index) connects to edge \(edge.index)")
+    cluster.log("member \(index) connects to \(edge.name)")
     let target = "/v1/events?topic=quiet&enter=\(Self.topic)&member=\(name)&presence=\(Self.topic)"
-    cluster.send(HTTPExchange.request("GET", target, ["Accept: text/event-stream"]), through: socket)
+    cluster.send(HTTPExchange.request("GET", target, ["Accept: text/event-stream"], as: name), through: socket)
   }
 
   func connectionEnded(_ cluster: SimulatedCluster) { socket = nil }
@@ -68,7 +68,7 @@ final class SimulatedMember: SimulatedClient {
 extension SimulatedCluster {
   func performNextAction(of member: SimulatedMember) {
     guard !member.isRemoved else { return }
-    queue.add(.member, at: now + .milliseconds(200 + clientRandom.below(4000)), target: member.index)
+    after(.milliseconds(200 + clientRandom.below(4000))) { self.performNextAction(of: member) }
     if let socket = member.socket {
       guard !isHealing, clientRandom.below(100) < plan.disconnectPercent else { return }
       log("member \(member.index) disconnects")

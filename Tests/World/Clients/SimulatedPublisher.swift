@@ -139,13 +139,8 @@ final class SimulatedPublisher: SimulatedClient {
 }
 
 extension SimulatedCluster {
-  var randomEdge: SimulatedEdge? {
-    let up = edges.filter(\.isUp)
-    return up.isEmpty ? nil : up[clientRandom.below(up.count)]
-  }
-
   func performNextAction(of publisher: SimulatedPublisher) {
-    queue.add(.publisher, at: now + .milliseconds(1 + clientRandom.below(2 * plan.thinkMilliseconds)), target: publisher.index)
+    after(.milliseconds(1 + clientRandom.below(2 * plan.thinkMilliseconds))) { self.performNextAction(of: publisher) }
     if publisher.isWaiting {
       // Without a response, the publisher tries another edge.
       if now - publisher.startedAt > .seconds(30), clientRandom.below(100) == 0 { disconnect(publisher) }

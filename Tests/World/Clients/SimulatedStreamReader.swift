@@ -65,9 +65,9 @@ final class SimulatedStreamReader: SimulatedClient {
     guard let edge = cluster.randomEdge else { return }
     let socket = self.socket ?? cluster.connect(self, to: edge)
     self.socket = socket
-    sentAt = cluster.time
+    sentAt = cluster.now
     if random.below(10) == 0 { position = nil }
-    read = streams[stream].read(from: position, at: cluster.time, tolerance: cluster.plan.streamExpiryTolerance)
+    read = streams[stream].read(from: position, at: cluster.now, tolerance: cluster.plan.streamExpiryTolerance)
     isWhole = !isChecking && position == nil && random.below(3) == 0
     if isWhole { return cluster.send(HTTPExchange.request("GET", "/v1/streams/\(streams[stream].topic)?live=stream"), through: socket) }
     let waits = !isChecking && random.below(3) == 0
@@ -80,7 +80,7 @@ final class SimulatedStreamReader: SimulatedClient {
     guard let read else { throw CheckError("\(description) received a response without a request") }
     self.read = nil
     if isWhole, status == 204 {
-      return try writer.progress.streams[stream].checkNothingIsWritten(read, at: cluster.time)
+      return try writer.progress.streams[stream].checkNothingIsWritten(read, at: cluster.now)
     }
     let response = StreamResponse(
       status: status, text: body.text, next: call.header("stream-next-offset") ?? "-1",
@@ -89,9 +89,9 @@ final class SimulatedStreamReader: SimulatedClient {
     cluster.log(
       "\(description) receives \(status) from stream \(writer.progress.streams[stream].topic) after part \(position?.count ?? 0): "
         + "'\(body.text)', next \(response.next)\(response.isUpToDate ? ", up to date" : "")\(response.isClosed ? ", closed" : "")")
-    position = try writer.progress.streams[stream].check(response, to: read, at: cluster.time)
+    position = try writer.progress.streams[stream].check(response, to: read, at: cluster.now)
     if isWhole { position = nil }
-    writer.progress.streams[stream].life.usedAt = cluster.time
+    writer.progress.streams[stream].life.usedAt = cluster.now
     guard status < 500 else { return }
     cluster.report.streamReads += 1
     if status == 404, read.known.timeToLive != nil, read.known.deletion == .no, !read.known.isFoundExpired {
@@ -108,7 +108,7 @@ final class SimulatedStreamReader: SimulatedClient {
 extension SimulatedCluster {
   func performNextAction(of reader: SimulatedStreamReader) {
     let interval = reader.isChecking ? 20 : 2 * plan.thinkMilliseconds
-    queue.add(.streamReader, at: now + .milliseconds(1 + reader.random.below(interval)), target: reader.writer.index)
+    after(.milliseconds(1 + reader.random.below(interval))) { self.performNextAction(of: reader) }
     if let socket = reader.socket {
       let isLost = reader.isWaiting && now - reader.sentAt > .seconds(30)
       if isLost || (!isHealing && reader.random.below(1000) < plan.disconnectPercent) {

@@ -98,7 +98,7 @@ final class SimulatedStreamWriter: SimulatedClient {
       chooseStream(cluster)
       action = .create(withText: random.below(3) == 0)
     }
-    progress.request = Request(action: action, startedAt: cluster.time)
+    progress.request = Request(action: action, startedAt: cluster.now)
     guard let current = progress.current else { return }
     switch action {
     case .create(withText: true), .append: progress.streams[current].life.sent += 1
@@ -115,7 +115,7 @@ final class SimulatedStreamWriter: SimulatedClient {
     let tolerance = cluster.plan.streamExpiryTolerance
     // A lost request could change the next stream with the same name.
     let free = progress.streams.indices.filter {
-      !progress.streams[$0].life.hasLostWrite && progress.streams[$0].isGone(at: cluster.time, tolerance: tolerance)
+      !progress.streams[$0].life.hasLostWrite && progress.streams[$0].isGone(at: cluster.now, tolerance: tolerance)
     }
     if !free.isEmpty, random.below(4) > 0 {
       progress.current = free[random.below(free.count)]
@@ -133,7 +133,7 @@ final class SimulatedStreamWriter: SimulatedClient {
     let stream = progress.streams[current]
     let socket = self.socket ?? cluster.connect(self, to: edge)
     self.socket = socket
-    sentAt = cluster.time
+    sentAt = cluster.now
     var method = "POST"
     var headers = ["Content-Type: text/plain"]
     var text = StreamPart(life: stream.lives.count - 1, number: stream.life.sent - 1).text
@@ -182,7 +182,7 @@ final class SimulatedStreamWriter: SimulatedClient {
 
   /// Records the result of a request. Returns false if the status is wrong.
   private func isExpected(_ status: Int, of request: Request, _ life: inout StreamLife, _ cluster: SimulatedCluster) -> Bool {
-    life.usedAt = cluster.time
+    life.usedAt = cluster.now
     let isClosed = call.header("stream-closed") == "true"
     switch (request.action, status) {
     case (.create, 201), (.create, 200):
@@ -205,7 +205,7 @@ final class SimulatedStreamWriter: SimulatedClient {
       life.deletion = .acknowledged
       return true
     case (.append, 404), (.close, 404), (.appendToClosed, 404), (.delete, 404):
-      guard life.mayHaveExpired(at: cluster.time) else { return false }
+      guard life.mayHaveExpired(at: cluster.now) else { return false }
       life.deletion = .acknowledged
       if !life.isFoundExpired { cluster.report.streamsExpired += 1 }
       return true
@@ -221,14 +221,14 @@ extension SimulationPlan {
   /// How much longer than promised a stream may exist. A read can renew its time to live until the edge gives up.
   var streamExpiryTolerance: TimeSpan {
     if clocksStartAhead != 0 { return .seconds(24 * 3600) }
-    let hasWrongClocks = faultWeights[FaultKind.clockJump.rawValue] > 0 || faultWeights[FaultKind.clockDrift.rawValue] > 0
+    let hasWrongClocks = faults.contains(.clockJump) || faults.contains(.clockDrift)
     return hasWrongClocks ? .milliseconds(Int(ShardTimeChecker.tolerance)) : .seconds(20)
   }
 }
 
 extension SimulatedCluster {
   func performNextAction(of writer: SimulatedStreamWriter) {
-    queue.add(.streamWriter, at: now + .milliseconds(1 + writer.random.below(2 * plan.thinkMilliseconds)), target: writer.index)
+    after(.milliseconds(1 + writer.random.below(2 * plan.thinkMilliseconds))) { self.performNextAction(of: writer) }
     if let socket = writer.socket, !isHealing || writer.sentAt.map({ now - $0 > .seconds(30) }) ?? false {
       // Some connections break while the writer waits for a response.
       if isHealing || writer.random.below(1000) < plan.disconnectPercent {

@@ -41,7 +41,8 @@ final class SimulatedSubscriber: SimulatedClient {
 
   // MARK: Connecting
 
-  func connect(to edge: SimulatedEdge, _ cluster: SimulatedCluster) {
+  func connect(to edge: SimulatedMachine, _ cluster: SimulatedCluster) {
+    guard let id = cluster.id else { return }
     let choices = Transport.allCases
     transport = subscriptions.count > 1 ? .webSocket : choices[cluster.clientRandom.below(choices.count)]
     // Lines have no cursor at their start, and only whole events tell current values from others.
@@ -53,10 +54,10 @@ final class SimulatedSubscriber: SimulatedClient {
     body.removeAll()
     status = 0
     pollsAt = nil
-    for index in subscriptions.indices { subscriptions[index].begin() }
+    for index in subscriptions.indices { subscriptions[index].begin(in: id) }
     let socket = cluster.connect(self, to: edge)
     self.socket = socket
-    cluster.log("subscriber \(index) connects to edge \(edge.index) over \(transport), from \(subscriptions[0].resumeText)")
+    cluster.log("subscriber \(index) connects to \(edge.name) over \(transport), from \(subscriptions[0].resumeText)")
     if transport == .webSocket {
       cluster.send(WebSocketInput.upgrade(to: "/v1/ws", protocol: "tidings.v1"), through: socket)
       for (number, subscription) in subscriptions.enumerated() {
@@ -201,8 +202,8 @@ final class SimulatedSubscriber: SimulatedClient {
     default: throw CheckError("subscriber \(index) received the unexpected status \(status)")
     }
     body.removeAll()
-    pollsAt = cluster.time + .milliseconds(status == 503 ? 1000 : cluster.clientRandom.below(300))
-    cluster.queue.add(.poll, at: pollsAt!, target: index)
+    pollsAt = cluster.now + .milliseconds(status == 503 ? 1000 : cluster.clientRandom.below(300))
+    cluster.at(pollsAt!) { cluster.pollAgain(self) }
   }
 
   private func receiveFrames(_ bytes: Bytes, _ cluster: SimulatedCluster) throws(CheckError) {
@@ -231,7 +232,7 @@ final class SimulatedSubscriber: SimulatedClient {
 extension SimulatedCluster {
   /// Connects a subscriber to an edge, disconnects it, or stalls it.
   func performNextAction(of subscriber: SimulatedSubscriber) throws(CheckError) {
-    queue.add(.subscriber, at: now + .milliseconds(200 + clientRandom.below(4000)), target: subscriber.index)
+    after(.milliseconds(200 + clientRandom.below(4000))) { try self.performNextAction(of: subscriber) }
     if subscriber.socket != nil, !isHealing {
       let draw = clientRandom.below(100)
       if draw < plan.disconnectPercent {

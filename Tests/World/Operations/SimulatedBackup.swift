@@ -2,13 +2,7 @@ internal import Core
 
 /// Copies of all data directories, made while all brokers were stopped, and the state of the clients at that time.
 struct SimulatedBackup {
-  struct Machine {
-    let node: NodeID
-    let disk: SimulatedDisk
-    let isCreated: [Bool]
-  }
-
-  let machines: [Machine]
+  let disks: [SimulatedDisk]
   let ledger: Ledger
   let subscriptions: [[SubscriptionProgress]]
   let consumers: [SimulatedConsumer.Progress]
@@ -16,11 +10,11 @@ struct SimulatedBackup {
 }
 
 extension SimulatedCluster {
-  /// Copies all data directories. All brokers must have been stopped in order.
-  func createBackup() {
+  /// Copies all data directories. All nodes must have been stopped.
+  func makeBackup() -> SimulatedBackup {
     log("the operator copies all data directories")
-    simulatedOperator.backup = SimulatedBackup(
-      machines: brokers.map { SimulatedBackup.Machine(node: $0.node, disk: $0.disk.copy(), isCreated: $0.replicas.map(\.isCreated)) }, ledger: ledger,
+    return SimulatedBackup(
+      disks: brokers.map { $0.disk.copy() }, ledger: ledger,
       subscriptions: subscribers.map(\.subscriptions), consumers: consumers.map(\.progress),
       streamWriters: streamWriters.map(\.progress))
   }
@@ -30,16 +24,15 @@ extension SimulatedCluster {
   func restore(_ backup: SimulatedBackup) {
     log("the operator restores all data directories")
     // The clients are stopped, too. Otherwise they would apply what they received after the backup.
-    for subscriber in subscribers { subscriber.socket = nil }
-    for consumer in consumers { consumer.socket = nil }
-    for member in members { member.connectionEnded(self) }
-    for socket in sockets.values { socket.isOpenAtClient = false }
-    for publisher in publishers { publisher.connectionEnded(self) }
-    for edge in edges { stop(edge) }
-    sockets.removeAll()
-    // The connections were closed with the processes.
-    dropMessagesInFlight()
-    for (broker, machine) in zip(brokers, backup.machines) { broker.restore(from: machine) }
+    for subscriber in subscribers { subscriber.socket.take()?.close() }
+    for consumer in consumers { consumer.socket.take()?.close() }
+    for member in members { member.socket.take()?.close() }
+    for writer in streamWriters { writer.socket.take()?.close() }
+    for publisher in publishers {
+      publisher.socket?.close()
+      publisher.connectionEnded(self)
+    }
+    for (broker, disk) in zip(brokers, backup.disks) { broker.disk = disk.copy() }
     ledger = backup.ledger
     ledger.extendExpiry(by: now - ledger.currentTime)
     for (subscriber, subscriptions) in zip(subscribers, backup.subscriptions) { subscriber.subscriptions = subscriptions }
@@ -49,7 +42,6 @@ extension SimulatedCluster {
     }
     for (writer, progress) in zip(streamWriters, backup.streamWriters) { writer.restore(progress, self) }
     for reader in streamReaders { reader.startAnew(self) }
-    for edge in edges { start(edge) }
-    simulatedOperator.restores += 1
+    report.restores += 1
   }
 }

@@ -1,224 +1,117 @@
 internal import Core
-internal import Placement
+internal import Hosting
 internal import Raft
 internal import Replica
 
-/// An operator who restarts, replaces, removes and adds brokers and restores backups, as the documentation describes. Each procedure
-/// starts only after a node has reported that it is safe to continue.
+/// An operator who restarts, replaces, removes and adds brokers and restores backups, as the documentation describes: with signals and requests.
+/// Each procedure starts only after a node has reported that it is safe to continue.
 final class SimulatedOperator {
   enum Procedure: CaseIterable {
-    case restart, replace
+    case restart
+    /// The broker returns with an empty disk, half of the time at a new address.
+    case replace
     /// `tidings leave`, then a new broker on the same machine.
     case removeAndAdd
-    /// Stops all brokers, then copies or restores their data directories.
+    /// Stops all nodes, then copies or restores their data directories.
     case backup
   }
 
-  enum Step {
-    case idle
-    /// The broker gives up its replicas.
-    case leaving(broker: Int)
-    /// These brokers are stopped.
-    case stopped(brokers: [Int], until: Instant)
-    /// The operator waits until a node reports that it is safe to continue. That node may fail meanwhile.
-    case waiting(SafetyRequest)
+  private static let interval = TimeSpan.milliseconds(250)
+
+  var backup: SimulatedBackup?
+  private(set) var isBusy = false
+
+  /// Waits until a node reports that it is safe to continue, and then does the next procedure.
+  func begin(_ cluster: SimulatedCluster) {
+    isBusy = false
+    guard !cluster.isHealing else { return }
+    guard let node = cluster.randomEdge else { return cluster.after(Self.interval) { self.begin(cluster) } }
+    let committed = cluster.ledger.shards.map(\.entries.count)
+    cluster.request("GET", "/readyz/cluster?wait=20", to: node) { response throws(CheckError) in
+      guard response?.status == 200, !cluster.isHealing else { return cluster.after(Self.interval) { self.begin(cluster) } }
+      try cluster.checkSafety(reportedBy: node, committed: committed)
+      self.perform(Procedure.allCases[cluster.random.below(Procedure.allCases.count)], cluster.brokers[cluster.random.below(cluster.plan.brokers)], cluster)
+    }
   }
 
-  var step = Step.idle
-  var backup: SimulatedBackup?
-  /// The leaving broker, when it has no replicas left.
-  var emptiedBroker: NodeID?
-  /// How often each procedure was done.
-  var restarts = 0
-  var replacements = 0
-  var removals = 0
-  var restores = 0
+  private func perform(_ procedure: Procedure, _ broker: SimulatedMachine, _ cluster: SimulatedCluster) {
+    isBusy = true
+    cluster.log("the operator starts the procedure '\(procedure)' with \(broker.name)")
+    switch procedure {
+    case .restart:
+      cluster.report.restarts += 1
+      stop([broker], cluster) {}
+    case .replace where cluster.plan.replicas >= 3:
+      cluster.report.replacements += 1
+      cluster.kill(broker)
+      stop([broker], cluster) { cluster.replaceDisk(of: broker, atNewAddress: cluster.random.below(2) == 0) }
+    // The other brokers must suffice for all replicas.
+    case .removeAndAdd where cluster.plan.brokers > cluster.plan.replicas:
+      cluster.report.removals += 1
+      remove(broker, cluster)
+    // The simulated MQTT clients cannot return to an earlier state.
+    case .backup where cluster.clients.isEmpty:
+      stop(cluster.machines, cluster) { if let backup = self.backup { cluster.restore(backup) } else { self.backup = cluster.makeBackup() } }
+    default: begin(cluster)
+    }
+  }
 
-  var leavingBroker: Int? { if case .leaving(let broker) = step { broker } else { nil } }
+  /// Stops the nodes, does something, and starts them again.
+  private func stop(_ machines: [SimulatedMachine], _ cluster: SimulatedCluster, then action: @escaping () -> Void) {
+    for machine in machines where !exchange(&machine.isHeld, with: true) { machine.process?.signal(.terminate) }
+    guard !machines.contains(where: \.isUp) else { return cluster.after(Self.interval) { self.stop(machines, cluster, then: action) } }
+    action()
+    cluster.after(.milliseconds(100 + cluster.random.below(3000))) {
+      for machine in machines {
+        machine.isHeld = false
+        cluster.start(machine)
+      }
+      self.begin(cluster)
+    }
+  }
+
+  /// Repeats the command until the broker has left. It can be killed and start again meanwhile.
+  private func remove(_ broker: SimulatedMachine, _ cluster: SimulatedCluster) {
+    broker.isLeaving = true
+    guard !broker.hasLeft else { return stop([broker], cluster) { cluster.replaceDisk(of: broker, atNewAddress: false) } }
+    if let node = cluster.randomEdge, let identity = broker.disk.nodeID { cluster.request("POST", "/v1/cluster/nodes/\(identity)/leave", to: node) }
+    cluster.after(.seconds(2)) { self.remove(broker, cluster) }
+  }
 }
 
-/// The request to one node to report when it is safe to continue.
-struct SafetyRequest {
-  let node: Int
-  let incarnation: Int32
-  /// The number of entries that each shard had committed at the time of the request.
-  let committed: [Int]
-  var queue = SafetyCheckQueue<Int>()
+extension SimulatedDisk {
+  private func identity(_ name: String) -> String? {
+    let file = folder(at: SimulationPlan.dataPath)?.entries["identity"] as? DiskContent
+    return file?.text.split(separator: "\n").first { $0.hasPrefix(name) }.map { String($0.dropFirst(name.count + 1)) }
+  }
+
+  /// From the file in the node's data directory.
+  var nodeID: NodeID? { identity("node").flatMap { NodeID($0) } }
+  var clusterID: ClusterID? { identity("cluster").flatMap { ClusterID($0) } }
 }
 
 extension SimulatedCluster {
-  static let operatorInterval = TimeSpan.milliseconds(250)
-  static let reportInterval = TimeSpan.seconds(1)
+  /// Nil until the cluster is formed.
+  var id: ClusterID? { brokers.lazy.compactMap(\.disk.clusterID).first }
 
-  func startOperations() {
-    guard plan.hasOperator else { return }
-    for broker in brokers { queue.add(.report, at: now + .milliseconds(random.below(1000)), target: broker.index) }
-    queue.add(.operatorStep, at: now + .seconds(5))
+  /// Gives a stopped machine an empty disk, which makes it a new node.
+  func replaceDisk(of broker: SimulatedMachine, atNewAddress: Bool) {
+    log("\(broker.name) gets an empty disk\(atNewAddress ? " and a new address" : "")")
+    (broker.disk, broker.isLeaving, broker.hasLeft) = (SimulatedDisk(capacity: plan.diskBytes), false, false)
+    if atNewAddress { broker.address = nextAddress() }
   }
 
-  // MARK: Procedures
-
-  func runOperator() throws(CheckError) {
-    queue.add(.operatorStep, at: now + Self.operatorInterval)
-    switch simulatedOperator.step {
-    case .idle: startProcedure()
-    case .leaving(let index):
-      let broker = brokers[index]
-      guard simulatedOperator.emptiedBroker == broker.node || isHealing else { return }
-      stop(broker, losesPower: false)
-      if simulatedOperator.emptiedBroker == broker.node {
-        replaceDisk(of: broker)
-        simulatedOperator.removals += 1
-      }
-      scheduleRestart(of: [index])
-    case .stopped(let stopped, let until):
-      guard now >= until || isHealing else { return }
-      for index in stopped { try start(brokers[index]) }
-      requestSafetyReport()
-    case .waiting(var request):
-      let node = brokers[request.node]
-      guard node.isUp, node.incarnation == request.incarnation else { return requestSafetyReport() }
-      guard node.pausedUntil == nil else { return }
-      let health = node.reportTable.health(shards: plan.shards, replicas: plan.replicas, at: now)
-      let answers = request.queue.evaluate(health, at: now)
-      simulatedOperator.step = .waiting(request)
-      guard let answer = answers.first?.answer else { return }
-      if answer != .safe { return requestSafetyReport() }
-      log("broker \(request.node) reports that it is safe to continue")
-      try checkSafety(request)
-      simulatedOperator.step = .idle
-    }
-  }
-
-  private func startProcedure() {
-    guard !isHealing else { return }
-    let broker = brokers[random.below(brokers.count)]
-    guard broker.isUp, broker.pausedUntil == nil else { return }
-    let procedure = SimulatedOperator.Procedure.allCases[random.below(SimulatedOperator.Procedure.allCases.count)]
-    log("the operator starts the procedure '\(procedure)' with broker \(broker.index)")
-    switch procedure {
-    case .restart:
-      simulatedOperator.restarts += 1
-      stop(broker, losesPower: false, isOrderly: true)
-    case .replace:
-      simulatedOperator.replacements += 1
-      stop(broker, losesPower: false)
-      replaceDisk(of: broker)
-    case .removeAndAdd:
-      // The other brokers must suffice for all replicas.
-      guard brokers.count > plan.replicas else { return }
-      simulatedOperator.emptiedBroker = nil
-      simulatedOperator.step = .leaving(broker: broker.index)
-      return
-    case .backup:
-      // The simulated MQTT clients cannot return to an earlier state.
-      guard clients.isEmpty else { return }
-      for broker in brokers { stop(broker, losesPower: false, isOrderly: true) }
-      if let backup = simulatedOperator.backup { restore(backup) } else { createBackup() }
-      return scheduleRestart(of: Array(brokers.indices))
-    }
-    scheduleRestart(of: [broker.index])
-  }
-
-  private func scheduleRestart(of stopped: [Int]) {
-    simulatedOperator.step = .stopped(brokers: stopped, until: now + .milliseconds(100 + random.below(3000)))
-  }
-
-  /// Sends the request to a random node, which can be the one that has just started.
-  private func requestSafetyReport() {
-    let up = brokers.filter { $0.isUp && $0.pausedUntil == nil }
-    guard !up.isEmpty else { return }
-    let node = up[random.below(up.count)]
-    var request = SafetyRequest(node: node.index, incarnation: node.incarnation, committed: ledger.shards.map(\.entries.count))
-    request.queue.add(0, until: now + .seconds(60))
-    simulatedOperator.step = .waiting(request)
-  }
-
-  /// Checks what the report guarantees: each shard has enough replicas with everything that was committed at the time of the request.
-  private func checkSafety(_ request: SafetyRequest) throws(CheckError) {
+  /// Checks what "safe to continue" guarantees: each shard has enough replicas with everything that was committed at the time of the request.
+  fileprivate func checkSafety(reportedBy node: SimulatedMachine, committed: [Int]) throws(CheckError) {
     for shard in 0..<plan.shards {
-      guard let leader = brokers.compactMap({ $0.replicas[shard].query { $0.status } }).filter(\.isServing).max(by: { $0.raft.term < $1.raft.term })
-      else { continue }
-      let voters = leader.raft.membership.voters
-      guard voters.count >= min(plan.replicas, brokers.count) else {
-        throw CheckError("broker \(request.node) reports that it is safe to continue, but shard \(shard) has only \(voters.count) replicas")
+      guard let voters = leader(of: shard)?.status.raft.membership.voters else { continue }
+      // The disk of a member can have been replaced. A member that has just stopped cannot be asked.
+      let complete = brokers.count { broker in
+        broker.disk.nodeID.map(voters.contains) == true && broker.process?.checker.status(of: shard).map { $0.raft.durable.value >= committed[shard] } ?? true
       }
-      let complete = voters.count { voter in
-        // The disk of a member can have been replaced.
-        guard let broker = broker(withID: voter) else { return false }
-        return broker.replicas[shard].query { $0.status.raft.durable }.map { $0.value >= UInt64(request.committed[shard]) } ?? true
-      }
-      // While a shard gets another member, it can have one more than necessary, which is still incomplete.
-      guard complete >= min(plan.replicas, brokers.count) else {
-        throw CheckError(
-          "broker \(request.node) reports that it is safe to continue, but only \(complete) replicas of shard \(shard) have everything")
+      guard complete >= plan.replicas else {
+        throw CheckError("\(node.name) reports that it is safe to continue, but only \(complete) replicas of shard \(shard) have everything")
       }
     }
   }
-
-  /// Gives a machine an empty disk, which makes it a new node.
-  private func replaceDisk(of broker: SimulatedBroker) {
-    broker.replaceDisk()
-  }
-
-  /// Returns nil if the disk of the node was replaced.
-  func broker(withID node: NodeID) -> SimulatedBroker? {
-    let broker = brokers[SimulatedBroker.machine(of: node)]
-    return broker.node == node ? broker : nil
-  }
-
-  // MARK: Reports and placement
-
-  func sendReport(of broker: SimulatedBroker) throws(CheckError) {
-    queue.add(.report, at: now + Self.reportInterval, target: broker.index)
-    guard broker.isUp, broker.pausedUntil == nil else { return }
-    let statuses = broker.replicas.compactMap { $0.query { $0.status } }
-    let report = NodeReportTable.Report(machine: broker.index, time: now, replicas: statuses.map { $0.view(on: broker.node) })
-    for other in brokers where other.isUp && (other === broker || !network.isBlocked(broker.index, other.index)) {
-      other.reportTable.receive(report, from: broker.node)
-    }
-    try runPlacement(on: broker, statuses)
-  }
-
-  /// Runs placement on the leader of shard 0, as in real clusters.
-  private func runPlacement(on broker: SimulatedBroker, _ statuses: [ReplicaStatus]) throws(CheckError) {
-    guard statuses.contains(where: { $0.shard == ShardID(0) && $0.isServing }) else {
-      broker.placementController = nil
-      return
-    }
-    var controller = broker.placementController ?? PlacementController(policy: PlacementPolicy(replicas: plan.replicas))
-    let known = broker.reportTable.reports.sorted { $0.key < $1.key }
-    let leaving = simulatedOperator.leavingBroker.map { brokers[$0].node }
-    var observations = known.map {
-      BrokerObservation(id: $0.key, isAlive: broker.reportTable.isAlive($0.key, at: now), isLeaving: $0.key == leaving)
-    }
-    // A member has lost its disk if another node runs on its machine.
-    let members = Set(known.flatMap(\.value.replicas).compactMap(\.leaderStatus).flatMap { $0.voters + $0.learners.map(\.id) })
-    for voter in members.sorted() where !observations.contains(where: { $0.id == voter }) {
-      let machine = SimulatedBroker.machine(of: voter)
-      let isReplaced = known.contains { $0.value.machine == machine }
-      observations.append(BrokerObservation(id: voter, isAlive: false, isReplaced: isReplaced))
-    }
-    let holders = known.filter { now - $0.value.time < .seconds(5) }.flatMap(\.value.replicas)
-    // In the simulation, every machine has a replica of every shard. Only the members of a shard have data.
-    let holding = holders.filter { holder in holders.contains { $0.shard == holder.shard && $0.leaderStatus?.holds(holder.node) == true } }
-    if let leaving, !controller.brokersWithoutReplicas(among: [leaving], reports: holding, shards: plan.shards, at: broker.monotonicTime(now)).isEmpty
-    {
-      simulatedOperator.emptiedBroker = leaving
-    }
-    let orders = controller.nextOrders(brokers: observations, reports: holders, at: broker.monotonicTime(now))
-    broker.placementController = controller
-    for (node, shard, order) in orders {
-      guard case .step(let step) = order, let leader = self.broker(withID: node), leader.isUp, leader.pausedUntil == nil,
-        leader === broker || !network.isBlocked(broker.index, leader.index)
-      else { continue }
-      log("placement orders a step of shard \(shard) from broker \(leader.index): \(step)")
-      leader.replicas[shard.index].process?.replica.perform(step, at: leader.monotonicTime(now), into: &output)
-      try processOutput(of: leader, shard.index)
-    }
-  }
-}
-
-extension ShardStatus {
-  fileprivate func holds(_ node: NodeID) -> Bool { voters.contains(node) || learners.contains { $0.id == node } }
 }

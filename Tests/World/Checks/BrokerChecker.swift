@@ -1,0 +1,137 @@
+internal import Broker
+internal import Core
+internal import Feeds
+internal import Journal
+internal import Node
+internal import Raft
+internal import Replica
+
+/// Watches the replicas of one process, and compares what they commit and answer with the ledger.
+final class BrokerChecker: BrokerObserver, @unchecked Sendable {
+  private struct Request: Hashable {
+    let shard: ShardID
+    let edge: EdgeReactorID
+    let ticket: Ticket
+  }
+
+  private unowned let process: SimulatedProcess
+  private var brokers: [() -> BrokerReactor?] = []
+  /// The highest committed offset of each replica since it was opened. Like the following tables, it is only used for lookup.
+  private var committed: [ShardID: Offset] = [:]
+  /// Replicas that have a reason to be damaged.
+  private var excused: Set<ShardID> = []
+  private var sessionRequests: [Request: SessionChange] = [:]
+  /// The correct time at which a majority had confirmed the time of this node.
+  private var clockConfirmedAt: WallTime?
+  /// A journal has failed, so the node must be restarted.
+  private(set) var hasFailed = false
+
+  init(of process: SimulatedProcess) { self.process = process }
+
+  private var cluster: SimulatedCluster { process.cluster }
+  private var machine: SimulatedMachine { process.computer }
+
+  var hasStarted: Bool { !brokers.isEmpty }
+
+  func status(of shard: Int) -> ReplicaStatus? { brokers.lazy.compactMap { $0()?.status(of: ShardID(shard)) }.first }
+
+  func started(_ broker: BrokerReactor) { brokers.append { [weak broker] in broker } }
+
+  func received(_ request: ShardRequest, for shard: ShardID) {
+    if case .session(.change(let change)) = request.operation {
+      sessionRequests[Request(shard: shard, edge: request.edge, ticket: request.ticket)] = change
+    }
+  }
+
+  func produced(_ output: borrowing ReplicaOutput, by shard: ShardID, committed offset: Offset) {
+    guard process.isAlive else { return }
+    if clockConfirmedAt == nil, process.node?.isClockSettled == true { clockConfirmedAt = SimulatedMachine.correctTime(cluster.now) }
+    if output.disk.batches.contains(where: \.resetsLog) { machine.disk.resetShards.insert(shard) }
+    do throws(CheckError) {
+      for bytes in output.commits { try cluster.ledger.checkCommit(bytes, shard: shard.index, by: machine.name, knows: clockConfirmedAt) }
+      for fact in output.facts { try check(fact, of: shard) }
+      for addressed in output.replies {
+        guard case .session(let reply) = addressed.reply else { continue }
+        try check(reply, to: sessionRequests.removeValue(forKey: Request(shard: shard, edge: addressed.edge, ticket: reply.ticket)))
+      }
+      if let before = committed.updateValue(offset, forKey: shard), offset < before, !mayBeDamaged(shard) {
+        throw CheckError("\(machine.name) moved the committed offset of shard \(shard) back from \(before) to \(offset)")
+      }
+    } catch { cluster.fail(error.text) }
+  }
+
+  private func mayBeDamaged(_ shard: ShardID) -> Bool { machine.disk.isDamaged || excused.contains(shard) }
+
+  private func check(_ fact: ReplicaFact, of shard: ShardID) throws(CheckError) {
+    let name = machine.name
+    cluster.log("\(name), shard \(shard): \(fact)")
+    switch fact {
+    case .becameLeader(let term): try cluster.ledger.recordLeader(name, shard: shard.index, term: term)
+    case .opened(let verdict, _, _):
+      committed[shard] = nil
+      if verdict == .corrupt(.unfinishedReset), machine.disk.resetShards.contains(shard) { excused.insert(shard) }
+    case .damaged(let reason):
+      guard mayBeDamaged(shard) else { throw CheckError("\(name) reports damage to shard \(shard), but no fault has damaged its disk: \(reason)") }
+      cluster.report.damageFound += 1
+    case .outdated(let reason):
+      // The replica's own log may contain older members.
+      guard let node = machine.disk.nodeID, cluster.leader(of: shard.index)?.status.raft.membership.isVoter(node) == true else {
+        excused.insert(shard)
+        break
+      }
+      throw CheckError("\(name) votes in shard \(shard), but its log cannot be continued: \(reason)")
+    case .unreadable(let reason):
+      guard machine.disk.isDamaged || machine.disk.isFull || machine.disk.hasFailedSync else {
+        throw CheckError("\(name) cannot read shard \(shard), but no fault has damaged its disk: \(reason)")
+      }
+      hasFailed = true
+    case .journalFailed(let reason):
+      guard machine.disk.isFull || machine.disk.hasFailedSync else { throw CheckError("the journal of shard \(shard) on \(name) has failed: \(reason)") }
+      hasFailed = true
+    case .repaired: cluster.report.repaired += 1
+    case .erased(let bytes): cluster.report.erasedBytes += bytes
+    case .diverged(let divergence): throw CheckError("\(name) has committed offset \(divergence.offset) of shard \(shard), but its leader lacks it")
+    case .disputed(let offset, _): throw CheckError("\(name) has committed offset \(offset) of shard \(shard), but its leader lacks it")
+    case .leaderContradictsItself(let offset, _): throw CheckError("\(name) received contradictory entries at offset \(offset) of shard \(shard)")
+    default: break
+    }
+  }
+
+  /// Checks what a shard confirms about sessions.
+  private func check(_ reply: SessionReply, to change: SessionChange?) throws(CheckError) {
+    guard let change, case .success(let answer) = reply.result else { return }
+    switch (change, answer) {
+    case (.open(let opening), .opened(let opened)): try cluster.ledger.sessionChecker.checkOpened(opened, of: opening)
+    case (.save(let save), _): try cluster.ledger.sessionChecker.checkSaved(save.claim, number: save.number)
+    case (.removeWill, _): cluster.report.wills += 1
+    default: break
+    }
+  }
+}
+
+extension DiskBatch {
+  /// Whether the batch resets the log. Only a reset writes the term and vote together with other files.
+  fileprivate var resetsLog: Bool {
+    operations.count > 1 && operations.contains { if case .replace(.hardState, _, _) = $0 { true } else { false } }
+  }
+}
+
+extension SimulatedCluster {
+  /// The replicas of a shard on the brokers that are running.
+  func replicas(of shard: Int) -> [(machine: SimulatedMachine, status: ReplicaStatus)] {
+    brokers.compactMap { machine in machine.process?.checker.status(of: shard).map { (machine, $0) } }
+  }
+
+  func leader(of shard: Int) -> (machine: SimulatedMachine, status: ReplicaStatus)? {
+    replicas(of: shard).filter(\.status.isServing).max { $0.status.raft.term < $1.status.raft.term }
+  }
+
+  /// Whether too few voters are undamaged to elect a leader. The shard then stops until an operator decides which data to keep. A replica in repair
+  /// votes only when it has everything again.
+  func isStoppedByDamage(_ shard: Int) -> Bool {
+    guard plan.damagesMajority else { return false }
+    let sound = replicas(of: shard).filter { $0.status.condition == .ok }
+    guard let membership = sound.map(\.status).max(by: { $0.raft.last < $1.raft.last })?.raft.membership else { return true }
+    return !membership.isQuorum { voter in sound.contains { $0.machine.disk.nodeID == voter } }
+  }
+}

@@ -1,0 +1,210 @@
+internal import Core
+internal import Disks
+internal import Journal
+
+/// The disk of a machine, with a page cache. It can be full, fail, be damaged, and stop in the middle of any operation.
+///
+/// A power cut can lose each sector of a file that was not synced, and the last changes of each directory that was not synced.
+final class SimulatedDisk: @unchecked Sendable {
+  static let sector = 512
+  private static let offError = DiskError(.failed, operation: "power", code: 5)
+
+  private(set) var root = DiskFolder()
+  var capacity: Int
+  /// What other programs have taken.
+  var foreignBytes = 0
+  /// The next sync of a file fails. A power cut can then lose what it did not sync.
+  var failsSync = false
+  private(set) var hasFailedSync = false
+  private(set) var isOff = false
+  /// The shards whose log was reset. If that is interrupted, the files contain neither the old log nor the new one.
+  var resetShards: Set<ShardID> = []
+  var isDamaged = false
+  /// The number of operations until the process or the power stops, in the middle of the next one.
+  private var operationsLeft: Int?
+  fileprivate var random = SeededGenerator(seed: 0)
+  /// Locks end with the process that has taken them.
+  fileprivate(set) var generation = 0
+
+  init(capacity: Int) { self.capacity = capacity }
+
+  var freeBytes: Int { max(0, capacity - foreignBytes - root.size) }
+  var isFull: Bool { foreignBytes > 0 }
+  /// Whether a node has set space aside for a full disk.
+  var hasReserve: Bool { folder(at: SimulationPlan.dataPath)?.files.contains { $0.name == "reserve" && $0.file.size > 1 << 20 } ?? false }
+
+  /// Returns another disk with the same files.
+  func copy() -> SimulatedDisk {
+    let copy = SimulatedDisk(capacity: capacity)
+    (copy.root, copy.resetShards) = (root.copy(), resetShards)
+    return copy
+  }
+
+  func folder(at path: String) -> DiskFolder? {
+    path.split(separator: "/").reduce(root as DiskFolder?) { $0?.entries[String($1)] as? DiskFolder }
+  }
+
+  /// Makes the disk stop after this number of operations.
+  func scheduleStop(after operations: Int, seed: UInt64) {
+    operationsLeft = operations
+    random = SeededGenerator(seed: seed)
+  }
+
+  func cancelStop() { operationsLeft = nil }
+
+  /// Prepares the disk for the next process.
+  func restart(afterPowerLoss: Bool, _ random: inout SeededGenerator) {
+    (operationsLeft, isOff, failsSync) = (nil, false, false)
+    generation += 1
+    guard afterPowerLoss else { return }
+    hasFailedSync = false
+    // Half of the time all of it is lost, or all is kept. Otherwise this is decided for each sector.
+    root.losePower(keeping: [0, 0, 100, 50, 80, 20][random.below(6)], &random)
+  }
+
+  /// Counts an operation. If the disk stops during it, `body` gets false, and the operation fails after it.
+  fileprivate func perform(partly body: (_ isComplete: Bool) -> Void) throws(DiskError) {
+    if isOff { throw Self.offError }
+    operationsLeft? -= 1
+    isOff = operationsLeft.map { $0 < 0 } ?? false
+    body(!isOff)
+    if isOff { throw Self.offError }
+  }
+
+  /// Performs an operation that takes effect completely or not at all.
+  fileprivate func perform(atomically body: () -> Void) throws(DiskError) {
+    try perform { (isComplete: Bool) in if isComplete || random.below(2) == 0 { body() } }
+  }
+
+  fileprivate func sync(_ file: DiskContent) throws(DiskError) {
+    let fails = exchange(&failsSync, with: false)
+    try perform(atomically: { if fails { file.failSync() } else { file.sync() } })
+    guard fails else { return }
+    hasFailedSync = true
+    throw DiskError(.failed, operation: "sync", code: 5)
+  }
+}
+
+/// A file that the operator has written for all nodes.
+struct OperatorFile {
+  var text: String
+  var version = 0
+}
+
+final class OperatorFiles: @unchecked Sendable {
+  private(set) var files: [String: OperatorFile] = [:]
+
+  func write(_ text: String, to path: String) { files[path] = OperatorFile(text: text, version: (files[path]?.version ?? 0) + 1) }
+}
+
+struct SimulatedFileSystem: FileSystem {
+  let disk: SimulatedDisk
+  let operatorFiles: OperatorFiles
+
+  func directory(at path: String) throws(DiskError) -> any Directory {
+    guard let folder = disk.folder(at: path) else { throw DiskError(.missing, operation: "open \(path)", code: 2) }
+    return OpenFolder(disk: disk, folder: folder)
+  }
+
+  private func split(_ path: String) -> (parent: DiskFolder?, name: String) {
+    let parts = path.split(separator: "/")
+    return (disk.folder(at: parts.dropLast().joined(separator: "/")), String(parts[parts.count - 1]))
+  }
+
+  func makeDirectory(at path: String) throws(DiskError) -> Bool {
+    guard case (let parent?, let name) = split(path) else { throw DiskError(.missing, operation: "make", code: 2) }
+    guard parent.entries[name] == nil else { return false }
+    try disk.perform(atomically: { parent.change { $0[name] = DiskFolder() } })
+    return true
+  }
+
+  func removeDirectory(at path: String) throws(DiskError) {
+    let (parent, name) = split(path)
+    guard disk.folder(at: path)?.entries.isEmpty ?? true else { throw DiskError(.failed, operation: "delete", code: 39) }
+    try disk.perform(atomically: { parent?.change { $0[name] = nil } })
+  }
+
+  func contents(of path: String, atMost limit: Int) throws(FileReadError) -> Bytes {
+    guard let file = operatorFiles.files[path] else { throw FileReadError(reason: "it does not exist") }
+    return Bytes(file.text)
+  }
+
+  func version(of path: String) -> [Int]? { operatorFiles.files[path].map { [$0.version] } }
+}
+
+private final class OpenFolder: Directory, @unchecked Sendable {
+  private let disk: SimulatedDisk
+  private let folder: DiskFolder
+
+  init(disk: SimulatedDisk, folder: DiskFolder) {
+    self.disk = disk
+    self.folder = folder
+  }
+
+  func list() -> [(name: String, size: Int?)] { folder.sorted.map { ($0.key, ($0.value as? DiskContent)?.size) } }
+
+  func open(_ name: String, _ mode: FileMode) throws(DiskError) -> any File {
+    let existing = folder.entries[name] as? DiskContent
+    let file = existing ?? DiskContent()
+    switch mode {
+    case .read, .write: if existing == nil { throw DiskError(.missing, operation: "open", file: JournalFileName(name), code: 2) }
+    case .createNew where existing != nil: throw DiskError(.failed, operation: "open", file: JournalFileName(name), code: 17)
+    case .overwrite where existing != nil: try disk.perform(atomically: { file.resize(to: 0) })
+    case .createNew, .overwrite, .createIfMissing: if existing == nil { try disk.perform(atomically: { folder.change { $0[name] = file } }) }
+    }
+    return OpenFile(file, named: name, on: disk)
+  }
+
+  func rename(_ old: String, to new: String) throws(DiskError) {
+    guard folder.entries[old] != nil else { throw DiskError(.missing, operation: "rename", file: JournalFileName(new), code: 2) }
+    try disk.perform(atomically: { folder.change { $0[new] = $0.removeValue(forKey: old) } })
+  }
+
+  func remove(_ name: String) throws(DiskError) { try disk.perform(atomically: { folder.change { $0[name] = nil } }) }
+  func sync() throws(DiskError) { try disk.perform(atomically: folder.sync) }
+  func checkAccess() {}
+  func space() -> (capacity: Int, free: Int)? { (disk.capacity, disk.freeBytes) }
+}
+
+private final class OpenFile: File {
+  private let content: DiskContent
+  private let name: String
+  private let disk: SimulatedDisk
+
+  init(_ content: DiskContent, named name: String, on disk: SimulatedDisk) {
+    self.content = content
+    self.name = name
+    self.disk = disk
+  }
+
+  private func requireSpace(upTo end: Int) throws(DiskError) {
+    guard end > content.size, end - content.size > disk.freeBytes else { return }
+    // An error names the file that a temporary one replaces.
+    let known = JournalFileName(name) ?? JournalFileName(String(name.dropLast(DirectoryHandle.temporarySuffix.count)))
+    throw DiskError(.noSpace, operation: "write", file: known, code: 28)
+  }
+
+  func size() -> Int { content.size }
+  func read(at position: Int, count: Int, into start: UnsafeMutableRawPointer) -> Int { content.read(at: position, count: count, into: start) }
+
+  /// Writes only the first sectors if the disk stops.
+  func write(_ bytes: UnsafeRawBufferPointer, at position: Int) throws(DiskError) {
+    try requireSpace(upTo: position + bytes.count)
+    try disk.perform { (isComplete: Bool) in
+      let sector = SimulatedDisk.sector
+      let count = isComplete ? bytes.count : (position / sector + disk.random.below(bytes.count / sector + 2)) * sector - position
+      content.write(UnsafeRawBufferPointer(rebasing: bytes.prefix(max(0, count))), at: position)
+    }
+  }
+
+  func allocate(from start: Int, to end: Int) throws(DiskError) {
+    try requireSpace(upTo: end)
+    if end > content.size { try disk.perform(atomically: { content.resize(to: end) }) }
+  }
+
+  func truncate(to length: Int) throws(DiskError) { if length != content.size { try disk.perform(atomically: { content.resize(to: length) }) } }
+  func sync(withMetadata: Bool) throws(DiskError) { try disk.sync(content) }
+  func startWriteback() {}
+  func beginSequentialWrites() {}
+  func lock() -> Bool { exchange(&content.lockedIn, with: disk.generation) != disk.generation }
+}

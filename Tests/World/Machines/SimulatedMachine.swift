@@ -1,0 +1,125 @@
+internal import Core
+internal import Hosting
+internal import Node
+
+/// A computer with its address, its clocks and its disk. One node runs on it.
+final class SimulatedMachine {
+  private static let startTime: Int64 = 1_700_000_000_000
+  /// The maximum error of a synchronized system clock, in milliseconds.
+  private static let maximumError: Int64 = 500
+
+  let index: Int
+  let name: String
+  let isBroker: Bool
+  let loops: Int
+  /// Without a port.
+  var address: SocketAddress
+  var disk: SimulatedDisk
+  var process: SimulatedProcess?
+  var hasPower = true
+  /// The operator has stopped the node, so nothing else starts it.
+  var isHeld = false
+  /// The operator removes the node from the cluster, after which it stops by itself.
+  var isLeaving = false
+  var hasLeft = false
+  /// How much too fast the monotonic clock is, in parts per million.
+  var drift: Int64 = 0
+  /// How far the system clock is ahead, in milliseconds.
+  var clockError: Int64 = 0
+  /// How long disk operations take, in tenths of the normal time.
+  var diskTimeTenths = 10
+  var diskStalledUntil = Instant.zero
+
+  init(index: Int, name: String, isBroker: Bool, loops: Int, address: SocketAddress, disk: SimulatedDisk) {
+    self.index = index
+    self.name = name
+    self.isBroker = isBroker
+    self.loops = loops
+    self.address = address
+    self.disk = disk
+  }
+
+  var isUp: Bool { process != nil }
+
+  func address(_ port: SimulatedPort) -> SocketAddress {
+    var result = address
+    result.port = port.rawValue
+    return result
+  }
+
+  static func correctTime(_ now: Instant) -> WallTime { WallTime(milliseconds: startTime + now.nanoseconds / 1_000_000) }
+
+  /// No two machines have been running for the same time.
+  func monotonicTime(_ now: Instant) -> Instant { Instant(nanoseconds: now.nanoseconds + now.nanoseconds * drift / 1_000_000) + .seconds(1000 * (index + 1)) }
+
+  func systemTime(_ now: Instant) -> WallTime {
+    let inaccuracy = now.nanoseconds / 1_000_000 * drift / 1_000_000 % Self.maximumError
+    return WallTime(milliseconds: Self.correctTime(now).milliseconds + clockError + inaccuracy)
+  }
+
+  /// How long it really takes until the monotonic clock has advanced by `span`.
+  func realTime(of span: TimeSpan) -> TimeSpan { TimeSpan(nanoseconds: span.nanoseconds - span.nanoseconds / (1_000_000 + drift) * drift) }
+}
+
+enum SimulatedPort: UInt16 {
+  case http = 8080
+  case mqtt = 1883
+  case cluster = 7400
+}
+
+/// Starts and stops processes, as an operator, a service manager or a fault does.
+extension SimulatedCluster {
+  /// Runs `tidings serve`. In some starts, the power fails at one of the first operations of the disk.
+  func start(_ machine: SimulatedMachine) {
+    guard !machine.isUp, !machine.isHeld else { return }
+    log("\(machine.name) starts")
+    machine.hasPower = true
+    if machine.isBroker, !isHealing, random.below(100) < plan.interruptedStartPercent {
+      machine.disk.scheduleStop(after: random.below([30, 150, 600][random.below(3)]), seed: random.next())
+    }
+    let process = SimulatedProcess(on: machine, of: self)
+    machine.process = process
+    do throws(UsageError) {
+      try process.serve(plan.options(of: machine))
+    } catch {
+      fail("\(machine.name) refuses its options: \(error)")
+    }
+  }
+
+  /// Ends the process at once. A power cut also loses any part of what was not synced, and tells no peer.
+  func kill(_ machine: SimulatedMachine, cuttingPower: Bool = false) {
+    if let process = machine.process {
+      log("\(machine.name) \(cuttingPower ? "loses power" : "is killed")")
+      process.interruptJournal(after: random.below(12), seed: random.next())
+    }
+    end(machine, cuttingPower: cuttingPower)
+  }
+
+  private func end(_ machine: SimulatedMachine, cuttingPower: Bool) {
+    if cuttingPower { machine.hasPower = false }
+    machine.process.take()?.end()
+    machine.disk.restart(afterPowerLoss: cuttingPower, &random)
+  }
+
+  /// The disk has stopped in the middle of an operation, as `start` has planned.
+  func diskStopped(on machine: SimulatedMachine) {
+    let cutsPower = random.below(3) > 0
+    log("\(machine.name) \(cutsPower ? "loses power" : "is killed") during an operation of its disk")
+    report.interruptedStarts += 1
+    end(machine, cuttingPower: cutsPower)
+    after(.milliseconds(100 + random.below(1000))) { self.start(machine) }
+  }
+
+  /// Checks that no node stops by itself, and that every node can start again.
+  func exited(_ process: SimulatedProcess, code: Int32) {
+    let machine = process.computer
+    log("\(machine.name) exits with \(code)")
+    let isExcused = machine.disk.hasFailedSync || (machine.disk.isFull && !machine.disk.hasReserve)
+    // If it was killed just before, it reports an error: it has left, and cannot return.
+    if machine.isLeaving, !process.isAskedToStop, !isExcused, code == 0 || process.lastError.contains("has left its cluster") {
+      (machine.hasLeft, machine.isHeld) = (true, true)
+    } else if !isExcused, code != 0 || !process.isAskedToStop { fail("\(machine.name) has stopped by itself with the code \(code): \(process.lastError)") }
+    end(machine, cuttingPower: machine.disk.hasFailedSync)
+    after(.milliseconds(100 + random.below(2000))) { self.start(machine) }
+  }
+}

@@ -1,0 +1,146 @@
+internal import Broker
+internal import Core
+internal import Disks
+internal import Edge
+internal import Hosting
+internal import Links
+internal import Node
+internal import Replica
+internal import Sealing
+
+/// The process of a node, and the only `Host` that this node knows. All its threads run on the simulator's thread, so nothing is really shared.
+final class SimulatedProcess: @unchecked Sendable {
+  /// How often the main thread looks at its node.
+  private static let stepInterval = TimeSpan.milliseconds(50)
+
+  unowned let cluster: SimulatedCluster
+  let computer: SimulatedMachine
+  let processID: Int
+  private(set) var checker: BrokerChecker!
+  private(set) var node: TidingsNode?
+  /// The process is suspended until this time, as by a debugger.
+  var pausedUntil = Instant.zero
+  var isAskedToStop = false
+  private(set) var lastError = ""
+  /// By descriptor. Only used for lookup, and sorted when the process ends.
+  var sockets: [Int32: any Watchable] = [:]
+  var listeners: [SimulatedListener] = []
+  var datagrams: SimulatedDatagramSocket?
+  private var threads: [SimulatedThread] = []
+  private var signals: [Signal] = []
+  private var generator: SeededGenerator
+  private var hasEnded = false
+
+  init(on computer: SimulatedMachine, of cluster: SimulatedCluster) {
+    self.cluster = cluster
+    self.computer = computer
+    processID = Int(cluster.nextDescriptor())
+    generator = SeededGenerator(seed: cluster.random.next())
+    checker = BrokerChecker(of: self)
+  }
+
+  /// False as soon as the process is killed, even within a step of one of its threads. The world ignores what it does after that.
+  var isAlive: Bool { !hasEnded && !computer.disk.isOff }
+  var isPaused: Bool { pausedUntil > cluster.now }
+
+  /// Does what the program does for `tidings serve`.
+  func serve(_ words: [String]) throws(UsageError) {
+    let arguments = try Arguments(reading: words, for: ServeOption.command)
+    var configuration = try NodeConfiguration.load(arguments, environment: [:], hostName: computer.name, processors: computer.loops, on: self)
+    configuration.adjustEdge = { [sizes = cluster.plan.sizes] in sizes.adjust(&$0) }
+    configuration.adjustBroker = { [sizes = cluster.plan.sizes, checker] settings in
+      sizes.adjust(&settings)
+      settings.observer = checker
+    }
+    node = TidingsNode(configuration, host: self)
+    let main = makeThread(named: "main")
+    do throws(SystemError) { try main.start { self.stepNode } } catch { throw UsageError("\(error)") }
+  }
+
+  private func stepNode() -> Sleep {
+    let code = node?.step(signals.isEmpty ? nil : signals.removeFirst())
+    if let code, isAlive { cluster.exited(self, code: code) }
+    return .atMost(Self.stepInterval)
+  }
+
+  func signal(_ signal: Signal) {
+    cluster.log("\(computer.name) receives the signal '\(signal)'")
+    if signal != .hangup { isAskedToStop = true }
+    signals.append(signal)
+    threads.first?.wake()
+  }
+
+  /// Lets the journal thread carry out only some operations of the round that it has before it.
+  func interruptJournal(after operations: Int, seed: UInt64) {
+    hasEnded = true
+    guard !computer.disk.isOff else { return }
+    computer.disk.scheduleStop(after: operations, seed: seed)
+    threads.first { $0.name == "journal" }?.runStep()
+  }
+
+  /// The kernel closes the sockets, and frees the memory.
+  func end() {
+    hasEnded = true
+    for (_, socket) in sockets.sorted(by: { $0.key < $1.key }) { socket.processEnded() }
+    for thread in threads { thread.end() }
+    (sockets, listeners, datagrams, threads, node, checker) = ([:], [], nil, [], nil, nil)
+  }
+}
+
+extension SimulatedProcess: Host, LogOutput, Connections {
+  var machine: any Machine { self }
+  var files: any FileSystem { SimulatedFileSystem(disk: computer.disk, operatorFiles: cluster.operatorFiles) }
+  var logOutput: any LogOutput { self }
+  var isTerminal: Bool { true }
+  var certificates: (any Certificates)? { nil }
+
+  func connections(for configuration: NodeConfiguration, secret: ClusterSecret) -> any Connections { self }
+  func clientSockets(on loop: any LoopControl, counts: ClientCounts) -> any ClientSockets { SimulatedConnections(of: self, on: loop) }
+  func linkNetwork(on loop: any LoopControl) -> any LinkNetwork { SimulatedConnections(of: self, on: loop) }
+  func webServer(at url: String) throws(UsageError) -> any WebServer { throw UsageError("the simulation has no web servers") }
+
+  func write(_ line: UnsafeRawBufferPointer, timeout: TimeSpan) -> Bool {
+    guard isAlive else { return true }
+    // Without the time, and the end of the line.
+    let text = String(decoding: line.drop { $0 != UInt8(ascii: " ") }.dropLast(), as: UTF8.self)
+    if text.drop(while: \.isWhitespace).lowercased().hasPrefix("error") { lastError = text }
+    cluster.log("\(computer.name):\(text)")
+    return true
+  }
+}
+
+extension SimulatedProcess: Machine {
+  func monotonicTime() -> Instant { computer.monotonicTime(cluster.now) }
+  func systemTime() -> WallTime { computer.systemTime(cluster.now) }
+  func suspendedTime() -> TimeSpan { .zero }
+  func randomNumber() -> UInt64 { generator.next() }
+  func allocatedBytes() -> Int { 0 }
+  func makeThread(named name: String) -> any MachineThread { makePoller(named: name) }
+
+  func makePoller(named name: String) -> any Poller {
+    threads.append(SimulatedThread(named: name, in: self))
+    return threads[threads.count - 1]
+  }
+
+  /// One name stands for all brokers, as a headless service does in Kubernetes.
+  func resolve(_ address: Address) throws(SystemError) -> [SocketAddress] {
+    if address.host == SimulationPlan.brokersName { return cluster.brokers.map { $0.address(.cluster) } }
+    guard var found = SocketAddress(numericHost: address.host) else { throw .unresolved(address.host, reason: "the name is unknown") }
+    found.port = address.port
+    return [found]
+  }
+
+  func listen(on address: Address, loops: Int, unsentBytes: Int?) throws(SystemError) -> [[any Listener]] {
+    let bound = try resolve(address)[0]
+    guard !listeners.contains(where: { $0.boundAddress == bound }) else { throw .addressInUse(address.description) }
+    listeners += (0..<loops).map { _ in SimulatedListener(at: bound, in: self) }
+    return listeners.suffix(loops).map { [$0] }
+  }
+
+  func bindDatagrams(to address: SocketAddress, acceptsV4: Bool) throws(SystemError) -> any DatagramSocket {
+    guard datagrams == nil else { throw .addressInUse(address.description) }
+    let socket = SimulatedDatagramSocket(at: address, in: self)
+    datagrams = socket
+    return socket
+  }
+}

@@ -1,0 +1,114 @@
+internal import Core
+internal import Hosting
+
+/// A thread of a node. Each of its steps is an event of the simulation, after a random delay, so the threads of a node interleave differently in
+/// each run. A step takes no time; a thread that uses the disk waits for it before the step.
+final class SimulatedThread: Poller, @unchecked Sendable {
+  let name: String
+  private let process: SimulatedProcess
+  private var begin: (() -> () -> Sleep)?
+  private var step: (() -> Sleep)?
+  private var dueAt: Instant?
+  private var alarmAt: Instant?
+  private var pending: [PollEvent] = []
+  private var storage = UnsafeMutableBufferPointer<PollEvent>.allocate(capacity: 16)
+  private(set) var events = UnsafeBufferPointer<PollEvent>(start: nil, count: 0)
+  private let usesDisk: Bool
+
+  init(named name: String, in process: SimulatedProcess) {
+    self.name = name
+    self.process = process
+    usesDisk = name.hasPrefix("journal")
+  }
+
+  deinit { storage.deallocate() }
+
+  private var cluster: SimulatedCluster { process.cluster }
+
+  func start(_ begin: @escaping @Sendable () -> () -> Sleep) {
+    self.begin = begin
+    wake()
+  }
+
+  func wake() { schedule(after: .zero) }
+
+  func wake(after span: TimeSpan) {
+    alarmAt = cluster.now + span
+    schedule(after: span)
+  }
+
+  func join() { while begin != nil || step != nil { runStep() } }
+
+  func end() { (begin, step) = (nil, nil) }
+
+  func watch(_ descriptor: FileDescriptor, _ token: PollToken, _ interest: Interest) {
+    process.sockets[descriptor.rawValue]?.watch(by: Watcher(thread: self, token: token))
+  }
+
+  func unwatch(_ descriptor: FileDescriptor) { process.sockets[descriptor.rawValue]?.watch(by: nil) }
+
+  /// As in Linux, a turn gets one event for each socket.
+  fileprivate func report(_ event: PollEvent) {
+    if let index = pending.firstIndex(where: { $0.token.rawValue == event.token.rawValue }) {
+      pending[index] = PollEvent(event.token, pending[index].readiness.union(event.readiness))
+    } else {
+      pending.append(event)
+    }
+    wake()
+  }
+
+  private func schedule(after span: TimeSpan) {
+    guard process.isAlive else { return }
+    var due = cluster.now + process.computer.realTime(of: span)
+    if let dueAt, dueAt <= due + .milliseconds(usesDisk ? 1 : 0) { return }
+    var microseconds = 5 + cluster.random.below(40)
+    if usesDisk {
+      due = max(due, process.computer.diskStalledUntil)
+      microseconds = (200 + cluster.random.below(600)) * process.computer.diskTimeTenths / 10
+    } else if cluster.random.below(1000) < cluster.plan.lateThreadsPerThousand {
+      microseconds *= 500
+    }
+    due = max(due, process.pausedUntil) + TimeSpan(nanoseconds: Int64(microseconds) * 1000)
+    if let dueAt, dueAt <= due { return }
+    dueAt = due
+    cluster.at(due) { [self, due] in if dueAt == due { run() } }
+  }
+
+  private func run() {
+    dueAt = nil
+    guard process.isAlive else { return }
+    guard !process.isPaused else { return wake() }
+    runStep()
+    if process.computer.process === process, process.computer.disk.isOff { cluster.diskStopped(on: process.computer) }
+  }
+
+  func runStep() {
+    if let begin = begin.take() { step = begin() }
+    if pending.count > storage.count { exchange(&storage, with: .allocate(capacity: 2 * pending.count)).deallocate() }
+    events = UnsafeBufferPointer(rebasing: storage[..<storage.initialize(fromContentsOf: pending)])
+    pending.removeAll(keepingCapacity: true)
+    // The step can end the process, which releases it.
+    guard let current = step else { return }
+    switch current() {
+    case .untilWoken: break
+    case .atMost(let span): schedule(after: span)
+    case .ended: step = nil
+    }
+    if let alarmAt, alarmAt > cluster.now { schedule(after: alarmAt - cluster.now) }
+  }
+}
+
+/// The thread that watches a socket, and as what.
+struct Watcher {
+  let thread: SimulatedThread
+  let token: PollToken
+
+  func report(_ readiness: Readiness) { thread.report(PollEvent(token, readiness)) }
+}
+
+/// A socket of a process.
+protocol Watchable: AnyObject {
+  /// As in Linux, the watcher also learns what has already happened to the socket.
+  func watch(by watcher: Watcher?)
+  func processEnded()
+}

@@ -1,0 +1,220 @@
+internal import Core
+internal import Hosting
+internal import Journal
+internal import Raft
+internal import Replica
+
+/// The kinds of faults that the simulation injects.
+public enum FaultKind: String, CaseIterable, Sendable {
+  case kill = "broker killed"
+  case powerCut = "power cut"
+  case allPowerCut = "power cut of all brokers"
+  case pause = "broker paused"
+  case newLeaderKill = "new leader killed"
+  case partition = "partition"
+  case oneWayPartition = "one-way partition"
+  case isolation = "node isolated"
+  case linkCut = "link broken"
+  case edgeKill = "edge killed"
+  case edgePause = "edge paused"
+  case termination = "node terminated"
+  case drain = "node drained and resumed"
+  case clockJump = "clock jump"
+  case clockDrift = "clock drift"
+  case slowDisk = "slow disk"
+  case stalledDisk = "stalled disk"
+  case fullDisk = "full disk"
+  case failedSync = "failed sync"
+  case bitRot = "flipped bit"
+  case missingFile = "missing file"
+  case shortFile = "truncated file"
+  case damagedSnapshot = "damaged snapshot"
+  case lostVote = "lost vote"
+  case damagedGroupLog = "damaged group log"
+}
+
+/// Injects random faults, and ends them after a while.
+extension SimulatedCluster {
+  func injectRandomFault() {
+    guard !isHealing, !plan.faults.isEmpty else { return }
+    after(.milliseconds(1 + random.below(2 * plan.meanFaultMilliseconds)), injectRandomFault)
+    let kind = plan.faults[random.below(plan.faults.count)]
+    if inject(kind) { report.faults[kind, default: 0] += 1 }
+  }
+
+  /// Draws how long a fault lasts. Each access draws again.
+  private var randomFaultDuration: TimeSpan {
+    .milliseconds(([500, 3000, 15_000][random.below(3)] / 2 + random.below(3000)) * plan.faultDurationPercent / 100)
+  }
+
+  private func pick<Element>(_ elements: [Element]) -> Element? { elements.isEmpty ? nil : elements[random.below(elements.count)] }
+
+  /// Returns false if the fault is not possible now.
+  private func inject(_ kind: FaultKind) -> Bool {
+    let broker = machines[random.below(plan.brokers)]
+    let node = machines[random.below(machines.count)]
+    let edge = pick(machines.filter { !$0.isBroker }) ?? node
+    switch kind {
+    case .kill, .powerCut: return crash(broker, cuttingPower: kind == .powerCut)
+    case .edgeKill: return crash(edge, cuttingPower: random.below(4) == 0)
+    case .allPowerCut: for broker in brokers { _ = crash(broker, cuttingPower: true) }
+    case .newLeaderKill: crashNewLeader(until: now + .seconds(2))
+    case .pause, .edgePause:
+      guard let process = (kind == .pause ? broker : edge).process, !process.isPaused else { return false }
+      process.pausedUntil = now + randomFaultDuration
+      log("\(process.computer.name) is paused for \((process.pausedUntil - now).milliseconds) ms")
+    case .termination:
+      guard let process = node.process, !process.isAskedToStop else { return false }
+      process.signal(random.below(4) == 0 ? .interrupt : .terminate)
+    case .drain:
+      guard plan.isClustered, let other = randomEdge else { return false }
+      log("\(node.name) is drained")
+      request("POST", "/v1/cluster/nodes/\(node.name)/drain", to: other)
+      after(randomFaultDuration) { self.request("POST", "/v1/cluster/nodes/\(node.name)/resume", to: other) }
+    case .partition, .oneWayPartition:
+      return separate(machines.filter { _ in random.below(2) == 0 }, from: machines, oneWay: kind == .oneWayPartition, for: randomFaultDuration)
+    case .isolation: return separate([node], from: machines, for: randomFaultDuration)
+    case .linkCut:
+      let sockets = node.process?.sockets.sorted { $0.key < $1.key }.compactMap { $0.value as? SimulatedSocket } ?? []
+      guard let link = pick(sockets.filter(\.isLink)) else { return false }
+      log("a link of \(node.name) breaks")
+      link.cut()
+    case .clockJump: return jumpClock(of: broker, and: edge)
+    case .clockDrift:
+      // A new drift makes the monotonic clock jump, so it is only set while the process is stopped.
+      guard crash(broker) else { return false }
+      broker.drift = Int64(random.below(20_000)) - 10_000
+    case .slowDisk:
+      broker.diskTimeTenths = 20 + random.below(400)
+      after(randomFaultDuration) { broker.diskTimeTenths = 10 }
+    case .stalledDisk: broker.diskStalledUntil = now + randomFaultDuration
+    case .fullDisk:
+      log("another program fills the disk of \(broker.name)")
+      broker.disk.foreignBytes += broker.disk.freeBytes
+      after(randomFaultDuration) { broker.disk.foreignBytes = 0 }
+    case .failedSync:
+      guard let process = broker.process else { return false }
+      broker.disk.failsSync = true
+      // An operator notices the failure and restarts the machine.
+      after(.seconds(5) + randomFaultDuration) { if broker.process === process { _ = self.crash(broker, cuttingPower: true) } }
+    case .bitRot, .missingFile, .shortFile, .damagedSnapshot, .lostVote: return damageFile(kind)
+    case .damagedGroupLog: return damageGroupLog()
+    }
+    return true
+  }
+
+  private func crash(_ machine: SimulatedMachine, cuttingPower: Bool = false) -> Bool {
+    guard machine.isUp else { return false }
+    // After a failed sync, the page cache shows what the disk does not have.
+    kill(machine, cuttingPower: cuttingPower || machine.disk.hasFailedSync)
+    after(randomFaultDuration) { self.start(machine) }
+    return true
+  }
+
+  /// Waits for a broker that has just become a leader and does not serve yet.
+  private func crashNewLeader(until end: Instant) {
+    guard !isHealing, now < end else { return }
+    let elected = replicas(of: random.below(plan.shards)).first { $0.status.raft.role == .leader && !$0.status.isServing }
+    guard let elected else { return after(.milliseconds(5)) { self.crashNewLeader(until: end) } }
+    _ = crash(elected.machine, cuttingPower: random.below(2) == 0)
+  }
+
+  @discardableResult
+  func separate(_ group: [SimulatedMachine], from all: [SimulatedMachine], oneWay: Bool = false, for span: TimeSpan) -> Bool {
+    var ways: Set<SimulatedNetwork.Way> = []
+    for inside in group {
+      for outside in all where !group.contains(where: { $0 === outside }) {
+        ways.insert(SimulatedNetwork.Way(from: inside.index, to: outside.index))
+        if !oneWay { ways.insert(SimulatedNetwork.Way(from: outside.index, to: inside.index)) }
+      }
+    }
+    guard !ways.isEmpty else { return false }
+    log("\(group.map(\.name).joined(separator: ", ")) cannot \(oneWay ? "send to" : "communicate with") the others for \(span.milliseconds) ms")
+    let number = Int(nextDescriptor())
+    network.partitions.append((number, ways))
+    after(span) { self.network.partitions.removeAll { $0.number == number } }
+    return true
+  }
+
+  /// Makes the system clock of a broker jump, and corrects it later. The clocks of a majority of the brokers stay correct. The clocks of edges
+  /// have no such limit, because they have no influence.
+  private func jumpClock(of broker: SimulatedMachine, and edge: SimulatedMachine) -> Bool {
+    let error = Int64([2, 20, 900, 3600, 6 * 3600, 24 * 3600, 30 * 24 * 3600][random.below(7)] * [1000, -1000][random.below(2)])
+    if !edge.isBroker { edge.clockError = -error }
+    guard (brokers.count { $0 !== broker && $0.clockError != 0 } + 1) * 2 < plan.brokers, plan.clocksStartAhead == 0 else { return false }
+    log("the system clock of \(broker.name) jumps by \(error / 1000) s")
+    broker.clockError = error
+    after(.seconds([1, 10, 100, 300][random.below(4)])) { broker.clockError = 0 }
+    return true
+  }
+
+  // MARK: Damage
+
+  /// A broker whose disk a fault may damage now. If a majority can be affected, each disk is damaged only once: two faults on one disk can hide a
+  /// loss, and the other brokers could not repair it.
+  private var damageableBroker: SimulatedMachine? {
+    guard ledger.acknowledgedCount > 0, let broker = pick(plan.damageableBrokers.map { machines[$0] }) else { return nil }
+    return exchange(&broker.disk.isDamaged, with: true) && plan.damagesMajority ? nil : broker
+  }
+
+  /// Damages a file of one shard while its broker is stopped. The broker detects the damage when it opens the shard, or when it reads the file.
+  private func damageFile(_ kind: FaultKind) -> Bool {
+    guard let broker = damageableBroker else { return false }
+    _ = crash(broker)
+    let path = "\(SimulationPlan.dataPath)/shards/\(random.below(plan.shards))"
+    return damage(kind, in: path, of: broker) { name in
+      switch (kind, JournalFileName(name)) {
+      case (.shortFile, .segment), (.damagedSnapshot, .snapshot), (.lostVote, .hardState), (.bitRot, .some), (.missingFile, .some): true
+      default: false
+      }
+    }
+  }
+
+  private func damage(_ kind: FaultKind, in path: String, of broker: SimulatedMachine, lastBytes: Int = .max, where isWanted: (String) -> Bool) -> Bool {
+    guard let folder = broker.disk.folder(at: path), let (name, file) = pick(folder.files.filter { isWanted($0.name) && $0.file.size > 1 }) else {
+      return false
+    }
+    log("\(broker.name): \(kind.rawValue): \(path)/\(name)")
+    switch kind {
+    case .missingFile, .lostVote:
+      folder.change { $0[name] = nil }
+      folder.sync()
+    case .shortFile: file.resize(to: 1 + random.below(file.size - 1))
+    default: return file.flipBit(&random, ofLast: lastBytes)
+    }
+    return true
+  }
+
+  /// Damages the group log of a broker, which contains its newest writes for all shards. This happens at a random moment, or at the worst one:
+  /// another broker is isolated for a while, so that the rest acknowledges messages without it. Then the rest loses power.
+  private func damageGroupLog() -> Bool {
+    guard let broker = damageableBroker else { return false }
+    guard random.below(2) == 0, network.partitions.isEmpty, let lagging = pick(brokers.filter { $0 !== broker }) else {
+      _ = crash(broker, cuttingPower: random.below(2) == 0)
+      return corruptGroupLog(of: broker)
+    }
+    let span = TimeSpan.milliseconds(500 + random.below(4000))
+    separate([lagging], from: brokers, for: span)
+    after(span) { [self] in
+      guard !isHealing else { return }
+      // The broker with the damaged log restarts first, while only the lagging one is running. Half of the time it loses power once more.
+      for other in brokers where other !== lagging {
+        kill(other, cuttingPower: true)
+        after(.milliseconds(other === broker ? 100 : 4000 + random.below(4000))) { self.start(other) }
+      }
+      _ = corruptGroupLog(of: broker)
+      if random.below(2) == 0 { after(.milliseconds(300 + random.below(1000))) { _ = self.crash(broker, cuttingPower: true) } }
+    }
+    return true
+  }
+
+  private func corruptGroupLog(of broker: SimulatedMachine) -> Bool {
+    // Damage to the mark alone does no harm. The last bytes of the log are the newest writes.
+    let choices: [(FaultKind, String, Int)] = [
+      (.missingFile, ".log", .max), (.shortFile, ".log", .max), (.bitRot, ".mark", .max), (.bitRot, ".log", .max), (.bitRot, ".log", 1024),
+      (.bitRot, ".log", 1024),
+    ]
+    let (kind, suffix, bytes) = choices[random.below(choices.count)]
+    return damage(kind, in: SimulationPlan.dataPath, of: broker, lastBytes: bytes) { $0.hasSuffix(suffix) }
+  }
+}

@@ -1,0 +1,136 @@
+internal import Core
+internal import Hosting
+internal import Raft
+internal import Replica
+
+/// Ends all faults, and checks that the cluster recovers by itself within a time limit.
+extension SimulatedCluster {
+  /// Enough for two elections, a repair, and the catch-up of all replicas and subscribers.
+  private var recoveryTimeout: TimeSpan { .seconds(90) }
+
+  func heal() throws {
+    isHealing = true
+    ledger.toleratesExpired = plan.clocksStartAhead != 0
+    log("all faults end; the cluster must recover now")
+    network.partitions = []
+    network.conditions.loss = 0
+    for machine in machines {
+      (machine.diskTimeTenths, machine.diskStalledUntil, machine.clockError) = (10, now, 0)
+      (machine.disk.foreignBytes, machine.disk.failsSync) = (0, false)
+      machine.disk.cancelStop()
+      if machine.process?.checker.hasFailed == true || machine.disk.hasFailedSync { kill(machine, cuttingPower: true) }
+      start(machine)
+    }
+    for subscriber in subscribers { subscriber.stalledUntil = now }
+    for client in clients { client.stalledUntil = now }
+    removeOneClient()
+    removeOneMember()
+    let start = now
+    try wait(until: "the operator has finished", within: .seconds(180)) { !simulatedOperator.isBusy }
+    try wait(until: "all nodes run") { machines.allSatisfy { $0.process.map { !$0.isAskedToStop && !$0.isPaused } ?? false } }
+    try resumeDrainedNodes()
+    // Publishing continues for a while, and must succeed.
+    try wait(.seconds(5))
+    for publisher in publishers { publisher.isStopped = true }
+    for consumer in consumers { consumer.isStopped = true }
+    for writer in streamWriters { writer.isStopped = true }
+    for client in clients { client.isStopped = true }
+    try recover("after the last fault")
+    report.recoveryTime = now - start
+    try checkNothingIsLost()
+  }
+
+  /// A command to resume can have been lost.
+  private func resumeDrainedNodes() throws {
+    guard report.faults[.drain] != nil else { return }
+    // The last command to drain may still be on its way.
+    try wait(.seconds(15))
+    for machine in machines { try require(202, "POST", "/v1/cluster/nodes/\(machine.name)/resume") }
+  }
+
+  private func recover(_ occasion: String) throws {
+    var deadline = now + recoveryTimeout
+    while let problem = recoveryProblem() {
+      guard now < deadline else {
+        for (machine, status) in (0..<plan.shards).flatMap(replicas) {
+          log(
+            "\(machine.name) (\(machine.disk.nodeID ?? NodeID(0))), shard \(status.shard): \(status.condition), \(status.raft.role) in term \(status.raft.term), "
+              + "committed up to offset \(status.committed) of \(status.raft.last), members \(status.raft.membership)")
+        }
+        throw CheckError("the cluster did not recover within \(recoveryTimeout.milliseconds / 1000) s \(occasion): \(problem)")
+      }
+      let given = report.mqttDeliveries + ledger.checkedDeliveries
+      try wait(.milliseconds(200))
+      // A subscriber that was disconnected for long receives many small pages. While messages are delivered, there is more time.
+      if report.mqttDeliveries + ledger.checkedDeliveries > given { deadline = max(deadline, now + .seconds(30)) }
+    }
+  }
+
+  /// A reason why the cluster has not recovered yet, or nil if it has.
+  private func recoveryProblem() -> String? {
+    for machine in brokers where machine.process?.checker.hasStarted != true { return "\(machine.name) has not opened its shards" }
+    for shard in 0..<plan.shards where !isStoppedByDamage(shard) {
+      guard let status = leader(of: shard)?.status else { return "shard \(shard) has no leader" }
+      guard !status.raft.membership.isJoint, status.raft.membership.learners.isEmpty else { return "shard \(shard) still changes its members" }
+      guard status.raft.last == status.committed else { return "shard \(shard) has uncommitted entries" }
+      let replicas = replicas(of: shard)
+      for member in status.raft.membership.voters {
+        guard let (machine, other) = replicas.first(where: { $0.machine.disk.nodeID == member }) else { return "member \(member) of shard \(shard) is gone" }
+        guard other.condition == .ok else { return "\(machine.name), shard \(shard): the condition is \(other.condition)" }
+        guard other.committed == status.committed else {
+          return "\(machine.name), shard \(shard): committed up to offset \(other.committed) of \(status.committed)"
+        }
+      }
+      for subscriber in subscribers {
+        guard subscriber.socket != nil else { return "subscriber \(subscriber.index) is not connected" }
+        // A connection cannot be served if one of its subscriptions includes a stopped shard.
+        guard !subscriber.topics.shards(of: plan).contains(where: isStoppedByDamage) else { continue }
+        for subscription in subscriber.subscriptions {
+          guard let missing = subscription.missing(in: shard, self) else { continue }
+          return "subscriber \(subscriber.index), which resumes with \(subscription.resumeText), has not received message \(missing.message) at "
+            + "offset \(missing.offset) of shard \(shard)"
+        }
+      }
+    }
+    for publisher in publishers where publisher.isPublishing && !isStoppedByDamage(plan.shard(ofTopic: publisher.topic)) {
+      return "the message of publisher \(publisher.index) is not acknowledged"
+    }
+    return clientRecoveryProblem() ?? presenceRecoveryProblem() ?? streamRecoveryProblem()
+  }
+
+  /// Cuts the power of all brokers, and checks that all members still have everything that was ever committed.
+  private func checkNothingIsLost() throws {
+    for broker in brokers { kill(broker, cuttingPower: true) }
+    for broker in brokers { start(broker) }
+    for reader in streamReaders { reader.startAnew(self) }
+    try recover("after a power cut")
+    let stopped = (0..<plan.shards).filter(isStoppedByDamage)
+    for shard in 0..<plan.shards {
+      if stopped.contains(shard) {
+        if let leader = leader(of: shard) { throw CheckError("\(leader.machine.name) serves shard \(shard), although a majority of its replicas is damaged") }
+      } else if let committed = leader(of: shard)?.status.committed, committed.value < ledger.shards[shard].entries.count {
+        throw CheckError("shard \(shard) had \(ledger.shards[shard].entries.count) committed entries, and has only \(committed) after a power cut")
+      }
+    }
+    report.stoppedShards += stopped.count
+    // The nodes must know what the simulator knows.
+    try require(stopped.isEmpty ? 200 : 503, "GET", "/readyz/cluster")
+    guard !plan.hasShortRetention else { return }
+    if stopped.isEmpty { try checkCurrentValues() }
+    // All subscribers read everything again from the beginning, over a reliable network.
+    network.conditions = NetworkConditions()
+    for subscriber in subscribers {
+      try disconnect(subscriber)
+      subscriber.startFromBeginning()
+    }
+    try recover("after everything was read again")
+  }
+
+  /// Checks that the current value of each topic is the one that was published last, unless that has expired.
+  private func checkCurrentValues() throws {
+    let body = try require(200, "GET", "/v1/events?topic=\(SimulationPlan.encode(plan.wildcard))&retained=true")
+    let events = try ReceivedJSON.elements(of: ReceivedJSON.members(of: body)["events"] ?? "").map { try ReceivedJSON.members(of: $0) }
+    let positions = try events.filter { $0["retained"] == "true" }.map { try ReceivedJSON.position($0["position"] ?? "") }
+    for shard in 0..<plan.shards { try ledger.checkCurrentValues(positions.filter { $0.shard.index == shard }.map(\.offset), shard: shard) }
+  }
+}
