@@ -1,6 +1,6 @@
 # Prometheus and Grafana for the cluster of compose.yaml:
 #
-#     docker compose -f docker/compose.yaml -f docker/compose.observability.yaml up -d
+#     docker compose -f compose.yaml -f compose.observability.yaml up -d
 #
 # Grafana shows the dashboard on http://127.0.0.1:3000, read-only and without a login, to everyone who can connect. Prometheus and its
 # alerts are on http://127.0.0.1:9090.
@@ -13,6 +13,9 @@ services:
     volumes:
       - ./observability:/etc/prometheus:ro
       - prometheus:/prometheus
+      - secrets:/secrets:ro
+    depends_on:
+      setup: { condition: service_completed_successfully }
     restart: unless-stopped
     read_only: true
     cap_drop: [ALL]

@@ -1,7 +1,7 @@
-# One node on http://127.0.0.1:8080, with MQTT on 127.0.0.1:1883: docker compose -f docker/compose.single.yaml up --build
+# One node on http://127.0.0.1:8080, with MQTT on 127.0.0.1:1883: docker compose -f compose.single.yaml up -d
 services:
   tidings:
-    image: tidings
+    image: ${TIDINGS_IMAGE:-tidings}
     build: { context: .., dockerfile: docker/Dockerfile }
     command: serve --auth none
     ports: ["127.0.0.1:8080:8080", "127.0.0.1:1883:1883"]

@@ -1,27 +1,29 @@
-# Three brokers, any number of edges, and a load balancer on http://127.0.0.1:8080, with MQTT on 127.0.0.1:1883.
+# Three brokers, any number of edges, and a load balancer on http://127.0.0.1:8080, with MQTT on 127.0.0.1:1883. In this folder, run:
 #
-#     mkdir -m 700 docker/secrets && head -c 32 /dev/urandom | base64 >docker/secrets/cluster-secret
-#     docker compose -f docker/compose.yaml up --build --scale edge=5
+#     docker compose up -d
 #
-# The services can start in any order: nodes retry until they find each other. Every service has a health check.
+# Everyone who can reach the load balancer has access. compose.secure.yaml adds TLS and access rules.
 
-x-node: &node
-  image: tidings
+x-tidings: &tidings
+  image: ${TIDINGS_IMAGE:-tidings}
+  # Only if the image is missing.
   build:
     context: ..
     dockerfile: docker/Dockerfile
-  environment: &environment
-    TIDINGS_AUTH: none # Everyone who can reach the load balancer has access. Read docs/operate/security.md before you open it to other machines.
-    TIDINGS_CLUSTER: 0.0.0.0:7400 # Other nodes connect to the address that the container's host name resolves to.
-    TIDINGS_JOIN: broker:7400 # This name resolves to all brokers.
-    TIDINGS_CLUSTER_SECRET_FILE: /run/secrets/cluster-secret
-    TIDINGS_DRAIN_WINDOW: 15s
-  secrets: [cluster-secret]
-  stop_grace_period: 40s # Longer than the drain window plus up to 20 s to close the log.
-  restart: unless-stopped
   read_only: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
+
+x-node: &node
+  <<: *tidings
+  environment: &environment
+    TIDINGS_AUTH: none
+    TIDINGS_CLUSTER: 0.0.0.0:7400 # Other nodes connect to the address that the container's host name resolves to.
+    TIDINGS_JOIN: broker:7400 # This name resolves to all brokers.
+    TIDINGS_CLUSTER_SECRET_FILE: /secrets/cluster-secret
+    TIDINGS_DRAIN_WINDOW: 15s
+  stop_grace_period: 40s # Longer than the drain window plus up to 20 s to close the log.
+  restart: unless-stopped
 
 x-broker: &broker
   <<: *node
@@ -32,26 +34,41 @@ x-broker: &broker
   networks:
     default:
       aliases: [broker]
+  depends_on:
+    setup: { condition: service_completed_successfully }
 
 services:
+  # Creates the secrets that are missing, and exits.
+  setup:
+    <<: *tidings
+    user: root
+    cap_add: [CHOWN, DAC_OVERRIDE, FOWNER]
+    network_mode: none
+    entrypoint: [env]
+    command: [sh, /setup]
+    working_dir: /secrets
+    healthcheck: { disable: true }
+    volumes: ["./setup:/setup:ro", "secrets:/secrets"]
+
   broker-1:
     <<: *broker
     hostname: broker-1
-    volumes: ["broker-1:/var/lib/tidings"]
+    volumes: ["broker-1:/var/lib/tidings", "secrets:/secrets:ro"]
   broker-2:
     <<: *broker
     hostname: broker-2
-    volumes: ["broker-2:/var/lib/tidings"]
+    volumes: ["broker-2:/var/lib/tidings", "secrets:/secrets:ro"]
   broker-3:
     <<: *broker
     hostname: broker-3
-    volumes: ["broker-3:/var/lib/tidings"]
+    volumes: ["broker-3:/var/lib/tidings", "secrets:/secrets:ro"]
 
   edge:
     <<: *node
     environment:
       <<: *environment
       TIDINGS_ROLE: edge
+    volumes: ["secrets:/secrets:ro"]
     deploy:
       replicas: 2
     # Edges stop before the brokers, so that their clients can finish.
@@ -61,17 +78,26 @@ services:
     image: tidings-balancer
     build: balancer
     ports: ["${TIDINGS_PUBLISH:-127.0.0.1:8080}:8080", "${TIDINGS_PUBLISH_MQTT:-127.0.0.1:1883}:1883"]
-    depends_on: [edge]
+    depends_on:
+      edge: { condition: service_healthy }
     restart: unless-stopped
     read_only: true
     cap_drop: [ALL]
     security_opt: ["no-new-privileges:true"]
 
+  # The command line, signed in as the user admin: docker compose run --rm cli status
+  cli:
+    <<: *tidings
+    profiles: [tools]
+    entrypoint: [sh, -c, 'TIDINGS_PASSWORD="$$(cat admin-password)" exec tidings "$$@"', tidings]
+    command: [status]
+    environment: { TIDINGS_URL: "http://edge:8080", TIDINGS_USER: admin }
+    working_dir: /secrets
+    healthcheck: { disable: true }
+    volumes: ["secrets:/secrets"]
+
 volumes:
   broker-1:
   broker-2:
   broker-3:
-
-secrets:
-  cluster-secret:
-    file: ${TIDINGS_SECRET:-./secrets/cluster-secret}
+  secrets:

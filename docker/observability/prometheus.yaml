@@ -10,5 +10,7 @@ rule_files: [alerts.yaml]
 
 scrape_configs:
   - job_name: tidings # The rules and the dashboard identify a cluster by its job.
+    # For nodes with access rules. This user needs `status`.
+    basic_auth: {username: prometheus, password_file: /secrets/prometheus-password}
     dns_sd_configs:
       - {names: [broker, edge], type: A, port: 8080, refresh_interval: 5s}

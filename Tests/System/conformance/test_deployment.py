@@ -57,7 +57,7 @@ class DeploymentTests(unittest.TestCase):
         """A node accepts all variables in the Compose files, and is not killed before it has drained"""
         services = load_compose("compose.yaml")["services"]
         for name, service in services.items():
-            if name == "balancer":
+            if name in ("balancer", "setup", "cli"):
                 continue
             options = self.accepted_options(image_environment() | service["environment"])
             self.assertEqual(options["role"], name.split("-")[0])
@@ -65,6 +65,21 @@ class DeploymentTests(unittest.TestCase):
         single = load_compose("compose.single.yaml")["services"]["tidings"]
         options = self.accepted_options(image_environment(), *single["command"].split()[1:])
         self.assertGreater(int(single["stop_grace_period"][:-1]), int(options["drain-window"][:-1]) + CLOSING)
+
+    def test_secured_compose(self):
+        """The secured variant gives every node the access rules, which refuse clients that have not signed in"""
+        (self.folder / "passwords").touch()
+        files = {"TIDINGS_ACCESS": DOCKER / "secure" / "rules", "TIDINGS_PASSWORD_FILE": self.folder / "passwords", "TIDINGS_JWT_SECRET_FILE": self.secret}
+        overlay = load_compose("compose.secure.yaml")["services"]
+        for name, service in load_compose("compose.yaml")["services"].items():
+            if "TIDINGS_ROLE" in service.get("environment", {}):
+                variables = image_environment() | service["environment"] | overlay[name]["environment"]
+                self.assertIsNone(variables.pop("TIDINGS_AUTH"))
+                self.assertLessEqual(set(files), set(variables))
+                self.accepted_options(variables | files)
+        for words, code in ((["-", "subscribe", "users/ann/a"], 1), (["-", "status"], 1), (["prometheus", "status"], 0), (["admin", "admin"], 0)):
+            done = subprocess.run([BINARY, "access", "explain", "--access", files["TIDINGS_ACCESS"], *words], capture_output=True, text=True, timeout=20)
+            self.assertEqual(done.returncode, code, done.stdout + done.stderr)
 
     def test_observability(self):
         """The observability overlay mounts existing files, and the names in its files match"""

@@ -86,7 +86,8 @@ class Document:
 
     def __init__(self, path):
         self.path = path
-        self.blocks = blocks(path)
+        # Commands in Tests/Long run the blocks that need Docker, root or minutes.
+        self.blocks = [block for block in blocks(path) if "long" not in block.words]
         self.is_example = EXAMPLES in path.parents
         self.directory = None
         self.groups = []

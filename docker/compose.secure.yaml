@@ -1,0 +1,28 @@
+# Adds TLS and access rules to the cluster of compose.yaml. In this folder, run:
+#
+#     cat secure/env >>.env && docker compose up -d
+#
+# The load balancer then accepts only encrypted connections: https://localhost:8443, and MQTT on port 8883.
+
+x-node: &node
+  environment:
+    TIDINGS_AUTH: # Removes `none`.
+    TIDINGS_ACCESS: /etc/tidings/rules
+    TIDINGS_PASSWORD_FILE: /secrets/passwords
+    TIDINGS_JWT_SECRET_FILE: /secrets/token-secret
+    # Docker chooses the load balancer's address from these networks.
+    TIDINGS_TRUSTED_PROXIES: 10.0.0.0/8,172.16.0.0/12,192.168.0.0/16
+  volumes: ["./secure:/etc/tidings:ro"]
+
+services:
+  setup:
+    environment:
+      TIDINGS_NAMES: ${TIDINGS_NAMES:-localhost 127.0.0.1}
+  broker-1: *node
+  broker-2: *node
+  broker-3: *node
+  edge: *node
+  balancer:
+    environment:
+      CERTIFICATE: /secrets/balancer.pem
+    volumes: ["secrets:/secrets:ro"]
