@@ -8,7 +8,7 @@ import tempfile
 import time
 import urllib.parse
 
-from .node import BINARY, Node, free_port, until
+from .node import Node, free_port, until
 
 
 class ClusterNode(Node):
@@ -34,7 +34,7 @@ class ClusterNode(Node):
         own = ["--data", self.data] if self.data else []
         joins = ["--join", ",".join(self.join)] if self.join else []
         return [
-            *self.prefix, str(BINARY), "serve", "--role", self.role, "--node", self.name, "--http", self.address, "--cluster", self.cluster_address,
+            *self.prefix, str(self.program), "serve", "--role", self.role, "--node", self.name, "--http", self.address, "--cluster", self.cluster_address,
             *(() if "--mqtt" in self.options else ("--mqtt", "off")), "--heartbeat", "2s", "--log-format", "text", *own, *joins, *self.options,
         ]
 

@@ -54,6 +54,7 @@ def until(condition, seconds=10.0, what="the condition"):
 
 class Node:
     host = "127.0.0.1"
+    program = BINARY
 
     def __init__(self, *options, data=None):
         self.port = free_port()
@@ -74,7 +75,7 @@ class Node:
 
     def command(self):
         mqtt = [] if "--mqtt" in self.options else ["--mqtt", "off"]
-        return [str(BINARY), "serve", "--data", self.data, "--http", self.address, *mqtt, *self.options]
+        return [str(self.program), "serve", "--data", self.data, "--http", self.address, *mqtt, *self.options]
 
     def start(self, wait=True):
         with open(self.log_path, "ab") as log:
