@@ -1,6 +1,7 @@
 """Starts a node for the tests of an application."""
 
 import contextlib
+import importlib.metadata
 import os
 import pathlib
 import re
@@ -13,13 +14,22 @@ from collections.abc import Iterator
 START_WITHIN = 30  # seconds
 
 
+def _installed_program() -> str | None:
+    """Returns the program that came with this package. Its environment need not be on the `PATH`."""
+    for distribution in importlib.metadata.distributions(name="tidings"):
+        for file in distribution.files or []:
+            if file.parts[-2:] == ("bin", "tidings"):
+                return shutil.which(str(file.locate()))
+    return None
+
+
 @contextlib.contextmanager
 def start_node(*options: str) -> Iterator[str]:
     """Runs `tidings serve` with these options, on a free port and with empty data. Yields its address.
 
-    The program is `$TIDINGS_BINARY`, or `tidings` on the `PATH`.
+    The program is `$TIDINGS_BINARY`, or the one in this package's wheel for Linux, or `tidings` on the `PATH`.
     """
-    program = shutil.which(os.environ.get("TIDINGS_BINARY") or "tidings")
+    program = shutil.which(os.environ.get("TIDINGS_BINARY") or _installed_program() or "tidings")
     if program is None:
         raise FileNotFoundError("Cannot find the program 'tidings'. Add it to the PATH, or set TIDINGS_BINARY to its path.")
     # The variables of the developer's own node must not configure this one.

@@ -1,0 +1,94 @@
+"""This build reads the data directories of all releases, and cluster/release packs it into files that work."""
+
+import json
+import os
+import re
+import subprocess
+
+import pytest
+
+from harness import releases
+from harness.node import BINARY, ROOT, Node
+
+
+def run(*command, **options):
+    done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True, **options)
+    assert done.returncode == 0, done.stdout + done.stderr
+    return done.stdout
+
+
+def test_data_directories(tmp_path):
+    """A node finds messages, values, closed topics, keys, consumers and sessions in the data of every release, and of this build"""
+    kept = sorted(releases.FOLDER.glob("*.tar.gz"))
+    missing = set(releases.released_versions()) - {file.name.removesuffix(".tar.gz") for file in kept}
+    assert not missing, "run Tests/System/releases/add with the build of each of these releases"
+    releases.write(tmp_path / "current.tar.gz")
+    for file in (*kept, tmp_path / "current.tar.gz"):
+        releases.check(file)
+
+
+@pytest.fixture(scope="module")
+def release(tmp_path_factory):
+    """The files that need no Docker. Tests/Long/check_install.py installs them in a fresh Debian."""
+    folder = tmp_path_factory.mktemp("release") / "files"
+    run(ROOT / "cluster/release", "tarball", "deb", "wheel", "clients", "compose", "chart", "--binary", BINARY, "--out", folder)
+    return folder
+
+
+@pytest.fixture(scope="module")
+def prefix(release, tmp_path_factory):
+    folder = tmp_path_factory.mktemp("prefix")
+    run("tar", "-xzf", next(release.glob("*-linux-*.tar.gz")), "-C", folder, "--strip-components=1")
+    return folder
+
+
+def test_checksums(release):
+    """Every file has a checksum, and the bill of materials names the libraries in the tarball"""
+    assert len(run("sha256sum", "--check", "SHA256SUMS", cwd=release).splitlines()) == len(list(release.iterdir())) - 1 == 9
+    files = {each["name"]: each["components"] for each in json.loads(next(release.glob("*.cdx.json")).read_text())["components"]}
+    assert {"swift-runtime", "libssl3", "zlib1g"} <= {each["name"] for each in files["tidings-tarball"]}
+
+
+def test_tarball(prefix):
+    """The program in the tarball serves, and loads only the C and C++ runtimes from the system"""
+    loaded = re.findall(r"(\S+) => (\S+)", run("ldd", prefix / "bin/tidings"))
+    assert [name for name, path in loaded if not path.startswith(str(prefix)) and not re.match(r"lib(c|m|resolv|gcc_s|stdc\+\+)\.so", name)] == []
+    node = Node()
+    node.program = prefix / "bin/tidings"
+    with node:
+        node.publish("packed", "works")
+
+
+def test_debian_package(release):
+    """The Debian package depends on the system's OpenSSL, and its unit starts its program"""
+    package = next(release.glob("*.deb"))
+    assert "libssl3" in run("dpkg-deb", "--field", package, "Depends")
+    contents = run("dpkg-deb", "--contents", package)
+    assert "./usr/bin/tidings\n" in contents and "libssl" not in contents
+    assert "\nExecStart=/usr/bin/tidings serve\n" in run("sh", "-c", 'dpkg-deb --fsys-tarfile "$0" | tar -xO ./lib/systemd/system/tidings.service', package)
+
+
+def test_wheel(release, tmp_path):
+    """The Python library starts the program in its wheel, although that is not on the PATH"""
+    run("/usr/bin/python3", "-m", "venv", "--system-site-packages", tmp_path)
+    run(tmp_path / "bin/pip", "install", "--no-index", next(release.glob("*manylinux*.whl")))
+    program = "import tidings, tidings.testing\nwith tidings.testing.start_node() as url, tidings.Client(url) as client: client.publish('packed', 'works')"
+    run(tmp_path / "bin/python", "-c", program, cwd=tmp_path, env={"PATH": os.devnull})
+
+
+@pytest.mark.parametrize(("line", "expected"), [("tidings stat", "status"), ("tidings serve --drain-w", "--drain-window"), ("tidings consumers res", "reset")])
+def test_completions(prefix, line, expected):
+    """The completions know the commands, their actions and their options"""
+    script = 'source "$0"; COMP_WORDS=($1); COMP_CWORD=$((${#COMP_WORDS[@]} - 1)); _tidings; echo "${COMPREPLY[@]}"'
+    assert run("bash", "-c", script, prefix / "share/bash-completion/completions/tidings", line).split() == [expected]
+    fish = run("fish", "--no-config", "-c", "source $argv[1]; complete -C $argv[2]", prefix / "share/fish/vendor_completions.d/tidings.fish", line)
+    assert fish.split()[0] == expected
+    zsh = prefix / "share/zsh/site-functions/_tidings"
+    run("zsh", "-n", zsh)
+    assert expected in zsh.read_text()
+
+
+def test_used_folder(release):
+    """A folder that has files is refused"""
+    done = subprocess.run([ROOT / "cluster/release", "tarball", "--binary", BINARY, "--out", release], capture_output=True, text=True)
+    assert done.returncode == 1 and "not an empty folder" in done.stderr
