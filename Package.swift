@@ -58,7 +58,7 @@ let modules: [Module] = [
   Module(path: "Tests/World", kind: .pure, imports: ["Core", "Clocks", "Hosting", "JSON", "HTTP", "SSE", "WebSocket", "MQTT", "Access", "Journal", "GroupLogs", "Disks", "Shard", "Feeds", "Reading", "Raft", "Sealing", "Links", "Edge", "Replica", "Broker", "Node", "CNGHTTP2"]),
   Module(path: "Sources/System/Linux", kind: .shell, imports: ["Core", "Hosting", "Journal", "Disks", "CLinux"]),
   Module(path: "Sources/System/TLS", kind: .shell, imports: ["Core", "Gossip", "Sealing", "COpenSSL"]),
-  Module(path: "Sources/System/Client", kind: .shell, imports: ["Core", "JSON", "HTTP", "SSE", "TLS", "CLinux"]),
+  Module(path: "Sources/System/Client", kind: .shell, imports: ["Core", "JSON", "HTTP", "SSE", "CCurl"]),
   Module(path: "Sources/System/SecureLinks", kind: .shell, imports: ["Core", "Sealing", "TLS", "Hosting", "Linux", "Links"]),
   Module(path: "Sources/System/Server", kind: .shell, imports: ["Core", "Hosting", "HTTP", "Access", "Sealing", "Disks", "Links", "Edge", "Node", "Linux", "TLS", "Client", "SecureLinks"]),
   Module(path: "Sources/Programs/Bench", kind: .shell, imports: ["Core", "JSON", "HTTP", "WebSocket", "CLinux"]),
@@ -91,6 +91,7 @@ let cTargets: [Target] =
   ["CLinux", "CChecksum"].map { .target(name: $0, path: "Sources/System/C/\($0)", cSettings: [.define("_GNU_SOURCE")]) } + [
     .systemLibrary(name: "CZlib", path: "Sources/System/C/CZlib", pkgConfig: "zlib", providers: [.apt(["zlib1g-dev"])]),
     .systemLibrary(name: "CNGHTTP2", path: "Sources/System/C/CNGHTTP2", pkgConfig: "libnghttp2", providers: [.apt(["libnghttp2-dev"])]),
+    .systemLibrary(name: "CCurl", path: "Sources/System/C/CCurl", pkgConfig: "libcurl", providers: [.apt(["libcurl4-openssl-dev"])]),
     .systemLibrary(name: "COpenSSL", path: "Sources/System/C/COpenSSL", pkgConfig: "openssl", providers: [.apt(["libssl-dev"])]),
   ]
 

@@ -17,21 +17,15 @@ public struct ClientRequest: Sendable {
     self.target = target
   }
 
-  /// Appends the encoded request.
-  func encode(for server: ServerURL, credentials: ClientCredentials?, into buffer: inout ByteBuffer) throws(ClientError) {
-    HTTPRequestEncoder.start(method, target: server.basePath + target, host: server.authority, into: &buffer)
-    if let credentials { try ClientRequest.append("Authorization", credentials.headerValue, into: &buffer) }
-    for header in headers { try ClientRequest.append(header.name, header.value, into: &buffer) }
-    if let body {
-      HTTPFieldEncoder.field("Content-Length", decimal: body.count, into: &buffer)
+  /// The headers as libcurl takes them. Control characters become spaces, so that a value cannot add a header.
+  func headerLines(authorization: String?) -> [String] {
+    let all = (authorization.map { [(name: "Authorization", value: $0)] } ?? []) + headers
+    let lines = all.map { name, value in
+      let text = String(decoding: value.utf8.map { $0 < 0x20 || $0 == 0x7F ? 0x20 : $0 }, as: UTF8.self)
+      return text.allSatisfy { $0 == " " } ? "\(name);" : "\(name): \(text)"
     }
-    HTTPFieldEncoder.end(into: &buffer)
-    if let body { buffer.append(body) }
-  }
-
-  private static func append(_ name: String, _ value: String, into buffer: inout ByteBuffer) throws(ClientError) {
-    let isWritten = HTTPFieldEncoder.field(name: name.utf8.span.bytes, bytes: value.utf8.span.bytes, into: &buffer)
-    guard isWritten else { throw .input(reason: "“\(value)” is not valid in the header \(name)") }
+    // A name without a value keeps libcurl from adding its own header.
+    return lines + ["Accept", "Content-Type", "Expect"].filter { name in !all.contains { $0.name == name } }.map { $0 + ":" }
   }
 }
 
@@ -45,6 +39,9 @@ public struct ClientResponse: Sendable {
   public var body: Bytes
 
   public var isSuccess: Bool { (200..<300).contains(status) }
+
+  static let eventStreamType = "text/event-stream"
+  var isEventStream: Bool { status == 200 && contentType.hasPrefix(ClientResponse.eventStreamType) }
 }
 
 /// Builds the targets of requests.

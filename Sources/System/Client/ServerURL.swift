@@ -90,6 +90,20 @@ public struct ServerURL: Hashable, Sendable {
 
   /// Host and port, as in the `Host` header and in messages.
   public var authority: String { host.contains(":") ? "[\(host)]:\(port)" : "\(host):\(port)" }
+
+  var isLoopback: Bool {
+    let name = host.lowercased()
+    return name == "localhost" || name.hasSuffix(".localhost") || name == "::1"
+      || (name.hasPrefix("127.") && name.allSatisfy { $0 == "." || $0.isNumber })
+  }
+
+  /// The complete URL of a request. Bytes of the base path that no URL may contain are percent-encoded.
+  func address(of target: String) -> String {
+    let path = (basePath + target).utf8.map { byte in
+      byte > 0x20 && byte < 0x7F ? String(UnicodeScalar(byte)) : (byte < 16 ? "%0" : "%") + String(byte, radix: 16, uppercase: true)
+    }
+    return "\(isSecure ? "https" : "http")://\(authority)\(path.joined())"
+  }
 }
 
 extension ServerURL: CustomStringConvertible {

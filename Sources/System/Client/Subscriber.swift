@@ -1,5 +1,4 @@
 public import Core
-internal import HTTP
 internal import SSE
 
 /// Subscribes to topics over Server-Sent Events. It reconnects and resumes after every error that a retry can solve.
@@ -14,8 +13,7 @@ public final class Subscriber {
   /// No event is larger, including its JSON encoding.
   static let maximumEventSize = 160 << 20
 
-  private let server: ServerURL
-  private let credentials: ClientCredentials?
+  private let client: HTTPClient
   private let request: SubscriptionRequest
   private let cursorFile: CursorFile?
   private let limit: Int?
@@ -32,8 +30,7 @@ public final class Subscriber {
     server: ServerURL, credentials: ClientCredentials? = nil, request: SubscriptionRequest, cursorFile: CursorFile? = nil, limit: Int? = nil,
     sink: any EventSink, seed: UInt64
   ) {
-    self.server = server
-    self.credentials = credentials
+    client = HTTPClient(server: server, credentials: credentials, timeout: Subscriber.connectTimeout, maximumResponse: Subscriber.maximumProblemSize)
     self.request = request
     self.cursorFile = cursorFile
     self.limit = limit
@@ -74,47 +71,25 @@ public final class Subscriber {
   /// Returns false if all topics are closed.
   private func streamOnce() throws(ClientError) -> Bool {
     hasTopicClosed = false
-    let deadline = ClientClock.now + Subscriber.connectTimeout
-    var connection = try HTTPConnection(to: server, deadline: deadline)
-    var httpRequest = ClientRequest(.get, request.target(resumingAt: cursor.isEmpty ? nil : cursor.text))
-    httpRequest.headers = [("Accept", "text/event-stream"), ("Cache-Control", "no-store")]
-    try connection.send(httpRequest, credentials: credentials, deadline: deadline)
-    var response = try connection.receiveHead(deadline: deadline)
-    if response.status == 204 { return false }
-    guard response.status == 200, response.contentType.hasPrefix("text/event-stream") else {
-      var body = ByteBuffer()
-      while body.count < Subscriber.maximumProblemSize,
-        try connection.receiveBody(into: &body, deadline: deadline, waitingFor: "the rest of a response")
-      {}
-      response.body = body.freeze()
-      guard response.status != 200 else { throw .malformedResponse("the content type is “\(response.contentType)”, not an event stream") }
-      throw .rejected(ResponseProblem(response))
-    }
-
     var decoder = SSEDecoder(lastEventID: cursor, maximumEventSize: Subscriber.maximumEventSize)
-    var body = ByteBuffer()
-    var isOpen = true
-    while isOpen, !hasReachedLimit {
-      body.removeAll()
-      let readDeadline = ClientClock.now + Subscriber.maximumSilence
-      isOpen = try connection.receiveBody(into: &body, deadline: readDeadline, waitingFor: "an event or a heartbeat")
-      if !body.isEmpty { backoff.reset() }
-      try processBody(body, &decoder)
+    let target = request.target(resumingAt: cursor.isEmpty ? nil : cursor.text)
+    return try client.streamEvents(at: target, maximumSilence: Subscriber.maximumSilence) { [self] bytes throws(ClientError) in
+      backoff.reset()
+      try processBody(bytes, &decoder)
       try sink.flush()
       try storeCursor(decoder.lastEventID)
+      return !hasReachedLimit
     }
-    return true
   }
 
   /// The most bytes that are read of a problem document.
   private static let maximumProblemSize = 1 << 20
 
   /// Passes on all complete events, and stops when the limit is reached.
-  private func processBody(_ body: borrowing ByteBuffer, _ decoder: inout SSEDecoder) throws(ClientError) {
+  private func processBody(_ body: UnsafeRawBufferPointer, _ decoder: inout SSEDecoder) throws(ClientError) {
     var at = 0
     while !hasReachedLimit {
-      let step = body.withUnsafeBytes { decoder.next($0, &at) }
-      switch step {
+      switch decoder.next(body, &at) {
       case .needMore: return
       case .retry(let milliseconds): backoff.setBase(.milliseconds(min(milliseconds, 1 << 30)))
       case .tooBig: throw .malformedResponse("an event is larger than any message")

@@ -57,12 +57,6 @@ public final class TLSConnection {
     self.init(context.makeConnection(), context: context, records)
   }
 
-  /// The client's side of a new connection. The first bytes for the server are in `records.output`.
-  public convenience init(_ context: TLSClientContext, to server: String, _ records: TLSRecords) {
-    self.init(context.makeConnection(to: server), context: context, records)
-    sendHello()
-  }
-
   deinit { SSL_free(handle) }
 
   /// Begins the handshake as the client.

@@ -18,7 +18,6 @@ struct UncheckedConcurrencyTests {
     "Sources/System/TLS/TLSServerContext.swift": "nothing changes after the initializer, and OpenSSL's contexts can be used by all threads",
     "Sources/System/TLS/TLSLinkContext.swift": "nothing changes after the initializer, and OpenSSL's contexts can be used by all threads",
     "Sources/System/TLS/ClientAuthorities.swift": "nothing changes after the initializer, and OpenSSL counts references atomically",
-    "Sources/System/TLS/TLSClientContext.swift": "nothing changes after the initializer, and OpenSSL's contexts can be used by all threads",
     "Sources/Edge/Access/TokenKeys.swift": "OpenSSL counts references atomically, and nothing changes the key",
   ]
 

@@ -55,8 +55,6 @@ struct EncoderTests {
     let name = latin1Bytes("X-Good")
     #expect(HTTPFieldEncoder.field(name: name.span.bytes, bytes: bytes.span.bytes, into: &buffer) == true)
     #expect(buffer.freeze().text == "X-Good: X: evil\r\n")
-    let request = written { HTTPRequestEncoder.start(.get, target: "/a b\r\nX: y#z\u{e9}", host: "h\r\nY: z", into: &$0) }
-    #expect(request == "GET /a%20b%0D%0AX:%20y%23z%C3%A9 HTTP/1.1\r\nHost: h  Y: z\r\n")
   }
 
   @Test("Encoded chunks of different sizes can be decoded again")
@@ -90,19 +88,6 @@ struct EncoderTests {
       }
       #expect(text == "head\(String(count, radix: 16))\r\n\(body)\r\n")
     }
-  }
-
-  @Test("An encoded request can be decoded again")
-  func request() {
-    let body = latin1Bytes("hello")
-    var buffer = ByteBuffer()
-    HTTPRequestEncoder.request(
-      .post, target: "/v1/topics/a?b=c", host: "[::1]:80", type: "text/plain", body: body.span.bytes, into: &buffer)
-    #expect(
-      decodeRequests([buffer.freeze().array]) == [
-        .head(
-          "POST /v1/topics/a?b=c 1.1 at [::1]:80 [Host=[::1]:80] [Content-Type=text/plain] [Content-Length=5] keep length 5")
-      ] + body.map { .byte($0) } + [.end])
   }
 
   @Test("The Connection header of a response depends on the request")

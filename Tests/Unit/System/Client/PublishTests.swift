@@ -85,6 +85,25 @@ struct PublishTests {
     }
   }
 
+  @Test("A publish is not sent again if the node closes the persistent connection without a response")
+  func notRepeated() throws {
+    let server = ScriptedServer([[ScriptedServer.response("{}"), ""], [ScriptedServer.response("{}")]])
+    let publisher = Publisher(client: client(server))
+    #expect(try publisher.publish(Bytes("first"), PublishOptions(topic: "t")).isSuccess)
+    #expect(throws: ClientError.disconnected) { try publisher.publish(Bytes("second"), PublishOptions(topic: "t")) }
+    #expect(server.requests.count == 2)
+  }
+
+  @Test("Dots in a path stay, a value cannot add a header, and a response that is too large is refused")
+  func hostileValues() throws {
+    let server = ScriptedServer([[ScriptedServer.response("12345")]])
+    var request = ClientRequest(.get, "/a/../b")
+    request.headers = [("Tidings-Event", "x\r\nEvil: y")]
+    let client = HTTPClient(server: ServerURL(host: "127.0.0.1", port: server.port, basePath: "/my node"), maximumResponse: 4)
+    #expect(throws: ClientError.malformedResponse("it is too large")) { try client.perform(request) }
+    #expect(server.requests == ["GET /my%20node/a/../b HTTP/1.1\r\nHost: 127.0.0.1:\(server.port)\r\nTidings-Event: x  Evil: y\r\n\r\n"])
+  }
+
   @Test("If no node listens at the address, the error has a hint")
   func unreachable() throws {
     let silent = ReservedPort()

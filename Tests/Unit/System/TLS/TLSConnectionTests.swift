@@ -21,9 +21,10 @@ final class Pair {
     with certificate: TLSCertificate? = nil, configure: (OpaquePointer) -> Void = { _ in }
   ) throws {
     server = TLSConnection(context, serverRecords)
-    let clientContext = try TLSClientContext(trusting: authority.certificateText, certificate: certificate)
+    let clientContext = try TestClientContext(trusting: authority.certificateText, certificate: certificate)
     configure(clientContext.settings)
-    client = TLSConnection(clientContext, to: name, clientRecords)
+    client = TLSConnection(clientContext.makeConnection(to: name), context: clientContext, clientRecords)
+    client.sendHello()
   }
 
   /// Passes on the bytes, in pieces of `size`, until neither side has more.
