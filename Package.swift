@@ -50,6 +50,7 @@ let modules: [Module] = [
       "Core", "Clocks", "JSON", "HTTP", "HTTP2", "SSE", "WebSocket", "MQTT", "Security", "Access", "Feeds", "Reading", "Presence", "Sessions",
     ]),
   Module(path: "Sources/Broker/Replica", kind: .pure, imports: ["Core", "Clocks", "Journal", "Shard", "Feeds", "Raft", "Presence", "Placement"]),
+  Module(path: "Sources/Broker/Restore", kind: .pure, imports: ["Core", "Feeds", "Journal", "Shard", "Replica", "MQTT", "Sessions"]),
   Module(path: "Sources/Cluster/Wire", kind: .pure, imports: ["Core", "Feeds", "Journal", "Raft", "Replica", "Gossip", "Placement"]),
   Module(path: "Sources/Cluster/Links", kind: .pure, imports: ["Core", "Clocks", "Hosting", "Gossip", "Sealing", "Wire"]),
   Module(path: "Sources/Broker/Disks", kind: .pure, imports: ["Core", "Hosting", "Journal", "GroupLogs"]),
@@ -67,6 +68,7 @@ let modules: [Module] = [
     path: "Sources/Programs/tidings", kind: .program,
     imports: [
       "CLinux", "Core", "JSON", "HTTP", "Feeds", "Journal", "Replica", "Disks", "Linux", "Server", "TLS", "Access", "Security", "Node", "Client", "Terminal",
+      "Restore", "COpenSSL",
     ]),
   Module(path: "Sources/Programs/tidings-lab", kind: .program, imports: ["Core", "Linux", "Node", "Terminal", "Bench", "World"]),
 ]

@@ -713,6 +713,32 @@ paths:
         "429": {$ref: "#/components/responses/TooMany"}
         "431": {$ref: "#/components/responses/HeadTooLarge"}
         "503": {$ref: "#/components/responses/Unavailable"}
+  /v1/backup:
+    get:
+      operationId: readBackupPage
+      tags: [operate]
+      summary: Read one page of a backup
+      description: "For `tidings backup`. The format of the pages can change between releases."
+      parameters:
+        - {name: shard, in: query, schema: {type: integer, minimum: 0, default: 0}}
+        - {name: state, in: query, description: "Read the shard's state from this byte on, instead of its messages.", schema: {type: integer, minimum: 0}}
+        - {name: offset, in: query, description: "The offset at which the previous page has ended.", schema: {type: integer, minimum: 0, default: 0}}
+      responses:
+        "200":
+          description: "One page."
+          content:
+            application/octet-stream:
+              schema: {type: string}
+        "400": {$ref: "#/components/responses/Malformed"}
+        "401": {$ref: "#/components/responses/Unauthorized"}
+        "403": {$ref: "#/components/responses/Forbidden"}
+        "408": {$ref: "#/components/responses/TooSlow"}
+        "409": {$ref: "#/components/responses/Conflict"}
+        "414": {$ref: "#/components/responses/TargetTooLong"}
+        "417": {$ref: "#/components/responses/NoSuchExpectation"}
+        "429": {$ref: "#/components/responses/TooMany"}
+        "431": {$ref: "#/components/responses/HeadTooLarge"}
+        "503": {$ref: "#/components/responses/Unavailable"}
   /v1/consumers:
     get:
       operationId: listConsumers

@@ -41,6 +41,11 @@ public struct ShardRequest: Sendable {
   }
 }
 
+extension ShardID {
+  /// The shard that stores the consumer or the MQTT session with this stored name, whatever topics it reads.
+  public init(storing name: UnsafeRawBufferPointer, among count: Int) { self.init(Int(StableHash.of(name) % UInt64(count))) }
+}
+
 /// The way from an edge to the shards: a direct call, the mailbox of another event loop, or a link to another node.
 public protocol ShardTransport: AnyObject {
   func send(_ request: ShardRequest, to shard: ShardID)
@@ -111,6 +116,9 @@ public enum ReadStart: Sendable, Hashable {
   /// With the remaining current values, after a page that did not contain all. `upTo` is that of the first page. Values that were replaced since then
   /// are left out, because their replacements follow in the log.
   case values(after: Offset, upTo: Offset)
+  /// No messages, but one record whose payload is the shard's snapshot from this byte on. Position 0 begins a new snapshot, whose offset is `upTo`
+  /// of the page. `hasMoreValues` says that more follows, and the gap where the log begins. `overloaded` means that the reader must start again.
+  case state(at: Offset, position: UInt64)
 }
 
 /// Requests the messages that match the filters, from a start on and up to a maximum size.

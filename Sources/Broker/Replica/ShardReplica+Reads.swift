@@ -36,6 +36,7 @@ extension ShardReplica {
       guard knowsNewestOffset else { return answer(requester, .failure(consensusRefusal() ?? .electing), into: &output) }
       let (names, upTo) = state.topicNames(matching: request.filters, after: after, maximumBytes: request.maximumBytes)
       answer(requester, .success(ReadReply.Page(pieces: names.isEmpty ? [] : [names], upTo: upTo, committed: committed)), into: &output)
+    case .state(let offset, let position): answer(requester, exportState(at: offset, from: position), into: &output)
     case .earliest:
       continueRead(.scan(LogScan(request, for: requester, position: beforeFirst)), wall: wall, into: &output)
     case .time(let time):

@@ -91,6 +91,7 @@ public struct ShardReplica: ~Copyable {
   /// An entry of this log that was read for a comparison with a leader's entry.
   var comparison: (entry: LogPosition, checksum: UInt32)?
   var incoming: ReceivedSnapshot?
+  var stateExport: StateExport?
   var installing: (mark: SnapshotMark, state: ShardState)?
   var isClosing = false
   var hasClosed = false
@@ -197,6 +198,7 @@ public struct ShardReplica: ~Copyable {
     tickSessions(wall: wall, into: &output)
     tickGroups(into: &output)
     tickSpace(into: &output)
+    discardUnusedStateExport()
     runMaintenance(at: now, wall: wall, into: &output)
     processEvents(into: &output)
   }

@@ -27,7 +27,7 @@ public struct ConsumerTable {
     return .consumer(consumer)
   }
 
-  /// Moves a consumer's cursor. Edges accept only cursors of their cluster. The stored one has another cluster after a restore, and is still valid.
+  /// Moves a consumer's cursor. Edges accept only cursors of their cluster.
   mutating func acknowledge(_ name: String, _ cursor: Cursor, reset: Bool, at time: WallTime) -> CommandOutcome {
     guard var consumer = byName[name] else { return .refused(.noSuchConsumer) }
     if reset {

@@ -142,6 +142,8 @@ public struct TopicHeads {
     remove(topic, at: index)
   }
 
+  mutating func dropValue(of topic: UnsafeRawBufferPointer) { if let index = table.index(of: topic) { dropRetained(at: index) } }
+
   /// Restores a topic from a snapshot. Returns false if the topic exists already.
   mutating func restore(_ topic: UnsafeRawBufferPointer, _ head: Head, retained: Bytes?) -> Bool {
     let (index, inserted) = insert(topic, head)

@@ -70,6 +70,12 @@ public struct LogMetadata: Hashable, Sendable {
     self.runs = runs
     self.membership = membership
   }
+
+  /// The metadata of a log that begins after `start`, and has only entries of one term.
+  public init(after start: Offset, term: Term, membership: Membership) {
+    let base = LogPosition(offset: start, term: start > .zero ? term : 0)
+    self.init(base: base, runs: [TermRun(first: start.next, term: term)], membership: membership)
+  }
 }
 
 extension RaftGroup {

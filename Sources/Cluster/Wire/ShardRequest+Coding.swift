@@ -36,6 +36,7 @@ private enum Start: UInt8 {
   case last = 5
   case current = 6
   case values = 7
+  case state = 33
 }
 
 private enum Operation: UInt8 {
@@ -130,6 +131,10 @@ extension ByteBuffer {
       append(Start.values.rawValue)
       append(after)
       append(upTo)
+    case .state(let offset, let position):
+      append(Start.state.rawValue)
+      append(offset)
+      append(littleEndian: position)
     }
   }
 
@@ -242,6 +247,7 @@ extension FieldReader<WireError> {
     case .last: return .last(try self.number(atMost: WireLimits.historyRecords))
     case .current: return .current
     case .values: return .values(after: try clientOffset(), upTo: try clientOffset())
+    case .state: return .state(at: try clientOffset(), position: try u64())
     }
   }
 

@@ -87,7 +87,7 @@ extension LogReader {
       // The last messages of each topic are not a contiguous range, so they cannot be read again by offset.
       cursors[cursorIndex].shardCursors[shardIndex].heldPage = page
       return true
-    case .latest, .after, .current, .values, .topics: return false
+    case .latest, .after, .current, .values, .topics, .state: return false
     }
   }
 

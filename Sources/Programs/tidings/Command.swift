@@ -18,6 +18,7 @@ enum Command: String, CaseIterable {
   case status
   case export
   case rebuild
+  case backup
   case restore
   case drain
   case leave
@@ -40,7 +41,8 @@ enum Command: String, CaseIterable {
     case .status: "status [--watch]"
     case .export: "export --data DIR"
     case .rebuild: "rebuild --data DIR --shard N"
-    case .restore: "restore --data DIR"
+    case .backup: "backup PLACE"
+    case .restore: "restore --data DIR PLACE"
     case .drain: "drain NODE"
     case .leave: "leave NODE"
     }
@@ -62,7 +64,8 @@ enum Command: String, CaseIterable {
     case .status: "show the cluster"
     case .export: "print the messages in a stopped node's data directory"
     case .rebuild: "replace a diverged replica with the cluster's version"
-    case .restore: "prepare a backup of a data directory for its start"
+    case .backup: "copy a running cluster to a folder or to S3"
+    case .restore: "create a data directory from a backup"
     case .drain: "move leaderships and clients away from a node"
     case .leave: "remove a node from the cluster permanently"
     }
@@ -114,6 +117,7 @@ enum Command: String, CaseIterable {
       case .status: try StatusCommand.run(words)
       case .export: try ExportCommand.run(words)
       case .rebuild: try RebuildCommand.run(words)
+      case .backup: try BackupCommand.run(words)
       case .restore: try RestoreCommand.run(words)
       case .drain: try NodeCommand.runDrain(words)
       case .leave: try NodeCommand.runLeave(words)

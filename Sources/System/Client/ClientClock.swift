@@ -10,7 +10,7 @@ public enum ClientClock {
   }
 
   /// Blocks the calling thread for `span`.
-  static func wait(_ span: TimeSpan) {
+  public static func wait(_ span: TimeSpan) {
     let end = now + span
     while case let left = end - now, left > .zero {
       poll(nil, 0, milliseconds(left))

@@ -77,7 +77,7 @@ public struct ResponseProblem: Hashable, Sendable, CustomStringConvertible {
     self.retryAfter = retryAfter
   }
 
-  init(_ response: ClientResponse) {
+  public init(_ response: ClientResponse) {
     let document: JSONValue?
     do throws(JSONError) {
       document = try JSONValue(parsing: response.body.bytes)

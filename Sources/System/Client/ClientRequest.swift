@@ -18,12 +18,14 @@ public struct ClientRequest: Sendable {
   }
 
   /// The headers as libcurl takes them. Control characters become spaces, so that a value cannot add a header.
-  func headerLines(authorization: String?) -> [String] {
-    let all = (authorization.map { [(name: "Authorization", value: $0)] } ?? []) + headers
+  func headerLines(_ credentials: ClientCredentials?) -> [String] {
+    let all = (credentials?.headerValue.map { [(name: "Authorization", value: $0)] } ?? []) + headers
     let lines = all.map { name, value in
       let text = String(decoding: value.utf8.map { $0 < 0x20 || $0 == 0x7F ? 0x20 : $0 }, as: UTF8.self)
       return text.allSatisfy { $0 == " " } ? "\(name);" : "\(name): \(text)"
     }
+    // Older versions of libcurl would sign the names below, although they do not send them.
+    if case .s3 = credentials { return lines }
     // A name without a value keeps libcurl from adding its own header.
     return lines + ["Accept", "Content-Type", "Expect"].filter { name in !all.contains { $0.name == name } }.map { $0 + ":" }
   }

@@ -39,7 +39,7 @@ final class CurlTransfer {
 
   func run(as credentials: ClientCredentials?) throws(ClientError) -> ClientResponse {
     var headers: UnsafeMutablePointer<curl_slist>?
-    for line in request.headerLines(authorization: credentials?.headerValue) { headers = curl_slist_append(headers, line) }
+    for line in request.headerLines(credentials) { headers = curl_slist_append(headers, line) }
     let message = UnsafeMutablePointer<CChar>.allocate(capacity: Int(CURL_ERROR_SIZE))
     message.initialize(repeating: 0, count: Int(CURL_ERROR_SIZE))
     defer {
@@ -52,6 +52,11 @@ final class CurlTransfer {
     try check(tidings_curl_set_pointer(handle, CURLOPT_HTTPHEADER, headers))
     try setServer()
     try setCallbacks()
+    if case .s3(let key, let secret, let region) = credentials {
+      try check(tidings_curl_set_text(handle, CURLOPT_AWS_SIGV4, "aws:amz:\(region):s3"))
+      try check(tidings_curl_set_text(handle, CURLOPT_USERNAME, key))
+      try check(tidings_curl_set_text(handle, CURLOPT_PASSWORD, secret))
+    }
     if let name = request.method.name { try check(tidings_curl_set_text(handle, CURLOPT_CUSTOMREQUEST, "\(name)")) }
     if let content = request.body {
       try check(tidings_curl_set_number(handle, CURLOPT_POSTFIELDSIZE, content.count))
@@ -82,6 +87,7 @@ final class CurlTransfer {
     try check(tidings_curl_set_number(handle, CURLOPT_SUPPRESS_CONNECT_HEADERS, 1))
     // libcurl divides this time among the addresses of a host.
     try check(tidings_curl_set_number(handle, CURLOPT_CONNECTTIMEOUT_MS, timeout.milliseconds))
+    if stream == nil { try check(tidings_curl_set_number(handle, CURLOPT_TIMEOUT_MS, timeout.milliseconds)) }
     // A proxy would connect to its own loopback, and would see passwords that are not meant to leave this machine.
     if server.isLoopback { try check(tidings_curl_set_text(handle, CURLOPT_PROXY, "")) }
     if let authorities = server.trustedAuthorities {
@@ -126,11 +132,12 @@ final class CurlTransfer {
 
   private var isStreaming: Bool { stream != nil && response.isEventStream }
 
-  /// libcurl asks at least once per second.
-  private func isInTime() -> Bool {
-    if ClientClock.now < deadline { return true }
+  /// The deadline of a stream moves with each event. libcurl asks at least once per second.
+  private func isInTime() -> Bool { ClientClock.now < deadline || stop(.failure(timeoutError)) }
+
+  private var timeoutError: ClientError {
     let awaited = !isSent ? "a connection to \(server.authority)" : response.status == 0 ? "a response" : "the rest of a response"
-    return stop(.failure(.timedOut(waitingFor: isStreaming ? "an event or a heartbeat" : awaited)))
+    return .timedOut(waitingFor: isStreaming ? "an event or a heartbeat" : awaited)
   }
 
   private func receiveHeader(_ line: String) {
@@ -178,9 +185,9 @@ final class CurlTransfer {
     switch code {
     case CURLE_UNSUPPORTED_PROTOCOL, CURLE_WEIRD_SERVER_REPLY:
       return .malformedResponse(server.isSecure ? "it is not HTTP" : "it is not HTTP; if \(address) accepts only encrypted connections, use https://")
+    case CURLE_OPERATION_TIMEDOUT: return timeoutError
     // The server may have the request, whatever happened afterwards.
     case _ where isSent: return .disconnected
-    case CURLE_OPERATION_TIMEDOUT: return .timedOut(waitingFor: "a connection to \(address)")
     case CURLE_COULDNT_RESOLVE_HOST: return .unresolvable(host: server.host, reason: "the name is not known, or no name server answers")
     case CURLE_PEER_FAILED_VERIFICATION: return .notSecure(address: address, reason: "the certificate is not valid: \(message)")
     case CURLE_SSL_CACERT_BADFILE: return .notSecure(address: address, reason: "the trusted certificates cannot be used: \(message)")

@@ -136,7 +136,7 @@ struct MessageSource {
   mutating func requests() -> [ShardRequest] {
     let starts: [ReadStart] = [
       .after(Offset(.max)), .latest, .earliest, .time(time()), .last(10), .current, .values(after: Offset(7), upTo: Offset(.max)),
-      .topics(after: offset()),
+      .topics(after: offset()), .state(at: Offset(9), position: .max),
     ]
     var requests: [ShardRequest] = [.publish(batch(0), from: edge()), .publish(batch(3), from: edge())]
     for start in starts {

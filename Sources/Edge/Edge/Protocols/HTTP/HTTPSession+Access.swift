@@ -212,7 +212,7 @@ extension Route {
   var requiredPrivilege: Permissions.Privilege? {
     switch self {
     case .cluster, .clusterEvents, .metrics, .page(.index): .status
-    case .admin, .consumers, .owned, .removeOwned: .admin
+    case .admin, .consumers, .owned, .removeOwned, .backup: .admin
     default: nil
     }
   }

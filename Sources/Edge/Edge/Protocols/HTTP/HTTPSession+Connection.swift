@@ -71,7 +71,9 @@ extension HTTPSession: ClientProtocol {
     return decoder.isInsideMessage(pending: count)
   }
 
-  func handleRead(_ reply: ReadReply, _ connection: Connection) -> Bool { streamRequest?.receive(reply) ?? false }
+  func handleRead(_ reply: ReadReply, _ connection: Connection) -> Bool {
+    streamRequest?.receive(reply) ?? edge.consumers.handle(reply, connection)
+  }
   func receive(_ reply: StreamReply, _ connection: Connection) { streamRequest?.receive(reply) }
 
   // MARK: Closing

@@ -166,6 +166,7 @@ extension HTTPSession {
     case .removeOwned: removeOwned(connection, options)
     case .consumer(let name): showOrDeleteConsumer(connection, options, name)
     case .acknowledge(let name): acknowledge(connection, options, name, body: body)
+    case .backup: readBackupPage(connection, options)
     case .cluster: respondFromNode(connection, options) { edge.nodeServices.status(for: $0) }
     case .metrics: respondFromNode(connection, options) { edge.nodeServices.metrics(for: $0) }
     case .clusterEvents: subscribeToStatus(connection, options)

@@ -27,6 +27,7 @@ enum Route: Equatable {
   case consumers
   case consumer(String)
   case acknowledge(String)
+  case backup
   case cluster
   case clusterEvents
   /// An admin command for a node, which is given by name or ID.
@@ -91,6 +92,7 @@ extension Route {
     case "/v1/access": return get(.access)
     case "/v1/owned": return only("GET, HEAD, DELETE") { $0 == .get || $0 == .head ? .owned : $0 == .delete ? .removeOwned : nil }
     case "/v1/consumers": return get(.consumers)
+    case "/v1/backup": return get(.backup)
     case "/v1/cluster": return get(.cluster)
     case "/v1/cluster/events": return get(.clusterEvents)
     case "/metrics": return get(.metrics)
@@ -158,7 +160,7 @@ extension Route {
   var requiresCluster: Bool {
     switch self {
     case .publish, .currentValue, .clear, .batch, .events, .eventsQuery, .durableStream, .history, .presence, .webSocket, .mqttSocket, .consumers,
-      .consumer, .acknowledge, .owned, .removeOwned, .topics:
+      .consumer, .acknowledge, .owned, .removeOwned, .topics, .backup:
       true
     default: false
     }

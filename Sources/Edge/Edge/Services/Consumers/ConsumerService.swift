@@ -9,6 +9,7 @@ final class PendingConsumerRequest {
   enum Handler {
     case consumer((EdgeReactor, Connection, Result<[Consumer], ShardError>) -> Void)
     case owned(limit: Int, (Connection, Result<OwnedPage, ShardError>) -> Void)
+    case backup((Connection, Result<ReadReply.Page, ShardError>) -> Void)
   }
 
   let sequence: UInt32
@@ -33,7 +34,7 @@ final class ConsumerService: EdgeService {
 
   /// A consumer is stored in the shard that its name selects, whatever topics it reads.
   func shard(ofConsumer name: String) -> ShardID {
-    Bytes(name).withUnsafeBytes { ShardID(Int(StableHash.of($0) % UInt64(settings.shardCount))) }
+    Bytes(name).withUnsafeBytes { ShardID(storing: $0, among: settings.shardCount) }
   }
 
   /// Sends a request to the shard of the consumer with this stored name, and calls `then` with the result.
@@ -49,6 +50,22 @@ final class ConsumerService: EdgeService {
     let limit = if case .list(_, _, let limit) = operation { limit } else { 0 }
     let ticket = beginWaiting(connection, .owned(limit: limit, then))
     for shard in 0..<settings.shardCount { ask(ShardID(shard), ticket, .owned(operation)) }
+  }
+
+  /// Reads a page for a backup. It bypasses the cache, and the client's grants for topics.
+  func request(
+    _ read: ReadRequest, from shard: ShardID, _ connection: Connection, then: @escaping (Connection, Result<ReadReply.Page, ShardError>) -> Void
+  ) {
+    ask(shard, beginWaiting(connection, .backup(then)), .read(read))
+  }
+
+  /// Returns false if the reply is not for a backup.
+  func handle(_ reply: ReadReply, _ connection: Connection) -> Bool {
+    guard let call = connection.pendingConsumerRequest, call.sequence == reply.ticket.number, case .backup(let then) = call.handler else {
+      return false
+    }
+    endWaiting(connection) { then(connection, reply.result) }
+    return true
   }
 
   private func beginWaiting(_ connection: Connection, _ handler: PendingConsumerRequest.Handler) -> Ticket {
@@ -70,14 +87,7 @@ final class ConsumerService: EdgeService {
     guard let call = connection.pendingConsumerRequest, call.sequence == reply.ticket.number, case .consumer(let then) = call.handler else {
       return connection.client.acknowledgeFinished(reply.ticket.number, reply.result, connection)
     }
-    // A cursor that was stored before a restore names the old cluster. It was restored together with the logs, so it is valid.
-    let cluster = settings.cluster
-    let result: Result<[Consumer], ShardError> = reply.result.map { stored in
-      var consumers = stored
-      for index in consumers.indices { consumers[index].cursor.cluster = cluster }
-      return consumers
-    }
-    endWaiting(connection) { then(edge, connection, result) }
+    endWaiting(connection) { then(edge, connection, reply.result) }
   }
 
   func handle(_ reply: OwnedReply) {

@@ -28,7 +28,7 @@ final class MQTTSessionService: EdgeService {
   // MARK: Opening
 
   func shard(ofClient identifier: UnsafeRawBufferPointer) -> ShardID {
-    ShardID(Int(StableHash.of(identifier) % UInt64(settings.shardCount)))
+    ShardID(storing: identifier, among: settings.shardCount)
   }
 
   /// Handles the shard's reply to opening a session.

@@ -1,0 +1,155 @@
+internal import Core
+internal import Feeds
+internal import MQTT
+internal import Sessions
+internal import Shard
+
+/// The state beside the messages. Each entry moves to its new shard, with offsets of the new logs.
+extension Restoration {
+  func copyTables() throws(RestoreError) {
+    var groups: [GroupName: [ShardID: GroupProgress]] = [:]
+    for source in sources {
+      for consumer in source.state.consumers.all { copy(consumer) }
+      for index in 0..<source.state.sessions.count {
+        let (client, session) = source.state.storedSession(at: index)
+        let progress = try progress(of: session, client)
+        targets[shard(storing: client)].add(session, of: client, progress: progress)
+      }
+      for will in source.state.sessions.dueWills { targets[shard(storing: will.client)].add(will) }
+      for group in source.state.groups.all { groups[group.group, default: [:]][source.id] = group }
+    }
+    for (name, progress) in groups { try copy(name, progress) }
+    // Last, because streams use up offsets.
+    for source in sources { for index in 0..<source.state.streams.count { copy(source.state.storedStream(at: index), from: source) } }
+  }
+
+  private func shard(storing name: Bytes) -> Int { name.withUnsafeBytes { ShardID(storing: $0, among: targets.count).index } }
+
+  // MARK: Cursors
+
+  /// The shards were copied one after the other, so a cursor can be beyond the end of another shard. It would skip new messages there.
+  private func limited(_ offset: Offset, to shard: ShardID) -> Offset {
+    shard.index < sources.count ? min(offset, sources[shard.index].state.applied) : .zero
+  }
+
+  private func offset(after old: Offset, of source: ShardBackup, in target: ShardID) -> Offset {
+    old < source.start ? base : map.offset(after: Position(source.id, old), in: target)
+  }
+
+  /// With another number of shards: the latest positions after which the filters find every message that followed the `old` offsets.
+  private func positions(of filters: [Filter], after old: (ShardID) -> Offset?) -> [Position] {
+    var (divisor, rest) = (sources.count, targets.count)
+    while rest > 0 { (divisor, rest) = (rest, divisor % rest) }
+    var offsets: [ShardID: Offset] = [:]
+    for filter in filters {
+      let shards = filter.shard(among: targets.count).map { [$0] } ?? targets.indices.map { ShardID($0) }
+      for shard in shards where offsets[shard] == nil { offsets[shard] = ends[shard.index] }
+      for source in filter.shard(among: sources.count).map({ [sources[$0.index]] }) ?? sources {
+        guard let cursor = old(source.id), source.hasMessages(matching: filter, after: cursor) else { continue }
+        // A shard is the remainder of a hash, so topics move only between shards that agree modulo the common divisor of both counts.
+        for shard in shards where shard.index % divisor == source.id.index % divisor {
+          offsets[shard] = min(offsets[shard] ?? ends[shard.index], offset(after: cursor, of: source, in: shard))
+        }
+      }
+    }
+    return offsets.map { Position($0.key, $0.value) }.sorted { $0.shard < $1.shard }
+  }
+
+  // MARK: Consumers, groups and streams
+
+  private func copy(_ old: Consumer) {
+    var consumer = old
+    let positions =
+      keepsPositions
+      ? old.cursor.positions.map { Position($0.shard, limited($0.offset, to: $0.shard)) } : positions(of: old.filters) { old.cursor[$0] }
+    consumer.cursor = Cursor(cluster: cluster, positions: positions)
+    targets[shard(storing: Bytes(old.name))].add(consumer)
+  }
+
+  private func copy(_ name: GroupName, _ old: [ShardID: GroupProgress]) throws(RestoreError) {
+    func add(_ progress: GroupProgress, to shard: ShardID, cursor: Offset?) throws(RestoreError) {
+      guard targets[shard.index].add(progress, cursor: cursor) else {
+        throw RestoreError("shard \(shard) would have more than \(GroupLimits.perShard) shared subscriptions; choose more shards")
+      }
+    }
+    if keepsPositions {
+      for (shard, progress) in old { try add(progress, to: shard, cursor: nil) }
+    } else if let newest = old.values.max(by: { $0.updated < $1.updated }) {
+      for position in positions(of: [name.filter], after: { old[$0]?.cursor }) { try add(newest, to: position.shard, cursor: position.offset) }
+    }
+  }
+
+  private func copy(_ old: StoredStream, from source: ShardBackup) {
+    var stream = old
+    let target = old.topic.withUnsafeBytes { Topic.shard(of: $0, among: targets.count) }
+    if !keepsPositions {
+      if old.start > .zero { stream.start = offset(after: old.start, of: source, in: target) }
+      if let newest = old.newestBeforeClose, newest > .zero {
+        stream.newestBeforeClose = map.position(of: Position(source.id, newest))?.offset ?? starts[target.index]
+      }
+      // Lists of topics have pages, which need another offset for each stream.
+      ends[target.index] = ends[target.index].next
+      stream.lastChange = ends[target.index]
+    }
+    targets[target.index].add(stream)
+  }
+
+  // MARK: MQTT sessions
+
+  private func progress(of session: StoredSession, _ client: Bytes) throws(RestoreError) -> Bytes {
+    let (stored, storedSubscriptions) = (session.progress, session.subscriptions)
+    guard !stored.isEmpty else { return stored }
+    var progress: MQTTSessionProgress
+    var filters: [Filter?] = []
+    do {
+      progress = try MQTTSessionProgress(decoding: stored.bytes)
+      if !storedSubscriptions.isEmpty {
+        filters = try MQTTSessionState.subscriptions(decoding: storedSubscriptions.bytes).map { stored in
+          let bytes = stored.subscription.filter
+          return bytes.withUnsafeBytes(Filter.validationError) == nil ? try Filter(bytes) : nil
+        }
+      }
+    } catch { throw RestoreError("the MQTT session of '\(Owner.unqualify(client).text)' cannot be read: \(error)") }
+
+    for index in progress.cursors.indices {
+      let own = progress.cursors[index].subscriptions.compactMap { $0 < filters.count ? filters[$0] : nil }
+      progress.cursors[index].shardCursors = shardCursors(progress.cursors[index].shardCursors, of: own)
+    }
+    progress.backlog = progress.backlog.compactMap { token($0) }
+    progress.inFlight = progress.inFlight.compactMap { old in
+      var message = old
+      // The client has this message, and only the end of the handshake is missing.
+      guard let token = old.isReceived ? old.token : token(old.token) else { return nil }
+      message.token = token
+      return message
+    }
+    for index in progress.gaps.indices { progress.gaps[index].shard %= UInt16(targets.count) }
+    var bytes = ByteBuffer()
+    progress.encode(into: &bytes)
+    return bytes.freeze()
+  }
+
+  private func shardCursors(_ old: [MQTTSessionProgress.ShardCursor], of filters: [Filter]) -> [MQTTSessionProgress.ShardCursor] {
+    guard !keepsPositions else {
+      return old.map { cursor in
+        func limit(_ offset: UInt64) -> UInt64 { limited(Offset(offset), to: ShardID(cursor.shard)).value }
+        return .init(shard: cursor.shard, start: limit(cursor.start), offset: limit(cursor.offset), valuesAfter: cursor.valuesAfter.map(limit))
+      }
+    }
+    // Current values have another order now. A session that was receiving them starts again.
+    let valuesAfter: UInt64? = old.contains { $0.valuesAfter != nil } ? 0 : nil
+    return positions(of: filters) { shard in old.first { $0.shard == shard.value }.map { Offset($0.offset) } }.map {
+      .init(shard: $0.shard.value, start: $0.offset.value, offset: $0.offset.value, valuesAfter: valuesAfter)
+    }
+  }
+
+  /// The token of a message that is on its way to the client; nil if the message is newer than the backup.
+  private func token(_ old: UInt64) -> UInt64? {
+    guard let (shard, offset, isCurrent) = MQTTDeliveryToken.position(of: old) else { return old }
+    guard limited(offset, to: shard) == offset else { return nil }
+    guard !keepsPositions else { return old }
+    // If the message has expired, the old offset is before the new log, and the client gets a gap.
+    let new = map.position(of: Position(shard, offset)) ?? Position(ShardID(shard.index % targets.count), offset)
+    return MQTTDeliveryToken.make(new.shard, new.offset, isCurrent: isCurrent, isShared: MQTTDeliveryToken.isShared(old))
+  }
+}

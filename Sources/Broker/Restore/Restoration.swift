@@ -1,0 +1,145 @@
+public import Core
+internal import Feeds
+public import Journal
+internal import Replica
+internal import Shard
+
+/// Writes the shards of a new cluster, with one node as their only member, from the shards of a backup.
+public final class Restoration {
+  /// The memory for entries that are not written yet, in all shards together, and in one.
+  private static let bufferBytes = (all: 64 << 20, each: 4 << 20)
+
+  let sources: [ShardBackup]
+  let cluster: ClusterID
+  var targets: [RestoredState]
+  /// The last offset that each new shard has used.
+  var ends: [Offset]
+  /// Each new log begins after this offset.
+  private(set) var starts: [Offset] = []
+  var map = OffsetMap()
+  /// With another number of shards: an offset above all old ones, and before everything new. A cursor there gets a gap.
+  let base: Offset
+
+  /// `sources` are all shards of the backup, in order.
+  public init(_ sources: [ShardBackup], shardCount: Int, cluster: ClusterID) {
+    self.sources = sources
+    self.cluster = cluster
+    base = (sources.map(\.state.applied).max() ?? .zero).next
+    targets = Array(repeating: RestoredState(newestWill: sources.map(\.state.newestWill).max() ?? 0), count: shardCount)
+    // The inherited messages of a fork are counted from its start, and must not reach into the log if that start has expired.
+    ends = shardCount == sources.count ? sources.map(\.start) : Array(repeating: base.advanced(by: StreamLimits.messages), count: shardCount)
+  }
+
+  var keepsPositions: Bool { targets.count == sources.count }
+
+  /// Writes the shards to empty disks, one for each, and returns the number of messages.
+  public func write<Storage: Disk>(to disks: [Storage], of node: NodeID) throws -> UInt64 {
+    copyTopicsBeforeLogs()
+    starts = ends
+    if !keepsPositions {
+      let before = (targets, ends)
+      try copyTables()
+      (targets, ends) = before
+    }
+    map.beginCopying(shards: sources.count)
+
+    let bufferBytes = min(Restoration.bufferBytes.each, Restoration.bufferBytes.all / disks.count)
+    let logs = try zip(disks, starts).map { try ReplicaBuilder(disk: $0, after: $1, bufferBytes: bufferBytes) }
+    for log in logs { try log.begin() }
+    let time = try copyMessages(to: logs)
+    map.finishCopying(ends: ends)
+    if keepsPositions { ends = sources.map(\.state.applied) }
+    closeTopics()
+    try copyTables()
+
+    let hasForgotten = sources.contains { $0.state.newestForgotten > .zero }
+    for (index, log) in logs.enumerated() {
+      let forgotten = keepsPositions ? sources[index].state.newestForgotten : hasForgotten ? starts[index] : .zero
+      try log.finish(targets[index].finish(at: ends[index].next, time, forgottenUpTo: forgotten), on: node)
+    }
+    return targets.reduce(0) { $0 + $1.state.messages }
+  }
+
+  private func shard(of topic: UnsafeRawBufferPointer, in source: ShardBackup) -> Int {
+    keepsPositions ? source.id.index : Topic.shard(of: topic, among: targets.count).index
+  }
+
+  private func forEachTopic(_ body: (UnsafeRawBufferPointer, Int, ShardBackup) -> Void) {
+    for source in sources {
+      for index in 0..<source.state.topics.count {
+        // The only current value of a system topic describes the nodes of the old cluster.
+        source.state.topics.withTopic(at: index) { if !Topic.isSystem($0) { body($0, index, source) } }
+      }
+    }
+  }
+
+  /// Copies the topics and current values that are older than the logs. They stay before the new logs, so that they are no messages again.
+  private func copyTopicsBeforeLogs() {
+    forEachTopic { topic, index, source in
+      let head = source.state.topics.head(at: index)
+      var value = source.state.topics.retainedValue(at: index).flatMap { $0.recordOffset <= source.start ? $0 : nil }
+      guard var newest = head.newest <= source.start ? head.newest : value?.recordOffset else { return }
+      let target = shard(of: topic, in: source)
+      if !keepsPositions {
+        newest = ends[target].next
+        ends[target] = newest
+        value = value?.restamped(newest, previous: .zero)
+      }
+      targets[target].add(topic, head, newest: newest, value: value)
+    }
+  }
+
+  /// A topic stays closed even if the message that has closed it has expired.
+  private func closeTopics() {
+    forEachTopic { topic, index, source in
+      let head = source.state.topics.head(at: index)
+      guard head.isClosed else { return }
+      let target = shard(of: topic, in: source)
+      if targets[target].state.topics.head(topic) == nil { targets[target].add(topic, head, newest: starts[target], value: nil) }
+      targets[target].close(topic)
+    }
+  }
+
+  /// The next message of an old shard. With equal times, one shard comes after the other, so the messages of a request stay together.
+  private struct NextMessage: Comparable {
+    let record: RecordView
+    let source: Int
+
+    static func < (a: NextMessage, b: NextMessage) -> Bool { (a.record.time, a.source) < (b.record.time, b.source) }
+    static func == (a: NextMessage, b: NextMessage) -> Bool { a.source == b.source }
+  }
+
+  /// Copies all messages in the order of their times, which must not decrease within a shard. Returns the newest time.
+  private func copyMessages<Storage: Disk>(to logs: [ReplicaBuilder<Storage>]) throws -> WallTime {
+    var queue = PriorityQueue<NextMessage>()
+    for (index, source) in sources.enumerated() { if let record = try source.next() { queue.add(NextMessage(record: record, source: index)) } }
+    var time = WallTime(milliseconds: 0)
+    var copy = ByteBuffer()
+    while !queue.isEmpty {
+      let next = queue.removeFirst()
+      let (old, source) = (next.record, sources[next.source])
+      let target = shard(of: old.topic, in: source)
+      time = max(time, old.time)
+      let stamp = RecordStamp(
+        offset: keepsPositions ? old.offset : ends[target].next, previous: previous(of: old, from: source, in: target), time: time,
+        term: ReplicaBuilder<Storage>.term)
+      map.note(Position(source.id, old.offset), movesTo: Position(ShardID(target), stamp.offset), ends: ends)
+      ends[target] = stamp.offset
+      copy.removeAll()
+      copy.append(old.encoded)
+      copy.withUnsafeMutableBytes { stamp.stamp($0.baseAddress.unsafelyUnwrapped) }
+      let new = RecordView(trusting: copy.readPointer)
+      targets[target].add(new, isCurrentValue: source.isCurrentValue(old))
+      try logs[target].add(new)
+      if let record = try source.next() { queue.add(NextMessage(record: record, source: next.source)) }
+    }
+    return sources.reduce(time) { max($0, $1.state.time) }
+  }
+
+  /// Readers follow these offsets, so they must skip the messages that the backup lacks. One before the log tells them that messages have expired.
+  private func previous(of old: RecordView, from source: ShardBackup, in target: Int) -> Offset {
+    let newest = targets[target].state.topics.newest(old.topic)
+    guard newest <= starts[target], old.previous > .zero, old.previous <= source.start else { return newest }
+    return keepsPositions ? old.previous : starts[target]
+  }
+}

@@ -1,0 +1,81 @@
+public import Core
+internal import Shard
+
+/// Why a backup cannot be restored, as a sentence for the operator.
+public struct RestoreError: Error, CustomStringConvertible {
+  public let description: String
+
+  init(_ description: String) { self.description = description }
+}
+
+/// One shard of a backup: its state at one offset, and the messages up to there.
+public final class ShardBackup {
+  /// Leaves room for the offsets of a restore, within the 48 bits that MQTT sessions store.
+  private static let maximumOffset: UInt64 = 1 << 47
+
+  let id: ShardID
+  let state: ShardState
+  /// Retention had deleted the messages up to this offset.
+  let start: Offset
+  private let nextPart: () throws -> Bytes?
+  private var part = Bytes()
+  private var position = 0
+  private var last = Offset.zero
+  /// The offset of the newest message that each filter matches, as far as it was needed.
+  private var newestMatch: [Filter: Offset] = [:]
+
+  /// `nextPart` returns the records in order, in parts that end with a record, and then nil.
+  public init(_ id: ShardID, snapshot: Bytes, start: Offset, nextPart: @escaping () throws -> Bytes?) throws(RestoreError) {
+    do throws(ShardStateError) { state = try ShardState(snapshot: snapshot) } catch { throw RestoreError("shard \(id): \(error)") }
+    self.id = id
+    self.start = start
+    self.nextPart = nextPart
+    guard start <= state.applied, state.applied.value < ShardBackup.maximumOffset else { throw RestoreError("shard \(id) has invalid offsets") }
+  }
+
+  /// Returns the next message, which is valid until the next call.
+  func next() throws -> RecordView? {
+    while true {
+      while position == part.count {
+        guard let bytes = try nextPart() else { return nil }
+        (part, position) = (bytes, 0)
+      }
+      let record = RecordView(trusting: part.readPointer + position)
+      guard case .valid(let length) = RecordView.check(UnsafeRawBufferPointer(start: record.start, count: part.count - position)),
+        record.kind == .record, record.offset > last
+      else { throw RestoreError("shard \(id) has an invalid message after offset \(last)") }
+      position += length
+      last = record.offset
+      // The last page of a shard can reach beyond its state, and retention can overtake the first ones.
+      guard last > start, last <= state.applied else { continue }
+      if state.needsOnDisk(record), !state.streams.isIncomplete(last) { return record }
+    }
+  }
+
+  func isCurrentValue(_ record: RecordView) -> Bool {
+    record.flags.contains(.retain) && state.topics.retainedValue(record.topic)?.recordOffset == record.offset
+  }
+
+  /// Whether there are messages after `offset` that match, or may have been before retention deleted them.
+  func hasMessages(matching filter: Filter, after offset: Offset) -> Bool {
+    guard offset < state.applied else { return false }
+    if let newest = newestMatch[filter] { return newest > offset }
+    let heads = state.topics.indices(matching: [filter]).map { state.topics.head(at: $0).newest }
+    let newest = (heads + (filter.hasWildcard || heads.isEmpty ? [state.newestForgotten] : [])).max() ?? .zero
+    if filter.hasWildcard { newestMatch[filter] = newest }
+    return newest > offset
+  }
+}
+
+extension Bytes {
+  var recordOffset: Offset { withUnsafeBytes { RecordView(trusting: $0.baseAddress.unsafelyUnwrapped).offset } }
+
+  func restamped(_ offset: Offset, previous: Offset) -> Bytes {
+    var copy = ByteBuffer(capacity: count)
+    copy.append(self)
+    let old = RecordView(trusting: copy.readPointer)
+    let stamp = RecordStamp(offset: offset, previous: previous, time: old.time, term: old.term)
+    copy.withUnsafeMutableBytes { stamp.stamp($0.baseAddress.unsafelyUnwrapped) }
+    return copy.freeze()
+  }
+}

@@ -1,0 +1,98 @@
+package import Core
+package import Feeds
+
+/// Builds the state of a new shard from the messages and the states in a backup. The caller decides on shards and offsets.
+///
+/// Topics and keys are built again from the messages that the backup has, so that nothing refers to a message that has expired or was deleted.
+package struct RestoredState {
+  package private(set) var state = ShardState()
+  private var keyName: [UInt8] = []
+
+  /// Sessions number their wills from `newestWill` on. Lower numbers are in the keys of published wills.
+  package init(newestWill: UInt64) { state.sessions.restore(newestWill: newestWill) }
+
+  /// Adds what is left of a topic from before the log: its newest offset there, and perhaps its current value.
+  package mutating func add(_ topic: UnsafeRawBufferPointer, _ old: TopicHeads.Head, newest: Offset, value: Bytes?) {
+    _ = state.topics.restore(topic, TopicHeads.Head(newest: newest, time: old.time, count: 0, bytes: 0), retained: value)
+  }
+
+  package mutating func add(_ message: RecordView, isCurrentValue: Bool) {
+    state.topics.apply(message)
+    // The value that has replaced it may be missing, because its time to live has passed.
+    if message.flags.contains(.retain), !isCurrentValue { state.topics.dropValue(of: message.topic) }
+    state.keys.apply(message, name: &keyName)
+    state.messages += 1
+  }
+
+  package mutating func close(_ topic: UnsafeRawBufferPointer) { _ = state.topics.restoreClosed(topic) }
+
+  package mutating func add(_ consumer: Consumer) { _ = state.consumers.restore(consumer) }
+
+  package mutating func add(_ session: StoredSession, of client: Bytes, progress: Bytes) {
+    var session = session
+    session.progress = progress
+    _ = state.sessions.restore(client, session)
+  }
+
+  package mutating func add(_ will: SessionTable.DueWill) {
+    state.sessions.add(SessionTable.DueWill(number: state.sessions.newestWill &+ 1, client: will.client, record: will.record))
+  }
+
+  /// Adds a group. With a `cursor`, nothing else of its progress remains. Returns false if the shard has too many.
+  package mutating func add(_ group: GroupProgress, cursor: Offset?) -> Bool {
+    var group = group
+    if let cursor { (group.cursor, group.doneRanges, group.claims) = (cursor, [], []) }
+    return state.groups.restore(group)
+  }
+
+  package mutating func add(_ stream: StoredStream) {
+    // All that remains of a deleted topic is its name, which can be personal data.
+    let isUsed = stream.content.properties != nil || stream.content.isDeletedWithForks
+    guard isUsed || stream.topic.withUnsafeBytes({ state.topics.head($0) != nil }) else { return }
+    _ = state.streams.restore(stream.topic, stream.content)
+  }
+
+  /// Returns the state after an entry at `end` that is no message. Offsets before it may be without entries.
+  package func finish(at end: Offset, _ time: WallTime, forgottenUpTo: Offset) -> ShardState {
+    var state = state
+    state.applied = end
+    state.time = time
+    state.forgottenUpTo = forgottenUpTo
+    state.nonMessages = NonMessageEntries(unknownUpTo: end)
+    // New replicas must get the snapshot, because the log lacks the commands.
+    if end.value > 1 { state.deletions.erasable = Offset(1)...Offset(end.value - 1) }
+    return state
+  }
+}
+
+/// A durable stream, of which a restore can change only the offsets.
+package struct StoredStream {
+  package let topic: Bytes
+  fileprivate var content: DurableStream
+
+  package var start: Offset {
+    get { content.start }
+    set { content.start = newValue }
+  }
+
+  package var lastChange: Offset {
+    get { content.lastChange }
+    set { content.lastChange = newValue }
+  }
+
+  package var newestBeforeClose: Offset? {
+    get { content.newestBeforeClose }
+    set { content.newestBeforeClose = newValue }
+  }
+}
+
+extension ShardState {
+  package var newestWill: UInt64 { sessions.newestWill }
+  package var newestForgotten: Offset { forgottenUpTo }
+
+  package func storedSession(at index: Int) -> (client: Bytes, session: StoredSession) { sessions.session(at: index) }
+
+  package func storedStream(at index: Int) -> StoredStream {
+    StoredStream(topic: streams.table.withKey(at: index) { Bytes(copying: $0) }, content: streams.table[at: index])
+  }
+}

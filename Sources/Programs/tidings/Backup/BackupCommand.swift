@@ -1,0 +1,151 @@
+import Client
+import Core
+import Feeds
+import Glibc
+import HTTP
+import Node
+import Terminal
+
+/// `tidings backup`: copies the state and the messages of all shards from a running cluster.
+enum BackupCommand {
+  private static let description = CommandDescription(
+    name: "tidings backup", synopsis: "[OPTION…] PLACE", summary: "Copy everything that a running cluster stores to a folder or to S3.",
+    options: BackupOptions.options + NodeConnection.options, operands: 0...1,
+    notes: [BackupOptions.note, "Each backup needs a PLACE of its own. With access control, you must be an administrator."],
+    examples: ["tidings backup /mnt/backups/monday", "tidings backup s3://backups/tidings/monday --url https://tidings.example"])
+
+  static func run(_ words: [String]) throws -> Int32 {
+    let arguments = try Arguments(reading: words, for: description)
+    if arguments.has("help") {
+      Console.print(description.helpText)
+      return ExitCode.ok
+    }
+    let (store, timeout) = (try BackupOptions.store(arguments), try BackupOptions.timeout(arguments))
+    let place = arguments.operands[0]
+    let client = HTTPClient(
+      server: try NodeConnection.server(arguments), credentials: try NodeConnection.credentials(arguments),
+      timeout: min(timeout, HTTPClient.defaultTimeout), maximumResponse: BackupOptions.maximumFileBytes)
+    guard try store.read(BackupManifest.name) == nil else { throw BackupError("\(place) has a backup already; choose another place") }
+    let backup = BackupWriter(from: client, to: store, timeout: timeout)
+    do {
+      let manifest = try backup.run()
+      Console.print("\(place): \(manifest.shards.count) shards as of \(manifest.time), \(ByteSize.rounded(backup.bytes))\n")
+      return ExitCode.ok
+    } catch {
+      Console.show(problem: "no backup was made: \(error)", hint: (error as? ClientError)?.hint ?? "")
+      do throws(BackupError) { try backup.removeFiles() } catch {
+        Console.printNotice("tidings: files of this attempt may remain in \(place): \(error)")
+      }
+      return ExitCode.failed
+    }
+  }
+}
+
+/// One run of a backup. It has one part in memory at a time.
+private final class BackupWriter {
+  /// A restore has one part of each shard in memory, so parts are smaller if there are many shards.
+  private static let partBytes = (each: 8 << 20, ofAllShards: 256 << 20)
+
+  /// Begins the names of all parts, so that two runs cannot replace each other's files.
+  private let id = String(UInt64.random(in: 0...UInt64.max).hexadecimal.prefix(8))
+  private(set) var bytes = 0
+  private let client: HTTPClient
+  private let store: any BackupStore
+  private let timeout: TimeSpan
+  private var cluster: (id: ClusterID, shardCount: Int, release: String)?
+  private var pending: [Bytes] = []
+  private var pendingBytes = 0
+  private var written: [String] = []
+
+  init(from client: HTTPClient, to store: any BackupStore, timeout: TimeSpan) {
+    self.client = client
+    self.store = store
+    self.timeout = timeout
+  }
+
+  func run() throws -> BackupManifest {
+    var manifest = BackupManifest(release: "", time: WallTime(milliseconds: Int64(Glibc.time(nil)) * 1000).timestamp)
+    var ends: [Offset] = []
+    // All states come first, so that they are close in time. Each decides where the messages of its shard end.
+    while manifest.shards.count < cluster?.shardCount ?? 1 {
+      let (shard, end) = try retrying(for: timeout) { try copyState(of: manifest.shards.count) }
+      manifest.shards.append(shard)
+      ends.append(end)
+    }
+    for index in ends.indices { try copyMessages(of: index, upTo: ends[index], &manifest.shards[index]) }
+    manifest.release = cluster?.release ?? ""
+    let encoded = manifest.encoded
+    // If the answer is lost, the manifest may exist. It is then removed first, so that it never names a missing part.
+    written.append(BackupManifest.name)
+    try store.write(BackupManifest.name, encoded, checksum: BackupManifest.checksum(of: encoded))
+    return manifest
+  }
+
+  /// Removes the files, newest first, except for the first `count`.
+  func removeFiles(keeping count: Int = 0) throws(BackupError) {
+    while written.count > count { try store.remove(written.removeLast()) }
+  }
+
+  /// Only the leader that has begun a state can continue it, so after an error it starts again.
+  private func copyState(of index: Int) throws -> (BackupManifest.Shard, end: Offset) {
+    let before = (files: written.count, bytes: bytes)
+    var shard = BackupManifest.Shard()
+    var (end, position) = (Offset.zero, 0)
+    do {
+      while true {
+        let page = try read("shard=\(index)&offset=\(end)&state=\(position)")
+        (end, position) = (page.end, position + page.content.count)
+        shard.start = min(page.start, end)
+        try add(page.content, isLast: !page.hasMore, to: &shard.state, "\(index)-state")
+        if !page.hasMore { return (shard, end) }
+      }
+    } catch let error as ClientError {
+      (pending, pendingBytes, bytes) = ([], 0, before.bytes)
+      try removeFiles(keeping: before.files)
+      throw error
+    }
+  }
+
+  private func copyMessages(of index: Int, upTo end: Offset, _ shard: inout BackupManifest.Shard) throws {
+    var offset = shard.start
+    while offset < end {
+      let page = try retrying(for: timeout) {
+        let page = try read("shard=\(index)&offset=\(offset)")
+        // While a shard has no leader, a replica that is behind can answer.
+        guard page.end > offset else { throw ClientError.timedOut(waitingFor: "the messages of shard \(index)") }
+        return page
+      }
+      offset = page.end
+      shard.start = min(max(shard.start, page.start), end)
+      try add(page.content, isLast: offset >= end, to: &shard.messages, "\(index)-messages")
+    }
+  }
+
+  private func read(_ query: String) throws -> BackupPage {
+    let response = try client.perform(ClientRequest(.get, "/v1/backup?" + query))
+    // This error lets the shard's state start again.
+    guard response.status != 409 else { throw ClientError.timedOut(waitingFor: "another backup to finish, or for a shard to keep its leader") }
+    guard response.isSuccess else { throw ClientError.rejected(ResponseProblem(response)) }
+    guard response.contentType == "application/octet-stream", let page = BackupPage(decoding: response.body), !page.release.isEmpty,
+      !page.release.contains(where: \.isWhitespace)
+    else { throw ClientError.malformedResponse("it is not a page of a backup") }
+    if cluster == nil { cluster = (page.cluster, page.shardCount, page.release) }
+    guard cluster?.id == page.cluster else { throw BackupError("nodes of two clusters answer at \(client.server)") }
+    return page
+  }
+
+  private func add(_ content: Bytes, isLast: Bool, to parts: inout [BackupManifest.Part], _ kind: String) throws(BackupError) {
+    pending.append(content)
+    pendingBytes += content.count
+    let limit = min(BackupWriter.partBytes.each, BackupWriter.partBytes.ofAllShards / (cluster?.shardCount ?? 1))
+    guard isLast || pendingBytes >= limit else { return }
+    let joined = Bytes(joining: pending)
+    (pending, pendingBytes) = ([], 0)
+    guard !joined.isEmpty else { return }
+    let part = BackupManifest.Part(name: "\(id)-\(kind)-\(parts.count)", checksum: BackupManifest.checksum(of: joined))
+    written.append(part.name)
+    try store.write(part.name, joined, checksum: part.checksum)
+    parts.append(part)
+    bytes += joined.count
+  }
+}

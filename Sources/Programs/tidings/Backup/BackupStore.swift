@@ -1,0 +1,141 @@
+import Client
+import Core
+import Disks
+import Glibc
+import Linux
+import Node
+import Terminal
+
+/// The place of one backup.
+protocol BackupStore {
+  /// Returns nil if the file does not exist.
+  func read(_ name: String) throws(BackupError) -> Bytes?
+  /// The file is complete and durable on return, or does not exist.
+  func write(_ name: String, _ content: Bytes, checksum: String) throws(BackupError)
+  func remove(_ name: String) throws(BackupError)
+}
+
+/// What `tidings backup` and `tidings restore` have in common.
+enum BackupOptions {
+  /// A part ends with a page, which can be one record of the largest size.
+  static let maximumFileBytes = RecordView.maximumLength + (32 << 20)
+
+  static let options = [
+    OptionDescription("s3-endpoint", "URL", default: "AWS_ENDPOINT_URL, else Amazon S3", "the address of an S3-compatible store"),
+    OptionDescription("timeout", "DURATION", default: "60s", "give up when one request has not succeeded for this long"),
+  ]
+
+  static let note =
+    "PLACE is a folder, or s3://BUCKET/PATH. S3 needs AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY; AWS_SESSION_TOKEN, AWS_REGION and "
+    + "AWS_CA_BUNDLE are used if they are set."
+
+  static func timeout(_ arguments: Arguments) throws(UsageError) -> TimeSpan {
+    try arguments.duration("timeout", in: TimeSpan.seconds(1)...TimeSpan.seconds(3600)) ?? .seconds(60)
+  }
+
+  static func store(_ arguments: Arguments) throws(UsageError) -> any BackupStore {
+    guard let place = arguments.operands.first, !place.isEmpty else {
+      throw UsageError("PLACE is missing", hint: "name a folder, or s3://BUCKET/PATH")
+    }
+    if place.hasPrefix("s3://") { return try ObjectStore(place, endpoint: arguments.text("s3-endpoint"), timeout: try timeout(arguments)) }
+    guard place.firstRange(of: "://") == nil, arguments.text("s3-endpoint") == nil else {
+      throw UsageError("'\(place)' is not the address of a bucket", hint: "write s3://BUCKET/PATH, and give the store's URL with --s3-endpoint")
+    }
+    return FolderStore(path: place)
+  }
+}
+
+/// Runs `body` again after errors that can pass, until it has failed for `timeout`.
+func retrying<Value>(for timeout: TimeSpan, _ body: () throws -> Value) throws -> Value {
+  var backoff = Backoff()
+  var generator = SystemRandomNumberGenerator()
+  let deadline = ClientClock.now + timeout
+  while true {
+    do {
+      return try body()
+    } catch let error as ClientError where error.isTransient && ClientClock.now < deadline {
+      ClientClock.wait(min(backoff.nextDelay(using: &generator), deadline - ClientClock.now))
+    }
+  }
+}
+
+/// A backup in a folder. Only its owner can read it, because it has the messages of all users.
+struct FolderStore: BackupStore {
+  let path: String
+
+  func read(_ name: String) throws(BackupError) -> Bytes? {
+    if access("\(path)/\(name)", F_OK) != 0, errno == ENOENT { return nil }
+    do throws(FileReadError) {
+      return try FileReader.read("\(path)/\(name)", atMost: BackupOptions.maximumFileBytes)
+    } catch { throw BackupError("\(path)/\(name) cannot be read: \(error.reason)") }
+  }
+
+  func write(_ name: String, _ content: Bytes, checksum: String) throws(BackupError) {
+    try Folder.create(path)
+    let (file, temporary) = ("\(path)/\(name)", "\(path)/\(name).\(getpid()).new")
+    let descriptor = open(temporary, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0o600)
+    guard descriptor >= 0 else { throw Folder.failure(file, "written") }
+    defer { close(descriptor) }
+    guard content.withUnsafeBytes({ Console.write($0, to: descriptor) }), fsync(descriptor) == 0, rename(temporary, file) == 0 else {
+      let failure = Folder.failure(file, "written")
+      unlink(temporary)
+      throw failure
+    }
+    try Folder.sync(path)
+  }
+
+  func remove(_ name: String) throws(BackupError) { try Folder.remove("\(path)/\(name)") }
+}
+
+/// Operations on folders.
+enum Folder {
+  /// The error of the last system call.
+  static func failure(_ path: String, _ verb: String) -> BackupError {
+    let number = errno
+    return BackupError("\(path) cannot be \(verb): \(String(cString: strerror(number)))")
+  }
+
+  /// Creates the folder and its parents, durably, if they do not exist.
+  static func create(_ path: String) throws(BackupError) {
+    var parent = path.hasPrefix("/") ? "/" : "./"
+    for name in path.split(separator: "/") {
+      let folder = parent + name
+      if access(folder, F_OK) != 0 {
+        guard mkdir(folder, 0o700) == 0 || errno == EEXIST else { throw failure(path, "created") }
+        try sync(parent)
+      }
+      parent = folder + "/"
+    }
+  }
+
+  static func sync(_ path: String) throws(BackupError) {
+    let descriptor = open(path, O_RDONLY | O_CLOEXEC)
+    guard descriptor >= 0 else { throw failure(path, "opened") }
+    defer { close(descriptor) }
+    guard fsync(descriptor) == 0 else { throw failure(path, "written") }
+  }
+
+  /// Returns nil if the folder does not exist.
+  static func list(_ path: String) throws(BackupError) -> [String]? {
+    guard let folder = opendir(path) else {
+      guard errno == ENOENT else { throw failure(path, "read") }
+      return nil
+    }
+    defer { closedir(folder) }
+    var names: [String] = []
+    while let entry = readdir(folder) {
+      // An entry can be shorter than its type, so the name must not be copied as a whole.
+      let start = UnsafeRawPointer(entry) + (MemoryLayout<dirent>.offset(of: \dirent.d_name) ?? 0)
+      names.append(String(cString: start.assumingMemoryBound(to: CChar.self)))
+    }
+    return names.filter { $0 != "." && $0 != ".." }.sorted()
+  }
+
+  /// Removes a file, or a folder with its content.
+  static func remove(_ path: String) throws(BackupError) {
+    if unlink(path) == 0 || errno == ENOENT { return }
+    guard errno == EISDIR else { throw failure(path, "removed") }
+    for name in try list(path) ?? [] { try remove("\(path)/\(name)") }
+    guard rmdir(path) == 0 else { throw failure(path, "removed") }
+  }
+}

@@ -1,0 +1,336 @@
+"""Backups of running nodes and clusters, and what clients see after a restore."""
+
+import hashlib
+import http.server
+import json
+import os
+import secrets
+import shutil
+import subprocess
+import threading
+import urllib.parse
+
+import pytest
+
+from harness.access import create_token
+from harness.cluster import Cluster, is_balanced
+from harness.mqtt import wire
+from harness.node import BINARY, Node, free_port, until
+
+PERSISTENT = {"clean": False, "session_expiry": 3600, "timeout": 30}
+JSON = {"Content-Type": "application/json"}
+TOPICS = [f"orders/{number}" for number in range(12)]
+
+
+def run(*words, **variables):
+    plain = {name: value for name, value in os.environ.items() if not name.startswith("AWS_")}
+    return subprocess.run([BINARY, *map(str, words)], env=plain | variables, capture_output=True, text=True, timeout=120)
+
+
+def succeed(*words, **variables):
+    done = run(*words, **variables)
+    assert done.returncode == 0, done.stderr
+
+
+def refuse(reason, *words, **variables):
+    done = run(*words, **variables)
+    assert (done.returncode, reason in done.stderr) == (1, True), done.stderr
+
+
+def read(node, filter):
+    """Returns all stored events that match."""
+    events, start = [], "since=earliest"
+    while (page := node.json(f"/v1/events?topic={urllib.parse.quote(filter)}&{start}"))["events"]:
+        events += page["events"]
+        start = "cursor=" + page["cursor"]
+    return events
+
+
+def by_topic(events, *fields):
+    topics = {}
+    for event in events:
+        topics.setdefault(event["topic"], []).append([event.get(field) for field in fields])
+    return topics
+
+
+def consume(node, name, filter="orders/%23"):
+    found = []
+    while True:
+        page = node.json(f"/v1/events?topic={filter}&consumer={name}&since=earliest&ack=explicit")
+        assert "gap" not in page
+        if not page["events"]:
+            return sorted(found)
+        found += [event["data"] for event in page["events"]]
+        assert node.request("POST", f"/v1/consumers/{name}/ack", json.dumps({"cursor": page["cursor"]}))[0] < 300
+
+
+def publish_round(node, name):
+    for topic in TOPICS:
+        node.publish(topic, f"{name} {topic}")
+    return sorted(f"{name} {topic}" for topic in TOPICS)
+
+
+def leave(client):
+    client.send(wire.disconnect())
+    client.read_to_end()
+
+
+def files(folder):
+    return {path: path.read_bytes() for path in folder.rglob("*") if path.is_file()}
+
+
+class Original:
+    """A backup of a node with four shards that has some of everything, and what its clients knew."""
+
+    def __init__(self, folder):
+        self.backup, port = folder / "backup", free_port()
+        with Node("--shards", "4", "--mqtt", f"127.0.0.1:{port}") as node:
+            publish_round(node, "read")
+            for name, filter in [("behind", "orders/%23"), ("single", "orders/3")]:
+                consume(node, name, filter)
+            for name, filter in [("device", "orders/#"), ("worker", "$share/workers/orders/#")]:
+                with wire.Client(port, name, **PERSISTENT) as client:
+                    client.subscribe((filter, 1))
+                    leave(client)
+            self.unread = publish_round(node, "unread")
+            consume(node, "current")
+            with wire.Client(port, "interrupted", **PERSISTENT) as client:
+                client.subscribe(("alarm", 2))
+                node.publish("alarm", "fire")
+                self.unacknowledged = client.message()
+                leave(client)
+            for value in ("20", "21"):
+                node.publish("state/kitchen", value, method="PUT")
+            node.publish("state/hall", "old", method="PUT")
+            node.publish("state/hall", "expires", {"Tidings-TTL": "1ms"}, method="PUT")
+            node.publish("run", "last word", {"Tidings-Close": "true"})
+            node.publish("payment", "once", {"Idempotency-Key": "k"})
+            node.publish("private/ann", "a secret of ann")
+            succeed("delete", "private/#", "--url", node.url)
+            self.producer = JSON | {"Producer-Id": "p", "Producer-Epoch": "0", "Producer-Seq": "0"}
+            assert node.request("PUT", "/v1/streams/source", "[1,2]", JSON)[0] == 201
+            assert node.request("POST", "/v1/streams/source", "[3,4]", self.producer)[0] == 200
+            assert node.request("PUT", "/v1/streams/fork", "5", JSON | {"Stream-Forked-From": "/v1/streams/source"})[0] == 201
+            assert node.request("PUT", "/v1/streams/empty", None, JSON)[0] == 201
+            self.events = read(node, "#")
+            succeed("backup", self.backup, "--url", node.url)
+            self.cursor = node.publish("orders/3", "lost")["cursor"]
+
+
+@pytest.fixture(scope="module")
+def original(tmp_path_factory):
+    return Original(tmp_path_factory.mktemp("original"))
+
+
+@pytest.mark.parametrize("shards", [4, 8, 3])
+def test_everything_is_restored(original, tmp_path, shards):
+    succeed("restore", "--data", tmp_path, "--shards", shards, original.backup)
+    port = free_port()
+    with Node("--mqtt", f"127.0.0.1:{port}", data=str(tmp_path)) as node:
+        assert len(node.json("/v1/cluster")["shards"]) == shards
+        fields = ["data", "time", *(["position"] if shards == 4 else [])]
+        assert by_topic(read(node, "#"), *fields) == by_topic(original.events, *fields)
+        assert [event["data"] for event in node.json("/v1/history?topic=orders/3")["events"]] == ["unread orders/3", "read orders/3"]
+        assert node.get("/v1/topics/state/kitchen")[2] == b"21"
+        assert node.get("/v1/topics/state/hall")[0] == 404
+        assert node.request("POST", "/v1/topics/run", "more")[0] == 409
+        node.publish("payment", "once", {"Idempotency-Key": "k"})
+        assert len(read(node, "payment")) == 1
+
+        assert node.request("POST", "/v1/streams/source", "[3,4]", original.producer)[0] == 204
+        assert node.request("POST", "/v1/streams/fork", "6", JSON)[0] == 204
+        assert [node.json(f"/v1/streams/{name}") for name in ("source", "fork", "empty")] == [[1, 2, 3, 4], [1, 2, 3, 4, 5, 6], []]
+
+        # A crash must not undo anything.
+        node.kill()
+        node.start()
+        new = publish_round(node, "new")
+        assert node.json(f"/v1/events?topic=orders/3&cursor={original.cursor}")["gap"]["reason"] == "foreign"
+        assert consume(node, "current") == new
+        assert consume(node, "behind") == new + original.unread
+        assert consume(node, "single", "orders/3") == ["new orders/3", "unread orders/3"]
+        for name in ("device", "worker"):
+            with wire.Client(port, name, **PERSISTENT) as client:
+                assert client.connack.present
+                assert sorted(client.receive().payload.decode() for _ in new + original.unread) == new + original.unread
+        with wire.Client(port, "interrupted", **PERSISTENT) as client:
+            again = client.message()
+            assert (again.payload, again.mid, again.dup) == (b"fire", original.unacknowledged.mid, True)
+
+
+def test_deleted_messages_are_not_in_a_backup(original):
+    content = b"".join(files(original.backup).values())
+    assert b"last word" in content and b"a secret of ann" not in content
+
+
+def test_what_retention_has_deleted_stays_deleted(tmp_path):
+    """Old current values remain without their messages, and a consumer that was too slow is told. The state and the log need many pages."""
+    with Node("--shards", "1", "--retention", "1h,2MiB") as node:
+        node.publish("bulk", "seen")
+        consume(node, "slow", "bulk")
+        values = {f"values/{number}": secrets.token_hex(size) for number, size in enumerate([10, 450_000, 100_000, 100_000])}
+        for topic, value in values.items():
+            node.publish(topic, value, method="PUT")
+        until(lambda: node.publish("bulk", "x" * 300_000) and not read(node, "values/#"), 60, "retention to delete the values' messages")
+        node.publish("bulk", "newest")
+        # A backup that was abandoned after its first page must not keep others out for long.
+        assert [node.get(f"/v1/backup?{query}")[0] for query in ("state=0", "state=1", "shard=1", "offset=-1")] == [200, 409, 400, 400]
+        succeed("backup", tmp_path / "backup", "--url", node.url)
+    for shards in (1, 2):
+        succeed("restore", "--data", tmp_path / str(shards), "--shards", shards, tmp_path / "backup")
+        with Node(data=str(tmp_path / str(shards))) as node:
+            assert all(node.get(f"/v1/topics/{topic}")[2].decode() == value for topic, value in values.items())
+            assert read(node, "values/#") == []
+            assert read(node, "bulk")[-1]["data"] == "newest"
+            assert node.json("/v1/events?consumer=slow")["gap"]["reason"] == "expired"
+
+
+def test_bad_backups_and_used_directories_change_nothing(original, tmp_path):
+    def change(name, how):
+        return lambda folder: (path := max(folder.glob(name))).write_bytes(how(path.read_bytes()))
+    for reason, damage in [
+        ("is damaged", change("*-messages-*", lambda data: data[:-1] + bytes([data[-1] ^ 1]))),
+        ("is damaged", change("*-state-*", lambda data: data[:-1])),
+        ("'manifest' is damaged", change("manifest", lambda data: data.replace(b"shard 0", b"shard 1"))),
+        ("'manifest' is damaged", change("manifest", lambda data: data[:data.rindex(b"shard")])),
+        ("incomplete", lambda folder: max(folder.glob("*-messages-*")).unlink()),
+        ("not completed", lambda folder: (folder / "manifest").unlink()),
+        ("newer release", change("manifest", lambda data: data.replace(b"release ", b"release 99"))),
+        ("newer release", change("manifest", lambda data: data.replace(b"tidings backup ", b"tidings backup 99"))),
+    ]:
+        shutil.copytree(original.backup, tmp_path / "copy", dirs_exist_ok=True)
+        damage(tmp_path / "copy")
+        refuse(reason, "restore", "--data", tmp_path / "data", tmp_path / "copy")
+        assert not (tmp_path / "data").exists()
+
+    with Node(data=str(tmp_path / "used")) as node:
+        node.publish("a", "stays")
+        before = files(original.backup)
+        refuse("has a backup already", "backup", original.backup, "--url", node.url)
+        assert files(original.backup) == before
+    before = files(tmp_path / "used")
+    refuse("is not empty", "restore", "--data", tmp_path / "used", original.backup)
+    assert files(tmp_path / "used") == before
+
+
+def test_only_administrators_take_backups(tmp_path):
+    secret = secrets.token_hex(32).encode()
+    (tmp_path / "secret").write_bytes(secret)
+    (tmp_path / "rules").write_text("user ann status, publish #, subscribe #\nuser root admin\n")
+    options = ["--shards", "2", "--access", f"{tmp_path}/rules", "--jwt-secret-file", f"{tmp_path}/secret"]
+    ann, root = (create_token(secret, user, 600) for user in ("ann", "root"))
+    signed_in = {"Authorization": f"Bearer {ann}"}
+    with Node(*options) as node:
+        node.publish("a", "read", signed_in)
+        cursor = node.json("/v1/events?topic=a&consumer=own&since=earliest&ack=explicit", signed_in)["cursor"]
+        assert node.request("POST", "/v1/consumers/own/ack", json.dumps({"cursor": cursor}), signed_in)[0] < 300
+        node.publish("a", "unread", signed_in)
+        refuse("401", "backup", tmp_path / "backup", "--url", node.url)
+        refuse("403", "backup", tmp_path / "backup", "--url", node.url, "--token", ann)
+        assert not (tmp_path / "backup").exists()
+        succeed("backup", tmp_path / "backup", "--url", node.url, "--token", root)
+    succeed("restore", "--data", tmp_path / "data", "--shards", 5, tmp_path / "backup")
+    with Node(*options[2:], data=str(tmp_path / "data")) as node:
+        assert [event["data"] for event in node.json("/v1/events?consumer=own", signed_in)["events"]] == ["unread"]
+
+
+class Store(http.server.ThreadingHTTPServer):
+    """Enough of S3. It calls `before` with each request's method and path, and stops answering when that returns true."""
+
+    def __init__(self):
+        super().__init__(("127.0.0.1", 0), StoreRequest)
+        self.objects, self.before, self.ended = {}, lambda method, path: False, threading.Event()
+        self.variables = {"AWS_ENDPOINT_URL": f"http://127.0.0.1:{self.server_port}", "AWS_ACCESS_KEY_ID": "id", "AWS_SECRET_ACCESS_KEY": "secret"}
+
+
+class StoreRequest(http.server.BaseHTTPRequestHandler):
+    protocol_version = "HTTP/1.1"
+
+    def answer(self):
+        body, objects = self.rfile.read(int(self.headers["Content-Length"] or 0)), self.server.objects
+        if self.server.before(self.command, self.path):
+            return self.server.ended.wait()
+        status, content = 200, b""
+        if not self.headers["Authorization"].startswith("AWS4-HMAC-SHA256 Credential=id/") or self.headers["x-amz-content-sha256"] != hashlib.sha256(body).hexdigest():
+            status, content = 403, b"<Error><Code>InvalidAccessKeyId</Code><Message>Who?</Message></Error>"
+        elif self.command == "PUT":
+            objects[self.path] = body
+        elif self.path not in objects:
+            status, content = 404, b"<Error><Code>NoSuchKey</Code></Error>"
+        elif self.command == "GET":
+            content = objects[self.path]
+        else:
+            del objects[self.path]
+        self.wfile.write(b"HTTP/1.1 %d -\r\nContent-Length: %d\r\n\r\n%s" % (status, len(content), content))
+
+    do_GET = do_PUT = do_DELETE = answer
+
+
+@pytest.fixture
+def store():
+    with Store() as server:
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        yield server
+        server.ended.set()
+        server.shutdown()
+
+
+def test_a_store_that_stops_answering(store, tmp_path):
+    with Node("--shards", "2") as node:
+        publish_round(node, "saved")
+        refuse("InvalidAccessKeyId", "backup", "s3://bucket/a", "--url", node.url, **store.variables | {"AWS_ACCESS_KEY_ID": "other"})
+        store.before = lambda method, path: method == "PUT" and "messages" in path
+        refuse("timed out", "backup", "s3://bucket/a", "--url", node.url, "--timeout", "2s", **store.variables)
+        assert store.objects == {}
+        store.before = lambda method, path: False
+        succeed("backup", "s3://bucket/a", "--url", node.url, **store.variables)
+    store.before = lambda method, path: "messages" in path
+    refuse("timed out", "restore", "--data", tmp_path, "s3://bucket/a", "--timeout", "2s", **store.variables)
+    assert list(tmp_path.iterdir()) == []
+
+
+def test_a_consumer_that_is_ahead_of_the_backup_misses_nothing_new(store, tmp_path):
+    """The consumer's shard is copied after it has read messages that the copies of the other shards lack"""
+    with Node("--shards", "4") as node:
+        saved = publish_round(node, "saved")
+        names = [f"c{number}" for number in range(8)]
+
+        def run_ahead(method, path):
+            if path.endswith("-0-state-0"):
+                for number in range(5):
+                    publish_round(node, f"late {number}")
+                for name in names:
+                    consume(node, name)
+        store.before = run_ahead
+        succeed("backup", "s3://bucket/a", "--url", node.url, **store.variables)
+    store.before = lambda method, path: False
+    succeed("restore", "--data", tmp_path, "s3://bucket/a", **store.variables)
+    with Node(data=str(tmp_path)) as node:
+        restored = [consumer["name"] for consumer in node.json("/v1/consumers")["consumers"]]
+        assert restored and len(saved) < len(read(node, "#")) < 6 * len(saved)
+        new = publish_round(node, "new")
+        assert all(consume(node, name) == new for name in restored)
+
+
+def test_a_cluster_is_backed_up_while_a_broker_dies_and_restored_as_a_cluster(store):
+    with Cluster(edges=1, broker_options=("--shards", "3")) as cluster:
+        edge = cluster.edges[0]
+        publish_round(edge, "read")
+        consume(edge, "billing")
+        unread = publish_round(edge, "unread")
+        saved = by_topic(read(edge, "#"), "data", "position")
+        victim = cluster.leader_of(1)
+        store.before = lambda method, path: victim.kill() if path.endswith("-0-state-0") else False
+        succeed("backup", "s3://bucket/cluster", "--url", edge.url, **store.variables)
+        assert not victim.is_running
+    store.before = lambda method, path: False
+
+    cluster = Cluster(edges=1, broker_options=("--shards", "3"))
+    first, edge = cluster.brokers[0], cluster.edges[0]
+    succeed("restore", "--data", first.data, "s3://bucket/cluster", **store.variables)
+    with cluster:
+        until(lambda: is_balanced(edge, [broker.name for broker in cluster.brokers], 9), 90, "the other brokers to copy all shards")
+        first.kill()
+        until(lambda: all(edge.request("POST", f"/v1/topics/{topic}", "new", {"Idempotency-Key": "k"}, 30)[0] == 200 for topic in TOPICS), 60, "new leaders")
+        assert {topic: events[:-1] for topic, events in by_topic(read(edge, "#"), "data", "position").items()} == saved
+        assert consume(edge, "billing") == ["new"] * len(TOPICS) + unread
