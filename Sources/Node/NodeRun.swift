@@ -121,7 +121,7 @@ final class NodeRun {
       return
     }
     log.info(
-      "started", "The node accepts clients.",
+      "started", "The node accepts clients. Its dashboard is at http://\(plan.httpAddress)/",
       [
         "node": LogValue(plan.configuration.name), "id": LogValue(plan.node), "cluster": LogValue(plan.cluster),
         "http": LogValue(addresses.joined(separator: ",")), "mqtt": mqtt,

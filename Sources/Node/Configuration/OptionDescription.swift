@@ -9,6 +9,8 @@ public struct OptionDescription: Sendable {
   /// The default, as the help text shows it. Empty if there is none to show.
   public let defaultText: String
   public let help: String
+  /// The help text lists the options with the same heading together.
+  var heading = "Options"
 
   public init(_ name: String, _ placeholder: String?, letter: Character? = nil, default defaultText: String = "", _ help: String) {
     self.name = name
@@ -66,8 +68,11 @@ extension CommandDescription {
   /// The text of `--help`.
   public var helpText: String {
     var text = "\(summary)\n\nUsage: \(name) \(synopsis)\n"
-    if !options.isEmpty { text += "\nOptions:\n" }
-    for option in options + [CommandDescription.help] { text += CommandDescription.helpLines(option) }
+    var unlisted = options + [CommandDescription.help]
+    while let heading = unlisted.first?.heading {
+      text += "\n\(heading):\n" + unlisted.filter { $0.heading == heading }.map(CommandDescription.helpLines).joined()
+      unlisted.removeAll { $0.heading == heading }
+    }
     for note in notes { text += "\n" + CommandDescription.fold(note, indentation: 0, column: 0) }
     if !examples.isEmpty { text += "\nExamples:\n" + examples.map { "  \($0)\n" }.joined() }
     return text

@@ -65,13 +65,23 @@ extension ServeOption {
     static let drainWindow = TimeSpan.zero...TimeSpan.seconds(3600)
   }
 
-  /// All options, in the order of the help text. It includes options for features that this version does not have, so that
-  /// they get a clear error message.
-  public static let table: [ServeOption] = [
+  /// All options, in the order of the help text.
+  public static let table: [ServeOption] = groups.flatMap(\.options)
+
+  private static let groups: [(heading: String, options: [ServeOption])] = [
+    ("Node", node), ("Addresses and TLS", addresses), ("Cluster", cluster), ("Storage", storage), ("Access", access), ("Clients", clients),
+    ("MQTT", mqtt), ("Logging and diagnostics", logging),
+  ]
+
+  private static let node: [ServeOption] = [
     ServeOption(
       "role", "ROLE", .choice(["all", "broker", "edge"]), default: "all",
       "'broker' stores messages, 'edge' only serves clients, 'all' does both"),
     ServeOption("node", "NAME", .text, default: "the host's name", "display name of the node"),
+    ServeOption("reactors", "COUNT", .number(Bounds.reactors), default: "processors it may use", "number of event loops"),
+  ]
+
+  private static let addresses: [ServeOption] = [
     ServeOption("http", "ADDRESS,…", .endpoints, default: "127.0.0.1:8080", "addresses for HTTP, SSE and WebSocket"),
     ServeOption(
       "mqtt", "ADDRESS", .endpoint, default: "127.0.0.1:1883",
@@ -86,6 +96,9 @@ extension ServeOption {
     ServeOption(
       "client-ca", "FILE", .text, default: "none",
       "PEM file with the authorities whose certificates identify clients; the user is the certificate's common name"),
+  ]
+
+  private static let cluster: [ServeOption] = [
     ServeOption(
       "cluster", "ADDRESS", .endpoint, default: "127.0.0.1:7400",
       "address for other nodes, or 'off'; opened only with this option, --role, --join or --bootstrap-expect"),
@@ -96,8 +109,6 @@ extension ServeOption {
     ServeOption(
       "bootstrap-expect", "COUNT", .number(Bounds.brokers), default: "1 for a node that joins nobody, else 3",
       "number of brokers that a new cluster waits for; the same on all brokers"),
-    ServeOption(
-      "max-retained", "SIZE", .size(Bounds.retainedBytes), default: "256MiB", "maximum size of the current values in each shard"),
     ServeOption("replicas", "COUNT", .number(Bounds.replicas), default: "3", "replicas per shard; read when the cluster is created"),
     ServeOption(
       "replace-after", "TIME", .duration(Bounds.replaceAfter), default: "10m",
@@ -111,6 +122,9 @@ extension ServeOption {
       "PEM file with this node's certificate for links to other nodes, which otherwise use the secret; on all nodes or on none"),
     ServeOption("cluster-key", "FILE", .text, default: "in the file of --cluster-certificate", "PEM file with the private key of that certificate"),
     ServeOption("cluster-ca", "FILE", .text, default: "none", "PEM file with the authorities whose certificates identify the nodes of this cluster"),
+  ]
+
+  private static let storage: [ServeOption] = [
     ServeOption("data", "FOLDER", .text, default: "./tidings-data", "data directory"),
     ServeOption(
       "shards", "COUNT", .number(Bounds.shards), default: "16",
@@ -120,10 +134,14 @@ extension ServeOption {
     ServeOption(
       "topic-retention", "FILTER=AGE,…", .list, default: "none",
       "deliver messages on these topics only for this time; the first filter that matches decides; the same on all brokers"),
-    ServeOption("reactors", "COUNT", .number(Bounds.reactors), default: "processors it may use", "number of event loops"),
+    ServeOption(
+      "max-retained", "SIZE", .size(Bounds.retainedBytes), default: "256MiB", "maximum size of the current values in each shard"),
     ServeOption(
       "durability", "KIND", .choice(["fsync", "memory"]), default: "fsync",
       "'fsync': messages are on disk before they are acknowledged; 'memory': faster, but a power failure loses messages"),
+  ]
+
+  private static let access: [ServeOption] = [
     ServeOption("access", "FILE", .text, default: "none", "file with the rules that say who may do what; without it, everybody may do everything"),
     ServeOption(
       "access-url", "URL", .text, default: "none",
@@ -147,6 +165,9 @@ extension ServeOption {
     ServeOption(
       "trusted-proxies", "NETWORK,…", .list, default: "none",
       "addresses of proxies whose header X-Forwarded-For says where a client is, so that wrong passwords count for that client"),
+  ]
+
+  private static let clients: [ServeOption] = [
     ServeOption(
       "user-memory", "SIZE", .size(Bounds.userMemoryBytes), default: "128MiB", "memory for one user's filters, and again for its unsent output"),
     ServeOption(
@@ -164,6 +185,9 @@ extension ServeOption {
       "max-connections", "COUNT", .number(Bounds.connections), default: "1000000",
       "maximum number of connections; the system's limit of open files also applies"),
     ServeOption("max-message", "SIZE", .size(Bounds.messageBytes), default: "1MiB", "maximum size of a message"),
+  ]
+
+  private static let mqtt: [ServeOption] = [
     ServeOption(
       "mqtt-max-keepalive", "TIME", .duration(Bounds.keepAlive), default: "any",
       "longest keep-alive; MQTT 5 clients that request a longer one, or none, must use this value"),
@@ -182,6 +206,9 @@ extension ServeOption {
     ServeOption(
       "mqtt-max-session-expiry", "TIME", .duration(Bounds.sessionExpiry), default: "7d",
       "longest time to keep the session of a disconnected MQTT client"),
+  ]
+
+  private static let logging: [ServeOption] = [
     ServeOption("diagnostics", "", .flag, default: "off", "add /v1/echo, for conformance tests"),
     ServeOption(
       "log-format", "FORMAT", .choice(["text", "json"]), default: "text on a terminal, else json",
@@ -196,9 +223,7 @@ extension ServeOption {
     name: "tidings serve", synopsis: "[OPTION…]",
     summary: "Run a node: clients publish and subscribe over HTTP, SSE, WebSocket, MQTT and long-polling.",
     options: [OptionDescription(configOptionName, "FILE", "JSON5 file that sets the options below")]
-      + table.map { option in
-        OptionDescription(option.name, option.kind == .flag ? nil : option.placeholder, default: option.defaultText, option.help)
-      },
+      + groups.flatMap { group in group.options.map { $0.description(under: group.heading) } },
     notes: [
       "You can also set an option as an environment variable, named TIDINGS_ and the option in capitals with '_' instead of '-' "
         + "(TIDINGS_READER_BUFFER), or as a key in the file. A flag overrides the environment, and the environment overrides the file.",
@@ -209,6 +234,12 @@ extension ServeOption {
       "tidings serve", "tidings serve --http 0.0.0.0:8080 --auth none --data /var/lib/tidings",
       "TIDINGS_RETENTION=7d,10GiB tidings serve --config tidings.json5",
     ])
+
+  private func description(under heading: String) -> OptionDescription {
+    var description = OptionDescription(name, kind == .flag ? nil : placeholder, default: defaultText, help)
+    description.heading = heading
+    return description
+  }
 
   static let configOptionName = "config"
 

@@ -71,6 +71,23 @@ enum Command: String, CaseIterable {
     }
   }
 
+  /// The headings of the help text, in its order.
+  private enum Group: String, CaseIterable {
+    case run = "Run a node"
+    case messages = "Publish and subscribe"
+    case access = "Control access"
+    case operate = "Operate a cluster"
+  }
+
+  private var group: Group {
+    switch self {
+    case .serve, .checkConfig: .run
+    case .pub, .sub, .delete, .consumers: .messages
+    case .certificate, .passwd, .token, .access, .owned: .access
+    default: .operate
+    }
+  }
+
   /// Runs the command line `words`, which does not include the program's name, and returns the exit code.
   static func run(_ words: [String]) -> Int32 {
     guard let first = words.first else {
@@ -136,15 +153,18 @@ enum Command: String, CaseIterable {
 
   static var helpText: String {
     let width = allCases.map(\.synopsis.count).max() ?? 0
-    let lines = allCases.map { command in
-      "  tidings \(command.synopsis)\(String(repeating: " ", count: width - command.synopsis.count))  \(command.summary)\n"
+    let groups = Group.allCases.map { group in
+      let lines = allCases.filter { $0.group == group }.map { command in
+        "  tidings \(command.synopsis)\(String(repeating: " ", count: width - command.synopsis.count))  \(command.summary)\n"
+      }
+      return "\(group.rawValue):\n\(lines.joined())"
     }
     return """
       Tidings is a publish/subscribe server. Subscribers that were disconnected resume without gaps or duplicates.
 
       Usage: tidings COMMAND [OPTION…]
 
-      \(lines.joined())
+      \(groups.joined(separator: "\n"))
       'tidings COMMAND --help' shows the options of a command. 'tidings --version' prints the version.
 
       """

@@ -30,6 +30,15 @@ class UsageTests(unittest.TestCase):
         self.assertEqual(code, 0)
         self.assertRegex(out, r"\d+\.\d+")
 
+    def test_help_is_grouped(self):
+        """The help lists commands and the options of `tidings serve` under headings"""
+        for arguments, heading, entry in [
+            (["--help"], "Publish and subscribe", "tidings sub "), (["--help"], "Operate a cluster", "tidings drain "),
+            (["serve", "--help"], "Options", "--help "), (["serve", "--help"], "Storage", "--retention "), (["serve", "--help"], "Cluster", "--join "),
+        ]:
+            groups = [group for group in run(*arguments)[1].split("\n\n") if re.search(f"^ +(-h, )?{entry}", group, re.MULTILINE)]
+            self.assertEqual([group.splitlines()[0] for group in groups], [f"{heading}:"])
+
     def test_usage_errors(self):
         """Invalid arguments are named, and the exit code is 2"""
         for arguments, expected in [
@@ -67,6 +76,11 @@ class StartTests(unittest.TestCase):
 
     def options(self, *more):
         return ["--data", str(self.folder / "data"), "--http", f"127.0.0.1:{free_port()}", *more]
+
+    def test_dashboard_address(self):
+        """A node prints the address of its dashboard"""
+        with Node() as node:
+            until(lambda: f"Its dashboard is at {node.url}/" in node.log(), 20, "the address in the log")
 
     def test_port_in_use(self):
         """A port that is in use is named, with the option that changes it"""

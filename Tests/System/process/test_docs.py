@@ -51,7 +51,7 @@ class DocumentationTests(unittest.TestCase):
         for option in options:
             self.assertIn(f"`{option}", text)
         rows = dict(re.findall(r"^\| `(--[a-z-]+)[^`]*` \| ([^|]+?) \|", text, re.MULTILINE))
-        for paragraph in re.split(r"\n(?= {2,6}(?:-\w, )?--)", self.help("serve").split("Options:")[1].split("\n\n")[0]):
+        for paragraph in re.findall(r"^ {6}--.*(?:\n {30}.*)*", self.help("serve"), re.MULTILINE):
             flat = " ".join(paragraph.split())
             if default := re.search(r"\(default: (.+?)\)$", flat):
                 option = flat.split()[0]
