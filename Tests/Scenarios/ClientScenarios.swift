@@ -1,0 +1,49 @@
+import Core
+import Testing
+
+@testable import World
+
+@Suite("Clients at the limits")
+struct ClientScenarios {
+  @Test("All brokers start again after a consumer with very many topics")
+  func largeConsumer() {
+    scenario { cluster in
+      for count in [256, 257, 1024, 1025] {
+        let topics = (0..<count).map { "topic=h/\($0)" }.joined(separator: "&")
+        cluster.request("GET", "/v1/events?consumer=large-\(count)&\(topics)", to: cluster.machines[3])
+      }
+      try cluster.waitForAcknowledgements()
+    }
+  }
+
+  @Test("A node starts on a disk that another program has filled, and publishes again when there is room")
+  func fullDisk() {
+    scenario { cluster in
+      for broker in cluster.brokers {
+        broker.disk.foreignBytes = broker.disk.freeBytes
+        cluster.restart(broker)
+      }
+      try cluster.require(507, "POST", "/v1/topics/h/probe", body: "x")
+    }
+  }
+
+  @Test("MQTT sessions, wills, presence and durable streams survive the death of every edge")
+  func edgesDie() {
+    let report = scenario(with: { ($0.clients, $0.workers, $0.members, $0.streamWriters, $0.clientMilliseconds) = (2, 2, 2, 1, 400) }) { cluster in
+      for edge in cluster.machines[3...] {
+        try cluster.wait(.seconds(3))
+        cluster.restart(edge)
+      }
+    }
+    #expect(report.mqttAcknowledged > 0 && report.mqttDeliveries > 0 && report.wills > 0 && report.streamReads > 0, "\(report)")
+  }
+
+  @Test("A user who loses a grant receives nothing newer, also over HTTP/2")
+  func revocation() {
+    let report = scenario(with: { ($0.hasAccessRules, $0.http2Percent) = (true, 100) }) { cluster in
+      try cluster.wait(until: "the guest loses its grant") { cluster.report.guestDeliveries > 0 && cluster.report.revocations > 1 }
+      try cluster.wait(.seconds(5))
+    }
+    #expect(report.http2Connections > 0)
+  }
+}

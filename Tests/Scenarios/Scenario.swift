@@ -1,0 +1,44 @@
+import Core
+import Testing
+
+@testable import World
+
+/// Runs a script on three whole brokers and two edges, in virtual time, while clients publish and subscribe. The simulator checks all guarantees
+/// during the script, and afterwards that the cluster recovers and survives a power cut.
+@discardableResult
+func scenario(
+  with change: (inout SimulationPlan) -> Void = { _ in }, sourceLocation: SourceLocation = #_sourceLocation,
+  _ script: (SimulatedCluster) throws -> Void
+) -> SimulationReport {
+  var plan = SimulationPlan(scenario: 1)
+  (plan.publishers, plan.subscribers, plan.thinkMilliseconds) = (2, 2, 300)
+  change(&plan)
+  var log: [String] = []
+  let cluster = SimulatedCluster(plan) { log.append($0) }
+  do throws(Violation) {
+    try cluster.run {
+      try cluster.wait(until: "messages are acknowledged") { cluster.ledger.acknowledgedCount >= 10 }
+      try script(cluster)
+    }
+  } catch {
+    Issue.record("\(log.suffix(40).joined(separator: "\n"))\n\(error)", sourceLocation: sourceLocation)
+  }
+  return cluster.report
+}
+
+extension SimulatedCluster {
+  func restart(_ machine: SimulatedMachine, cuttingPower: Bool = false) {
+    kill(machine, cuttingPower: cuttingPower)
+    start(machine)
+  }
+
+  func waitForAcknowledgements(within limit: TimeSpan = .seconds(30)) throws {
+    let before = ledger.acknowledgedCount
+    try wait(until: "more messages are acknowledged", within: limit) { ledger.acknowledgedCount >= before + 5 }
+  }
+
+  func requireLeader(of shard: Int = 0) throws -> SimulatedMachine {
+    try wait(until: "shard \(shard) has a leader") { leader(of: shard) != nil }
+    return try #require(leader(of: shard)).machine
+  }
+}
