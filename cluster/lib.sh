@@ -1,5 +1,8 @@
 # Functions that cluster/up and Tests/run share. Source this file; do not run it. It expects the repository's path in $root.
 
+# The Debian packages that a build needs.
+build_packages=(zlib1g-dev libssl-dev libnghttp2-dev libcurl4-openssl-dev pkg-config)
+
 # Prints an error and exits.
 fail() {
   printf '%s: %s\n' "${0##*/}" "$*" >&2

@@ -9,8 +9,11 @@ This is not a test; docs/operate/performance.md contains the results.
 import json
 import os
 import struct
+import pathlib
 import sys
 import time
+
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "System"))
 
 from harness.http2 import Connection
 from harness.node import Node, until

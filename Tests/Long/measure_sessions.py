@@ -11,8 +11,11 @@ import asyncio
 import json
 import re
 import subprocess
+import pathlib
 import sys
 import time
+
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "System"))
 
 from harness.mqtt import wire
 from harness.node import LAB, Node, free_port

@@ -23,7 +23,9 @@ import tempfile
 import threading
 import time
 
-from count_instructions import PAYLOAD, connect, receive, subscribe
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "System"))
+
+from harness.bursts import PAYLOAD, connect, receive, subscribe
 from harness.cluster import Cluster
 from harness.node import LAB, Node, free_port, until
 

@@ -20,6 +20,8 @@ import subprocess
 import sys
 import tempfile
 
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "System"))
+
 from harness.http2 import Connection
 from harness.node import BINARY, Node, free_port, until
 

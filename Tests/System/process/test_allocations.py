@@ -7,7 +7,7 @@ import sys
 import tempfile
 import unittest
 
-from count_instructions import BURST, PAYLOAD, connect, http, mqtt, receive, subscribe
+from harness.bursts import BURST, PAYLOAD, connect, http, mqtt, receive, subscribe
 from harness.mqtt import wire
 from harness.node import Node, free_port
 from harness.websocket import WebSocket
