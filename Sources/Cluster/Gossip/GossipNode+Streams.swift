@@ -101,8 +101,12 @@ extension GossipNode {
     output.needsSeeds = true
   }
 
+  /// Whether only the seeds can lead back to the cluster. Other edges are no help to an edge: brokers that have all
+  /// restarted at new addresses know none of them.
+  var isIsolated: Bool { (profile.role.ownsShards ? table.liveCount : table.liveBrokerCount) == 0 }
+
   mutating func tickSeeds(at now: Instant, into output: inout GossipOutput) {
-    guard table.liveCount == 0, now >= nextSeedsAt else { return }
+    guard isIsolated, now >= nextSeedsAt else { return }
     nextSeedsAt = now + settings.seedPeriod
     output.needsSeeds = true
   }

@@ -75,7 +75,7 @@ public struct GossipNode: Sendable {
       if !leaveAnnouncement.isComplete { next = min(next, leaveAnnouncement.nextSendAt) }
     } else {
       next = min(next, probe?.nextActionAt ?? nextProbeAt, nextExchangeAt)
-      if table.liveCount == 0 { next = min(next, nextSeedsAt) }
+      if isIsolated { next = min(next, nextSeedsAt) }
       if table.suspectCount > 0 { next = min(next, earliestSuspicionDeadline) }
     }
     for relay in relays { next = min(next, relay.nextActionAt) }

@@ -20,7 +20,7 @@ public struct GossipSettings: Sendable {
   public var exchangePeriod = TimeSpan.seconds(30)
   /// How long a state exchange may take.
   public var exchangeTimeout = TimeSpan.seconds(10)
-  /// How often a node that knows no other member asks for seed addresses.
+  /// How often a node that knows no other member, or an edge that knows no broker, asks for seed addresses.
   public var seedPeriod = TimeSpan.seconds(2)
   /// How long members are remembered after they died or left.
   public var deadMemberRetention = TimeSpan.seconds(24 * 3600)

@@ -26,6 +26,7 @@ struct MemberTable: Sendable {
   /// Used only for lookups, because the order of a dictionary differs between processes.
   private var indexByID: [NodeID: Int] = [:]
   private(set) var liveCount = 0
+  private(set) var liveBrokerCount = 0
   private(set) var suspectCount = 0
 
   var count: Int { entries.count }
@@ -61,6 +62,7 @@ struct MemberTable: Sendable {
 
   private mutating func count(_ entry: MemberEntry, by amount: Int) {
     if entry.member.status.isLive { liveCount += amount }
+    if entry.member.status.isLive, entry.member.profile.role.ownsShards { liveBrokerCount += amount }
     if entry.member.status == .suspect { suspectCount += amount }
   }
 }

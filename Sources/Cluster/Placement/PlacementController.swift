@@ -7,7 +7,7 @@ public struct BrokerObservation: Sendable, Hashable {
   public var isAlive: Bool
   public var isDraining: Bool
   public var isLeaving: Bool
-  /// Another broker uses its address, so its disk is lost permanently.
+  /// Another broker uses its address or has succeeded it under its name, so its disk is lost permanently.
   public var isReplaced: Bool
 
   public init(

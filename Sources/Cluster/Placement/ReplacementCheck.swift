@@ -1,6 +1,6 @@
 public import Core
 
-/// Decides whether a broker with an empty data directory may replace a broker that had data at the same address.
+/// Decides whether a broker with an empty data directory may replace a broker that had data at the same address or under the same name.
 ///
 /// Once it has joined, the cluster gives up the old replicas. If other replicas are missing too, a shard could
 /// permanently lose its majority, although the old data directory may still exist.
@@ -20,6 +20,16 @@ public struct ReplacementCheck: Sendable {
   private var endangeredSince: Instant?
 
   public init() {}
+
+  /// How late the last report of a broker can arrive.
+  static let reportDelay = TimeSpan.seconds(2)
+
+  /// Whether a running broker is the successor of a stopped one that has the same name.
+  ///
+  /// The name alone does not decide: brokers on one machine have the same name by default. Those have run at the same time.
+  public static func isSuccessor(runningSince: Instant, ofBrokerLastHeardAt lastHeard: Instant?) -> Bool {
+    lastHeard.map { $0 - runningSince < reportDelay } ?? true
+  }
 
   public mutating func evaluate(_ health: ClusterHealth, at now: Instant) -> Verdict {
     let endangered = health.leaderless.count + health.unreported

@@ -30,7 +30,8 @@ extension ClusterService {
   private func joinExistingCluster(_ existing: ClusterDescription) {
     let replaced = members.first { member in
       member.profile.role.ownsShards && member.profile.cluster == existing.cluster
-        && (SocketAddress(member.address) == cluster.advertisedAddress || (member.profile.name == profile.name && !member.status.isLive))
+        && (SocketAddress(member.address) == cluster.advertisedAddress
+          || (member.profile.name == profile.name && !reports.isRecent(member.id, at: now)))
     }
     guard let replaced else { return plan.sharedState.setJoinedCluster(existing) }
     let name = replaced.profile.name

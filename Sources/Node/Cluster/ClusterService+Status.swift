@@ -47,11 +47,20 @@ extension ClusterService {
   }
 
   /// Whether a newer node has replaced this one. Without a disk, a node has a new identity after a restart, but the same
-  /// address.
+  /// address or, as in Kubernetes, the same name.
   func isReplaced(_ member: Member) -> Bool {
     guard !member.status.isLive else { return false }
     return SocketAddress(member.address) == cluster.advertisedAddress
-      || members.contains { $0.status.isLive && $0.address == member.address }
+      || members.contains { $0.status.isLive && $0.address == member.address } || hasSuccessorByName(member)
+  }
+
+  private func hasSuccessorByName(_ member: Member) -> Bool {
+    guard member.profile.role.ownsShards, plan.hasCluster else { return false }
+    let running = members.filter(\.status.isLive).map { ($0.profile, $0.statusChangedAt) } + [(profile, plan.started)]
+    return running.contains { other, since in
+      other.role.ownsShards && other.cluster == plan.cluster && other.name == member.profile.name
+        && ReplacementCheck.isSuccessor(runningSince: since, ofBrokerLastHeardAt: reports.lastHeard(from: member.id))
+    }
   }
 
   var portReport: ClusterPortReport? {
@@ -63,9 +72,9 @@ extension ClusterService {
       unreachable: unreachable)
   }
 
-  /// Live brokers to which this node has no link at the moment.
+  /// Live brokers to which this node has no link at the moment. Suspects count, because the status shows them as alive for up to a second.
   private var unreachable: [NodeID] {
-    members.filter { $0.profile.role.ownsShards && status(of: $0) == .alive && !links.isLinked(to: $0.id) && !isReplaced($0) }.map(\.id)
+    members.filter { $0.profile.role.ownsShards && status(of: $0).isLive && !links.isLinked(to: $0.id) && !isReplaced($0) }.map(\.id)
   }
 
   private func view(_ member: Member) -> PeerView.Member {

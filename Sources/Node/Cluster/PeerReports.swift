@@ -29,6 +29,9 @@ struct PeerReports {
   /// Whether there is a recent report of the node, received directly or through another node.
   func isRecent(_ node: NodeID, at now: Instant) -> Bool { entries[node].map { now - $0.receivedAt < PeerReports.recentAge } ?? false }
 
+  /// When the node wrote the last report that has arrived here.
+  func lastHeard(from node: NodeID) -> Instant? { entries[node]?.receivedAt }
+
   /// Whether the node has written a recent report after this time.
   func isRecent(_ node: NodeID, after time: Instant, at now: Instant) -> Bool {
     isRecent(node, at: now) && entries[node].map { $0.receivedAt > time } == true

@@ -1,6 +1,5 @@
 """Nodes that have ended: which node a name means, and how long the status lists it."""
 
-import shutil
 import unittest
 
 from harness.cluster import Cluster, run_to_exit
@@ -13,23 +12,28 @@ def identities(node):
 
 class NodeNameTests(unittest.TestCase):
     def test_leave_with_two_brokers_of_one_name(self):
-        """`leave` with the name of a lost broker and of its successor changes nothing, and names both identities"""
+        """Of two brokers that have run under one name, neither replaces the other. `leave` with that name changes nothing, and names both identities"""
         with Cluster(edges=0, options=("--shards", "2")) as cluster:
             first, lost = cluster.brokers[0], cluster.brokers[2]
             old = identities(first)[lost.name]
+            namesake = cluster.add("namesake", "broker")
+            namesake.name = lost.name
+            new = namesake.start().status()["nodes"][0]["id"]
+            # This takes 4 s, in which both report.
+            self.assertEqual(run_to_exit([BINARY, "status", "--wait", "60s", "--url", namesake.url], 90)[0], 0)
             lost.kill()
-            shutil.rmtree(lost.data)
             until(lambda: "node-died" in first.whole_log(), 30, "the death to be reported")
-            successor = cluster.add(lost.name, "broker").start()
-            new = successor.status()["nodes"][0]["id"]
-            for node in (first, successor):
-                until(lambda: new in node.get("/v1/cluster")[2].decode() and node.status()["shards"], 10, "the successor in the status")
+            until(lambda: f"{lost.name} is dead" in first.status()["cluster"]["why"], 30, "the status to miss the broker")
+            # This edge has never heard the name of the lost broker.
+            edge = cluster.add("edge", "edge").start()
+            for node in (first, edge):
+                until(lambda: all(each in node.get("/v1/cluster")[2].decode() for each in (old, new)), 10, "both brokers in the status")
                 code, output = run_to_exit([BINARY, "leave", "--no-wait", lost.name, "--url", node.url])
                 self.assertEqual(code, 1, output)
                 self.assertIn(f"{old} (not running)", output)
                 self.assertIn(f"{new} (running)", output)
             self.assertEqual(run_to_exit([BINARY, "leave", old, "--url", first.url], 60)[0], 0)
-            self.assertTrue(successor.is_running)
+            self.assertTrue(namesake.is_running)
 
     def test_stopped_edge(self):
         """An edge that was stopped disappears from the status within seconds"""

@@ -5,7 +5,7 @@ import subprocess
 import time
 import unittest
 
-from harness.cluster import Cluster
+from harness.cluster import Cluster, ClusterNode
 from harness.node import BINARY, until
 
 
@@ -36,6 +36,44 @@ class ReplacingTests(unittest.TestCase):
                 self.assertEqual(result.returncode, 0, result.stderr)
                 self.assertEqual(result.stdout, "safe to continue\n")
             self.assertCountEqual([data for _, data in cluster.read_all("kept/#")], sent)
+
+    def test_same_name_at_new_address(self):
+        """A broker that returns empty under its name, at a new address, replaces its predecessor, whether that was killed or stopped"""
+        with Cluster(edges=1, options=("--shards", "2")) as cluster:
+            edge = cluster.edges[0]
+            for number in range(20):
+                edge.publish(f"kept/{number}", str(number))
+            for old, end in zip(cluster.brokers, (ClusterNode.kill, ClusterNode.terminate)):
+                end(old)
+                shutil.rmtree(old.data)
+                cluster.add(old.name, "broker").start(wait=False)
+                result = wait_safe(edge, 90)
+                self.assertEqual(result.returncode, 0, result.stderr)
+            self.assertCountEqual([node["name"] for node in edge.status()["nodes"]], [node.name for node in cluster.nodes])
+            # Now only the two successors have the messages.
+            cluster.brokers[2].kill()
+            until(lambda: len(cluster.read_all("kept/#")) == 20, 30, "the messages")
+
+    def test_same_name_without_majority(self):
+        """A broker with the name of a stopped one takes nothing from shards that need the old data"""
+        with Cluster(edges=1, options=("--shards", "2")) as cluster:
+            edge = cluster.edges[0]
+            edge.publish("kept/1", "1")
+            first, second, _ = cluster.brokers
+            before = [{replica["node"] for replica in shard["replicas"]} for shard in edge.status()["shards"]]
+            first.kill()
+            second.kill()
+            successor = cluster.add(second.name, "broker")
+            successor.data += "-empty"
+            successor.start(wait=False)
+            until(lambda: "have no majority without the old data of broker-2" in successor.whole_log(), 60, "the report of the missing data")
+            successor.kill()
+            first.start(wait=False)
+            second.start(wait=False)
+            result = wait_safe(edge, 90)
+            self.assertEqual(result.returncode, 0, result.stderr)
+            self.assertEqual([{replica["node"] for replica in shard["replicas"]} for shard in edge.status()["shards"]], before)
+            self.assertEqual(len(cluster.read_all("kept/#")), 1)
 
     def test_never_healthy_too_early(self):
         """After a broker was emptied, no node reports `healthy` before the broker has all its replicas again"""

@@ -54,6 +54,17 @@ struct MembershipTests {
     }
   }
 
+  @Test("Edges that know each other but no broker ask the seeds every 2 s")
+  func edgesWithoutBrokers() {
+    let sim = cluster(5)
+    for broker in 0..<3 { sim.stop(broker) }
+    #expect(sim.run(for: .seconds(120)) { sim in (3...4).allSatisfy { sim.hosts[$0].node.liveCount == 1 } })
+    let before = sim.hosts[3].node.nextSeedsAt
+    sim.run(for: .seconds(5))
+    let after = sim.hosts[3].node.nextSeedsAt
+    #expect(after > before && after > sim.now)
+  }
+
   @Test("A member that restarts after it was declared dead joins again, although it did not store its incarnation")
   func rejoin() {
     let sim = cluster(8)

@@ -23,6 +23,13 @@ import Testing
     #expect(verdicts == [.wait, .wait, .wait, .wait, .join])
   }
 
+  @Test("A broker succeeds one of the same name, unless both have run at the same time")
+  func successor() {
+    let start = Instant.zero + .seconds(100)
+    let lastHeard: [Instant?] = [nil, .zero, start + .seconds(1), start + .seconds(2)]
+    #expect(lastHeard.map { ReplacementCheck.isSuccessor(runningSince: start, ofBrokerLastHeardAt: $0) } == [true, true, true, false])
+  }
+
   @Test("The empty broker does not join while a shard has no leader, because the old data may be needed")
   func endangered() {
     var check = ReplacementCheck()
