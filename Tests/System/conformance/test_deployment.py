@@ -9,18 +9,17 @@ import subprocess
 import tempfile
 import unittest
 
+import jsonschema
 import yaml
 
-from harness.node import BINARY, ROOT
-from support import tools
+from harness.cluster import Cluster
+from harness.node import BINARY, ROOT, Node
 
 DOCKER = ROOT / "docker"
 UNIT = ROOT / "docs" / "systemd" / "tidings.service"
-MANIFEST = ROOT / "docs" / "kubernetes" / "tidings.yaml"
+CHART = ROOT / "cluster" / "chart"
 GRAFANA = DOCKER / "observability" / "grafana" / "provisioning"
-VALIDATOR = "kubernetes-validate==1.37.0"
 CLOSING = 20  # seconds that a node may need to close its log after its clients are gone
-ROUTES = (ROOT / "Sources/Edge/Edge/Protocols/HTTP/Route.swift").read_text()
 
 
 def load_compose(name):
@@ -116,38 +115,34 @@ class DeploymentTests(unittest.TestCase):
         done = subprocess.run(["systemd-analyze", "security", "--offline=true", "--threshold=20", unit], capture_output=True, text=True, timeout=30)
         self.assertEqual(done.returncode, 0, done.stdout[-500:])
 
-    def test_kubernetes(self):
-        """The manifest matches the schemas of Kubernetes, a node accepts its variables, and its parts refer to each other correctly"""
-        place = tools.installed("kubernetes-validate", VALIDATOR)
-        done = subprocess.run([place / "bin" / "kubernetes-validate", "--strict", MANIFEST], capture_output=True, text=True, timeout=60)
-        self.assertEqual(done.returncode, 0, done.stdout + done.stderr)
-        parts = list(yaml.safe_load_all(MANIFEST.read_text()))
-        self.assertEqual((done.stdout + done.stderr).count("passed for resource"), len(parts))
-        services = {part["metadata"]["name"]: part["spec"] for part in parts if part["kind"] == "Service"}
-        budgets = [part["spec"]["selector"]["matchLabels"] for part in parts if part["kind"] == "PodDisruptionBudget"]
-        for part in parts:
-            if part["kind"] not in ("StatefulSet", "Deployment"):
-                continue
-            pod = part["spec"]["template"]["spec"]
-            labels = part["spec"]["template"]["metadata"]["labels"]
-            self.assertEqual(part["spec"]["selector"]["matchLabels"], labels)
-            self.assertIn(labels, budgets)
-            self.assertTrue(any(service["selector"] == labels for service in services.values()))
-            container = pod["containers"][0]
-            variables = {each["name"]: each.get("value", "name") for each in container["env"]}
-            options = self.accepted_options({name: value.replace("$(POD_IP)", "10.0.0.1") for name, value in (image_environment() | variables).items()})
-            self.assertEqual(options["role"], part["metadata"]["name"])
-            self.assertIn(options["join"].split(":")[0], services)
-            self.assertGreater(pod["terminationGracePeriodSeconds"], int(options["drain-window"][:-1]) + CLOSING)
-            ports = {each["name"]: each["containerPort"] for each in container["ports"]}
-            self.assertEqual(ports["http"], int(options["http"].split(":")[1]))
-            for probe in ("startupProbe", "livenessProbe", "readinessProbe"):
-                asked = container[probe]["httpGet"]
-                self.assertIn(f'"{asked["path"]}"', ROUTES)
-                self.assertIn(asked["port"], ports)
-            mounts = {mount["name"] for mount in container["volumeMounts"]}
-            offered = {volume["name"] for volume in pod["volumes"]} | {claim["metadata"]["name"] for claim in part["spec"].get("volumeClaimTemplates", [])}
-            self.assertEqual(mounts, offered)
+    def test_chart(self):
+        """The chart's values match its schema, and its version, options and routes are those of the program. Tests/Long/kubernetes installs it"""
+        values = yaml.safe_load((CHART / "values.yaml").read_text())
+        schema = jsonschema.Draft7Validator(json.loads((CHART / "values.schema.json").read_text()))
+        schema.validate(values)
+        for mistake in ({"broker": {}}, {"drainSeconds": "30s"}, {"options": {"--shards": 4}}, {"clusterSecret": ""}):
+            self.assertFalse(schema.is_valid(values | mistake), mistake)
+        version = subprocess.run([BINARY, "--version"], capture_output=True, text=True, check=True).stdout
+        self.assertIn(yaml.safe_load((CHART / "Chart.yaml").read_text())["appVersion"], version.split())
+        templates = "".join(path.read_text() for path in (CHART / "templates").iterdir())
+        used = {name.lower().replace("_", "-") for name in re.findall(r"TIDINGS_([A-Z_]+)", templates)}
+        self.assertGreater(len(used), 15)
+        self.assertLessEqual(used, set(self.accepted_options({})))
+        probes = set(re.findall(r'httpGet: {path: "?([a-z/]+)', templates))
+        self.assertEqual(len(probes), 3)
+        with Node() as node:
+            for path in probes:
+                self.assertEqual(node.get(path, timeout=30)[0], 200, path)
+
+    def test_chart_reuses_volume(self):
+        """The chart empties the data directory of a broker that stores no shard, and no other"""
+        with Cluster(brokers=1, edges=0, options=("--shards", "1", "--replicas", "1")) as cluster:
+            spare = cluster.add("broker-2", "broker").start()
+            for broker, is_emptied in ((spare, True), (cluster.brokers[0], False)):
+                broker.kill()
+                before = set(os.listdir(broker.data))
+                subprocess.run(["sh", CHART / "scripts" / "reuse-volume.sh"], env=os.environ | {"TIDINGS_DATA": broker.data}, check=True)
+                self.assertEqual(set(os.listdir(broker.data)), set() if is_emptied else before)
 
 
 class BalancerTests(unittest.TestCase):

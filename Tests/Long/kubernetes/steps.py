@@ -1,0 +1,336 @@
+#!/usr/bin/python3
+"""The steps of the Kubernetes test. `run` starts this in its cluster.
+
+Each step runs the commands of one section of the Kubernetes page and checks the result, while publishers and subscribers use the Service.
+"""
+
+import collections
+import http.client
+import json
+import select
+import socket
+import ssl
+import subprocess
+import sys
+import time
+
+from harness.cluster import replica_counts
+from harness.documents import blocks
+from harness.node import BINARY, ROOT, Node
+from harness.workload import RESPONSE_TIMEOUT, Publisher, Workload
+
+PAGE = next((ROOT / "docs").rglob("kubernetes.md"))
+FOLDER = ROOT / ".build" / "kubernetes" / "page"  # where the commands of the page run
+TOPICS = [f"news/load/{number}" for number in range(8)]
+RATE = 5  # messages per second and topic
+STEP_TIMEOUT = 600  # seconds
+STEPS = {}
+
+
+def until(condition, what, seconds=180):
+    """Asks once a second, because each question starts a kubectl."""
+    deadline = time.monotonic() + seconds
+    while not (value := condition()):
+        assert time.monotonic() < deadline, f"timed out after {seconds} s while waiting for {what}"
+        time.sleep(1)
+    return value
+
+
+def shell(script):
+    """Runs commands and returns their output. A command that begins with `!` must fail."""
+    lines = [f"if {line[2:]}; then exit 1; fi" if line.startswith("! ") else line for line in script.splitlines()]
+    done = subprocess.run(
+        ["bash", "-ec", "\n".join(lines)], cwd=FOLDER, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True,
+        timeout=STEP_TIMEOUT)
+    with open(FOLDER.parent / "commands.log", "a") as log:
+        log.write(f"$ {script}\n{done.stdout[:5000]}\n")
+    assert done.returncode == 0, f"{script}\n{done.stdout}"
+    return done.stdout
+
+
+def sections():
+    """Returns the code blocks of the page, by heading."""
+    found = collections.defaultdict(list)
+    lines = PAGE.read_text().splitlines()
+    for block in blocks(PAGE):
+        start = int(block.location.rpartition(" ")[2])
+        found[next(line[3:] for line in reversed(lines[:start]) if line.startswith("## "))].append(block)
+    return found
+
+
+def follow(heading):
+    """Does what a section of the page says. Returns the output, which must contain the output that the page shows."""
+    output = ""
+    for block in sections()[heading]:
+        text = "\n".join(block.lines)
+        if block.kind == "sh":
+            output += shell(text)
+        elif block.kind == "yaml":
+            (FOLDER / block.words[0]).write_text(text + "\n")
+        else:
+            assert text in output, output
+    return output
+
+
+def get(what):
+    return json.loads(shell(f"kubectl -n tidings get {what} -o json"))
+
+
+def pods(component):
+    return {pod["metadata"]["name"]: pod for pod in get(f"pods -l app.kubernetes.io/component={component}")["items"]}
+
+
+class Service:
+    """The Service for clients, with the methods of a node that the harness needs."""
+
+    port = 80
+    address, request, get, json = Node.address, Node.request, Node.get, Node.json
+
+    def __init__(self):
+        self.host = get("service tidings")["spec"]["clusterIP"]
+        token = shell(
+            "kubectl -n tidings exec deploy/tidings-edge -- "
+            "tidings token --secret-file /run/secrets/access/token-secret --user test --admin --publish 'news/#' --subscribe 'news/#'")
+        self.credentials = {"Authorization": f"Bearer {token.strip()}"}
+
+    def status(self):
+        return self.json("/v1/cluster", self.credentials)
+
+    def brokers(self):
+        return {node["name"]: node["id"] for node in self.status()["nodes"] if node["role"] == "broker" and node["state"] == "alive"}
+
+    def await_balance(self, count):
+        def is_balanced():
+            counts = replica_counts(self)
+            return (
+                set(counts) == {f"tidings-broker-{number}" for number in range(count)} and sum(counts.values()) == 48
+                and max(counts.values()) - min(counts.values()) <= 1 and self.status()["cluster"]["state"] == "healthy")
+        until(is_balanced, f"{count} brokers to share all replicas")
+
+
+class SignedInConnection(http.client.HTTPConnection):
+    """Stays open between requests. Like the pool of any HTTP library, it is not used again once the server has closed it."""
+
+    def __init__(self, service):
+        super().__init__(service.host, service.port, timeout=RESPONSE_TIMEOUT)
+        self.credentials = service.credentials
+
+    def request(self, method, url, body, headers):
+        if self.sock and select.select([self.sock], [], [], 0)[0]:
+            self.close()
+        super().request(method, url, body, headers | self.credentials)
+
+
+class SignedInPublisher(Publisher):
+    def attempt(self, body, key):
+        self.connection = self.connection or SignedInConnection(self.edge)
+        return super().attempt(body, key)
+
+
+def step(heading, load=True, may_refuse=False):
+    """Registers a step. With `load`, no message may be lost or repeated. Without `may_refuse`, no attempt to publish may fail either."""
+    def register(function):
+        def run():
+            began = time.monotonic()
+            if not load:
+                function(lambda: follow(heading))
+                return f"{time.monotonic() - began:.0f} s"
+            service = Service()
+            workload = Workload(None, TOPICS, edges=[service], connection_seconds=(5, 60))
+            # Idempotency keys contain the topic, so each step has its own topics.
+            workload.publishers = [SignedInPublisher([service], f"{topic}/{time.time_ns()}", RATE, 0) for topic in TOPICS]
+            with workload:
+                workload.wait_for_publishes()
+                began = time.monotonic()
+                function(lambda: follow(heading), service)
+                workload.wait_for_publishes(120)
+                seconds = time.monotonic() - began
+                report = workload.finish()
+            assert report.is_good and not report.unknown and (may_refuse or not report.errors), f"\n{report}"
+            return (
+                f"{seconds:.0f} s, {report.acknowledged} acknowledged, {sum(report.errors.values())} failed attempts, "
+                f"longest pause {report.longest_publish_pause:.1f} s")
+        STEPS[function.__name__.replace("_", "-")] = (heading, run)
+    return register
+
+
+@step("Install", load=False)
+def install(follow_page):
+    output = follow_page()
+    assert "It works\n" in output and "is healthy" in output, output
+    until(lambda: get("deployment tidings-edge")["status"].get("readyReplicas") == 2, "two edges")
+    service = Service()
+    assert service.request("POST", "/v1/topics/news/a", "anonymous")[0] == 401
+    assert service.get("/v1/cluster")[0] == 401
+
+
+@step("Values", load=False)
+def values(follow_page):
+    assert "clusterSecret:" in follow_page()
+
+
+@step("Mistakes change nothing")
+def mistakes(follow_page, _):
+    def generations():
+        return [each["metadata"]["generation"] for each in get("statefulset,deployment")["items"]]
+    before = generations()
+    output = follow_page()
+    for reason in ("'replica' not allowed", "each shard has 3 replicas", "--retention", "The brokers cannot start with these values"):
+        assert reason in output, output
+    assert generations() == before
+
+
+@step("Scale edges")
+def edges(follow_page, _):
+    follow_page()
+    until(lambda: len(pods("edge")) == 2, "two edges to end")
+
+
+@step("Add brokers")
+def add_brokers(follow_page, service):
+    before = {name: pod["metadata"]["uid"] for name, pod in pods("broker").items()}
+    follow_page()
+    service.await_balance(5)
+    assert before.items() <= {name: pod["metadata"]["uid"] for name, pod in pods("broker").items()}.items(), "a broker has restarted"
+
+
+@step("Remove brokers")
+def remove_brokers(follow_page, service):
+    follow_page()
+    assert replica_counts(service) == {f"tidings-broker-{number}": 16 for number in range(3)}
+    until(lambda: len(pods("broker")) == 3, "two pods to end")
+    service.await_balance(3)
+
+
+@step("Remove brokers")
+def old_volume(follow_page, service):
+    """A broker is added on the volume of one that has left, and removed again."""
+    shell("helm upgrade tidings cluster/chart -n tidings --reuse-values --set brokers.replicas=4 --wait")
+    assert "stores no shard" in shell("kubectl -n tidings logs tidings-broker-3 -c reuse-volume")
+    service.await_balance(4)
+    follow_page()
+    until(lambda: len(pods("broker")) == 3, "the pod to end")
+    service.await_balance(3)
+
+
+@step("Upgrade")
+def upgrade(follow_page, service):
+    before = service.brokers()
+    follow_page()
+    until(lambda: {pod["spec"]["containers"][0]["image"] for pod in get("pods")["items"]} == {"tidings:next"}, "the old pods to end")
+    service.await_balance(3)
+    assert service.brokers() == before
+
+
+@step(None)
+def eviction(_, service):
+    """A node drain evicts pods in this way. It gets one broker, but not a second one."""
+    def evict(name):
+        body = json.dumps({"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": name}})
+        return f"kubectl create --raw /api/v1/namespaces/tidings/pods/{name}/eviction -f - <<<'{body}'"
+    before = pods("broker")["tidings-broker-0"]["metadata"]["uid"]
+    assert "disruption budget" in shell(f"{evict('tidings-broker-0')}\n! {evict('tidings-broker-1')}")
+    until(lambda: pods("broker").get("tidings-broker-0", {"metadata": {"uid": before}})["metadata"]["uid"] != before, "a new pod")
+    shell("kubectl -n tidings wait pod/tidings-broker-0 --for condition=Ready --timeout 5m")
+    service.await_balance(3)
+
+
+@step("All brokers restart", may_refuse=True)
+def all_brokers(follow_page, service):
+    before = service.brokers()
+    follow_page()
+    until(lambda: get("deployment tidings-edge")["status"].get("readyReplicas") == 2, "the edges to find the brokers")
+    service.await_balance(3)
+    assert service.brokers() == before
+
+
+@step("A volume is lost")
+def lost_volume(follow_page, service):
+    name = "tidings-broker-1"
+    identity, address = service.brokers()[name], pods("broker")[name]["status"]["podIP"]
+    follow_page()
+    service.await_balance(3)
+    assert service.brokers()[name] != identity and pods("broker")[name]["status"]["podIP"] != address
+
+
+@step("Prometheus", load=False)
+def prometheus(follow_page):
+    """There is no operator here. The step scrapes the addresses that the ServiceMonitor selects, with the token that it names."""
+    definition = {
+        "apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition", "metadata": {"name": "servicemonitors.monitoring.coreos.com"},
+        "spec": {
+            "group": "monitoring.coreos.com", "scope": "Namespaced", "names": {"plural": "servicemonitors", "kind": "ServiceMonitor"},
+            "versions": [{
+                "name": "v1", "served": True, "storage": True,
+                "schema": {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}}}]}}
+    shell(f"kubectl apply -f - <<<'{json.dumps(definition)}'\nkubectl wait crd --all --for condition=Established")
+    follow_page()
+    monitor = get("servicemonitor tidings")["spec"]
+    endpoint, = monitor["endpoints"]
+    secret = endpoint["authorization"]["credentials"]
+    token = shell(f"kubectl -n tidings get secret {secret['name']} -o jsonpath='{{.data.{secret['key']}}}' | base64 -d")
+    selector = ",".join(f"{name}={value}" for name, value in monitor["selector"]["matchLabels"].items())
+    targets = [
+        (each["addresses"][0], port["port"]) for part in get(f"endpointslices -l {selector}")["items"] for port in part["ports"] or []
+        if port["name"] == endpoint["port"] for each in part["endpoints"]]
+    assert len(targets) == 5, targets
+    for target in targets:
+        connection = http.client.HTTPConnection(*target, timeout=10)
+        connection.request("GET", endpoint["path"], headers={"Authorization": f"Bearer {token}"})
+        assert b"# TYPE tidings_" in connection.getresponse().read()
+
+
+@step("Clients from outside", load=False)
+def outside(follow_page):
+    name = "events.example.com"
+    shell(f"{BINARY} certificate {name}\ncp tidings-certificates/node.pem tls.crt\ncp tidings-certificates/node-key.pem tls.key")
+    # The API server checks the Ingress, but no controller serves it here.
+    follow_page()
+    service = get("service tidings")["spec"]
+    assert [port["port"] for port in service["ports"]] == [443, 8883]
+    context = ssl.create_default_context(cafile=FOLDER / "tidings-certificates" / "ca.pem")
+
+    def answer(port, request):
+        with context.wrap_socket(socket.create_connection((service["clusterIP"], port), timeout=10), server_hostname=name) as connection:
+            connection.sendall(request)
+            return connection.recv(4096)
+    assert answer(443, f"GET /v1/events?topic=news/hello&since=earliest HTTP/1.1\r\nHost: {name}\r\n\r\n".encode()).startswith(b"HTTP/1.1 200")
+    assert answer(8883, b"\x10\x0d\x00\x04MQTT\x04\x02\x00\x3c\x00\x01a") == b"\x20\x02\x00\x00"
+
+
+@step("Uninstall", load=False)
+def uninstall(follow_page):
+    """The messages are still there after another installation, here without access control."""
+    follow_page()
+    until(lambda: not get("pods")["items"], "all pods to end")
+    shell("helm install tidings cluster/chart -n tidings -f my-values.yaml --set access.enabled=false --wait")
+    assert shell("kubectl -n tidings exec deploy/tidings-edge -- tidings sub news/hello --since earliest -n 1 2>/dev/null") == "It works\n"
+    shell("helm upgrade tidings cluster/chart -n tidings --reuse-values --set brokers.replicas=4 --wait")
+    shell("helm rollback tidings -n tidings --wait")
+    assert "tidings-broker-3" not in shell("kubectl -n tidings exec deploy/tidings-edge -- tidings status").partition("SHARD")[2]
+
+
+def save_logs():
+    with open(FOLDER.parent / "pods.log", "w") as log:
+        script = "k='kubectl -n tidings'; $k get pods -o wide; $k get events; for pod in $($k get pods -o name); do $k logs $pod --all-containers --prefix; done"
+        subprocess.run(["bash", "-c", script], stdout=log, stderr=log)
+    print(f"The logs are in {FOLDER.parent}.", file=sys.stderr)
+
+
+def main(names):
+    if unknown := set(names) - set(STEPS):
+        sys.exit(f"There is no step {', '.join(unknown)}. The steps are: {' '.join(STEPS)}")
+    assert not (untested := set(sections()) - {heading for heading, _ in STEPS.values()}), f"no step runs the commands of {untested}"
+    if not FOLDER.exists():
+        FOLDER.mkdir()
+        (FOLDER / "cluster").symlink_to(ROOT / "cluster")
+    for name in names or STEPS:
+        try:
+            print(f"{name}: {STEPS[name][1]()}", flush=True)
+        except Exception:
+            save_logs()
+            raise
+
+
+if __name__ == "__main__":
+    main(sys.argv[1:])

@@ -1,0 +1,13 @@
+# Runs once in each new pod of a broker. A broker that was scaled away has left the cluster for good, but its volume stays. If the
+# directory stores no shard, it is emptied, so that the pod joins as a new broker.
+set -eu
+
+cd "$TIDINGS_DATA"
+if [ -f holds ] && [ "$(cat holds)" = none ]; then
+  echo "This volume stores no shard, so the broker starts with an empty data directory."
+  # 'holds' goes last, so that an interrupted run is repeated.
+  for entry in *; do
+    case $entry in holds | lost+found) ;; *) rm -r "./$entry" ;; esac
+  done
+  rm holds
+fi

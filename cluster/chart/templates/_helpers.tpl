@@ -1,0 +1,198 @@
+{{/* The name of the Service, and the prefix of all other names. It leaves room for what Kubernetes appends to the names of pods. */}}
+{{- define "tidings.name" -}}
+{{ ternary .Release.Name (printf "%s-tidings" .Release.Name) (contains "tidings" .Release.Name) | trunc 40 | trimSuffix "-" }}
+{{- end }}
+
+{{/* Templates that take a list expect the root context and a component, such as broker or edge. */}}
+{{- define "tidings.selector" -}}
+app.kubernetes.io/name: tidings
+app.kubernetes.io/instance: {{ (first .).Release.Name | quote }}
+app.kubernetes.io/component: {{ last . }}
+{{- end }}
+
+{{- define "tidings.labels" -}}
+{{ include "tidings.selector" . }}
+app.kubernetes.io/managed-by: {{ (first .).Release.Service }}
+app.kubernetes.io/version: {{ (first .).Chart.AppVersion | quote }}
+{{- end }}
+
+{{/* The options of a role, as YAML. Numbers become text here, because Helm would print a large one as 1e+06. */}}
+{{- define "tidings.options" -}}
+{{- $values := (first .).Values }}
+{{- $options := dict }}
+{{- range $given := list $values.options (index $values (printf "%ss" (last .))).options }}
+{{- range $name, $value := $given }}
+{{- $_ := set $options $name (ternary $value (toString (int64 $value)) (kindIs "string" $value)) }}
+{{- end }}
+{{- end }}
+{{- toYaml $options }}
+{{- end }}
+
+{{- define "tidings.arguments" -}}
+{{- range $name, $value := include "tidings.options" . | fromYaml }}
+- {{ printf "--%s=%s" $name $value | quote }}
+{{- end }}
+{{- end }}
+
+{{- define "tidings.replicasPerShard" -}}
+{{ (include "tidings.options" (list . "broker") | fromYaml).replicas | default 3 }}
+{{- end }}
+
+{{/* The files that nodes read from Secrets, as YAML: for each volume its Secret, and the variable for each key. */}}
+{{- define "tidings.secrets" -}}
+cluster:
+  secret: {{ .Values.clusterSecret | quote }}
+  keys: {cluster-secret: TIDINGS_CLUSTER_SECRET_FILE}
+{{- if .Values.access.enabled }}
+access:
+  secret: {{ .Values.access.secret | quote }}
+  keys: {rules: TIDINGS_ACCESS, token-secret: TIDINGS_JWT_SECRET_FILE{{ if .Values.access.passwords }}, passwords: TIDINGS_PASSWORD_FILE{{ end }}}
+{{- end }}
+{{- if .Values.tls.secret }}
+tls:
+  secret: {{ .Values.tls.secret | quote }}
+  keys: {tls.crt: TIDINGS_CERTIFICATE, tls.key: TIDINGS_KEY{{ if .Values.tls.clientCertificates }}, ca.crt: TIDINGS_CLIENT_CA{{ end }}}
+{{- end }}
+{{- end }}
+
+{{/* The Secrets that a role needs. Only edges serve clients, so brokers do not get the private key. */}}
+{{- define "tidings.secretsOf" -}}
+{{- $secrets := include "tidings.secrets" (first .) | fromYaml }}
+{{- toYaml (ternary (omit $secrets "tls") $secrets (eq (last .) "broker")) }}
+{{- end }}
+
+{{- define "tidings.environment" -}}
+{{- $ := first . }}
+{{- $role := last . -}}
+- {name: POD_IP, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
+- {name: TIDINGS_NODE, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
+- {name: TIDINGS_REACTORS, valueFrom: {resourceFieldRef: {resource: requests.cpu, divisor: "1"}}}
+- {name: TIDINGS_ROLE, value: {{ $role }}}
+- {name: TIDINGS_HTTP, value: "0.0.0.0:8080"}
+- {name: TIDINGS_CLUSTER, value: "0.0.0.0:7400"}
+- {name: TIDINGS_ADVERTISE, value: "$(POD_IP):7400"}
+- {name: TIDINGS_JOIN, value: "{{ include "tidings.name" $ }}-broker:7400"}
+- {name: TIDINGS_DRAIN_WINDOW, value: "{{ $.Values.drainSeconds }}s"}
+{{- if eq $role "broker" }}
+- {name: TIDINGS_DATA, value: /var/lib/tidings}
+{{- /* Not the number of brokers: scaling would then restart all of them. The others join the cluster that the first ones form. */}}
+- {name: TIDINGS_BOOTSTRAP_EXPECT, value: "{{ include "tidings.replicasPerShard" $ }}"}
+- {name: TIDINGS_MQTT, value: "off"}
+{{- else if $.Values.tls.secret }}
+- {name: TIDINGS_HTTPS, value: "0.0.0.0:8443"}
+- {name: TIDINGS_MQTTS, value: "0.0.0.0:8883"}
+- {name: TIDINGS_MQTT, value: "off"}
+{{- else }}
+- {name: TIDINGS_MQTT, value: "0.0.0.0:1883"}
+{{- end }}
+{{- if not $.Values.access.enabled }}
+- {name: TIDINGS_AUTH, value: none}
+- {name: TIDINGS_HOSTS, value: {{ compact (list (printf "*.%s-broker" (include "tidings.name" $)) $.Values.ingress.host) | join "," | quote }}}
+{{- end }}
+{{- range $volume, $source := include "tidings.secretsOf" . | fromYaml }}
+{{- range $key, $variable := $source.keys }}
+- {name: {{ $variable }}, value: /run/secrets/{{ $volume }}/{{ $key }}}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{/* What all containers of a role have in common. */}}
+{{- define "tidings.container" -}}
+{{- $ := first . -}}
+image: "{{ $.Values.image.repository }}:{{ $.Values.image.tag | default $.Chart.AppVersion }}"
+imagePullPolicy: {{ $.Values.image.pullPolicy }}
+terminationMessagePolicy: FallbackToLogsOnError
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities: {drop: [ALL]}
+volumeMounts:
+  {{- range $volume, $_ := include "tidings.secretsOf" . | fromYaml }}
+  - {name: {{ $volume }}, mountPath: /run/secrets/{{ $volume }}, readOnly: true}
+  {{- end }}
+  {{- if eq (last .) "broker" }}
+  - {name: data, mountPath: /var/lib/tidings}
+  {{- end }}
+{{- end }}
+
+{{/* What all pods of a role have in common. */}}
+{{- define "tidings.pod" -}}
+{{- $ := first . }}
+{{- $own := index $.Values (printf "%ss" (last .)) -}}
+{{- /* The variables that Kubernetes sets for the Service 'tidings' would look like options. */ -}}
+enableServiceLinks: false
+automountServiceAccountToken: false
+securityContext:
+  runAsNonRoot: true
+  runAsUser: 7400
+  runAsGroup: 7400
+  fsGroup: 7400
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: {type: RuntimeDefault}
+{{- with $.Values.image.pullSecrets }}
+imagePullSecrets:
+  {{- range . }}
+  - name: {{ quote . }}
+  {{- end }}
+{{- end }}
+{{- range $field := list "nodeSelector" "tolerations" "priorityClassName" }}
+{{- with index $own $field }}
+{{ $field }}: {{ toJson . }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{/* The pod template of a role, up to the fields of its container that differ between roles. */}}
+{{- define "tidings.node" -}}
+{{- $ := first . }}
+{{- $own := index $.Values (printf "%ss" (last .)) }}
+{{- $selector := include "tidings.selector" . | fromYaml | toJson -}}
+metadata:
+  labels: {{ $selector }}
+  {{- with $own.podAnnotations }}
+  annotations: {{ toJson . }}
+  {{- end }}
+spec:
+  {{- include "tidings.pod" . | nindent 2 }}
+  {{- /* 5 s of preStop, draining, up to 20 s to close the log, and 5 s to spare. */}}
+  terminationGracePeriodSeconds: {{ add $.Values.drainSeconds 30 }}
+  affinity:
+    podAntiAffinity:
+      {{- if eq $own.spread "required" }}
+      requiredDuringSchedulingIgnoredDuringExecution:
+        - {topologyKey: kubernetes.io/hostname, labelSelector: {matchLabels: {{ $selector }}}}
+      {{- else }}
+      preferredDuringSchedulingIgnoredDuringExecution:
+        - weight: 100
+          podAffinityTerm: {topologyKey: kubernetes.io/hostname, labelSelector: {matchLabels: {{ $selector }}}}
+      {{- end }}
+  topologySpreadConstraints:
+    - {maxSkew: 1, topologyKey: topology.kubernetes.io/zone, whenUnsatisfiable: ScheduleAnyway, labelSelector: {matchLabels: {{ $selector }}}}
+  volumes:
+    {{- range $volume, $source := include "tidings.secretsOf" . | fromYaml }}
+    - {name: {{ $volume }}, secret: {secretName: {{ quote $source.secret }}, defaultMode: 0440}}
+    {{- end }}
+  containers:
+    - name: tidings
+      {{- include "tidings.container" . | nindent 6 }}
+      args:
+        - serve
+        {{- include "tidings.arguments" . | trim | nindent 8 }}
+      env:
+        {{- include "tidings.environment" . | nindent 8 }}
+      resources: {{ toJson $own.resources }}
+      livenessProbe: {httpGet: {path: /healthz, port: http}, periodSeconds: 10, timeoutSeconds: 5, failureThreshold: 6}
+      readinessProbe: {httpGet: {path: /readyz, port: http}, periodSeconds: 2, timeoutSeconds: 3, failureThreshold: 3}
+{{- end }}
+
+{{- define "tidings.budget" -}}
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: {{ include "tidings.name" (first .) }}-{{ last . }}
+  labels: {{- include "tidings.labels" . | nindent 4 }}
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: {{- include "tidings.selector" . | nindent 6 }}
+{{- end }}

@@ -1,0 +1,21 @@
+{{- /* Mistakes that the schema cannot express. */}}
+{{- $perShard := include "tidings.replicasPerShard" . | int }}
+{{- if lt (int .Values.brokers.replicas) $perShard }}
+{{- fail (printf "brokers.replicas is %d, but each shard has %d replicas. Use more brokers, or set brokers.options.replicas when you create the cluster." (int .Values.brokers.replicas) $perShard) }}
+{{- end }}
+{{- if and .Values.edges.autoscaling.enabled (gt (int .Values.edges.replicas) (int .Values.edges.autoscaling.maxReplicas)) }}
+{{- fail "edges.replicas is higher than edges.autoscaling.maxReplicas. Raise the maximum." }}
+{{- end }}
+{{- if and .Values.tls.clientCertificates (not .Values.tls.secret) }}
+{{- fail "tls.clientCertificates needs tls.secret." }}
+{{- end }}
+{{- if and .Values.serviceMonitor.enabled .Values.access.enabled (not .Values.serviceMonitor.tokenSecret) }}
+{{- fail "With access control, Prometheus needs a token. Set serviceMonitor.tokenSecret." }}
+{{- end }}
+{{- range $role := list "broker" "edge" }}
+{{- range $option, $_ := include "tidings.options" (list $ $role) | fromYaml }}
+{{- if has $option (splitList " " "role node http https mqtt mqtts cluster advertise join bootstrap-expect data drain-window auth access jwt-secret-file password-file cluster-secret-file certificate key client-ca") }}
+{{- fail (printf "The chart sets the option '%s' itself. Remove it from the options; values.yaml describes the values to use instead." $option) }}
+{{- end }}
+{{- end }}
+{{- end }}

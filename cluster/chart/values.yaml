@@ -1,0 +1,84 @@
+# The chart creates no Secret. Before it changes anything, it checks that those named here exist and that nodes accept them.
+
+image:
+  repository: tidings
+  tag: "" # The default is the chart's appVersion.
+  pullPolicy: IfNotPresent
+  pullSecrets: [] # Names of Secrets.
+
+# The Secret that lets nodes join the cluster. Key: cluster-secret.
+clusterSecret: tidings-cluster
+
+access:
+  # If this is false, everybody who can connect may do everything.
+  enabled: true
+  # Keys: rules, token-secret.
+  secret: tidings-access
+  # Whether the Secret also has the key 'passwords', as 'tidings passwd' writes it.
+  passwords: false
+
+tls:
+  # A Secret of type kubernetes.io/tls. With it, the Service offers only HTTPS and MQTT with TLS.
+  secret: ""
+  # Whether the authority in its key ca.crt identifies clients by their certificates.
+  clientCertificates: false
+
+# Options of 'tidings serve' for all nodes, without their dashes. Example: {origins: "https://app.example.com"}
+options: {}
+
+brokers:
+  replicas: 3
+  # Options for brokers only. Example: {shards: 32, retention: "7d,500MiB"}
+  options: {}
+  # 'required' never puts two brokers on one machine. 'preferred' does so if there are too few machines.
+  spread: required
+  # Kubernetes does not allow changing these after the installation. The default retention needs 16 GiB.
+  storage:
+    size: 20Gi
+    className: "" # The default is the cluster's default class.
+  # A node runs one event loop for each processor that it requests.
+  resources:
+    requests: {cpu: 500m, memory: 256Mi}
+    limits: {memory: 1Gi}
+  nodeSelector: {}
+  tolerations: []
+  podAnnotations: {}
+  priorityClassName: ""
+
+edges:
+  # With the autoscaler, this is the minimum.
+  replicas: 2
+  autoscaling:
+    enabled: true
+    maxReplicas: 10
+    cpuPercent: 70
+  options: {}
+  spread: preferred
+  resources:
+    requests: {cpu: 500m, memory: 256Mi}
+    limits: {memory: 1Gi}
+  nodeSelector: {}
+  tolerations: []
+  podAnnotations: {}
+  priorityClassName: ""
+
+# A node that stops asks its clients to reconnect elsewhere, spread over this time.
+drainSeconds: 30
+
+service:
+  type: ClusterIP
+  annotations: {}
+
+ingress:
+  # The public name. Without it, there is no Ingress.
+  host: ""
+  className: ""
+  annotations: {}
+  tlsSecret: ""
+
+serviceMonitor:
+  enabled: false
+  # A Secret whose key 'token' may see the status. Required with access control.
+  tokenSecret: ""
+  interval: 15s
+  labels: {}
