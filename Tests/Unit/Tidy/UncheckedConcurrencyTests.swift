@@ -7,6 +7,7 @@ struct UncheckedConcurrencyTests {
   static let allowedFiles: [String: String] = [
     "Sources/Base/Core/ByteBuffer.swift": "the memory has one owner, the value itself, which cannot be copied",
     "Sources/Base/Core/Bytes.swift": "nothing writes to the memory once it is shared",
+    "Sources/Clients/Swift/Sources/Tidings/Sessions.swift": "a lock protects all variables; Mutex would need newer systems of Apple",
     "Sources/Base/Core/CompactBytes.swift": "nothing writes to the memory once it is shared",
     "Sources/Base/Feeds/ShardRequest.swift": "a batch is passed on, never shared",
     "Sources/Protocols/HTTP2/HTTP2Server.swift": "nghttp2's table of functions is complete before it is shared, and never changes",

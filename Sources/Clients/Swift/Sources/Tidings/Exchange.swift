@@ -1,0 +1,129 @@
+import Foundation
+
+#if canImport(FoundationNetworking)
+import FoundationNetworking
+#endif
+
+/// An event of a stream of Server-Sent Events.
+struct ServerSentEvent: Sendable {
+  var id: String?
+  var type: String?
+  var data: Data?
+  var retry: Duration?
+}
+
+/// One request and its response. Releasing it ends the request.
+final class Exchange: Sendable {
+  enum Part: Sendable {
+    case event(ServerSentEvent)
+    /// The complete response, if it is not a stream.
+    case response(HTTPURLResponse, Data)
+  }
+
+  /// The stream was ended because `maximumWaitingEvents` wait for the application.
+  struct OverflowError: Error {}
+
+  /// The log keeps the rest for a slow application. Current values do not count, because there is no cursor among them to resume at.
+  static let maximumWaitingEvents = 1_000
+  /// The rest of a response that is not a stream is ignored. The results and errors of a node are much shorter.
+  static let maximumBodyBytes = 65_536
+
+  private let parts: AsyncThrowingStream<Part, any Error>
+  private let task: URLSessionDataTask
+  private let lease: Sessions.Lease?
+
+  /// Sends a request on the shared session, or on a leased one.
+  init(_ request: URLRequest, lease: Sessions.Lease? = nil) {
+    let task = (lease?.session ?? Sessions.shared).dataTask(with: request)
+    let (parts, continuation) = AsyncThrowingStream.makeStream(of: Part.self)
+    continuation.onTermination = { if case .cancelled = $0 { task.cancel() } }
+    self.parts = parts
+    self.task = task
+    self.lease = lease
+    Sessions.delegate.start(task, Receiver(parts: continuation))
+  }
+
+  /// Sends a request whose response can be endless.
+  static func stream(_ request: URLRequest) async throws -> Exchange {
+    #if canImport(FoundationNetworking)
+    // On Linux, URLSession keeps a core busy for as long as the first request of a connection runs, because it continues to watch whether
+    // the socket is writable. So a short request opens the connection, in a session where no other request can take it.
+    let lease = Sessions.Lease()
+    var opener = request
+    (opener.httpMethod, opener.httpBody, opener.timeoutInterval) = ("OPTIONS", nil, Transport.requestTimeout)
+    _ = try await Exchange(opener, lease: lease).next()
+    return Exchange(request, lease: lease)
+    #else
+    return Exchange(request)
+    #endif
+  }
+
+  /// Returns the next part, or nil at the end. Cancelling the calling task ends the request.
+  func next() async throws -> Part? {
+    for try await part in parts {
+      if case .event(let event) = part, event.id != nil { Sessions.delegate.countTakenEvent(of: task) }
+      return part
+    }
+    try Task.checkCancellation()
+    return nil
+  }
+}
+
+/// Turns the bytes of a response into the parts of its exchange.
+struct Receiver {
+  let parts: AsyncThrowingStream<Exchange.Part, any Error>.Continuation
+  var waitingEvents = 0
+  /// The incomplete line of a stream, or the body of another response.
+  var buffer = Data()
+  var event = ServerSentEvent()
+
+  /// Returns false if the request must be ended.
+  mutating func receive(_ data: Data, of response: URLResponse?) -> Bool {
+    guard Receiver.isStream(response) else {
+      buffer.append(data.prefix(Exchange.maximumBodyBytes - buffer.count))
+      return true
+    }
+    var rest = data
+    while let end = rest.firstIndex(of: UInt8(ascii: "\n")) {
+      handle(line: buffer + rest[..<end])
+      buffer = Data()
+      rest = rest[(end + 1)...]
+    }
+    buffer.append(rest)
+    if waitingEvents < Exchange.maximumWaitingEvents { return true }
+    parts.finish(throwing: Exchange.OverflowError())
+    return false
+  }
+
+  func complete(_ response: URLResponse?, error: (any Error)?) {
+    // The status of a refusal counts even if the task fails: on Linux, URLSession cancels a task whose challenge it cannot answer.
+    if let response = response as? HTTPURLResponse, !Receiver.isStream(response), error == nil || response.statusCode >= 300 {
+      parts.yield(.response(response, buffer))
+    }
+    parts.finish(throwing: error)
+  }
+
+  private static func isStream(_ response: URLResponse?) -> Bool {
+    (response as? HTTPURLResponse)?.statusCode == 200 && response?.mimeType == "text/event-stream"
+  }
+
+  private mutating func handle(line: Data) {
+    if line.isEmpty {
+      if event.id != nil { waitingEvents += 1 }
+      // Heartbeats must not fill the buffer of an application that does not read.
+      if event.id != nil || event.data != nil { parts.yield(.event(event)) }
+      event = ServerSentEvent()
+      return
+    }
+    let name = line.prefix { $0 != UInt8(ascii: ":") }
+    let value = line.dropFirst(name.count + 1).drop { $0 == UInt8(ascii: " ") }
+    switch String(decoding: name, as: UTF8.self) {
+    case "id": event.id = String(decoding: value, as: UTF8.self)
+    case "event": event.type = String(decoding: value, as: UTF8.self)
+    case "data": event.data = event.data.map { $0 + [UInt8(ascii: "\n")] + value } ?? Data(value)
+    // This line counts at once: it begins each stream, and the first empty line may follow much later.
+    case "retry": parts.yield(.event(ServerSentEvent(retry: UInt32(String(decoding: value, as: UTF8.self)).map { .milliseconds($0) })))
+    default: break
+    }
+  }
+}

@@ -1,0 +1,188 @@
+import Foundation
+
+#if canImport(FoundationNetworking)
+import FoundationNetworking
+#endif
+
+/// Where a subscription starts.
+public enum Start: Sendable {
+  /// With the messages that are published after `subscribe` has returned.
+  case latest
+  /// With the oldest stored message.
+  case earliest
+  case since(Date)
+  /// With this number of recent messages of each topic.
+  case last(Int)
+  /// With the current value (retained message) of each topic.
+  case retained
+  /// After the item that has this cursor.
+  case cursor(String)
+}
+
+/// Yields each message once and in order, through disconnects. It ends when all its topics are closed.
+///
+/// Read it from one task at a time. If that task is cancelled, the loop throws `CancellationError` and the connection closes; a later loop
+/// continues with the next item. Releasing the subscription closes the connection too.
+public actor Subscription: AsyncSequence {
+  public struct AsyncIterator: AsyncIteratorProtocol, Sendable {
+    let subscription: Subscription
+
+    public func next() async throws -> Item? { try await subscription.next() }
+  }
+
+  /// The parameters of `/v1/events`.
+  private struct Query: Encodable {
+    let topics: [String]
+    var format: String? = "json"
+    var cursor: String?
+    var since: String?
+    var last: Int?
+    var retained: Bool?
+    var consumer: String?
+    var ack: String?
+    var limit: Int?
+  }
+
+  /// Subscribe with this cursor to continue after the last item that this subscription has returned. It is nil until the current values
+  /// have been read, and until a consumer has received something.
+  public var cursor: String? { query.cursor }
+
+  private let transport: Transport
+  private let consumer: String?
+  private var query: Query
+  private var exchange: Exchange?
+  /// The events that have arrived before the subscription has started, newest first.
+  private var initialEvents: [ServerSentEvent] = []
+  /// The time to wait after the stream has ended. The node chooses it, so that its clients do not reconnect together.
+  private var reconnectDelay = Duration.zero
+  private var hasEnded = false
+  private var isReading = false
+
+  init(_ filters: [String], start: Start, consumer: String?, transport: Transport) async throws {
+    self.transport = transport
+    self.consumer = consumer
+    query = Query(topics: filters, consumer: consumer, ack: consumer == nil ? nil : "explicit")
+    switch start {
+    case .latest: break
+    case .earliest: query.since = "earliest"
+    case .since(let time): query.since = Date.ISO8601FormatStyle(includingFractionalSeconds: true).format(time)
+    case .last(let count): query.last = count
+    case .retained: query.retained = true
+    case .cursor(let cursor): query.cursor = cursor.isEmpty ? nil : cursor
+    }
+    if consumer != nil {
+      // The stream of a consumer does not say when the consumer exists. The answer to a poll does.
+      var poll = query
+      (poll.format, poll.limit) = (nil, 1)
+      try await transport.send(Transport.Request(path: "v1/events", body: JSONEncoder().encode(poll))) { reply in
+        guard case .response(let response, _) = reply.first, response.value(forHTTPHeaderField: "Tidings-Cursor") != nil else {
+          throw TidingsError.notANode(reply.node)
+        }
+      }
+      query = Query(topics: filters, consumer: consumer, ack: "explicit")
+    }
+    try await connect(retriesForever: false)
+  }
+
+  public nonisolated func makeAsyncIterator() -> AsyncIterator { AsyncIterator(subscription: self) }
+
+  /// Returns the next item, or nil if all topics are closed.
+  public func next() async throws -> Item? {
+    guard !isReading else { throw TidingsError(.invalidRequest, "Another task reads this subscription. Give each task its own.") }
+    isReading = true
+    defer { isReading = false }
+    while let event = try await nextEvent() {
+      if let item = try handle(event) { return item }
+    }
+    return nil
+  }
+
+  /// Acknowledges this item and all earlier ones, so that the consumer does not deliver them again.
+  public func acknowledge(_ item: Item) async throws {
+    struct Consumer: Codable { let cursor: String }
+    guard let consumer else { throw TidingsError(.invalidRequest, "Only a consumer can acknowledge. Subscribe with a consumer's name.") }
+    guard let cursor = item.cursor else { return }
+    let request = Transport.Request(path: "v1/consumers/\(consumer)/ack", body: try JSONEncoder().encode(Consumer(cursor: cursor)))
+    _ = try await transport.send(request) { try $0.decode(Consumer.self) }
+  }
+
+  private func nextEvent() async throws -> ServerSentEvent? {
+    while true {
+      if Task.isCancelled {
+        (exchange, reconnectDelay) = (nil, .zero)
+        throw CancellationError()
+      }
+      if let event = initialEvents.popLast() { return event }
+      if hasEnded { return nil }
+      guard let exchange else {
+        try await Task.sleep(for: reconnectDelay)
+        try await connect(retriesForever: true)
+        continue
+      }
+      do {
+        if case .event(let event) = try await exchange.next() { return event }
+      } catch is Exchange.OverflowError {
+        reconnectDelay = .zero
+      } catch {
+        // A broken stream is resumed like one that has ended. If the reason remains, the next request reports it.
+      }
+      self.exchange = nil
+    }
+  }
+
+  private func connect(retriesForever: Bool) async throws {
+    // Without a cursor or a consumer, the subscription has started when the node sends its first cursor. If the stream breaks before
+    // that, the node sends all current values again, so none is returned until then.
+    let awaitsCursor = query.cursor == nil && query.consumer == nil
+    let request = Transport.Request(path: "v1/events", body: try JSONEncoder().encode(query), isStream: true, retriesForever: retriesForever)
+    (exchange, initialEvents) = try await transport.send(request) { reply -> (Exchange?, [ServerSentEvent]) in
+      switch reply.first {
+      case .response(let response, _):
+        guard response.statusCode == 204 else { throw TidingsError.notANode(reply.node) }
+        return (nil, [])
+      case .event(let first):
+        var events = [first]
+        while awaitsCursor, events.last?.id == nil {
+          guard case .event(let event) = try await reply.exchange.next() else { throw URLError(.networkConnectionLost) }
+          events.append(event)
+        }
+        return (reply.exchange, events.reversed())
+      }
+    }
+    hasEnded = exchange == nil
+    // Events that have no item are applied now, so that `cursor` is known when `subscribe` returns.
+    while let event = initialEvents.last, event.data == nil { _ = try handle(initialEvents.removeLast()) }
+  }
+
+  private func handle(_ event: ServerSentEvent) throws -> Item? {
+    if let retry = event.retry { reconnectDelay = retry }
+    let item = try item(of: event)
+    // The cursor replaces the consumer too, whose stream would begin at the last acknowledgement again.
+    if let id = event.id { query = Query(topics: query.topics, cursor: id) }
+    return item
+  }
+
+  private func item(of event: ServerSentEvent) throws -> Item? {
+    guard let data = event.data else { return nil }
+    switch event.type {
+    case "tidings.gap":
+      var gap = try JSONDecoder().decode(Gap.self, from: data)
+      gap.cursor = event.id ?? cursor
+      return .gap(gap)
+    case "tidings.revoked":
+      // The stream would continue without these topics, and its cursor would pass their messages. A new request is refused or renews the token.
+      (exchange, reconnectDelay) = (nil, .zero)
+      return nil
+    case "tidings.closed":
+      // The node ends the stream after its last topic, and the next request says so. With a wildcard, there is no last topic.
+      if !query.topics.contains(where: { $0.contains("+") || $0.contains("#") }) { reconnectDelay = .zero }
+      return nil
+    case "tidings.auth-expires":
+      // The node ends the stream when the token expires. The next request has a new one.
+      reconnectDelay = .zero
+      return nil
+    default:
+      return .message(try Message(event: data, cursor: event.id ?? cursor))
+    }
+  }
+}

@@ -1,0 +1,144 @@
+import Foundation
+
+/// A client of one cluster. Tasks can share it, and it needs no cleanup. Cancelling a task ends its request.
+public struct TidingsClient: Sendable {
+  private let transport: Transport
+
+  /// Creates a client for the node at this address. See the initializer for several addresses.
+  public init(
+    _ address: String, retryFor: Duration = .seconds(60), token: (@Sendable () async throws -> String?)? = nil,
+    onRetry: @escaping @Sendable (TidingsError, Duration) -> Void = { _, _ in }
+  ) throws {
+    try self.init([address], retryFor: retryFor, token: token, onRetry: onRetry)
+  }
+
+  /// Creates a client. It uses the first address until that fails, and then the next.
+  ///
+  /// - Parameters:
+  ///   - addresses: The addresses of nodes of one cluster, such as `http://127.0.0.1:8080`.
+  ///   - retryFor: How long a request is retried. A subscription that has started is retried without a limit.
+  ///   - token: Returns the token to sign in with. It is called again before the token expires, and once after a refusal.
+  ///   - onRetry: Is told each failure that will be retried, and the delay.
+  public init(
+    _ addresses: [String], retryFor: Duration = .seconds(60), token: (@Sendable () async throws -> String?)? = nil,
+    onRetry: @escaping @Sendable (TidingsError, Duration) -> Void = { _, _ in }
+  ) throws {
+    let nodes = addresses.compactMap { URL(string: $0) }.filter {
+      ["http", "https"].contains($0.scheme) && $0.host?.isEmpty == false && $0.user == nil && $0.query == nil && $0.fragment == nil
+        && ($0.port ?? 0) <= UInt16.max
+    }
+    guard !nodes.isEmpty, nodes.count == addresses.count else {
+      // The message does not repeat the address, which may contain a password.
+      throw TidingsError(.address, "An address is missing or not valid. Write it like http://127.0.0.1:8080, and pass credentials in token.")
+    }
+    guard (.zero...Transport.longestRetry).contains(retryFor) else {
+      throw TidingsError(.invalidRequest, "retryFor must be at most \(Transport.longestRetry). A later retry could store a message twice.")
+    }
+    transport = Transport(nodes: nodes, tokens: token.map { TokenCache($0) }, retryFor: retryFor, onRetry: onRetry)
+  }
+
+  /// Starts a subscription, and returns when it has started. A `consumer` that exists begins after its last acknowledgement.
+  public func subscribe(_ filter: String, from start: Start = .latest, consumer: String? = nil) async throws -> Subscription {
+    try await subscribe([filter], from: start, consumer: consumer)
+  }
+
+  /// Starts one subscription for several filters.
+  public func subscribe(_ filters: [String], from start: Start = .latest, consumer: String? = nil) async throws -> Subscription {
+    try await Subscription(filters, start: start, consumer: consumer, transport: transport)
+  }
+
+  /// Publishes a value as JSON, and returns when it is on disk. All attempts use one idempotency key, so the message is stored once.
+  @discardableResult
+  public func publish(_ topic: String, json value: some Encodable, encoder: JSONEncoder = JSONEncoder(), options: PublishOptions = PublishOptions())
+    async throws -> Published
+  {
+    try await publish(topic, field: "data", value: encoder.encode(value), contentType: "application/json", options: options)
+  }
+
+  /// Publishes text.
+  @discardableResult
+  public func publish(_ topic: String, text: String, options: PublishOptions = PublishOptions()) async throws -> Published {
+    try await publish(topic, field: "data", value: TidingsClient.encode(text), contentType: "text/plain; charset=utf-8", options: options)
+  }
+
+  /// Publishes bytes.
+  @discardableResult
+  public func publish(_ topic: String, data: Data, contentType: String = "application/octet-stream", options: PublishOptions = PublishOptions())
+    async throws -> Published
+  {
+    try await publish(topic, field: "data_base64", value: TidingsClient.encode(data), contentType: contentType, options: options)
+  }
+
+  /// Sends the message as an event in JSON, because URLSession would change a topic in a path and an event type in a header.
+  private func publish(_ topic: String, field: String, value: Data, contentType: String, options: PublishOptions) async throws -> Published {
+    struct Event: Encodable {
+      let topic, datacontenttype, key: String
+      let type, ttl, ifMatch: String?
+      let retain, close: Bool
+    }
+    struct Answer: Decodable {
+      struct Result: Decodable {
+        let position, cursor: String?
+        let duplicate: Bool?
+        let error: Problem?
+      }
+      let results: [Result]
+    }
+
+    let key = options.key ?? UUID().uuidString
+    let event = Event(
+      topic: topic, datacontenttype: contentType, key: key, type: options.type,
+      ttl: options.timeToLive.map { String(format: "%.0fms", ($0 / .milliseconds(1)).rounded(.up)) }, ifMatch: options.ifMatch,
+      retain: options.retain, close: options.close)
+    let body = try TidingsClient.encode(event).dropLast() + Data(",\"\(field)\":".utf8) + value + Data("}".utf8)
+    do {
+      return try await transport.send(Transport.Request(path: "v1/publish", body: body)) { reply in
+        let result = try reply.decode(Answer.self).results.first
+        if let problem = result?.error { throw TidingsError(status: problem.status, problem: problem, node: reply.node, conflict: .topicClosed) }
+        guard let position = result?.position, let cursor = result?.cursor else { throw TidingsError.notANode(reply.node, outcome: .unknown) }
+        return Published(position: position, cursor: cursor, isDuplicate: result?.duplicate ?? false)
+      }
+    } catch var error as TidingsError {
+      error.key = key
+      throw error
+    }
+  }
+
+  private static func encode(_ value: some Encodable) throws -> Data {
+    let encoder = JSONEncoder()
+    encoder.outputFormatting = .withoutEscapingSlashes
+    return try encoder.encode(value)
+  }
+}
+
+public struct PublishOptions: Sendable {
+  /// The event type.
+  public var type: String?
+  /// The idempotency key; random by default. Set it if your program may repeat the call.
+  public var key: String?
+  public var timeToLive: Duration?
+  /// Makes the message the current value (retained message) of its topic.
+  public var retain: Bool
+  /// The position that the topic's newest message must have, or "0" for none.
+  public var ifMatch: String?
+  /// Makes the message the last one of its topic. With empty text and no type, it only closes the topic.
+  public var close: Bool
+
+  public init(type: String? = nil, key: String? = nil, timeToLive: Duration? = nil, retain: Bool = false, ifMatch: String? = nil, close: Bool = false)
+  {
+    self.type = type
+    self.key = key
+    self.timeToLive = timeToLive
+    self.retain = retain
+    self.ifMatch = ifMatch
+    self.close = close
+  }
+}
+
+/// A message is on disk.
+public struct Published: Sendable {
+  public let position: String
+  public let cursor: String
+  /// Whether an earlier request with the same key has stored it. That can be an earlier attempt of the same call.
+  public let isDuplicate: Bool
+}

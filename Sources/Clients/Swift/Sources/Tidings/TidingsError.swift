@@ -1,0 +1,74 @@
+import Foundation
+
+/// A request has failed. `kind` says what the caller can do, and `description` says why.
+public struct TidingsError: LocalizedError, CustomStringConvertible, Sendable {
+  public enum Kind: String, Sendable {
+    /// No node has accepted the request within `retryFor`. It can succeed later.
+    case unavailable
+    /// The address is not that of a Tidings node, or its certificate is not trusted.
+    case address
+    /// The token is missing or not valid.
+    case authentication
+    /// Neither the token nor a rule allows the request.
+    case forbidden
+    /// A topic, filter, cursor or option is not valid, or the message is too large.
+    case invalidRequest
+    /// The topic accepts no more messages.
+    case topicClosed
+    /// The topic has changed since `ifMatch`, or the consumer exists with other topics.
+    case conflict
+  }
+
+  public enum Outcome: String, Sendable {
+    /// The message was certainly not stored.
+    case refused
+    /// The message may be stored.
+    case unknown
+  }
+
+  public let kind: Kind
+  public internal(set) var description: String
+  /// The HTTP status, if there was a response.
+  public internal(set) var status: Int?
+  /// For a publish: what has happened to the message.
+  public internal(set) var outcome = Outcome.refused
+  /// For a publish: its idempotency key. Publish again with this key to avoid a duplicate.
+  public internal(set) var key: String?
+  var retryAfter: Duration?
+
+  public var errorDescription: String? { description }
+
+  init(_ kind: Kind, _ description: String, outcome: Outcome = .refused) {
+    self.kind = kind
+    self.description = description
+    self.outcome = outcome
+  }
+
+  /// Converts the error response of a node, or of a proxy in front of it. `conflict` is the meaning of the status 409 for this request.
+  init(status: Int, problem: Problem?, node: URL, conflict: Kind = .conflict) {
+    let detail = problem?.detail ?? "\(node) answers with status \(status)."
+    switch status {
+    case 408, 425, 429, 500, 502...504, 506...:
+      self.init(.unavailable, detail, outcome: status >= 500 && problem?.outcome != "refused" ? .unknown : .refused)
+    case 401: self.init(.authentication, "\(detail) Check the client's token.")
+    case 403: self.init(.forbidden, "\(detail) Check the topic, the token and the node's access rules.")
+    case 409: self.init(conflict, detail)
+    case 412: self.init(.conflict, detail)
+    case 413: self.init(.invalidRequest, "\(detail) Send a smaller message.")
+    case _ where problem != nil: self.init(.invalidRequest, detail)
+    default: self = .notANode(node)
+    }
+    self.status = status
+  }
+
+  static func notANode(_ node: URL, outcome: Outcome = .refused) -> TidingsError {
+    TidingsError(.address, "\(node) answers, but it is not a Tidings node. Check the address.", outcome: outcome)
+  }
+}
+
+/// The error document of a node.
+struct Problem: Decodable {
+  let status: Int
+  let detail: String
+  let outcome: String?
+}
