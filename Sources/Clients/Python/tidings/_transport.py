@@ -147,6 +147,8 @@ class Transport:
         token: str | None, wait: float,
     ) -> T:
         if token is not None:
+            if not token.strip().isprintable():
+                raise AuthenticationError("The token contains a line break or another character that a header cannot have. Check it.")
             headers = headers | {b"Authorization": b"Bearer " + token.strip().encode()}
         timeout = httpx.Timeout(self._timeout, read=self._timeout + wait)
         try:
@@ -154,7 +156,7 @@ class Transport:
         except httpx.InvalidURL:
             raise InvalidRequestError("The topic is too long. Use a shorter one.") from None
         except httpx.LocalProtocolError:
-            # The original error would show the token.
+            # The original error could show the token.
             raise InvalidRequestError("A key, type or token is empty or contains a line break or outer spaces. Remove them.") from None
         except (httpx.RequestError, OSError) as cause:
             if "CERTIFICATE_VERIFY_FAILED" in str(cause) or "WRONG_VERSION_NUMBER" in str(cause):

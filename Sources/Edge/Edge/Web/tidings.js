@@ -31,6 +31,7 @@ const INTERRUPTED = "tidings.interrupted"; // the type of the notice that a prod
 const CONTINUING = 5_000; // ms that `events` waits for an interrupted producer
 const RELAYING = 1_000; // pieces that a relay reads before the earlier ones are stored
 const LONGEST_TIMER = 2 ** 31 - 1; // ms; `setTimeout` fires immediately for more
+const NOT_A_NODE = "answers, but it is not a Tidings node";
 const LONGEST_URL = 1_800; // characters; longer requests use POST
 
 /**
@@ -350,10 +351,10 @@ class Client {
   #socketToken = ""; // the token that was last sent on the WebSocket
   #published = new Map(); // publishes without a result on the WebSocket, by reference
   #counter = 0;
+  #hasReachedNode = false;
 
   constructor(url = globalThis.location?.href, options = {}) {
-    if (!/^https?:\/\/./i.test(url)) throw new AddressError({ detail: `'${url}' is not the address of a node. It must begin with http:// or https://.` });
-    this.base = new URL("/", url);
+    this.base = baseOf(url);
     this.options = options;
     this.WebSocket = options.WebSocket ?? globalThis.WebSocket;
     this.transports = options.transports ?? TRANSPORTS.filter((name) => name !== "websocket" || this.WebSocket);
@@ -581,7 +582,7 @@ class Client {
 
   async #askRoom(room, { signal }) {
     const url = new URL(`v1/presence?limit=1000&topic=${encodeURIComponent(room.topic)}`, this.base);
-    return (await this.#fetch(url, { signal, cache: "no-store" })).json();
+    return this.#read(await this.#fetch(url, { signal, cache: "no-store" }), "count");
   }
 
   // -- Connecting and reconnecting
@@ -639,7 +640,7 @@ class Client {
   opened(stream, facts = {}) {
     stream.hear();
     if (stream.opened) return;
-    stream.opened = true;
+    stream.opened = this.#hasReachedNode = true;
     this.#tell({ state: "connected", transport: stream.transport, error: undefined, ...facts });
     if (stream.index === 0) {
       this.#lesser = { index: 0, until: 0, settling: SETTLING.first };
@@ -742,7 +743,21 @@ class Client {
   async ask(filters, question, stream) {
     const response = await this.request(filters, question, "application/json", stream);
     if (response.status === 204) return { events: [], cursor: response.headers.get("Tidings-Cursor") };
-    return response.json();
+    return this.#read(response, "cursor");
+  }
+
+  /** Returns the JSON of a response. Without this field, it is not from a node: many web servers answer all paths with a page. */
+  async #read(response, field) {
+    const answer = await response.json().catch(() => null);
+    if (answer?.[field] === undefined) throw this.#wrongAddress(NOT_A_NODE);
+    this.#hasReachedNode = true;
+    return answer;
+  }
+
+  /** Once a node has answered, a wrong answer is more likely from a proxy that has no node at the moment. */
+  #wrongAddress(reason, status) {
+    const detail = `${this.base.origin} ${reason}. Check the address.`;
+    return this.#hasReachedNode ? new UnavailableError(detail) : new AddressError({ status, detail });
   }
 
   async request(filters, question, accept, stream) {
@@ -767,7 +782,17 @@ class Client {
 
   /** Returns a successful response. After a refusal it tries once more with a new token, which may allow more. */
   async #fetch(url, init) {
-    const send = (token) => exchange(url, { ...init, headers: { ...init.headers, ...(token && { Authorization: `Bearer ${token}` }) } });
+    const send = async (token) => {
+      // The error of `fetch` would show the token.
+      if (/[^ -~]/.test(token)) throw new AuthenticationError({ detail: "The token contains a line break or another character that a header cannot have." });
+      return exchange(url, { ...init, headers: { ...init.headers, ...(token && { Authorization: `Bearer ${token}` }) } }).catch((error) => {
+        // All routes that this module uses exist on every node.
+        if ([404, 405].includes(error.problem?.status)) throw this.#wrongAddress(NOT_A_NODE, error.problem.status);
+        // Only Node.js says why TLS has failed.
+        if (/CERT|UNABLE_TO_VERIFY|WRONG_VERSION/.test(error.cause?.code)) throw this.#wrongAddress(`has no TLS certificate that is trusted (${error.cause.code})`);
+        throw error;
+      });
+    };
     const token = await abortable(this.#token.get(), init.signal);
     try {
       return await send(token);
@@ -925,7 +950,7 @@ class Client {
     try {
       for (let attempt = 0; !attempts.signal.aborted; attempt += 1) {
         try {
-          return await abortable(this.#publishOnce(message, attempts.signal), attempts.signal);
+          return await abortable(this.#publishOnce(message, attempt, attempts.signal), attempts.signal);
         } catch (problem) {
           error = this.#typed(problem);
           if (error instanceof Refused) break;
@@ -1003,9 +1028,10 @@ class Client {
     return this.publish(`${topic}/stop`, "", { signal });
   }
 
-  async #publishOnce(message, signal) {
+  async #publishOnce(message, attempt, signal) {
     try {
-      if (this.#socket) return await this.#publishOnSocket(message);
+      // A message that is too large closes the WebSocket, and would close each new one. A request gets the reason.
+      if (this.#socket && attempt === 0) return await this.#publishOnSocket(message);
     } catch (error) {
       // The request below renews the token if it is refused too.
       if (!isAboutAccess(error) || typeof this.options.token !== "function") throw error;
@@ -1024,7 +1050,7 @@ class Client {
 
   async #publishByRequest(message, signal) {
     const init = { method: "POST", headers: { "Content-Type": "application/json" }, body: JSON.stringify([message]), signal };
-    const send = async () => (await (await this.#fetch(new URL("v1/publish", this.base), init)).json()).results[0];
+    const send = async () => (await this.#read(await this.#fetch(new URL("v1/publish", this.base), init), "results")).results[0];
     const token = await this.#token.get();
     let result = await send();
     // The refusal of one message is part of a successful response.
@@ -1211,6 +1237,18 @@ async function* serverSentEvents(body, signal, heard) {
 
 // -- Helpers
 
+/** Returns the root of a node's address. The error does not repeat the address, which may contain a password. */
+function baseOf(url) {
+  try {
+    // The address of a page can contain a password, which the browser then sends by itself.
+    const base = new URL("/", url === globalThis.location?.href ? location.origin : url);
+    if (/^https?:$/.test(base.protocol) && !base.username && !base.password) return base;
+  } catch {
+    // The error below says more.
+  }
+  throw new AddressError({ detail: "The address is not valid. Write it like http://127.0.0.1:8080, and pass credentials in the option 'token'." });
+}
+
 /** Converts an event for handlers: `data` is a value parsed from JSON, text, or a Uint8Array. */
 function readable({ op, data_base64: base64, ...event }) {
   if (base64 !== undefined) event.data = Uint8Array.from(atob(base64), (character) => character.charCodeAt(0));
@@ -1292,10 +1330,6 @@ function exchange(url, { signal, ...init }) {
 async function checked(response) {
   if (response.ok) return response;
   const problem = await response.json().catch(() => ({ title: response.statusText }));
-  // All routes that this module uses exist on every node.
-  if ([404, 405].includes(response.status)) {
-    throw new AddressError({ status: response.status, detail: `${new URL(response.url).origin} answers, but it is not a Tidings node. Check the address.` });
-  }
   const error = refusal({ status: response.status, ...problem });
   const seconds = Number(response.headers.get("Retry-After"));
   if (seconds > 0) error.delay = seconds * 1000 * (1 + Math.random());
