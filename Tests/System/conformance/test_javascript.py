@@ -1,4 +1,7 @@
-"""The JavaScript package in Node.js. Tests/System/browser has more cases for the same client: kills, proxies, storage and runs on a cluster."""
+"""What only the JavaScript package has, in Node.js. test_clients.py has the cases that all libraries share.
+
+Tests/System/browser has more cases for the same client: kills, proxies, storage and runs on a cluster.
+"""
 
 import json
 import pathlib
@@ -77,8 +80,8 @@ class ClientTests(JavaScriptTestCase):
             javascript.run("timeout", "30", "node", "usage.js", self.node.url, cwd=self.project),
             "2 true false true\n4 false FORTY-TWO\ntrue refused true connecting\n")
 
-    def test_resume(self):
-        """JavaScript: subscribers resume after a drain and a kill, with jittered back-off, and a retried publish is stored once"""
+    def test_drain(self):
+        """JavaScript: after a drain, a client waits as long as the node has told it"""
         node = self.enterContext(Node("--drain-window", "0s"))
         self.js.run(f"""
           class Watched extends Socket {{
@@ -87,51 +90,13 @@ class ClientTests(JavaScriptTestCase):
           open("{node.url}", () => ({{ WebSocket: Watched }}));
         """)
         self.subscribe("a")
-        self.js.run("await clients[0].client.publish('a', 1, { key: 'one' })")
+        self.js.run("await clients[0].client.publish('a', 1)")
         self.expect("got", [1])
         self.assertEqual(node.terminate(), 0)
         node.start()
         node.publish("a", "2")
         self.expect("got", [1, "2"])
         self.assertEqual(self.js.evaluate("clients[0].statuses.find(({ state }) => state === 'waiting').retryIn"), self.js.evaluate("drain"))
-
-        self.each("statuses.length = 0")
-        node.kill()
-        self.js.run("globalThis.retried = clients[1].client.publish('a', 3)")
-        self.expect("statuses.filter(({ state }) => state === 'waiting').length >= 2", True)
-        node.start()
-        delays = self.each("return statuses.filter(({ state }) => state === 'waiting').map(({ retryIn }) => retryIn)")
-        # The first delay can be one that the node has sent.
-        self.assertTrue(all(each[1] <= 1_000 for each in delays), delays)
-        self.assertGreater(len({each[1] for each in delays}), 1, "the clients wait for different times")
-        self.expect("statuses.findLast(({ state }) => state === 'waiting').error.name", "UnavailableError")
-        self.js.run("await retried")
-        self.assertEqual(self.each("return (await client.publish('a', 1, { key: 'one' })).duplicate"), [True] * 3)
-        node.publish("a", "4")
-        self.expect("got", [1, "2", 3, "4"])
-
-    def test_gap_and_end(self):
-        """JavaScript: a loop reports a gap, continues after it, and ends with its topic, which then refuses messages"""
-        self.js.run(f"open('{self.node.url}')")
-        self.node.publish("ends", "first")
-        self.each("record.loop = collect(client.events('ends', { cursor: 'v1~0123456789ab~3.7', onGap: ({ reason }) => got.push(reason) }), got)")
-        self.subscribe("stays")
-        self.node.publish("ends", "last", {"Tidings-Close": "true"})
-        self.assertEqual(self.each("return record.loop"), [["foreign", "first", "last"]] * 3)
-        self.assertEqual(self.each("return failure(client.publish('ends', ''))"), ["TopicClosedError"] * 3)
-        end = self.node.json("/v1/events?topic=ends&since=earliest")["cursor"]
-        self.assertEqual(self.each(f"return collect(client.events('ends', {{ cursor: '{end}' }}))"), [[]] * 3)
-
-    def test_slow_loop(self):
-        """JavaScript: a slow loop disconnects instead of buffering without limit, and then receives everything in order"""
-        self.js.run(f"open('{self.node.url}')")
-        self.node.publish("slow", "first")
-        self.each("record.loop = client.events('slow', { since: 'earliest' }); await record.loop.next()")
-        self.expect("client.status.state", "connected")
-        batch = [{"topic": "slow", "data": number, "close": number == 2_499} for number in range(2_500)]
-        self.assertEqual(self.node.request("POST", "/v1/publish", json.dumps(batch))[0], 200)
-        self.expect("client.status.state", "closed")
-        self.assertEqual(self.each("return collect(record.loop)"), [list(range(2_500))] * 3)
 
     def test_many_polls(self):
         """JavaScript: many long-polls on one connection cause no warning"""
@@ -170,18 +135,9 @@ class ClientTests(JavaScriptTestCase):
             self.assertIn("TimeoutError: The producer was interrupted.", message)
 
     def test_errors(self):
-        """JavaScript: an invalid topic, a wrong address and a node that does not answer have their own errors"""
+        """JavaScript: data that cannot be encoded and a node that does not answer have their own errors"""
         self.js.run(f"open('{self.node.url}')")
-        self.subscribe("valid")
-        self.assertEqual(self.each("return [await failure(client.publish('a/#', '')), await failure(collect(client.events('a+b')))]"), [["InvalidRequestError"] * 2] * 3)
         self.assertEqual(self.each("return failure(client.publish('a', 1n))"), ["TypeError"] * 3)
-        self.assertEqual(self.js.run("try { connect('localhost:8080') } catch (error) { return error.name }"), "AddressError")
-        self.assertEqual(self.js.run("""
-          const server = (await import("node:http")).createServer((_, response) => response.writeHead(404, { Connection: "close" }).end());
-          await new Promise((resolve) => server.listen(0, "127.0.0.1", resolve));
-          const client = connect(`http://127.0.0.1:${server.address().port}`);
-          return Promise.all([client.publish("a", ""), collect(client.events("a"))].map(failure)).finally(() => server.close());
-        """), ["AddressError"] * 2)
         with socket.create_server(("127.0.0.1", 0)) as silent:
             self.assertEqual(self.js.run(f"""
               const client = connect("http://127.0.0.1:{silent.getsockname()[1]}", {{ retryFor: 200 }});

@@ -1,4 +1,4 @@
-"""The Python library publishes and subscribes: resuming, gaps, duplicates, back-off, refusals and tokens."""
+"""What only the Python library has. test_clients.py has the cases that all libraries share."""
 
 import asyncio
 import concurrent.futures
@@ -16,7 +16,7 @@ import unittest
 import unittest.mock
 
 from harness.documents import PYTHON_CLIENT
-from harness.node import BINARY, Node, free_port, until
+from harness.node import BINARY, free_port, until
 from support.node import NodeTest
 from support.python_client import PATIENCE, Retries, data, lossy_proxy, serve, take, tidings
 
@@ -44,15 +44,6 @@ class ClientTest(NodeTest):
 
 
 class PublishingTests(ClientTest):
-    def test_values(self):
-        """Python: text, bytes and JSON arrive unchanged, on exactly the given topic"""
-        topics = ["values/a b", "values/../x", "values/./é?&%2F", "values//", "values/a.b"]
-        values = ["line\u2028\r\n é", b"\xff\x00", {"cups": [2, None]}, None, ""]
-        subscription = self.subscribe("values/#")
-        results = [self.client.publish(topic, value, type="größe") for topic, value in zip(topics, values)]
-        received = {item.position: (item.topic, item.data, item.type) for item in take(subscription, 5)}
-        self.assertEqual([received[result.position] for result in results], [(*pair, "größe") for pair in zip(topics, values)])
-
     def test_options(self):
         """Python: a publish can have a key, a condition, a content type and a time to live"""
         first = self.client.publish("options", "<a/>", key="k", if_match="0", content_type="text/xml")
@@ -65,13 +56,6 @@ class PublishingTests(ClientTest):
         self.assertEqual(message.content_type, "text/xml")
         self.assertLess(abs(message.time.timestamp() - time.time()), 300)
 
-    def test_duplicate(self):
-        """Python: a publish whose response is lost is repeated and stored once"""
-        losses = iter([True, True])
-        client = self.connect(lossy_proxy(self, self.node, lambda _: next(losses, False)))
-        self.assertTrue(client.publish("duplicate", "once").duplicate)
-        self.assertEqual((self.stored("duplicate"), len(self.retries.records)), (["once"], 2))
-
     def test_outcome(self):
         """Python: a publish that gives up says whether the message may be stored, and has the key to repeat it"""
         nowhere = f"http://127.0.0.1:{free_port()}"
@@ -81,34 +65,10 @@ class PublishingTests(ClientTest):
             self.assertEqual(caught.exception.outcome, outcome)
         self.assertTrue(self.client.publish("outcome", "once", key=caught.exception.key).duplicate)
 
-    def test_backoff(self):
-        """Python: the delays between attempts are random, and their limit doubles"""
-        async def fail():
-            async with tidings.AsyncClient(f"http://127.0.0.1:{free_port()}") as client:
-                calls = [asyncio.create_task(client.publish("backoff", "")) for _ in range(40)]
-                await asyncio.to_thread(until, lambda: sum(len(each) >= 3 for each in attempts.values()) == 40, PATIENCE, "three attempts")
-            return await asyncio.gather(*calls, return_exceptions=True)
-
-        attempts = {}
-        self.retries.emit = lambda record: attempts.setdefault(asyncio.current_task(), []).append((time.monotonic(), record.args[1]))
-        for error in asyncio.run(fail()):
-            self.assertIn("The client is closed", str(error))
-        for attempt, limit in enumerate([0.25, 0.5, 1]):
-            delays = [each[attempt][1] for each in attempts.values()]
-            self.assertTrue(0 <= min(delays) < limit / 2 < max(delays) <= limit, delays)
-        for each in attempts.values():
-            for (failed, delay), (failed_again, _) in zip(each, each[1:]):
-                self.assertGreaterEqual(failed_again - failed, delay - 0.001)
-
     def test_invalid(self):
         """Python: a request that cannot succeed fails at once, with the reason"""
         for reason, function, arguments, options in [
-            (r"\+|wildcard", self.client.publish, ("a/+", ""), {}),
-            ("topic", self.client.publish, ("", ""), {}),
             ("line break", self.client.publish, ("a", ""), {"type": "a\nb"}),
-            ("large", self.client.publish, ("a", bytes(8_000_000)), {}),
-            ("#", self.client.subscribe, ("a/#/b",), {}),
-            ("cursor", self.client.subscribe, ("a",), {"cursor": "nonsense"}),
             ("only one", self.client.subscribe, ("a",), {"last": 1, "since": "5m"}),
         ]:
             with self.subTest(reason):
@@ -127,11 +87,8 @@ class PublishingTests(ClientTest):
                 pass
 
         website = serve(self, http.server.HTTPServer(("127.0.0.1", 0), Website))
-        for url in ["127.0.0.1:8080", "http://ann:secret@127.0.0.1", "http://127.0.0.1:99999", []]:
-            self.assertNotIn("secret", str(self.refusal(tidings.AddressError, tidings.Client, url)))
-        for url in [f"{website}/200", f"{website}/404", f"{self.node.url}/prefix"]:
-            self.refusal(tidings.AddressError, self.connect(url).publish, "address", "lost")
-            self.refusal(tidings.AddressError, self.connect(url).subscribe, "address")
+        self.refusal(tidings.AddressError, tidings.Client, [])
+        self.refusal(tidings.AddressError, self.connect(f"{self.node.url}/prefix").subscribe, "address")
         self.connect([f"{website}/404", f"{website}/502", self.node.url]).publish("address", "found")
         self.assertEqual(self.stored("address"), ["found"])
 
@@ -218,19 +175,6 @@ class SubscribingTests(ClientTest):
         self.assertEqual((last.data, list(self.subscribe("closed/1", cursor=last.cursor)), list(self.subscribe("closed/1"))), ("last", [], []))
         self.refusal(tidings.TopicClosedError, self.client.publish, "closed/1", "too late")
 
-    def test_slow(self):
-        """Python: a slow subscriber fetches nothing while it is busy, and then receives everything in order"""
-        responses = []
-        client = self.connect(lossy_proxy(self, self.node, responses.append))
-        subscription = client.subscribe("slow", timeout=PATIENCE)
-        self.client.publish("slow", "first")
-        next(subscription)
-        before = len(responses)
-        batch = "\n".join(f'{{"topic":"slow","data":[{number},"{"x" * 300}"]}}' for number in range(2_500))
-        self.assertEqual(self.fetch("POST", "/v1/publish", {"Content-Type": "application/x-ndjson"}, batch).json()["published"], 2_500)
-        self.assertEqual(len(responses), before)
-        self.assertEqual([item.data[0] for item in take(subscription, 2_500)], list(range(2_500)))
-
     def test_consumer(self):
         """Python: a consumer delivers again exactly what was not acknowledged"""
         subscription = self.subscribe("bills", consumer="billing:1")
@@ -306,27 +250,6 @@ class AccessTests(ClientTest):
         self.connect(**options, tls=ssl.create_default_context(cafile=self.folder / "ca.pem")).publish("ann/1", "")
         self.refusal(tidings.AddressError, self.connect(**options).publish, "ann/1", "")
 
-    def test_renewal(self):
-        """Python: a token is renewed before it expires, and a waiting subscription outlives several tokens"""
-        def token():
-            issued.append(time.time())
-            return self.token(publish="renewal", subscribe="renewal", claims={"exp": time.time() + 2})
-
-        issued = []
-        client = self.connect(self.node.url, token=token)
-        subscription = client.subscribe("renewal", timeout=PATIENCE)
-        with concurrent.futures.ThreadPoolExecutor() as pool:
-            received = pool.submit(lambda: data(subscription))
-            # Nothing is published until the first token has expired under the waiting request.
-            until(lambda: time.time() > issued[0] + 2.2, PATIENCE, "the first token to expire")
-            count = 0
-            while len(issued) < 3:
-                client.publish("renewal", count)
-                count += 1
-                time.sleep(0.05)  # Sets the rate of messages.
-            client.publish("renewal", "", close=True)
-            self.assertEqual(received.result(), list(range(count)))
-
     def test_renewal_is_early(self):
         """Python: a token is reused, and replaced before the node has to refuse it"""
         tokens = [self.token(subscribe="early") for _ in range(2)]
@@ -391,22 +314,6 @@ class AccessTests(ClientTest):
         client = self.connect(self.node.url, token=self.token(publish="run", subscribe="run"))
         self.refusal(tidings.ForbiddenError, client.relay, "run", ["unread"])
         self.assertEqual([item.type for item in client.subscribe("run", since="earliest", timeout=PATIENCE)], ["failed"])
-
-
-class RetentionTests(unittest.TestCase):
-    def test_expired_gap(self):
-        """Python: a subscriber that retention has overtaken receives a gap, and then the remaining messages"""
-        with Node("--shards", "1", "--retention", "1s") as node, tidings.Client(node.url) as client:
-            subscription = client.subscribe("old", timeout=PATIENCE)
-            client.publish("old", "gone")
-
-            def is_deleted():  # Retention deletes whole segments, and only after further messages.
-                client.publish("filler", "x" * 500_000)
-                return node.json("/v1/cluster")["shards"][0]["first"] > 2
-            until(is_deleted, PATIENCE, "retention to delete the first message")
-            client.publish("old", "kept")
-            self.assertEqual(next(subscription).reason, "expired")
-            self.assertEqual(next(item for item in subscription if isinstance(item, tidings.Message)).data, "kept")
 
 
 if __name__ == "__main__":

@@ -1,0 +1,501 @@
+"""One list of cases for the JavaScript, Python and Swift libraries, on a cluster whose nodes are killed.
+
+All libraries run each case at the same time, so that they live through the same failures. Each has its own topics, load balancer and token server.
+"""
+
+import collections
+import concurrent.futures
+import itertools
+import json
+import pathlib
+import re
+import secrets
+import subprocess
+import tempfile
+import time
+import unittest
+
+from harness import javascript
+from harness.access import create_token
+from harness.cluster import Cluster
+from harness.node import BINARY, Node, free_port, until
+from support.clients import PATIENCE, Balancer, Failure, Library, build_swift, driver_commands, running, website
+
+SECRET = secrets.token_hex(32)
+RULES = "anyone status, publish open/#, subscribe open/#\n"
+
+
+def token(*topics, user="ann", lifetime=600):
+    return create_token(SECRET.encode(), user, lifetime, tidings={"publish": topics, "subscribe": topics})
+
+
+def numbers(*bounds):
+    return [str(number) for number in range(*bounds)]
+
+
+class ClientTests(unittest.TestCase):
+    @classmethod
+    def setUpClass(cls):
+        cls.folder = folder = pathlib.Path(cls.enterClassContext(tempfile.TemporaryDirectory()))
+        (folder / "secret").write_text(SECRET)
+        (folder / "rules").write_text(RULES)
+        options = ("--jwt-secret-file", f"{folder}/secret", "--access", f"{folder}/rules", "--drain-window", "1s")
+        cls.cluster = Cluster(options=options, broker_options=("--shards", "4"))
+        cls.node = Node()  # for the program of the Swift manual
+        cls.addClassCleanup(cls.node.stop)
+        cls.swift_products = build_swift(cls.node.port)
+        cls.libraries = {name: cls.enterClassContext(Library(name, command)) for name, command in driver_commands(cls, cls.swift_products).items()}
+        cls.enterClassContext(cls.cluster)
+        # Clients use the first edge while it runs. The tests publish and look through the second one.
+        cls.first, cls.second = cls.cluster.edges
+
+    def setUp(self):
+        for library in self.libraries.values():
+            library.balancer = self.enterContext(running(Balancer([edge.port for edge in self.cluster.edges])))
+            library.url = library.balancer.url
+            library.topic = f"open/{self._testMethodName}/{library.name}"
+
+    def tearDown(self):
+        self.each(lambda library: library.call("reset"))
+        for node in self.cluster.nodes:
+            if not node.is_running:
+                node.start(wait=False)
+        self.cluster.wait_healthy(PATIENCE)
+
+    def each(self, step, only=None):
+        """Runs a step for all libraries at once. A failure names its library."""
+        def run(library):
+            try:
+                step(library)
+            except Exception as error:
+                error.add_note(f"library: {library.name}")
+                raise
+        with concurrent.futures.ThreadPoolExecutor(len(self.libraries)) as pool:
+            list(pool.map(run, [self.libraries[name] for name in only or self.libraries]))
+
+    def fails(self, kind, words, action):
+        """Expects a typed error. Clients retry for `PATIENCE`, so one that retries this fails the test."""
+        with self.assertRaises(Failure) as caught:
+            action()
+        self.assertEqual(caught.exception.kind, kind, caught.exception.message)
+        self.assertRegex(caught.exception.message, words)
+        return caught.exception
+
+    def publish(self, topic, texts, node=None):
+        pending = [{"topic": topic, "data": text, "key": secrets.token_hex(8)} for text in texts]
+
+        def is_stored():
+            return json.loads((node or self.second).request("POST", "/v1/publish", json.dumps(pending), timeout=PATIENCE)[2]).get("failed") == 0
+        until(is_stored, PATIENCE, "the messages to be stored")
+
+    def sign_in(self, library, issue):
+        """Returns a client whose token function returns `issue()`. `library.issued` lists the tokens."""
+        def answer(_):
+            library.issued.append(issue())
+            return 200, {}, library.issued[-1]
+        library.issued = []
+        return library.connect(library.url, token_url=self.enterContext(website(answer)).url)
+
+    def subscribe(self, library):
+        """Gives the library a client, and a subscription that has received its first message."""
+        library.client = library.connect(library.url)
+        library.subscription = library.client.subscribe(f"{library.topic}/#")
+        library.client.publish(library.topic, "first")
+        self.assertEqual(library.subscription.texts(1), ["first"])
+
+    def exchange_during(self, *failures):
+        """Each library publishes on several shards without a pause, and must receive exactly that. It makes progress after each failure."""
+        def publish(library):
+            while not is_over:
+                library.client.publish(f"{library.topic}/{library.sent % 7}", str(library.sent))
+                library.sent += 1
+            for shard in range(7):
+                library.client.publish(f"{library.topic}/{shard}", "end")
+
+        def receive(library):
+            while library.received.count("end") < 7:
+                library.received += library.subscription.texts(1)
+
+        def wait_for_progress():
+            goals = {library: library.sent + 15 for library in self.libraries.values()}
+            until(lambda: any(job.done() for job in jobs) or all(len(each.received) >= goal for each, goal in goals.items()), PATIENCE, "messages")
+
+        self.each(self.subscribe)
+        for library in self.libraries.values():
+            library.sent, library.received = 0, []
+        is_over = False
+        with concurrent.futures.ThreadPoolExecutor(2) as pool:
+            jobs = [pool.submit(self.each, publish), pool.submit(self.each, receive)]
+            try:
+                for failure in failures:
+                    wait_for_progress()
+                    failure()
+                wait_for_progress()
+            finally:
+                is_over = True
+            for job in jobs:
+                job.result()
+        for library in self.libraries.values():
+            received = [int(text) for text in library.received if text != "end"]
+            # The sort keeps the order within each topic.
+            self.assertEqual(*(sorted(each, key=lambda number: number % 7) for each in (received, range(library.sent))), library.name)
+
+    # -- The cases
+
+    def test_values(self):
+        """Text, JSON and bytes arrive unchanged, on exactly the given topic, whichever library has published them"""
+        values = [{"text": 'line\u2028\r\n é \\","data":}'}, {"text": ""}, {"json": {'a"},': [2**53 - 1, None]}}, {"hex": "ff00"}, {"text": "x" * 200_000}]
+        messages = {
+            name: [{"topic": f"open/values/{name}/../a b/./é?&%2F/", "type": "größe", **value} for value in values] for name in self.libraries}
+        self.each(lambda library: [library.connect(library.url).publish(**message) for message in messages[library.name]])
+
+        def check(library):
+            for name, expected in messages.items():
+                items = library.connect(library.url).subscribe(f"open/values/{name}/#").take(len(values))
+                self.assertEqual([{field: item[field] for field in item.keys() - {"cursor"}} for item in items], expected)
+        self.each(check)
+
+    def test_start(self):
+        """A subscription can start with the last messages, or with more current values than its buffer holds"""
+        values = [{"topic": f"open/start/{number}", "data": str(number), "retain": True} for number in range(1_200)]
+        self.assertEqual(json.loads(self.second.request("POST", "/v1/publish", json.dumps(values), timeout=PATIENCE)[2])["failed"], 0)
+
+        def check(library):
+            self.publish(library.topic, numbers(5))
+            client = library.connect(library.url)
+            self.assertEqual(client.subscribe(library.topic, last=2).texts(2), ["3", "4"])
+            current = client.subscribe("open/start/+", library.topic, retained=True)
+            self.assertCountEqual(current.texts(1_200), numbers(1_200))
+            client.publish(library.topic, "live")
+            self.assertEqual(current.texts(1), ["live"])
+        self.each(check)
+
+    def test_resume(self):
+        """Nothing is lost or repeated when the client's node is killed, then a leader, and then all brokers"""
+        def kill_brokers():
+            for broker in self.cluster.running(self.cluster.brokers):
+                broker.kill()
+            for broker in self.cluster.brokers:
+                broker.start(wait=False)
+        self.exchange_during(self.first.kill, lambda: self.cluster.leader_of(0).kill(), kill_brokers)
+
+    def test_drain(self):
+        """Nothing is lost or repeated when the client's node drains"""
+        self.exchange_during(lambda: self.assertEqual(self.first.terminate(PATIENCE), 0))
+
+    def test_duplicate(self):
+        """A publish whose response is lost is repeated, stored once and received once"""
+        def check(library):
+            self.subscribe(library)
+            library.balancer.loses = b'"duplicate":false'
+            self.assertEqual([library.client.publish(library.topic, text) for text in ("a", "b")], [True, True])
+            library.balancer.loses = b'"duplicate":'
+            failure = self.fails("UnavailableError", "Check the address", lambda: library.connect(library.url, retry_for=1).publish(library.topic, "c"))
+            self.assertEqual(failure.outcome, "unknown")
+            library.balancer.loses = None
+            library.client.publish(library.topic, "c", key=failure.key)
+            library.client.publish(library.topic, "end")
+            self.assertEqual(library.subscription.texts(4), ["a", "b", "c", "end"])
+        self.each(check)
+
+    def test_gap(self):
+        """A cursor of another cluster, and one that retention has passed, give a gap and then the remaining messages"""
+        node = self.enterContext(Node("--shards", "1", "--retention", "1h,1MiB"))
+        old = node.publish("old", "seen")["cursor"]
+        node.publish("old", "gone")
+
+        def is_deleted():  # Retention deletes whole segments, and only after further messages.
+            node.publish("filler", "x" * 500_000)
+            return node.json("/v1/cluster")["shards"][0]["first"] > 2
+        until(is_deleted, PATIENCE, "retention to delete the first messages")
+        node.publish("old", "kept")
+
+        def check(library):
+            self.publish(library.topic, ["first"])
+            self.assertEqual(library.connect(library.url).subscribe(library.topic, cursor=old).texts(2), ["gap: foreign", "first"])
+            subscription = library.connect(node.url).subscribe("old", cursor=old)
+            self.assertEqual(subscription.texts(1), ["gap: expired"])
+            # Retention may pass the cursor again.
+            self.assertEqual(next(text for (text,) in map(subscription.texts, itertools.repeat(1)) if text != "gap: expired"), "kept")
+        self.each(check)
+
+    def test_backoff(self):
+        """The delays between attempts are random and grow, and are not shorter than Retry-After"""
+        attempts = collections.defaultdict(list)
+
+        def unavailable(request):
+            name = re.search(r"probe_[\w-]+", request)[0]
+            attempts[name].append(time.monotonic())
+            return 503, {"Retry-After": "2"} if "told" in name else {}, ""
+
+        def start(library):
+            for number in range(20):
+                client = library.connect(server.url)
+                library.send("publish", client=client.name, topic=f"probe_{library.name}_publish_{number}", text="")
+                name = f"probe_{library.name}_subscribe_{number}"
+                library.send("subscribe", client=client.name, name=name, filters=[name], since="earliest")
+                if library.name.startswith("js"):
+                    library.send("take", name=name, count=1)
+            library.send("publish", client=client.name, topic=f"probe_{library.name}_told", text="")
+
+        def delays(name, index):
+            times = attempts[name]
+            until(lambda: len(times) > index + 1, PATIENCE, f"attempts of {name}")
+            return times[index + 1] - times[index]
+
+        def check(library):
+            first_limit = 0.5 if library.name.startswith("js") else 0.25
+            for kind in ("publish", "subscribe"):
+                # The third limit is four times the first. A busy machine only makes delays longer.
+                third = [delays(f"probe_{library.name}_{kind}_{number}", 2) for number in range(20)]
+                self.assertGreater(max(third), 2 * first_limit, kind)
+                self.assertGreater(max(third) - min(third), first_limit, kind)
+            self.assertGreaterEqual(delays(f"probe_{library.name}_told", 0), 2)
+
+        server = self.enterContext(website(unavailable))
+        self.each(start)
+        self.each(check)
+
+    def test_token_renewal(self):
+        """A token is reused, is replaced before it expires, and a waiting subscription outlives it"""
+        def check(library):
+            def issue():
+                if library.issued:
+                    return token(topic)
+                library.expiry = time.time() + 5
+                return token(topic, lifetime=5)
+
+            def exchange(text):
+                client.publish(topic, text)
+                self.assertEqual(subscription.texts(1), [text])
+
+            topic = f"renewal/{library.name}"
+            client = self.sign_in(library, issue)
+            subscription = client.subscribe(topic)
+            exchange("first")
+            # These waits are for the token's clock. Its first half is over when 2.5 s are left.
+            time.sleep(max(0, library.expiry - 1.5 - time.time()))
+            client.publish(topic, "early")
+            self.assertEqual((subscription.texts(1), len(library.issued) > 1), (["early"], True))
+            waiting = library.send("take", name=subscription.name, count=1)
+            time.sleep(max(0, library.expiry + 1.5 - time.time()))
+            client.publish(topic, "late")
+            self.assertEqual(waiting.result(PATIENCE)[0]["text"], "late")
+            exchange("last")
+            # A stream of JavaScript asks once more when its node announces the expiry.
+            self.assertLessEqual(len(library.issued), 3)
+        self.each(check)
+
+    def test_refusal(self):
+        """After a refusal, a client asks for a new token. If that is refused too, the call fails and the others continue"""
+        def check(library):
+            old, new, out = (f"rooms/{library.name}/{name}" for name in ("old", "new", "out"))
+            granted = [old]
+            client = self.sign_in(library, lambda: token(*granted))
+            kept = client.subscribe(old)
+            client.publish(old, "1")
+            self.assertEqual((kept.texts(1), len(library.issued)), (["1"], 1))
+            self.fails("ForbiddenError", "may not subscribe", lambda: client.subscribe(new).take(1))
+            self.assertEqual(self.fails("ForbiddenError", "may not publish", lambda: client.publish(new, "")).outcome, "refused")
+            self.assertEqual(len(library.issued), 3)
+            granted.append(new)
+            library.connect(library.url, token_url=self.enterContext(website(lambda _: (200, {}, token(new)))).url).publish(new, "2")
+            self.assertEqual(client.subscribe(new).texts(1), ["2"])
+            granted.append(out)
+            client.publish(out, "")
+            client.publish(old, "3")
+            self.assertEqual(kept.texts(1), ["3"])
+        self.each(check)
+
+    def test_revocation(self):
+        """A subscription fails when it loses one of its topics"""
+        def set_rules(text):
+            (self.folder / "new").write_text(RULES + text)
+            (self.folder / "new").rename(self.folder / "rules")
+
+        def is_granted():
+            return all(edge.get("/v1/events?topic=lost", {"Authorization": f"Bearer {eve}"})[0] == 200 for edge in self.cluster.edges)
+
+        def start(library):
+            client = self.sign_in(library, lambda: eve)
+            library.subscription = client.subscribe("lost", library.topic)
+            client.publish(library.topic, "first")
+            self.assertEqual(library.subscription.texts(1), ["first"])
+
+        eve = token(user="eve")
+        set_rules("user eve subscribe lost\n")
+        until(is_granted, PATIENCE, "the new rule")
+        self.each(start)
+        set_rules("")
+        self.each(lambda library: self.fails("ForbiddenError", "lost", lambda: library.subscription.take(1)))
+
+    def test_closed_topic(self):
+        """A subscription ends after the last message of all its topics, also if it starts later, and a closed topic refuses messages"""
+        def check(library):
+            one, two = f"{library.topic}/1", f"{library.topic}/2"
+            client = library.connect(library.url)
+            live = client.subscribe(one, two)
+            client.publish(one, "last", close=True)
+            self.assertEqual(live.texts(1), ["last"])
+            client.publish(two, "still open")
+            self.assertEqual(live.texts(1), ["still open"])
+            client.publish(two, "", close=True)
+            self.assertEqual(live.texts(1), [])
+            self.assertEqual(client.subscribe(one).texts(2), ["last"])
+            self.assertEqual(client.subscribe(one, since=None).texts(1), [])
+            self.assertEqual(self.fails("TopicClosedError", "closed", lambda: client.publish(one, "too late")).outcome, "refused")
+        self.each(check)
+
+    def test_slow_consumer(self):
+        """A subscriber that takes nothing stops reading from its node, and later receives everything in order, although that node is killed"""
+        def fall_behind(library):
+            self.subscribe(library)
+            self.publish(library.topic, numbers(2_500))
+            until(lambda: not library.balancer.reading, PATIENCE, "the library to stop reading")
+            self.publish(library.topic, numbers(2_500, 3_000))
+            self.assertFalse(library.balancer.reading)
+        self.each(fall_behind)
+        self.first.kill()
+        self.each(lambda library: self.assertEqual(library.subscription.texts(3_000), numbers(3_000)))
+
+    # -- Bad input
+
+    def test_unreachable_node(self):
+        """Without a node, a publish gives up after its time and says what to do. With more time, it succeeds when the node starts"""
+        node = Node()
+        self.addCleanup(node.stop)
+
+        def start(library):
+            client = library.connect(node.url)
+            library.pending = library.send("publish", client=client.name, topic=library.topic, text="patient")
+            failure = self.fails("UnavailableError", f"{node.url}.*Check the address", lambda: library.connect(node.url, retry_for=0.5).publish("a", ""))
+            self.assertTrue(failure.key)
+        self.each(start)
+        node.start()
+        self.each(lambda library: self.assertEqual(library.pending.result(PATIENCE), {"duplicate": False}))
+
+    def test_wrong_address(self):
+        """An address that is malformed, belongs to another server or has an untrusted certificate fails at once"""
+        subprocess.run([BINARY, "certificate", "--out", self.folder], check=True, capture_output=True)
+        https = f"127.0.0.1:{free_port()}"
+        node = self.enterContext(Node("--https", https, "--certificate", f"{self.folder}/node.pem", "--key", f"{self.folder}/node-key.pem"))
+        answers = [(404, {}, "Not found"), (405, {}, ""), (200, {"Content-Type": "text/html"}, "<p>Welcome"), (200, {"Content-Type": "application/json"}, "{}")]
+        others = [self.enterContext(website(lambda _, answer=answer: answer)).url for answer in answers]
+
+        def check(library):
+            for url in ["localhost:8080", "", "http://", "ws://localhost", "http://127.0.0.1:99999", "http://ann:secret@127.0.0.1"]:
+                self.assertNotIn("secret", self.fails("AddressError", "http://", lambda: library.connect(url)).message)
+            for url in [*others, f"https://{https}", f"https://{node.address}"]:
+                self.fails("AddressError", "(?s)127.0.0.1.*Check the address", lambda: library.connect(url).publish("a", ""))
+                self.fails("AddressError", "(?s)127.0.0.1.*Check the address", lambda: library.connect(url).subscribe("a").take(1))
+        self.each(check)
+
+    def test_proxy_without_node(self):
+        """Once a node has answered, a 404 of its proxy is retried"""
+        def check(library):
+            self.subscribe(library)
+            seen = []
+            proxy = self.enterContext(website(lambda request: seen.append(request) or (404, {}, "no backend")))
+            library.balancer.ports = [proxy.server_address[1]]
+            library.balancer.cut()
+            taken = library.send("take", name=library.subscription.name, count=1)
+            published = library.send("publish", client=library.client.name, topic=library.topic, text="later")
+            until(lambda: all(sum(bool(re.match(path, request)) for request in seen) > 1 for path in ("/v1/(ws|events)", "/v1/(publish|topics)")), PATIENCE, "retries")
+            library.balancer.ports = [self.second.port]
+            self.assertEqual((published.result(PATIENCE), taken.result(PATIENCE)[0]["text"]), ({"duplicate": False}, "later"))
+        self.each(check)
+
+    def test_refused_token(self):
+        """A token that is missing, malformed, forged or expired fails after one request for another"""
+        def check(library):
+            self.fails("AuthenticationError", "Sign in", lambda: library.connect(library.url).publish("private", ""))
+            for wrong in ["nonsense", "two\nlines", create_token(b"x" * 32, "ann", 600), token("#", lifetime=-600)]:
+                for call in (lambda client: client.publish("private", ""), lambda client: client.subscribe("private").take(1)):
+                    self.fails("AuthenticationError", "token", lambda: call(self.sign_in(library, lambda: wrong)))
+                    self.assertEqual(len(library.issued), 2)
+        self.each(check)
+
+    def test_invalid_request(self):
+        """An invalid topic, filter or cursor and a message that is too large fail at once, with the reason"""
+        def check(library):
+            self.subscribe(library)
+            for client in (library.connect(library.url), library.client):  # Only the second one has a WebSocket.
+                for words, call in [
+                    (r"\+|wildcard", lambda: client.publish("open/+", "")),
+                    ("topic", lambda: client.publish("", "")),
+                    ("large", lambda: client.publish("open/a", "x" * 1_200_000)),
+                    ("#", lambda: client.subscribe("open/#/b").take(1)),
+                    ("(?i)cursor", lambda: client.subscribe("open/a", cursor="nonsense").take(1)),
+                ]:
+                    self.fails("InvalidRequestError", words, call)
+            library.client.publish(library.topic, "unharmed")
+            self.assertEqual(library.subscription.texts(1), ["unharmed"])
+        self.each(check)
+
+    # -- What only some libraries have
+
+    def test_several_addresses(self):
+        """Python and Swift change to the next address, and the cursor of each item resumes exactly after it"""
+        def start(library):
+            library.client = library.connect(*(edge.url for edge in self.cluster.edges))
+            library.subscription = library.client.subscribe(f"{library.topic}/+", since=None)
+
+        def check(library):
+            for number in range(6):
+                library.client.publish(f"{library.topic}/{number}", str(number))
+            items = library.subscription.take(6)
+            for index, item in enumerate(items[:-1], 1):
+                rest = library.client.subscribe(f"{library.topic}/+", cursor=item["cursor"]).texts(6 - index)
+                self.assertCountEqual(rest, [later["text"] for later in items[index:]])
+        self.each(start, only=["python", "swift"])
+        self.first.kill()
+        self.each(check, only=["python", "swift"])
+
+    def test_swift_consumer(self):
+        """Swift: a consumer continues after a disconnect, and a new subscription delivers again exactly what was not acknowledged"""
+        swift = self.libraries["swift"]
+        client = self.sign_in(swift, token)
+        subscription = client.subscribe(swift.topic, consumer="billing:1")
+        self.publish(swift.topic, numbers(3))
+        self.assertEqual(subscription.texts(2), ["0", "1"])
+        subscription.call("acknowledge")
+        self.assertEqual(subscription.texts(1), ["2"])
+        swift.balancer.cut()
+        self.publish(swift.topic, ["3"])
+        self.assertEqual(subscription.texts(1), ["3"])
+        self.assertEqual(client.subscribe(swift.topic, consumer="billing:1").texts(2), ["2", "3"])
+        self.fails("ConflictError", "topics", lambda: client.subscribe("open/others", consumer="billing:1"))
+
+    def test_swift_cancellation(self):
+        """Swift: a cancellation at any moment loses no message, subscriptions do not block each other, and releasing them disconnects"""
+        swift = self.libraries["swift"]
+        client = swift.connect(swift.url)
+        subscription, *others = [client.subscribe(swift.topic, since=None) for _ in range(10)]
+        for number in range(15):
+            for _ in range(3):  # The first one ends the stream, and the others the attempts to open a new one.
+                self.assertTrue(subscription.call("cancel", count=number * 200))
+            client.publish(swift.topic, str(number))
+            self.assertEqual(subscription.texts(1), [str(number)])
+        for each in (subscription, *others):
+            each.call("release")
+        until(lambda: not swift.balancer.reading, PATIENCE, "the streams to end")
+
+    def test_swift_idle(self):
+        """Swift: subscriptions that wait use no processor, also if they start together"""
+        def ticks():
+            return sum(map(int, pathlib.Path(f"/proc/{swift.process.pid}/stat").read_text().rsplit(")", 1)[1].split()[11:13]))
+
+        swift = self.libraries["swift"]
+        client = swift.connect(swift.url)
+        for started in [swift.send("subscribe", name=name, client=client.name, filters=[swift.topic]) for name in numbers(8)]:
+            started.result(PATIENCE)
+        before = ticks()
+        time.sleep(1)  # The time that is measured. A busy core would have 100 ticks.
+        self.assertLess(ticks() - before, 10)
+
+    def test_swift_manual(self):
+        """Swift: the program of the manual works"""
+        self.node.start()
+        self.assertEqual(javascript.run("timeout", str(PATIENCE), self.swift_products / "Shop"), "orders/42 2\n")
+        (event,) = self.node.json("/v1/history?topic=orders/42")["events"]
+        self.assertEqual((event["type"], event["data"]), ("created", {"cups": 2}))

@@ -1,0 +1,216 @@
+"""Gives the JavaScript, Python and Swift libraries one interface, so that a case is written once.
+
+Each library runs in a driver: a small program in support/drivers that reads commands and writes replies, one JSON object per line. Commands run concurrently.
+"""
+
+import concurrent.futures
+import contextlib
+import http.server
+import itertools
+import json
+import os
+import pathlib
+import select
+import shutil
+import socket
+import socketserver
+import subprocess
+import sys
+import threading
+
+from harness import javascript
+from harness.documents import PYTHON_CLIENT, blocks
+from harness.node import ROOT
+
+DRIVERS = pathlib.Path(__file__).with_name("drivers")
+PATIENCE = 60  # seconds after which a test stops waiting for something that must happen
+
+
+def build_swift(port):
+    """Builds the driver, and the program of the manual for a node at this port, in the manual's package. Returns the folder with both."""
+    project = ROOT / ".build" / "swift-client"
+    (manual,) = (ROOT / "docs").rglob("swift.md")
+    shown = {block.words[0]: "\n".join(block.lines) for block in blocks(manual) if block.words}
+    files = {
+        "Package.swift": shown["Package.swift"].replace("tidings-swift", f"{ROOT}/Sources/Clients/Swift")
+        + '\npackage.targets.append(.executableTarget(name: "Driver", dependencies: ["Tidings"]))',
+        "Sources/Shop/main.swift": shown["main.swift"].replace(":8080", f":{port}"),
+        "Sources/Driver/Driver.swift": (DRIVERS / "Driver.swift").read_text(),
+    }
+    for name, text in files.items():
+        path = project / name
+        path.parent.mkdir(parents=True, exist_ok=True)
+        if not path.exists() or path.read_text() != text:
+            path.write_text(text)
+    output = javascript.run("swift", "build", "--package-path", project, "-debug-info-format", "none")
+    assert "warning:" not in output, output
+    return project / ".build" / "debug"
+
+
+def driver_commands(test_class, swift_products):
+    """Returns the command of each driver, by name. JavaScript counts once for each of its transports."""
+    project = javascript.install(test_class)
+    shutil.copy(DRIVERS / "driver.js", project)
+    commands = {f"js-{transport}": ["node", project / "driver.js", transport] for transport in ("websocket", "sse", "longpoll")}
+    return commands | {"python": [sys.executable, "-B", DRIVERS / "driver.py"], "swift": [swift_products / "Driver"]}
+
+
+class Failure(Exception):
+    """A typed error of a library."""
+
+    def __init__(self, kind, message, outcome=None, key=None):
+        super().__init__(f"{kind}: {message}")
+        self.kind, self.message, self.outcome, self.key = kind, message, outcome, key
+
+
+class Library:
+    """A driver's process. Any error other than a typed one ends the process, and fails the commands that wait."""
+
+    def __init__(self, name, command):
+        self.name = name
+        self.numbers = itertools.count()
+        self.waiting = {}
+        self.lock = threading.Lock()
+        environment = os.environ | {"PYTHONPATH": str(PYTHON_CLIENT)}
+        self.process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, env=environment)
+        self.reader = threading.Thread(target=self.read_replies)
+        self.reader.start()
+
+    def __enter__(self):
+        return self
+
+    def __exit__(self, *_):
+        with self.process:
+            self.process.kill()
+            self.reader.join()
+
+    def read_replies(self):
+        for reply in map(json.loads, self.process.stdout):
+            future = self.waiting.pop(reply["id"])
+            future.set_exception(Failure(**reply["error"])) if "error" in reply else future.set_result(reply.get("value"))
+        for future in list(self.waiting.values()):
+            future.set_exception(AssertionError(f"the driver has ended with code {self.process.wait()}"))
+
+    def send(self, op, **arguments):
+        """Returns a future for the reply."""
+        with self.lock:
+            number = next(self.numbers)
+            future = self.waiting[number] = concurrent.futures.Future()
+            print(json.dumps({"id": number, "op": op, **arguments}), file=self.process.stdin, flush=True)
+        return future
+
+    def call(self, op, **arguments):
+        return self.send(op, **arguments).result(PATIENCE)
+
+    def connect(self, *urls, token_url=None, retry_for=PATIENCE):
+        name = f"client-{next(self.numbers)}"
+        self.call("connect", name=name, urls=urls, retryFor=retry_for, tokenUrl=token_url)
+        return Client(self, name)
+
+
+class Client:
+    def __init__(self, library, name):
+        self.library, self.name = library, name
+
+    def publish(self, topic, text=None, **options):
+        """Publishes `text`, `json` or `hex`. Returns whether it was a duplicate."""
+        return self.library.call("publish", client=self.name, topic=topic, text=text, **options)["duplicate"]
+
+    def subscribe(self, *filters, **start):
+        """Starts with the earliest message by default, because a loop in JavaScript subscribes only when it takes its first event."""
+        name = f"subscription-{next(self.library.numbers)}"
+        self.library.call("subscribe", name=name, client=self.name, filters=filters, **(start or {"since": "earliest"}))
+        return Subscription(self.library, name)
+
+
+class Subscription:
+    def __init__(self, library, name):
+        self.library, self.name = library, name
+
+    def call(self, op, **arguments):
+        return self.library.call(op, name=self.name, **arguments)
+
+    def take(self, count):
+        """Returns the next items. There are fewer if the subscription has ended."""
+        return self.call("take", count=count)
+
+    def texts(self, count):
+        return [f"gap: {item['gap']}" if "gap" in item else item["text"] for item in self.take(count)]
+
+
+@contextlib.contextmanager
+def running(server):
+    server.daemon_threads = True
+    server.socket.listen(1_000)
+    server.url = f"http://127.0.0.1:{server.server_address[1]}"
+    threading.Thread(target=server.serve_forever, args=(0.02,), daemon=True).start()
+    with server:
+        try:
+            yield server
+        finally:
+            server.shutdown()
+
+
+def website(answer):
+    """A web server. `answer(request)` gets the path and the body as one text, and returns the status, the headers and the body."""
+    class Handler(http.server.BaseHTTPRequestHandler):
+        def do_GET(self):
+            status, headers, body = answer(self.path + self.rfile.read(int(self.headers["Content-Length"] or 0)).decode())
+            with contextlib.suppress(ConnectionError):  # The request may have been cancelled.
+                self.send_response(status)
+                for name, value in (headers | {"Content-Length": len(body), "Connection": "close"}).items():
+                    self.send_header(name, value)
+                self.end_headers()
+                self.wfile.write(body.encode())
+
+        do_POST = do_GET
+
+        def log_message(self, *_):
+            pass
+    return running(http.server.ThreadingHTTPServer(("127.0.0.1", 0), Handler))
+
+
+class Balancer(socketserver.ThreadingTCPServer):
+    """A load balancer that passes each connection to the first of `ports` that accepts it."""
+
+    def __init__(self, ports):
+        super().__init__(("127.0.0.1", 0), None)
+        self.ports = ports
+        self.loses = None  # The connection is closed in place of a response that contains these bytes.
+        self.reading = set()  # the connections that have a stream, or a request without a response
+        self.connections = set()
+
+    def cut(self):
+        for connection in list(self.connections):
+            with contextlib.suppress(OSError):  # It may have ended meanwhile.
+                connection.shutdown(socket.SHUT_RDWR)
+
+    def finish_request(self, client, _):
+        self.connections.add(client)
+        for port in self.ports:
+            with socket.socket() as server:
+                if server.connect_ex(("127.0.0.1", port)) == 0:
+                    with contextlib.suppress(ConnectionError):
+                        self.forward(client, server)
+                    break
+        self.connections.discard(client)
+        self.reading.discard(client)
+
+    def forward(self, client, server):
+        is_stream = False
+        for each in (client, server):
+            each.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        poll = select.poll()
+        poll.register(client, select.POLLIN)
+        poll.register(server, select.POLLIN)
+        while True:
+            source, target = (client, server) if poll.poll()[0][0] == client.fileno() else (server, client)
+            data = source.recv(262_144)
+            if not data or (source is server and self.loses and self.loses in data):
+                return
+            if source is client:
+                is_stream |= b"text/event-stream" in data or b"/v1/ws" in data
+                self.reading.add(client)
+            elif not is_stream:
+                self.reading.discard(client)
+            target.sendall(data)

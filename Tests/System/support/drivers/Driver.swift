@@ -1,0 +1,108 @@
+import Foundation
+import Tidings
+
+#if canImport(FoundationNetworking)
+import FoundationNetworking
+#endif
+
+/// Runs the commands of support/clients.py with the Swift library.
+@main @MainActor
+enum Driver {
+  struct Command: Decodable {
+    let id: Int
+    let op: String
+    let name, client, tokenUrl, topic, text, hex, type, key, since, cursor, consumer: String?
+    let urls, filters: [String]?
+    let json: [String: [Int?]]?
+    let retryFor: Double?
+    let count, last: Int?
+    let retain, close, retained: Bool?
+  }
+
+  static var clients: [String: TidingsClient] = [:]
+  static var subscriptions: [String: Subscription] = [:]
+  static var tasks: [Task<Void, Never>] = []
+  static var newestItems: [String: Item] = [:]
+
+  static func main() async throws {
+    while let line = await readInput() {
+      let command = try JSONDecoder().decode(Command.self, from: Data(line.utf8))
+      tasks.append(Task { try! await answer(command) })
+    }
+  }
+
+  nonisolated static func readInput() async -> String? {
+    await withCheckedContinuation { continuation in DispatchQueue.global().async { continuation.resume(returning: readLine()) } }
+  }
+
+  static func answer(_ command: Command) async throws {
+    var reply: [String: Any] = ["id": command.id]
+    do {
+      reply["value"] = try await run(command)
+    } catch is CancellationError {
+      return
+    } catch let error as TidingsError {
+      let kind = error.kind.rawValue.prefix(1).uppercased() + error.kind.rawValue.dropFirst() + "Error"
+      reply["error"] = ["kind": kind, "message": error.description, "outcome": error.outcome.rawValue, "key": error.key]
+    }
+    FileHandle.standardOutput.write(try JSONSerialization.data(withJSONObject: reply) + Data("\n".utf8))
+  }
+
+  static func run(_ command: Command) async throws -> Any? {
+    let name = command.name ?? ""
+    switch command.op {
+    case "reset":
+      for task in tasks { task.cancel() }
+      (tasks, clients, subscriptions) = ([], [:], [:])
+    case "connect":
+      var token: (@Sendable () async throws -> String?)?
+      if let url = command.tokenUrl { token = { String(decoding: try await URLSession.shared.data(from: URL(string: url)!).0, as: UTF8.self) } }
+      clients[name] = try TidingsClient(command.urls!, retryFor: .seconds(command.retryFor!), token: token)
+    case "publish":
+      return ["duplicate": try await publish(command, clients[command.client!]!, to: command.topic!).isDuplicate]
+    case "subscribe":
+      let fallback: Start = command.retained == true ? .retained : command.since == "earliest" ? .earliest : .latest
+      let start = command.cursor.map(Start.cursor) ?? command.last.map(Start.last) ?? fallback
+      subscriptions[name] = try await clients[command.client!]!.subscribe(command.filters!, from: start, consumer: command.consumer)
+    case "take":
+      var items: [[String: Any?]] = []
+      for try await item in subscriptions[name]!.prefix(command.count!) {
+        items.append(try describe(item))
+        newestItems[name] = item
+      }
+      return items
+    case "acknowledge": try await subscriptions[name]!.acknowledge(newestItems[name]!)
+    case "release": subscriptions[name] = nil
+    case "cancel":
+      // Waits for an item, and gives up after `count` microseconds.
+      let reader = Task { [subscription = subscriptions[name]!] in try await subscription.next() }
+      try await Task.sleep(for: .microseconds(command.count!))
+      reader.cancel()
+      if case .failure(let error) = await reader.result { return error is CancellationError }
+    default: fatalError("unknown command \(command.op)")
+    }
+    return nil
+  }
+
+  static func publish(_ command: Command, _ client: TidingsClient, to topic: String) async throws -> Published {
+    let options = PublishOptions(type: command.type, key: command.key, retain: command.retain ?? false, close: command.close ?? false)
+    if let text = command.text { return try await client.publish(topic, text: text, options: options) }
+    guard let hex = command.hex.map(Array.init) else { return try await client.publish(topic, json: command.json, options: options) }
+    let bytes = stride(from: 0, to: hex.count, by: 2).map { UInt8(String(hex[$0...$0 + 1]), radix: 16)! }
+    return try await client.publish(topic, data: Data(bytes), options: options)
+  }
+
+  static func describe(_ item: Item) throws -> [String: Any?] {
+    switch item {
+    case .gap(let gap): return ["gap": gap.reason]
+    case .message(let message):
+      var fields: [String: Any?] = ["topic": message.topic, "type": message.type, "cursor": message.cursor]
+      switch message.contentType {
+      case "application/json": fields["json"] = try message.decode([String: [Int?]].self)
+      case "application/octet-stream": fields["hex"] = message.data.map { String(format: "%02x", $0) }.joined()
+      default: fields["text"] = message.text
+      }
+      return fields
+    }
+  }
+}

@@ -1,0 +1,69 @@
+// Runs the commands of support/clients.py with the JavaScript library, over the transport in the first argument.
+
+import { setMaxListeners } from "node:events";
+import { createInterface } from "node:readline";
+import { TidingsError, connect } from "tidings";
+import WebSocket from "ws";
+
+const clients = {};
+const subscriptions = {};
+let control = new AbortController();
+
+// The proxy of the tests looks into the frames.
+class Uncompressed extends WebSocket {
+  constructor(url, protocol) {
+    super(url, protocol, { perMessageDeflate: false });
+  }
+}
+
+function describe({ topic, type = null, data }) {
+  if (data instanceof Uint8Array) return { topic, type, hex: Buffer.from(data).toString("hex") };
+  return { topic, type, [typeof data === "string" ? "text" : "json"]: data };
+}
+
+const commands = {
+  reset() {
+    control.abort();
+    control = new AbortController();
+  },
+
+  connect({ name, urls: [url], retryFor, tokenUrl }) {
+    const token = tokenUrl && (async () => (await fetch(tokenUrl)).text());
+    clients[name] = connect(url, { transports: [process.argv[2]], WebSocket: Uncompressed, retryFor: retryFor * 1000, token });
+  },
+
+  async publish({ client, topic, text, json, hex, type, key, retain, close }) {
+    const { duplicate } = await clients[client].publish(topic, hex ? Buffer.from(hex, "hex") : text ?? json, { type, key, retain, close, signal: control.signal });
+    return { duplicate };
+  },
+
+  subscribe({ name, client, filters, since, cursor, last, retained }) {
+    const items = [];
+    const onGap = ({ reason }) => items.push({ gap: reason });
+    const events = clients[client].events(filters, { since, cursor, last, retained, onGap, signal: control.signal });
+    subscriptions[name] = { items, events };
+  },
+
+  async take({ name, count }) {
+    const { items, events } = subscriptions[name];
+    while (items.length < count) {
+      const { done, value } = await events.next();
+      if (done) break;
+      items.push(describe(value));
+    }
+    return items.splice(0, count);
+  },
+};
+
+async function run({ id, op, ...options }) {
+  try {
+    console.log(JSON.stringify({ id, value: await commands[op](options) }));
+  } catch (error) {
+    if (error.name === "AbortError") return;
+    if (!(error instanceof TidingsError)) throw error;
+    console.log(JSON.stringify({ id, error: { kind: error.name, message: error.message, outcome: error.outcome, key: error.key } }));
+  }
+}
+
+setMaxListeners(0);
+for await (const line of createInterface({ input: process.stdin })) run(JSON.parse(line));

@@ -1,0 +1,66 @@
+"""Runs the commands of support/clients.py with the Python library."""
+
+import asyncio
+import json
+import logging
+import ssl
+import sys
+import urllib.request
+
+import tidings
+
+clients, subscriptions = {}, {}
+TLS = ssl.create_default_context()  # Each client would take long to load its own.
+
+
+async def connect(name, urls, retryFor, tokenUrl=None):
+    def token():
+        with urllib.request.urlopen(tokenUrl) as response:
+            return response.read().decode()
+    clients[name] = tidings.AsyncClient(urls, token=tokenUrl and token, retry_for=retryFor, tls=TLS)
+
+
+async def reset():
+    while clients:
+        await clients.popitem()[1].aclose()
+
+
+async def publish(client, topic, text=None, json=None, hex=None, **options):
+    data = bytes.fromhex(hex) if hex else json if text is None else text
+    return {"duplicate": (await clients[client].publish(topic, data, **options)).duplicate}
+
+
+async def subscribe(name, client, filters, **start):
+    subscriptions[name] = await clients[client].subscribe(filters, **start)
+
+
+def describe(item):
+    if isinstance(item, tidings.Gap):
+        return {"gap": item.reason}
+    kind = {str: "text", bytes: "hex"}.get(type(item.data), "json")
+    return {"topic": item.topic, "type": item.type, "cursor": item.cursor, kind: item.data.hex() if kind == "hex" else item.data}
+
+
+async def take(name, count):
+    items = []
+    while len(items) < count and (item := await anext(subscriptions[name], None)):
+        items.append(describe(item))
+    return items
+
+
+async def run(id, op, **arguments):
+    try:
+        reply = {"value": await globals()[op](**arguments)}
+    except tidings.TidingsError as error:
+        reply = {"error": {"kind": type(error).__name__, "message": str(error), "outcome": error.outcome, "key": error.key}}
+    print(json.dumps({"id": id, **reply}), flush=True)
+
+
+async def main():
+    async with asyncio.TaskGroup() as commands:
+        while line := await asyncio.to_thread(sys.stdin.readline):
+            commands.create_task(run(**json.loads(line)))
+
+
+logging.getLogger("tidings").setLevel(logging.ERROR)
+asyncio.run(main())
