@@ -5,7 +5,7 @@
 #       mqtt: {address: ":1883", transport: {respondingTimeouts: {readTimeout: 0s}}}
 #     providers: {file: {filename: /etc/traefik/tidings.yaml}}
 #
-# No settings are needed to disable buffering or to forward WebSockets.
+# No settings are needed to disable buffering or to forward WebSockets. With a readTimeout, streamed publishes would end after that time.
 http:
   routers:
     tidings:

@@ -12,6 +12,7 @@ from harness.sse import HTTPStream
 from harness.websocket import WebSocket
 from harness.workload import Workload
 from support import mqtt, proxies
+from support.upload import check_streamed_publish
 
 IMMEDIATE = 2.0  # seconds; much less than any buffering or timeout would cause
 EVENTS = {"Accept": "text/event-stream"}
@@ -67,6 +68,12 @@ class ProxyTests:
         self.proxy.publish("stream", "a line")
         self.assertIn("a line", next(line for line in lines if "data" in line))
         self.assert_immediate(began)
+
+    def test_streamed_publish(self):
+        """A streamed publish passes piece by piece, also after a pause beyond the usual timeouts, and can be larger than a message"""
+        proxy = self.kind(self.cluster.edges).shorten_timeouts(2)
+        self.addCleanup(proxy.stop)
+        check_streamed_publish(proxy.start(), self.cluster.brokers[0], "streamed", pause=3)
 
     def test_long_polling(self):
         """A long-poll returns as soon as there is a message"""

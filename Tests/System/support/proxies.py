@@ -46,6 +46,12 @@ class Proxy:
     def changes(self, nodes):
         return {}
 
+    def shorten_timeouts(self, seconds):
+        """Lets the timeouts for ordinary requests, also those that nginx has by default, pass in a short test. Call it before the start."""
+        text = self.path.read_text().replace(" 75s", f" {seconds}s")
+        self.path.write_text(text.replace("http {", f"http {{ client_body_timeout {seconds}s;"))
+        return self
+
     @property
     def address(self):
         return f"{self.host}:{self.port}"
@@ -82,7 +88,7 @@ class Nginx(Proxy):
         # Without root, nginx cannot write to its own directories.
         places = "".join(f"{name}_temp_path {self.folder}/{name};" for name in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi"))
         return {
-            "listen 80;": f"listen 127.0.0.1:{self.port};", "listen 443 ": f"listen 127.0.0.1:{self.tls} ", "listen 1883 ": f"listen 127.0.0.1:{self.mqtt} ",
+            "listen 80 ": f"listen 127.0.0.1:{self.port} ", "listen 443 ": f"listen 127.0.0.1:{self.tls} ", "listen 1883 ": f"listen 127.0.0.1:{self.mqtt} ",
             "listen 8883 ": f"listen 127.0.0.1:{self.mqtts} ", "/etc/ssl/tidings.crt": str(self.certificate), "/etc/ssl/private/tidings.key": str(self.key),
             "error_log /var/log/nginx/error.log": "error_log stderr", "worker_rlimit_nofile 200000": "worker_rlimit_nofile 4096", "worker_connections 65536": "worker_connections 1024",
             "http {": f"http {{ {places}", "user www-data;": "",
