@@ -44,6 +44,7 @@ paths:
         - $ref: "#/components/parameters/Tidings-TTL"
         - $ref: "#/components/parameters/If-Match"
         - $ref: "#/components/parameters/Tidings-Close"
+        - $ref: "#/components/parameters/Tidings-Lease"
         - $ref: "#/components/parameters/Tidings-Ack"
       requestBody: {$ref: "#/components/requestBodies/Payload"}
       responses:
@@ -78,6 +79,7 @@ paths:
         - $ref: "#/components/parameters/Tidings-TTL"
         - $ref: "#/components/parameters/If-Match"
         - $ref: "#/components/parameters/Tidings-Close"
+        - $ref: "#/components/parameters/Tidings-Lease"
         - $ref: "#/components/parameters/Tidings-Ack"
       requestBody: {$ref: "#/components/requestBodies/Payload"}
       responses:
@@ -111,6 +113,7 @@ paths:
             Last-Modified: {$ref: "#/components/headers/Last-Modified"}
             Cache-Control: {$ref: "#/components/headers/Cache-Control"}
             Tidings-Position: {$ref: "#/components/headers/Tidings-Position"}
+            Tidings-Sender: {description: "The verified user, percent-encoded, if the message is stamped.", schema: {type: string}}
             Tidings-Cursor: {$ref: "#/components/headers/Tidings-Cursor"}
             Tidings-Event: {$ref: "#/components/headers/Tidings-Event"}
             X-Content-Type-Options: {description: Browsers must not guess the content type., schema: {const: nosniff}}
@@ -346,7 +349,7 @@ paths:
         - {name: limit, in: query, description: Maximum number of events in the answer of a poll. Higher values than 1000 count as 1000., schema: {type: integer, minimum: 1, default: 1000}, example: 10}
         - {name: format, in: query, description: "SSE only. `json`: `data` has the whole event; `raw`: only the payload.", schema: {enum: [raw, json], default: raw}}
         - {name: enter, in: query, description: Enter this topic as a member; can be repeated. For streams and long-polls., schema: {type: array, maxItems: 256, items: {$ref: "#/components/schemas/Topic"}}}
-        - {name: member, in: query, description: The member's name. Required with `enter`., schema: {$ref: "#/components/schemas/MemberName"}}
+        - {name: member, in: query, description: The member's name. By default that of the signed-in user., schema: {$ref: "#/components/schemas/MemberName"}}
         - {name: memberData, in: query, description: Data about the member that other clients can see., content: {application/json: {schema: true}}}
         - {name: presence, in: query, description: Report the members of this topic and their changes; can be repeated. For streams., schema: {type: array, maxItems: 256, items: {$ref: "#/components/schemas/Topic"}}}
         - {name: access_token, in: query, description: Ignored in this version., schema: {type: string}}
@@ -1117,6 +1120,7 @@ components:
     Idempotency-Key: {name: Idempotency-Key, in: header, description: A publish with a key that was already used gets the answer of the first publish. Nothing is published again., schema: {type: string, minLength: 1, maxLength: 256}, example: order-42}
     Tidings-TTL: {name: Tidings-TTL, in: header, description: "Time to live: `250ms`, `30s`, `1h30m`, up to 49 days.", schema: {$ref: "#/components/schemas/Span"}, example: 30s}
     If-Match: {name: If-Match, in: header, description: "Publish only if this is the topic's newest message: its offset, position or cursor, with or without quotes. 0: the topic has no message yet.", schema: {type: string, pattern: '^("?)([0-9]{1,19}|[0-9]{1,4}\.[0-9]{1,19}|v1~[0-9a-f]{12}~[0-9]{1,4}\.[0-9]{1,19})\1$'}}
+    Tidings-Lease: {name: Tidings-Lease, in: header, description: "1s to 1h. If the topic gets neither a message nor a renewal for this time, it is closed with a message of the type `failed`. Without a body, the request only renews the lease.", schema: {$ref: "#/components/schemas/Span"}}
     Tidings-Close: {name: Tidings-Close, in: header, description: "`true`: this is the last message of the topic, which is closed.", schema: {enum: ["true", "false"], default: "false"}}
     Tidings-Ack: {name: Tidings-Ack, in: header, description: "`committed`: answer when the message is on disk. `none`: answer immediately.", schema: {enum: [committed, none], default: committed}}
     If-None-Match: {name: If-None-Match, in: header, description: The ETag of the version that the client has., schema: {type: string}}
@@ -1330,6 +1334,7 @@ components:
         datacontenttype: {type: string, maxLength: 256}
         key: {type: string, maxLength: 256}
         ttl: {$ref: "#/components/schemas/Span"}
+        lease: {$ref: "#/components/schemas/Span"}
         ifMatch: {type: [string, integer]}
         retain: {type: boolean}
         close: {type: boolean, description: "The message is the last one of its topic. Without data, it only closes the topic."}
@@ -1379,6 +1384,7 @@ components:
         topic: {$ref: "#/components/schemas/Topic"}
         position: {$ref: "#/components/schemas/Position"}
         time: {$ref: "#/components/schemas/Time"}
+        sender: {type: string, minLength: 1, description: "The verified user, if the message is stamped."}
         type: {type: string, minLength: 1}
         datacontenttype: {type: string, minLength: 1}
         retained: {const: true}

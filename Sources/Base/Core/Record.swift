@@ -23,6 +23,9 @@
 /// 64       topic, event type, content type, idempotency key, properties, payload
 /// ```
 ///
+/// The first byte of the properties says what they are: 1 those of MQTT, 2 a change of a durable stream, 3 a `Lease`. With the flag `sender`, they
+/// are followed by the sender's name and its length as u8, which both count in the properties length.
+///
 /// All other entries in the log of a shard have the same first 48 bytes. The journal therefore does not depend on what
 /// an entry contains.
 public enum RecordLayout {
@@ -45,6 +48,10 @@ public enum RecordLayout {
   public static let headerSize = 64
   /// The size of the header that every kind of entry has.
   public static let entryHeaderSize = 48
+  /// The longest name of a sender.
+  public static let longestSender = 128
+  /// The most bytes of properties that leave room for a sender.
+  public static let longestProperties = 0xffff - longestSender - 1
 }
 
 public enum EntryKind: UInt8, Sendable {
@@ -74,8 +81,10 @@ public struct RecordFlags: OptionSet, Sendable {
   public static let json = RecordFlags(rawValue: 8)
   /// The message is the last one of its topic, which is closed from now on.
   public static let close = RecordFlags(rawValue: 16)
-  /// There is no message. The record only closes its topic, or changes its durable stream.
+  /// There is no message. The record only closes its topic, renews its lease, or changes its durable stream.
   public static let noMessage = RecordFlags(rawValue: 32)
+  /// The record contains the name of the user that has published it.
+  public static let sender = RecordFlags(rawValue: 128)
 }
 
 /// The properties of a message that the publisher sets, before the leader stamps it.
@@ -83,8 +92,21 @@ public struct RecordDraft {
   public var flags: RecordFlags = []
   public var timeToLiveMilliseconds: UInt32 = 0
   public var publisher: UInt32 = 0
+  /// The name that the node has verified; empty if the message is not stamped with one.
+  public var sender = Bytes()
+  /// A record with a lease has no other properties.
+  public var lease: Lease?
 
   public init() {}
+
+  /// The bytes that the lease and the sender add to the properties.
+  @inlinable public var addedLength: Int { (lease == nil ? 0 : Lease.encodedLength) + (sender.isEmpty ? 0 : sender.count + 1) }
+
+  /// Starts or renews the lease of the topic with this message, or without one.
+  public mutating func renew(_ lease: Lease, hasMessage: Bool) {
+    self.lease = lease
+    if !hasMessage { flags.insert(.noMessage) }
+  }
 
   /// Closes the topic with this message, or without one.
   public mutating func close(hasMessage: Bool) { flags.formUnion(hasMessage ? .close : [.close, .noMessage]) }
@@ -96,20 +118,21 @@ public struct RecordDraft {
     into buffer: inout ByteBuffer
   ) {
     precondition(topic.count <= 0xffff && type.count <= 0xffff && contentType.count <= 0xffff)
-    precondition(key.count <= 0xffff && properties.count <= 0xffff && payload.count <= 0x7fff_ffff)
+    let propertiesLength = properties.count + addedLength
+    precondition(key.count <= 0xffff && propertiesLength <= 0xffff && payload.count <= 0x7fff_ffff)
     let total =
-      RecordLayout.headerSize + topic.count + type.count + contentType.count + key.count + properties.count + payload.count
+      RecordLayout.headerSize + topic.count + type.count + contentType.count + key.count + propertiesLength + payload.count
     let start = buffer.reserve(total)
     start.initializeMemory(as: UInt8.self, repeating: 0, count: RecordLayout.headerSize)
     start.storeBytes(of: UInt32(total).littleEndian, as: UInt32.self)
     start.storeBytes(of: EntryKind.record.rawValue, toByteOffset: RecordLayout.kind, as: UInt8.self)
-    start.storeBytes(of: flags.rawValue, toByteOffset: RecordLayout.flags, as: UInt8.self)
+    start.storeBytes(of: (sender.isEmpty ? flags : flags.union(.sender)).rawValue, toByteOffset: RecordLayout.flags, as: UInt8.self)
     start.storeBytes(of: UInt16(topic.count).littleEndian, toByteOffset: RecordLayout.topicLength, as: UInt16.self)
     start.storeBytes(of: UInt16(type.count).littleEndian, toByteOffset: RecordLayout.typeLength, as: UInt16.self)
     start.storeBytes(of: UInt16(contentType.count).littleEndian, toByteOffset: RecordLayout.contentTypeLength, as: UInt16.self)
     start.storeBytes(of: timeToLiveMilliseconds.littleEndian, toByteOffset: RecordLayout.timeToLive, as: UInt32.self)
     start.storeBytes(of: UInt16(key.count).littleEndian, toByteOffset: RecordLayout.keyLength, as: UInt16.self)
-    start.storeBytes(of: UInt16(properties.count).littleEndian, toByteOffset: RecordLayout.propertiesLength, as: UInt16.self)
+    start.storeBytes(of: UInt16(propertiesLength).littleEndian, toByteOffset: RecordLayout.propertiesLength, as: UInt16.self)
     start.storeBytes(of: UInt32(payload.count).littleEndian, toByteOffset: RecordLayout.payloadLength, as: UInt32.self)
     start.storeBytes(of: publisher.littleEndian, toByteOffset: RecordLayout.publisher, as: UInt32.self)
     var at = start + RecordLayout.headerSize
@@ -123,6 +146,15 @@ public struct RecordDraft {
     put(contentType)
     put(key)
     put(properties)
+    if let lease {
+      lease.encode(at: at)
+      at += Lease.encodedLength
+    }
+    if !sender.isEmpty {
+      sender.withUnsafeBytes { put($0) }
+      at.storeBytes(of: UInt8(sender.count), as: UInt8.self)
+      at += 1
+    }
     put(payload)
     buffer.advance(total)
   }

@@ -38,13 +38,29 @@ public struct RecordView {
   @inlinable public var contentType: UnsafeRawBufferPointer { part(topicLength + typeLength, contentTypeLength) }
   @inlinable @inline(__always) public var key: UnsafeRawBufferPointer { part(topicLength + typeLength + contentTypeLength, keyLength) }
   @inlinable @inline(__always) public var properties: UnsafeRawBufferPointer {
-    part(topicLength + typeLength + contentTypeLength + keyLength, propertiesLength)
+    part(topicLength + typeLength + contentTypeLength + keyLength, propertiesLength - senderFieldLength)
+  }
+  /// The verified name of the user that has published the message; empty if it was not stamped with one.
+  @inlinable @inline(__always) public var sender: UnsafeRawBufferPointer {
+    let length = senderFieldLength
+    return part(topicLength + typeLength + contentTypeLength + keyLength + propertiesLength - length, max(0, length - 1))
   }
   @inlinable @inline(__always) public var payload: UnsafeRawBufferPointer {
     part(topicLength + typeLength + contentTypeLength + keyLength + propertiesLength, payloadLength)
   }
 
-  /// Whether subscribers do not see the record, because it only changes the durable stream of its topic.
+  /// The bytes of the sender and of its length, at the end of the properties. A wrong length cannot lead outside them.
+  @inlinable @inline(__always) var senderFieldLength: Int {
+    guard flags.contains(.sender), let last = part(topicLength + typeLength + contentTypeLength + keyLength, propertiesLength).last else { return 0 }
+    return min(Int(last) + 1, propertiesLength)
+  }
+
+  /// Whether the lengths of the header and of all parts add up to the length of the record.
+  public var hasConsistentLength: Bool {
+    length == RecordLayout.headerSize + topicLength + typeLength + contentTypeLength + keyLength + propertiesLength + payloadLength
+  }
+
+  /// Whether subscribers do not see the record, because it only changes the lease or the durable stream of its topic.
   @inlinable public var isSilent: Bool { flags.isSuperset(of: .noMessage) && !flags.contains(.close) }
 
   /// The content after the header of an entry that is not a message.
@@ -86,10 +102,7 @@ extension RecordView {
     let sealed = UnsafeRawBufferPointer(rebasing: bytes[RecordLayout.kind..<length])
     guard CRC32C.of(sealed) == view.checksum else { return .damaged }
     if kind == .record {
-      guard length >= RecordLayout.headerSize else { return .damaged }
-      let parts =
-        view.topicLength + view.typeLength + view.contentTypeLength + view.keyLength + view.propertiesLength + view.payloadLength
-      guard length == RecordLayout.headerSize + parts else { return .damaged }
+      guard length >= RecordLayout.headerSize, view.hasConsistentLength else { return .damaged }
     }
     if kind == .erased {
       guard length == RecordLayout.entryHeaderSize, view.previous >= view.offset else { return .damaged }
@@ -107,10 +120,7 @@ extension RecordView {
     let record = RecordView(trusting: base)
     let length = record.length
     guard length >= RecordLayout.headerSize, length <= memory.count, length <= maximumLength, record.kind == .record else { return nil }
-    let parts =
-      record.topicLength + record.typeLength + record.contentTypeLength + record.keyLength + record.propertiesLength
-      + record.payloadLength
-    return length == RecordLayout.headerSize + parts ? length : nil
+    return record.hasConsistentLength ? length : nil
   }
 }
 

@@ -74,10 +74,7 @@ private struct UncleanTail {
     guard bytes.count >= RecordLayout.headerSize, let base = bytes.baseAddress else { return nil }
     let view = RecordView(trusting: base)
     guard view.kind == .record, view.offset == expected else { return nil }
-    let parts =
-      view.topic.count + view.type.count + view.contentType.count + view.key.count + view.properties.count
-      + view.payload.count
-    return view.length == RecordLayout.headerSize + parts ? view.length : nil
+    return view.hasConsistentLength ? view.length : nil
   }
 
   /// Returns whether a complete sector before `proof` was never written.

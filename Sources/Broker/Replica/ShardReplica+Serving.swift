@@ -35,6 +35,7 @@ extension ShardReplica {
     stamped = max(stamped, group.lastTime)
     presence.begin(group.term, at: clock)
     sessionOwnership = SessionOwnership()
+    leaseWatch = LeaseWatch()
     groups.begin(at: clock)
     output.facts.append(.becameLeader(term: group.term))
   }

@@ -43,6 +43,7 @@ public struct ShardReplica: ~Copyable {
   var commandBatch = CommandBatch()
   var presence: PresenceTable
   var sessionOwnership = SessionOwnership()
+  var leaseWatch = LeaseWatch()
   var groups = GroupCoordinator()
   var snapshots: SnapshotScheduler
   /// Each snapshot begins with a copy of the state, which takes time and memory. One at a time is enough for an event loop.
@@ -196,6 +197,7 @@ public struct ShardReplica: ~Copyable {
     discardUnusedReadAhead()
     tickPresence(into: &output)
     tickSessions(wall: wall, into: &output)
+    tickLeases(wall: wall, into: &output)
     tickGroups(into: &output)
     tickSpace(into: &output)
     discardUnusedStateExport()

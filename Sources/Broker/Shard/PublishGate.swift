@@ -89,6 +89,12 @@ public struct PublishGate {
       if isNew { newer.heads.remove(topic) }
       return .headMoved(previous)
     }
+    if record.isSilent {
+      // It only renews a lease. The head stays, but its entry makes `hasRecords` true, so the lease cannot run out before the commit.
+      newer.last = offset
+      noteKey(of: record, at: offset, time)
+      return .accept(previous: .zero)
+    }
     if !changesStream, hasStreams(&state), var stream = stream(topic, over: &state) {
       stream.note(record, newest: previous, at: time)
       newer.streams.set(topic, stream)

@@ -4,7 +4,7 @@ public import Feeds
 /// The state machine of a shard. It is identical on all replicas that have applied the same log.
 ///
 /// ```
-/// log entry ──apply──▶ topic heads · current values · streams · idempotency keys · consumers · sessions ──▶ snapshot
+/// log entry ──apply──▶ topic heads · current values · streams · leases · idempotency keys · consumers · sessions ──▶ snapshot
 /// ```
 ///
 /// This is a value: the copy for a snapshot does not change when the original does.
@@ -16,6 +16,7 @@ public struct ShardState {
   public internal(set) var consumers = ConsumerTable()
   public internal(set) var sessions = SessionTable()
   public internal(set) var groups = GroupTable()
+  var leases = LeaseTable()
   /// The offset of the last applied entry.
   public internal(set) var applied = Offset.zero
   /// The time stamp of that entry. Time stamps never decrease.
@@ -62,7 +63,7 @@ public struct ShardState {
     if StreamChange.isIn(record) {
       guard StreamChange.partIndex(of: record) == nil else { return streams.requests.add(record) }
       changeStream(record, offset)
-    } else if streams.count > 0 {
+    } else if streams.count > 0, !record.isSilent {
       streams.note(record, newest: topics.newest(record.topic))
     }
     if record.isSilent {
@@ -71,6 +72,7 @@ public struct ShardState {
       topics.apply(record)
       messages += 1
     }
+    leases.apply(record)
     keys.apply(record, name: &keyName)
   }
 
@@ -86,6 +88,7 @@ public struct ShardState {
     if change.deletesMessages {
       deletions.add(bytes: head?.bytes ?? 0, after: start, at: offset, record.time)
       topics.delete(record.topic)
+      leases.remove(record.topic)
     } else if let parts {
       topics.add(parts, before: record)
       messages += parts.count

@@ -93,6 +93,12 @@ public struct SnapshotDecoder: ~Copyable {
     case .hidden:
       let key = try reader.copiedField()
       guard state.streams.hidden.restore(key, start: Offset(try reader.u64())) else { throw ShardStateError.malformedSnapshot("invalid digest") }
+    case .lease:
+      let topic = try reader.copiedField()
+      let entry = LeaseTable.Entry(lease: Lease(milliseconds: try reader.u32()), renewed: try reader.time())
+      guard topic.withUnsafeBytes({ Topic.validationError($0) == nil && state.leases.set($0, entry) }) else {
+        throw ShardStateError.malformedSnapshot("invalid lease")
+      }
     case .deletions:
       let waiting = Deletions.Waiting(
         first: Offset(try reader.u64()), last: Offset(try reader.u64()), bytes: try reader.u64(), since: try reader.time())

@@ -8,6 +8,7 @@ public struct SnapshotEncoder {
     case topics(Int)
     case streams(Int)
     case hidden(Int)
+    case leases(Int)
     case keys(Int?)
     case consumers(Int)
     case sessions(Int)
@@ -60,7 +61,7 @@ public struct SnapshotEncoder {
         section = .streams(index + 1)
       case .hidden(let index):
         guard index < state.streams.hidden.count else {
-          section = .keys(nil)
+          section = .leases(0)
           continue
         }
         SnapshotEncoder.writeItem(.hidden, into: &buffer) { buffer in
@@ -68,6 +69,17 @@ public struct SnapshotEncoder {
           buffer.append(littleEndian: state.streams.hidden.table[at: index].value)
         }
         section = .hidden(index + 1)
+      case .leases(let index):
+        guard index < state.leases.table.count else {
+          section = .keys(nil)
+          continue
+        }
+        SnapshotEncoder.writeItem(.lease, into: &buffer) { buffer in
+          state.leases.table.withKey(at: index) { buffer.append(field: $0) }
+          buffer.append(littleEndian: state.leases.table[at: index].lease.milliseconds)
+          buffer.append(littleEndian: state.leases.table[at: index].renewed.milliseconds)
+        }
+        section = .leases(index + 1)
       case .keys(let position):
         let next = state.keys.visitNext(from: position) { name, use in
           keysWritten += 1

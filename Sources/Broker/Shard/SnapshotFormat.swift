@@ -7,6 +7,7 @@ internal import Core
 /// topic        name, u64 newest, u32 count, u64 bytes, i64 time, the record of the current value if any
 /// closed       the name of a closed topic; after the topic
 /// stream       topic, see DurableStream+Coding
+/// lease        topic, u32 milliseconds, i64 renewed
 /// hidden       digest of a deleted topic, u64 offset of the deletion
 /// incomplete   see IncompleteRequests; only if there are any
 /// key          u32 length and name, u64 offset, i64 time; oldest first
@@ -38,6 +39,7 @@ enum SnapshotFormat {
     case closed = 9
     case stream = 10
     case hidden = 32
+    case lease = 33
     case deletions = 11
     case topic = 12
     case group = 16

@@ -12,8 +12,8 @@ export interface ClientOptions {
   token?: string | (() => string | null | Promise<string | null>);
   /** The transports to try, in order. */
   transports?: readonly Transport[];
-  /** The name and data with which this client enters topics. */
-  member?: { id: string; data?: unknown };
+  /** The name and data with which this client enters topics. Without `id`, it has the name of its user. */
+  member?: { id?: string; data?: unknown };
   /** Milliseconds for which a publish is retried; 60,000 by default. */
   retryFor?: number;
   /** Replaces the global class, for example with that of the package `ws`. */
@@ -96,6 +96,8 @@ export interface TidingsEvent<Data = unknown> {
   topic: string;
   position: string;
   time: string;
+  /** The user that has published the message, if a rule or its token has `stamp` for the topic. No client can forge it. */
+  sender?: string;
   type?: string;
   datacontenttype?: string;
   /** A value for JSON, a string for text, and otherwise a `Uint8Array`. */
@@ -116,6 +118,8 @@ export interface RelayOptions extends Abortable {
   /** A duration such as `"30s"`. */
   ttl?: string;
   contentType?: string;
+  /** Milliseconds without a message or a renewal after which the node closes the topic as `failed`. `relay` renews it; its default is 20,000. */
+  lease?: number;
 }
 
 export interface PublishOptions extends RelayOptions {

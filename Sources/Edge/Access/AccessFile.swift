@@ -73,14 +73,17 @@ public struct AccessFile: Hashable, Sendable {
           throw words.error("'\(verb)' needs a user", hint: "clients that have not signed in cannot be counted; write 'users \(verb) …'")
         }
         grants.append(.limit(try limit(verb, &words)))
-      case "publish", "subscribe":
+      default:
+        guard let makeGrant = Grant.withFilter(named: verb) else {
+          let hint =
+            "write 'publish FILTER', 'subscribe FILTER', 'stamp FILTER', 'enter-as-anyone FILTER', 'status', 'admin', 'connections COUNT' or "
+            + "'messages COUNT/s' after each comma"
+          throw words.error("'\(verb)' cannot be allowed", hint: hint)
+        }
         guard let filter = try words.next() else { throw words.error("'\(verb)' has no filter", hint: "write '\(verb) orders/#'") }
         let template: FilterTemplate
         do throws(TopicError) { template = try FilterTemplate(filter) } catch { throw words.error("'\(filter)' is not a filter: \(error)") }
-        grants.append(verb == "publish" ? .publish(template) : .subscribe(template))
-      default:
-        let hint = "write 'publish FILTER', 'subscribe FILTER', 'status', 'admin', 'connections COUNT' or 'messages COUNT/s' after each comma"
-        throw words.error("'\(verb)' cannot be allowed", hint: hint)
+        grants.append(makeGrant(template))
       }
     } while try words.skipComma()
     if let extra = try words.next() {

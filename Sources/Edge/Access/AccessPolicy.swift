@@ -30,12 +30,16 @@ public struct AccessPolicy: Sendable {
     guard revocation(of: identity) == nil else { return .nothing }
     var publish: [String] = []
     var subscribe: [String] = []
+    var enterAsAnyone: [String] = []
+    var stamp: [String] = []
     var mayReadStatus = false
     var isAdmin = false
     for grant in rules(for: identity).flatMap(\.grants) + identity.grants {
       switch grant {
       case .publish(let filter): if let text = filter.filter(for: identity) { publish.append(text) }
       case .subscribe(let filter): if let text = filter.filter(for: identity) { subscribe.append(text) }
+      case .enterAsAnyone(let filter): if let text = filter.filter(for: identity) { enterAsAnyone.append(text) }
+      case .stamp(let filter): if let text = filter.filter(for: identity) { stamp.append(text) }
       case .privilege(.status): mayReadStatus = true
       case .privilege(.admin): isAdmin = true
       case .limit: break
@@ -43,7 +47,7 @@ public struct AccessPolicy: Sendable {
     }
     // Who administers the cluster sees what happens to its access.
     if isAdmin { subscribe.append(AccessEvent.topic) }
-    return Permissions(publish: publish, subscribe: subscribe, status: mayReadStatus, admin: isAdmin)
+    return Permissions(publish: publish, subscribe: subscribe, enterAsAnyone: enterAsAnyone, stamp: stamp, status: mayReadStatus, admin: isAdmin)
   }
 
   /// The highest of all limits that apply to the client.

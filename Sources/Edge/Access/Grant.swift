@@ -7,9 +7,24 @@ public enum Grant: Hashable, Sendable {
   case publish(FilterTemplate)
   /// Subscribe to everything that the filter covers, and read its history, current values and presence.
   case subscribe(FilterTemplate)
+  /// Enter the matching topics under any name, not only under that of the user.
+  case enterAsAnyone(FilterTemplate)
+  /// The user's messages on the matching topics are stamped with its name.
+  case stamp(FilterTemplate)
   case privilege(Permissions.Privilege)
   /// How much a user may use at the same time. If there are several limits, the highest counts, because rules only add.
   case limit(UserLimit)
+
+  /// Returns what creates the grant of this name from its filter, or nil if no such grant has a filter.
+  static func withFilter(named name: String) -> ((FilterTemplate) -> Grant)? {
+    switch name {
+    case "publish": return Grant.publish
+    case "subscribe": return Grant.subscribe
+    case "enter-as-anyone": return Grant.enterAsAnyone
+    case "stamp": return Grant.stamp
+    default: return nil
+    }
+  }
 }
 
 /// One limit of a user on each node.
@@ -24,6 +39,8 @@ extension Grant: CustomStringConvertible {
     switch self {
     case .publish(let filter): "publish \(filter)"
     case .subscribe(let filter): "subscribe \(filter)"
+    case .enterAsAnyone(let filter): "enter-as-anyone \(filter)"
+    case .stamp(let filter): "stamp \(filter)"
     case .privilege(.status): "status"
     case .privilege(.admin): "admin"
     case .limit(.connections(let count)): "connections \(count)"

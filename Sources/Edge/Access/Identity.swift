@@ -28,6 +28,14 @@ public struct Identity: Hashable, Sendable {
 
   public var isSignedIn: Bool { user != nil || isFromToken }
 
+  /// The name that other clients see, as a member and as a sender. Nil without a user, or if not every protocol can carry the name unchanged.
+  public var publicName: Bytes? {
+    guard let user, (1...RecordLayout.longestSender).contains(user.utf8.count),
+      user.unicodeScalars.allSatisfy({ $0.properties.generalCategory != .control && !$0.properties.isNoncharacterCodePoint })
+    else { return nil }
+    return Bytes(user)
+  }
+
   /// Compares the bytes of the names, because strings can be equal with different characters.
   public func isSameUser(as other: Identity) -> Bool { isSignedIn == other.isSignedIn && user.map { Bytes($0) } == other.user.map { Bytes($0) } }
 

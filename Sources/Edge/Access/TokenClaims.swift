@@ -102,12 +102,9 @@ private enum TokenGrants {
     switch (verb, filter) {
     case ("status", nil): return .privilege(.status)
     case ("admin", nil): return .privilege(.admin)
-    case ("publish", let filter?), ("subscribe", let filter?):
-      do throws(TopicError) {
-        let template = try FilterTemplate(filter)
-        return verb == "publish" ? .publish(template) : .subscribe(template)
-      } catch { throw TokenError("'\(filter)' is not a filter: \(error)") }
-    default: throw TokenError("'\(verb)' cannot be allowed")
+    default:
+      guard let filter, let makeGrant = Grant.withFilter(named: verb) else { throw TokenError("'\(verb)' cannot be allowed") }
+      do throws(TopicError) { return makeGrant(try FilterTemplate(filter)) } catch { throw TokenError("'\(filter)' is not a filter: \(error)") }
     }
   }
 }

@@ -7,6 +7,8 @@ public struct Permissions: Sendable, Hashable {
     case publish
     /// Subscribe to a filter, or read its history or current values.
     case subscribe
+    /// Enter a topic under another name than that of the user.
+    case enterAsAnyone
   }
 
   public enum Privilege: Sendable {
@@ -24,37 +26,47 @@ public struct Permissions: Sendable, Hashable {
 
   private var publishing: Scope
   private var subscribing: Scope
+  private var enteringAsAnyone: Scope
+  private var stamped: Scope
   private var mayReadStatus: Bool
   private var isAdmin: Bool
 
   /// Full access, for nodes without authentication.
-  public static let everything = Permissions(publishing: .everything, subscribing: .everything, mayReadStatus: true, isAdmin: true)
+  public static let everything = Permissions(
+    publishing: .everything, subscribing: .everything, enteringAsAnyone: .everything, stamped: .filters([]), mayReadStatus: true, isAdmin: true)
 
   public static let nothing = Permissions(publish: [], subscribe: [])
 
   /// Allows publishing and subscribing to what the given filters cover. Each filter is checked on its own.
-  public init(publish: [String], subscribe: [String], status: Bool = false, admin: Bool = false) {
+  public init(publish: [String], subscribe: [String], enterAsAnyone: [String] = [], stamp: [String] = [], status: Bool = false, admin: Bool = false) {
     self.init(
-      publishing: .filters(publish.map { Bytes($0) }), subscribing: .filters(subscribe.map { Bytes($0) }), mayReadStatus: status || admin,
+      publishing: .filters(publish.map { Bytes($0) }), subscribing: .filters(subscribe.map { Bytes($0) }),
+      enteringAsAnyone: .filters(enterAsAnyone.map { Bytes($0) }), stamped: .filters(stamp.map { Bytes($0) }), mayReadStatus: status || admin,
       isAdmin: admin)
   }
 
-  private init(publishing: Scope, subscribing: Scope, mayReadStatus: Bool, isAdmin: Bool) {
+  private init(publishing: Scope, subscribing: Scope, enteringAsAnyone: Scope, stamped: Scope, mayReadStatus: Bool, isAdmin: Bool) {
     self.publishing = publishing
     self.subscribing = subscribing
+    self.enteringAsAnyone = enteringAsAnyone
+    self.stamped = stamped
     self.mayReadStatus = mayReadStatus
     self.isAdmin = isAdmin
   }
 
-  /// Whether the action is allowed. `text` must be a valid topic for `.publish` and a valid filter for `.subscribe`.
+  /// Whether the action is allowed. `text` must be a valid filter for `.subscribe`, and otherwise a valid topic.
   ///
   /// For a shared subscription, `$share/GROUP/FILTER`, only FILTER is checked.
   public func allows(_ action: Action, _ text: UnsafeRawBufferPointer) -> Bool {
     switch action {
     case .publish: Permissions.covers(publishing, text)
     case .subscribe: Permissions.covers(subscribing, Permissions.removingSharePrefix(text))
+    case .enterAsAnyone: Permissions.covers(enteringAsAnyone, text)
     }
   }
+
+  /// Whether the client's messages on this topic are stamped with its user name.
+  public func stamps(_ topic: UnsafeRawBufferPointer) -> Bool { Permissions.covers(stamped, topic) }
 
   public func allows(_ action: Action, _ text: String) -> Bool {
     var text = text

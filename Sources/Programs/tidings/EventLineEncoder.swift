@@ -28,6 +28,10 @@ struct EventLineEncoder {
     json.member("position", "\(shard).\(record.offset)", into: &buffer)
     json.name("time", into: &buffer)
     json.timestamp(record.time, into: &buffer)
+    if !record.sender.isEmpty {
+      json.name("sender", into: &buffer)
+      json.string(record.sender, into: &buffer)
+    }
     json.member("key", key(of: record, shard), into: &buffer)
     if record.flags.contains(.clear) {
       json.member("type", "tidings.cleared", into: &buffer)

@@ -46,6 +46,7 @@ public enum HTTPFieldName: UInt8, CaseIterable, Sendable {
   case tidingsClose
   case tidingsCursor
   case tidingsEvent
+  case tidingsLease
   case tidingsSplit
   case tidingsTTL
   case trailer
@@ -103,6 +104,7 @@ public enum HTTPFieldName: UInt8, CaseIterable, Sendable {
     case .tidingsClose: "tidings-close"
     case .tidingsCursor: "tidings-cursor"
     case .tidingsEvent: "tidings-event"
+    case .tidingsLease: "tidings-lease"
     case .tidingsSplit: "tidings-split"
     case .tidingsTTL: "tidings-ttl"
     case .trailer: "trailer"
@@ -165,6 +167,7 @@ public enum HTTPFieldName: UInt8, CaseIterable, Sendable {
       if name.equals("if-none-match") { return .ifNoneMatch }
       if name.equals("last-event-id") { return .lastEventID }
       if name.equals("tidings-event") { return .tidingsEvent }
+      if name.equals("tidings-lease") { return .tidingsLease }
     case 14:
       if name.equals("content-length") { return .contentLength }
       if name.equals("sec-fetch-site") { return .secFetchSite }

@@ -1,5 +1,7 @@
 public import Core
 internal import Glibc
+internal import HTTP
+internal import JSON
 
 /// Publishes each line of its input as one message, in order, or its text as it arrives.
 ///
@@ -32,6 +34,9 @@ public final class LinePublisher {
   private var pending = ByteBuffer()
   private var lineNumber = 0
   private var summary = Summary()
+  /// A topic that is closed at the end has a lease, so that it also ends if this process disappears.
+  private let leasedTopic: String?
+  private var renewalDue = Instant.zero
   private var generator: SeededGenerator
 
   /// Creates a publisher that reads from the descriptor `input` (default: standard input) and does not close it.
@@ -48,6 +53,7 @@ public final class LinePublisher {
     self.input = input
     canRetry = keyPrefix != nil
     self.dividesLines = dividesLines
+    leasedTopic = options.closesTopic ? options.topic : nil
     batch = LineBatch(options, keyPrefix: keyPrefix)
     generator = SeededGenerator(seed: seed)
     self.onFailure = onFailure
@@ -66,6 +72,7 @@ public final class LinePublisher {
 
   private func readInput() throws(ClientError) -> Bool {
     while true {
+      if let leasedTopic { try waitForInput(renewingLeaseOf: leasedTopic) }
       let count = Glibc.read(input, pending.reserve(LinePublisher.readSize), LinePublisher.readSize)
       if count > 0 {
         pending.advance(count)
@@ -79,6 +86,22 @@ public final class LinePublisher {
         throw .input(reason: systemErrorMessage(errno))
       }
     }
+  }
+
+  private func waitForInput(renewingLeaseOf topic: String) throws(ClientError) {
+    var entry = pollfd(fd: input, events: Int16(POLLIN), revents: 0)
+    repeat {
+      guard ClientClock.now >= renewalDue else { continue }
+      var body = ByteBuffer()
+      body.append("[{\"topic\":")
+      Bytes(topic).withUnsafeBytes { body.append(jsonString: $0) }
+      body.append(text: ",\"lease\":\"\(Lease.standard.span.text)\"}]")
+      var request = ClientRequest(.post, "/v1/publish")
+      request.body = body.freeze()
+      // If the node refuses the lease, it also refuses the lines, which are reported.
+      _ = try performWithRetries(request)
+      renewalDue = ClientClock.now + Lease.standard.renewalInterval
+    } while poll(&entry, 1, Int32(clamping: max(0, (renewalDue - ClientClock.now).milliseconds + 1))) == 0
   }
 
   private func addLines(includingLast isAtEnd: Bool) throws(ClientError) {

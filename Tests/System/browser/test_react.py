@@ -71,8 +71,8 @@ class ReactTests(BrowserTestCase):
                         body = token_for(cls.secret, user, cls.rooms[user])
                     case ["chat.js" | "hooks.js" as name]:
                         kind, body = "text/javascript", (project / name).read_text()
-                    case [script, user]:
-                        kind, body = "text/html", f'<div id="chat" data-user="{user}"></div><script src="/{script}.js"></script>'
+                    case [script, _]:
+                        kind, body = "text/html", f'<div id="chat"></div><script src="/{script}.js"></script>'
                 self.send_response(200)
                 self.send_header("Content-Type", f"{kind}; charset=utf-8")
                 self.end_headers()
@@ -119,6 +119,12 @@ class ReactTests(BrowserTestCase):
         self.say(bob, "hi")
         ann.until(f'{LINES} === "ann: hello|bob: hi"')
 
+        forged = bob.run(f"""
+          const headers = {{ Authorization: `Bearer ${{await (await fetch("/token")).text()}}` }};
+          return (await fetch("{self.node.url}/v1/events?topic=rooms/lobby/chat&enter=rooms/lobby/people&member=ann&wait=1", {{ headers }})).status;
+        """)
+        self.assertEqual(forged, 403)
+
         self.publish("rooms/lobby/answer", "Six times ")
         self.shows(bob, "output", "Six times  (running)")
         bob.navigate(f"{self.site}/chat/bob")
@@ -157,7 +163,7 @@ class ReactTests(BrowserTestCase):
                     self.publish(f"{transport}/1", word)
                 self.publish(f"{transport}/2", "x", Tidings_Event="failed", Tidings_Close="true")
                 page.run(f"""
-                  window.client = connect("{self.node.url}", {{ token: "{self.everything}", transports: ["{transport}"], member: {{ id: "ann" }} }});
+                  window.client = connect("{self.node.url}", {{ token: "{self.everything}", transports: ["{transport}"] }});
                   window.heard = [];
                   window.read = (number) => () => useSubscription(client, [`{transport}/${{number}}`], {{ last: 9, keep: 2, onEvent: ({{ data }}) => heard.push(data) }});
                   window.watch = () => usePresence(client, "{transport}/room");

@@ -3,6 +3,7 @@
 from harness.browser import BrowserTestCase
 from harness.cluster import Cluster
 from harness.node import Node
+from support import thinking_model
 
 # An empty page of the node, in which the tests run their scripts.
 EMPTY_PAGE = "/healthz"
@@ -75,6 +76,11 @@ class RunTests(BrowserTestCase):
             self.assertLess(producer.until("window.stoppedAt") - asked, 1_000)
             self.assertEqual(readers[1].until("ending"), "stopped")
             self.assertTrue(producer.until("result")["stopped"])
+
+    def test_thinking_model(self):
+        """Behind nginx, two tabs get the exact answer of a Python relay while its node and a leader are killed, and stop reaches it"""
+        # Tests/Long/runs.py thinks for 60 s and allows one second. Here the machine is busy.
+        self.assertLess(thinking_model.run(self.browser, thinking=2, seconds_per_word=0.001), 15)
 
     def test_failing_source(self):
         """If the source fails, readers get everything before that, and learn that the text is not complete"""

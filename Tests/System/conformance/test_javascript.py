@@ -124,15 +124,26 @@ class ClientTests(JavaScriptTestCase):
         self.assertEqual(self.each("return failure(client.events('quiet', { signal: record.control.signal }).next())"), ["AbortError"] * 3)
 
     def test_lost_producer(self):
-        """JavaScript: a loop fails if its producer is interrupted and does not continue, or is silent for too long"""
+        """JavaScript: a relay keeps its topic while it thinks, a loop ends with `failed` if the relay's process is killed, and it can time out"""
         self.js.run(f"open('{self.node.url}')")
-        self.each("record.loop = collect(client.events('lost', { since: 'earliest' }), got).catch((error) => `${error}`)")
-        with socket.create_connection((self.node.host, self.node.port)) as producer:
-            producer.sendall(b"POST /v1/topics/lost HTTP/1.1\r\nHost: localhost\r\nTidings-Split: lines\r\nContent-Type: text/plain\r\nContent-Length: 99\r\n\r\nhalf\n")
-            self.expect("got.length", 1)
+        self.each("record.loop = (async () => { for await (const { data, type } of client.events('lost', { since: 'earliest' })) got.push(type ?? data); })()")
+        producer = NodeJS(self.project)
+        with producer.process, producer.errors:
+            try:
+                producer.run(f"""
+                  async function* pieces() {{ yield "half"; await new Promise(() => {{}}); }}
+                  connect("{self.node.url}").relay("lost", pieces, {{ lease: 3_000 }});
+                """)
+                self.expect("got", ["half"])
+                self.each("""
+                  async function* pieces() { await record.loop; yield "at last"; }
+                  record.relay = client.relay(`slow/${transport}`, pieces, { lease: 2_500 });
+                """)
+            finally:
+                producer.process.kill()
+        self.expect("got", ["half", "failed"])
+        self.assertEqual(self.each("return record.relay"), [{"messages": 1, "stopped": False}] * 3)
         self.assertEqual(self.each("return failure(collect(client.events('silent', { timeout: 50 })))"), ["TimeoutError"] * 3)
-        for message in self.each("return record.loop"):
-            self.assertIn("TimeoutError: The producer was interrupted.", message)
 
     def test_errors(self):
         """JavaScript: data that cannot be encoded and a node that does not answer have their own errors"""
@@ -156,7 +167,7 @@ class TokenTests(JavaScriptTestCase):
         cls.node = cls.enterClassContext(Node("--jwt-secret-file", str(cls.project / "secret"), "--access", str(cls.rules)))
 
     def token(self, *topics, user="ann", lifetime=600):
-        return create_token(self.secret.encode(), user, lifetime, tidings={"publish": topics, "subscribe": topics})
+        return create_token(self.secret.encode(), user, lifetime, tidings={"publish": topics, "subscribe": topics, "enter-as-anyone": ["#"]})
 
     def issue(self, token):
         """Sets the token that the application returns from now on. For None, it fails."""

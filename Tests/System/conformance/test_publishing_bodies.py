@@ -6,24 +6,7 @@ import unittest
 
 from harness.sse import SSEStream
 from support.node import NodeTest
-from support.wire import Wire
-
-
-class Upload(Wire):
-    """A request whose body is sent piece by piece."""
-
-    def __init__(self, port, topic, split, headers=()):
-        super().__init__(port)
-        lines = [f"POST /v1/topics/{topic} HTTP/1.1", "Host: x", "Transfer-Encoding: chunked", f"Tidings-Split: {split}"]
-        self.send("\r\n".join(lines + [f"{name}: {value}" for name, value in headers] + ["", ""]).encode())
-
-    def piece(self, data):
-        data = data.encode() if isinstance(data, str) else data
-        self.send(b"%x\r\n%s\r\n" % (len(data), data))
-
-    def end(self):
-        self.send(b"0\r\n\r\n")
-        return self.response()
+from support.upload import Upload
 
 
 class PublishingBodies(NodeTest):
@@ -138,8 +121,11 @@ class PublishingBodies(NodeTest):
                 self.assert_problem(self.fetch("POST", "/v1/topics/runs/bad", headers, "a\nb"), status)
         self.assert_problem(self.fetch("POST", "/v1/publish", [("Tidings-Split", "lines")], "x"), 400)
         with Upload(self.port, "runs/closed", "chunks") as upload:
-            upload.piece("more")
             self.assert_problem(upload.response(), 409)
+        with Upload(self.port, "runs/malformed", "chunks") as upload:
+            upload.piece("a")
+            upload.send(b"not a chunk\r\n")
+            self.assert_problem(upload.response(), 400)
         with Upload(self.port, "runs/long", "lines") as upload:
             upload.piece("x" * 40_000)
             upload.piece("x" * 40_000)

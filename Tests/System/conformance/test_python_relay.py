@@ -49,11 +49,11 @@ class RelayTests(NodeTest):
         self.assertEqual((messages, result.messages), ([(value, "delta") for value in ["a", {"tool": 1}, {"tool": 2}, "b"]], 4))
 
     def test_lost_responses(self):
-        """Python: a relay repeats no text when the response to each publish is lost once, including the one that closes"""
+        """Python: a relay repeats no text when the response to each publish is lost once, including the lease and the one that closes"""
         proxy = lossy_proxy(self, self.node, lambda response: b'"duplicate":false' in response)
         with tidings.Client(proxy) as client:
             result = client.relay("lossy", ["one ", "two ", "three"])
-        self.assertEqual((self.read("lossy"), len(self.retries.records)), (("one two three", None), result.messages + 1))
+        self.assertEqual((self.read("lossy"), len(self.retries.records)), (("one two three", None), result.messages + 2))
 
     def test_failure(self):
         """Python: if the source fails or is interrupted, readers get its text and `failed`, and the caller gets the exception"""

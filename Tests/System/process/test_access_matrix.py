@@ -108,7 +108,7 @@ def mqtt_will(client):
 
 ACK, RESET = '{"cursor":"{cursor}"}', '{"cursor":"{cursor}","reset":true}'
 SUBSCRIBE = {"op": "subscribe", "id": "s", "topics": ["{topic}"]}
-ENTER = {"op": "enter", "topic": "{topic}", "member": {"id": "{name}"}}
+ENTER = {"op": "enter", "topic": "{topic}", "member": {}}
 ONLY_READS, ONLY_WRITES = "/v1/events only reads", "a single request receives nothing later"
 ONLY_HTTP = "only HTTP requests can do this"
 
@@ -179,7 +179,7 @@ TABLE = [
     ("share a subscription", MQTT, "subscribe", mqtt_subscribe("$share/{name}/{topic}", LIVE)),
     ("share a subscription", (*REQUESTS, *EVENTS, WEBSOCKET), None, "only MQTT has shared subscriptions"),
 
-    ("enter a topic", (LONG_POLL, *STREAMS), "subscribe", enters(events("topic={topic}&enter={topic}&member={name}", LIVE))),
+    ("enter a topic", (LONG_POLL, *STREAMS), "subscribe", enters(events("topic={topic}&enter={topic}", LIVE))),
     ("enter a topic", (WEBSOCKET,), "subscribe", enters(socket(ENTER))),
     ("enter a topic", (*REQUESTS, POLL), None, "members are present while they are connected"),
     ("enter a topic", MQTT, None, "MQTT has no presence"),

@@ -11,7 +11,7 @@ from collections.abc import Callable, Coroutine, Iterable, Sequence
 from typing import Any, TypeVar
 
 from ._client import AsyncClient, Published
-from ._relay import Relay, Relayed
+from ._relay import LEASE, Relay, Relayed
 from ._subscription import AsyncSubscription, Gap, Message
 
 T = TypeVar("T")
@@ -103,11 +103,11 @@ class Client:
 
     def publish(
         self, topic: str, data: object, *, type: str | None = None, content_type: str | None = None, key: str | None = None,
-        ttl: float | None = None, retain: bool = False, if_match: str | None = None, close: bool = False,
+        ttl: float | None = None, retain: bool = False, if_match: str | None = None, close: bool = False, lease: float | None = None,
     ) -> Published:
         """Publishes a message, and returns when it is on disk. See `AsyncClient.publish`."""
         return _run(self._client.publish(
-            topic, data, type=type, content_type=content_type, key=key, ttl=ttl, retain=retain, if_match=if_match, close=close))
+            topic, data, type=type, content_type=content_type, key=key, ttl=ttl, retain=retain, if_match=if_match, close=close, lease=lease))
 
     def subscribe(
         self, filters: str | Sequence[str], *, cursor: str | None = None, since: str | datetime.datetime | None = None,
@@ -118,14 +118,14 @@ class Client:
         return Subscription(_run(self._client.subscribe(
             filters, cursor=cursor, since=since, last=last, retained=retained, consumer=consumer, include_closed=include_closed, timeout=timeout)))
 
-    def relay(self, topic: str, source: Iterable[object], *, type: str | None = None, ttl: float | None = None) -> Relayed:
+    def relay(self, topic: str, source: Iterable[object], *, type: str | None = None, ttl: float | None = None, lease: float = LEASE) -> Relayed:
         """Publishes what `source` yields, and then closes the topic and the source. See `AsyncClient.relay`.
 
         The source runs on the calling thread. After `stop(topic)` the topic is closed at once, but this call only returns when the source
         yields its next piece.
         """
         async def create() -> Relay:
-            return Relay(self._client, topic, type, ttl)
+            return Relay(self._client, topic, type, ttl, lease)
 
         relay = _run(create())
         error = None

@@ -13,7 +13,7 @@ from collections.abc import AsyncIterable, Sequence
 import httpx
 
 from ._errors import TidingsError
-from ._relay import Relay, Relayed, encode
+from ._relay import LEASE, Relay, Relayed, encode
 from ._subscription import AsyncSubscription
 from ._tokens import Token, as_list
 from ._transport import Transport
@@ -59,19 +59,20 @@ class AsyncClient:
 
     async def publish(
         self, topic: str, data: object, *, type: str | None = None, content_type: str | None = None, key: str | None = None,
-        ttl: float | None = None, retain: bool = False, if_match: str | None = None, close: bool = False,
+        ttl: float | None = None, retain: bool = False, if_match: str | None = None, close: bool = False, lease: float | None = None,
     ) -> Published:
         """Publishes text, bytes, or any other value as JSON, and returns when the message is on disk.
 
         All attempts use one idempotency key, so the message is stored once. `ttl` is in seconds. `retain` makes the message the topic's
         current value. `if_match` is the position that the topic's newest message must have, or "0" for none. `close` makes this the
-        topic's last message; with empty text and no type, it only closes the topic.
+        topic's last message; with empty text and no type, it only closes the topic. With `lease`, the node closes the topic as `failed`
+        after that many seconds without a message or a renewal; with empty text and no type, this only renews the lease.
         """
         payload, default_type = encode(data)
         key = secrets.token_hex(16) if key is None else key
         headers = {
             "Content-Type": content_type or default_type, "Idempotency-Key": key, "Tidings-Event": type, "If-Match": if_match,
-            "Tidings-TTL": None if ttl is None else f"{math.ceil(ttl * 1000)}ms", "Tidings-Close": "true" if close else None,
+            "Tidings-TTL": _duration(ttl), "Tidings-Lease": _duration(lease), "Tidings-Close": "true" if close else None,
         }
         # httpx would resolve the levels `.` and `..`, and publish to another topic.
         levels = [level.replace(".", "%2E") if level in (".", "..") else urllib.parse.quote(level) for level in topic.split("/")]
@@ -99,14 +100,16 @@ class AsyncClient:
         await subscription._start({"cursor": cursor, "since": since, "last": last, "retained": retained})
         return subscription
 
-    async def relay(self, topic: str, source: AsyncIterable[object], *, type: str | None = None, ttl: float | None = None) -> Relayed:
+    async def relay(
+        self, topic: str, source: AsyncIterable[object], *, type: str | None = None, ttl: float | None = None, lease: float = LEASE,
+    ) -> Relayed:
         """Publishes what `source` yields, while it does, and then closes the topic and the source.
 
         Pieces of text that arrive together become one message; `None` and empty pieces are skipped. After `stop(topic)`, the source is
         cancelled and the last message has the type `stopped`. If the source raises or this call is cancelled, the last message has the
-        type `failed`, and the exception is raised again.
+        type `failed`, and the exception is raised again. If this process disappears, the node writes `failed` after `lease` seconds.
         """
-        relay = Relay(self, topic, type, ttl)
+        relay = Relay(self, topic, type, ttl, lease)
         error = None
         try:
             try:
@@ -126,6 +129,10 @@ class AsyncClient:
     async def stop(self, topic: str) -> None:
         """Asks the producer of a topic to stop."""
         await self.publish(f"{topic}/stop", "")
+
+
+def _duration(seconds: float | None) -> str | None:
+    return None if seconds is None else f"{math.ceil(seconds * 1000)}ms"
 
 
 def _decode(response: httpx.Response) -> Published:

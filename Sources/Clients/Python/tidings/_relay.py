@@ -6,7 +6,7 @@ import dataclasses
 import json
 from typing import TYPE_CHECKING, Literal
 
-from ._errors import TidingsError
+from ._errors import TidingsError, UnavailableError
 from ._subscription import AsyncSubscription, Message
 
 if TYPE_CHECKING:
@@ -16,6 +16,7 @@ TEXT = "text/plain; charset=utf-8"
 MAX_PIECES = 1_000  # that wait to be stored; beyond that, the producer waits
 MAX_JOINED = 32_768  # bytes of text that are joined into one message
 GRACE = 5  # seconds that a cancelled relay has to tell its readers
+LEASE = 20  # seconds after which the node ends the topic of a relay that has disappeared
 
 
 def encode(data: object) -> tuple[bytes, str]:
@@ -42,17 +43,19 @@ class Relay:
     The caller calls `start`, then `write` for each piece until `ended` is set, and always `finish`.
     """
 
-    def __init__(self, client: "AsyncClient", topic: str, type: str | None, ttl: float | None) -> None:
+    def __init__(self, client: "AsyncClient", topic: str, type: str | None, ttl: float | None, lease: float) -> None:
         self._client = client
         self._topic = topic
         self._type = type
         self._ttl = ttl
+        self._lease = lease
         self._pieces: collections.deque[tuple[bytes, str]] = collections.deque()
         self._has_work = asyncio.Event()
         self._has_room = asyncio.Event()
         self._ending: Literal["stopped", "failed"] | None = None
         self._error: BaseException | None = None
         self._watcher: asyncio.Task[None] | None = None
+        self._renewer: asyncio.Task[None] | None = None
         self._count = 0
         self.ended = asyncio.Event()
         self._publisher = asyncio.create_task(self._publish())
@@ -60,6 +63,8 @@ class Relay:
 
     async def start(self) -> bool:
         """Returns whether the producer should begin. A request to stop may have come first."""
+        await self._client.publish(self._topic, "", lease=self._lease)
+        self._renewer = asyncio.create_task(self._keep_lease())
         requests = await self._client.subscribe(f"{self._topic}/stop", since="earliest")
         if any(isinstance(item, Message) for item in requests._items):
             self._end("stopped")
@@ -103,7 +108,7 @@ class Relay:
                 await asyncio.wait([self._publisher], timeout=GRACE)
         finally:
             self._client._relays.discard(self)
-            tasks = [task for task in (self._publisher, self._watcher) if task]
+            tasks = [task for task in (self._publisher, self._watcher, self._renewer) if task]
             for task in tasks:
                 task.cancel()
         await asyncio.wait(tasks)
@@ -120,6 +125,21 @@ class Relay:
             async for item in requests:
                 if isinstance(item, Message):
                     return self._end("stopped")
+        except Exception as error:
+            self._end("failed", error)
+
+    async def _keep_lease(self) -> None:
+        # No renewal waits for an earlier one, whose node may hang.
+        async with asyncio.TaskGroup() as renewals:
+            while True:
+                await asyncio.sleep(self._lease / 4)
+                renewals.create_task(self._renew())
+
+    async def _renew(self) -> None:
+        try:
+            await self._client.publish(self._topic, "", lease=self._lease)
+        except UnavailableError:
+            pass  # The transport has logged it, and later renewals are already trying.
         except Exception as error:
             self._end("failed", error)
 

@@ -38,6 +38,8 @@ class Message:
     """Whether this is a current value at the start of the subscription."""
     cursor: str
     """Subscribe with this cursor to continue after this message."""
+    sender: str | None = None
+    """The user that has published the message, if a rule or its token has `stamp` for the topic. No client can forge it."""
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
@@ -155,4 +157,4 @@ def _message(event: dict[str, Any], cursor: str) -> Message:
     return Message(
         topic=event["topic"], data=base64.b64decode(event["data_base64"]) if "data_base64" in event else event.get("data"),
         type=event.get("type"), content_type=event.get("datacontenttype"), time=datetime.datetime.fromisoformat(event["time"]),
-        position=event["position"], retained=event.get("retained", False), cursor=cursor)
+        position=event["position"], retained=event.get("retained", False), cursor=cursor, sender=event.get("sender"))

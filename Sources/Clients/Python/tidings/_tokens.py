@@ -17,11 +17,12 @@ Token = str | Callable[[], str | Awaitable[str]]
 
 def create_token(
     secret: str | bytes, user: str | int, *, publish: str | Sequence[str] = (), subscribe: str | Sequence[str] = (),
-    expires_in: float = 600, claims: Mapping[str, object] | None = None,
+    stamp: str | Sequence[str] = (), expires_in: float = 600, claims: Mapping[str, object] | None = None,
 ) -> str:
     """Signs a token (a JWT with HS256) that allows `user` to use these filters for `expires_in` seconds.
 
-    `secret` is the content of the node's `--jwt-secret-file`. If it has several lines, the first one signs.
+    `secret` is the content of the node's `--jwt-secret-file`. If it has several lines, the first one signs. On the topics of `stamp`, the
+    user's messages have its name as their `sender`.
     """
     key = secret.encode() if isinstance(secret, str) else secret
     if re.fullmatch(rb"[ -~\r\n]*", key):  # The node splits only text into lines.
@@ -29,7 +30,7 @@ def create_token(
     if not key:
         raise ValueError("The secret is empty. Pass the content of the node's --jwt-secret-file.")
     now = time.time()
-    grants = {"publish": as_list(publish), "subscribe": as_list(subscribe)}
+    grants = {"publish": as_list(publish), "subscribe": as_list(subscribe)} | ({"stamp": as_list(stamp)} if stamp else {})
     payload = {"sub": str(user), "iat": int(now), "exp": math.ceil(now + expires_in), "jti": secrets.token_hex(8), "tidings": grants}
     signed = _encode(b'{"alg":"HS256","typ":"JWT"}') + "." + _encode(json.dumps({**payload, **(claims or {})}).encode())
     return signed + "." + _encode(hmac.digest(key, signed.encode(), "sha256"))

@@ -27,8 +27,7 @@ const BUFFERING = 1_000; // events that wait for a slow `for await` loop before 
 // The HTTP status for WebSocket error codes. All others count as 400.
 const STATUS = { unauthorized: 401, forbidden: 403, overloaded: 429, "too-many-connections": 429, "disk-full": 507, unavailable: 503 };
 const CLOSED = "tidings.closed"; // the type of the notice that no message follows on a topic
-const INTERRUPTED = "tidings.interrupted"; // the type of the notice that a producer's connection has broken
-const CONTINUING = 5_000; // ms that `events` waits for an interrupted producer
+const LEASE = 20_000; // ms after which the node ends the topic of a relay that has disappeared
 const RELAYING = 1_000; // pieces that a relay reads before the earlier ones are stored
 const LONGEST_TIMER = 2 ** 31 - 1; // ms; `setTimeout` fires immediately for more
 const NOT_A_NODE = "answers, but it is not a Tidings node";
@@ -331,9 +330,10 @@ class Stream {
 /**
  * Options: `transports` selects the transports and their order. `onStatus({state, transport, node, cluster, retryIn,
  * error})` reports the state: connecting, connected, waiting or closed. `onError(error, subscription)` reports requests
- * that the server rejects. `member: {id, data}` is the member that this client enters topics as. `token` is the token to
- * sign in with, or a function that returns one; it is called again before the token expires and after a refusal.
- * `retryFor` is the time in ms for which a publish is repeated. `WebSocket` replaces the global class of that name.
+ * that the server rejects. `member: {id, data}` is the member that this client enters topics as; without `id`, it has
+ * the name of its user. `token` is the token to sign in with, or a function that returns one; it is called again before
+ * the token expires and after a refusal. `retryFor` is the time in ms for which a publish is repeated. `WebSocket`
+ * replaces the global class of that name.
  */
 class Client {
   subscriptions = new Set();
@@ -399,19 +399,17 @@ class Client {
 
   /**
    * Returns the events of a subscription for `for await`. The loop ends when all topics are closed, and fails if the
-   * server refuses the subscription, `signal` is aborted, no event arrives for `timeout` ms, or the producer of its only
-   * topic was interrupted and does not continue. The other options are the same as for `subscribe`.
+   * server refuses the subscription, `signal` is aborted, or no event arrives for `timeout` ms.
+   * The other options are the same as for `subscribe`.
    */
-  async *events(filters, { signal, timeout, ...options } = {}) {
+  async *events(filters, { signal, timeout = Infinity, ...options } = {}) {
     const waiting = [];
     let wake = () => {};
     let failure, timer;
     let isPaused = false;
-    let isInterrupted = false;
     const fail = (error) => ((failure = error), wake());
     const subscribe = (start) => this.subscribe(filters, (event, each) => {
       waiting.push(event);
-      isInterrupted = event.type === INTERRUPTED && each.filters.every((filter) => filter === event.topic);
       wake();
       // The log keeps the rest for a slow loop. There is no cursor before the first response is complete.
       if (waiting.length < BUFFERING || !each.received) return;
@@ -428,9 +426,7 @@ class Client {
         else if (subscription.ended) return;
         else if (isPaused) [subscription, isPaused] = [subscribe({ cursor: subscription.cursor }), false];
         else {
-          const limit = timeout ?? (isInterrupted ? CONTINUING : Infinity);
-          const reason = isInterrupted ? "The producer was interrupted. " : "";
-          if (limit <= LONGEST_TIMER) timer = setTimeout(() => fail(new TimeoutError(`${reason}No message has arrived on '${filters}' for ${limit} ms.`)), limit);
+          if (timeout <= LONGEST_TIMER) timer = setTimeout(() => fail(new TimeoutError(`No message has arrived on '${filters}' for ${timeout} ms.`)), timeout);
           await new Promise((resolve) => (wake = resolve));
           clearTimeout(timer);
         }
@@ -486,7 +482,6 @@ class Client {
     const room = new Room(this, topic, handler, options);
     if (options.signal?.aborted) return room;
     if (this.rooms.has(topic)) throw new TypeError(`the presence of '${topic}' is already watched`);
-    this.#checkMember(room);
     this.rooms.set(topic, room);
     room.detach = onAbort(options.signal, () => room.close());
     this.changed(room);
@@ -500,16 +495,9 @@ class Client {
     for (const room of this.rooms.values()) if (room.isEntered) this.#enterOnSocket(room);
   }
 
-  #checkMember(room) {
-    if (!room.isEntered || this.options.member?.id) return;
-    room.isEntered = false;
-    throw new TypeError("to enter a topic, set the option member: connect(url, { member: { id } })");
-  }
-
   /** Applies a change of a room's state. */
   changed(room) {
     if (this.rooms.get(room.topic) !== room) return;
-    this.#checkMember(room);
     if (!this.#running) return void this.#run();
     if (this.#socket) return this.#enterOnSocket(room);
     this.#replace();
@@ -528,7 +516,7 @@ class Client {
     room.wire = id;
     const { topic, isEntered, isOnSocket } = room;
     room.isOnSocket = isEntered;
-    const entering = isEntered ? { member: this.options.member } : isOnSocket ? { leave: true } : {};
+    const entering = isEntered ? { member: this.options.member ?? {} } : isOnSocket ? { leave: true } : {};
     this.#send({ op: "presence", id, topic, ...entering, events: true });
   }
 
@@ -542,7 +530,7 @@ class Client {
     const { id, data } = this.options.member ?? {};
     return {
       ...(isStream && this.rooms.size > 0 ? { presence: [...this.rooms.keys()] } : {}),
-      ...(entered.length > 0 ? { enter: entered, member: id, ...(data === undefined ? {} : { memberData: data }) } : {}),
+      ...(entered.length > 0 ? { enter: entered, ...(id === undefined ? {} : { member: id }), ...(data === undefined ? {} : { memberData: data }) } : {}),
     };
   }
 
@@ -933,14 +921,16 @@ class Client {
 
   /**
    * Publishes `data`: text, bytes, or any other value as JSON. Options: `type`, `retain`, `ttl` ("30s"), `contentType`,
-   * `key`, `close` (this is the topic's last message; without data, it only closes the topic). Returns `{position,
+   * `key`, `close` (this is the topic's last message; without data, it only closes the topic), `lease` (the topic fails
+   * after this many ms without a message or a renewal; without data, it only renews). Returns `{position,
    * duplicate}` when the message is stored on disk. Until then it is repeated with the same key, so there are no
    * duplicates. If it fails, the error has an `outcome`: "refused" if the message was certainly not stored, otherwise
    * "unknown". After `signal` is aborted, the message may be stored or not.
    */
-  async publish(topic, data, { type, retain, ttl, contentType, close, key = randomKey(), signal } = {}) {
+  async publish(topic, data, { type, retain, ttl, contentType, close, lease, key = randomKey(), signal } = {}) {
     signal?.throwIfAborted();
-    const message = { topic, type, retain, ttl, key, close, ...(close && data === undefined ? {} : encoded(data, contentType)) };
+    const message = { topic, type, retain, ttl, key, close, ...((close || lease) && data === undefined ? {} : encoded(data, contentType)) };
+    if (lease !== undefined) message.lease = `${Math.ceil(lease)}ms`;
     JSON.stringify(message); // Data that cannot be encoded must fail now, and not look like a failure of the network.
     const attempts = new AbortController();
     const timer = setTimeout(() => attempts.abort(new Error("no response in time")), Math.min(this.options.retryFor ?? PUBLISHING, LONGEST_TIMER));
@@ -972,9 +962,9 @@ class Client {
    * function that gets an `AbortSignal` and returns one. Pieces of text that arrive together become one message. If
    * somebody calls `stop(topic)`, on any node, the signal is aborted and the last message has the type "stopped". If the
    * source fails, it has the type "failed", and the error is thrown. Aborting `signal` is the same as `stop`.
-   * Returns `{messages, stopped}`.
+   * If this process disappears, the node writes "failed" after `lease` ms. Returns `{messages, stopped}`.
    */
-  async relay(topic, source, { type, ttl, contentType, signal } = {}) {
+  async relay(topic, source, { type, ttl, contentType, lease = LEASE, signal } = {}) {
     const control = new AbortController();
     const stopped = new Promise((resolve) => control.signal.addEventListener("abort", () => resolve({ done: true })));
     // A request to stop that came before this call counts as well.
@@ -984,6 +974,7 @@ class Client {
     let messages = 0;
     let storing = null;
     let problem;
+    const endRenewals = this.#keepLease(topic, lease, (error) => ((problem ??= error), control.abort()));
     const store = async () => {
       try {
         while (pieces.length > 0) {
@@ -1017,10 +1008,22 @@ class Client {
     requests.unsubscribe();
     detach();
     await storing;
+    endRenewals();
     const ending = problem ? "failed" : control.signal.aborted ? "stopped" : undefined;
     await this.publish(topic, ending && "", { type: ending, close: true }).catch((error) => (problem ??= error));
     if (problem) throw problem;
     return { messages, stopped: ending === "stopped" };
+  }
+
+  /** Renews a lease until the returned function is called. No renewal waits for an earlier one, whose node may hang. */
+  #keepLease(topic, lease, onRefusal) {
+    const control = new AbortController();
+    const renew = () => this.publish(topic, undefined, { lease, signal: control.signal }).catch((error) => {
+      if (error instanceof Refused) onRefusal(error);
+    });
+    const timer = setInterval(renew, lease / 4);
+    renew();
+    return () => (clearInterval(timer), control.abort());
   }
 
   /** Asks the producer of a topic to stop. */
@@ -1030,8 +1033,10 @@ class Client {
 
   async #publishOnce(message, attempt, signal) {
     try {
+      // It takes longer than a lease to notice that the node of a WebSocket hangs.
+      const isRenewal = message.lease && !message.datacontenttype;
       // A message that is too large closes the WebSocket, and would close each new one. A request gets the reason.
-      if (this.#socket && attempt === 0) return await this.#publishOnSocket(message);
+      if (this.#socket && attempt === 0 && !isRenewal) return await this.#publishOnSocket(message);
     } catch (error) {
       // The request below renews the token if it is refused too.
       if (!isAboutAccess(error) || typeof this.options.token !== "function") throw error;

@@ -22,6 +22,22 @@ struct RecordTests {
     return Array(buffer.freeze().array.dropFirst(padding))
   }
 
+  @Test("A sender and a lease do not change the other parts, and a wrong length of the sender stays within the properties")
+  func senderAndLease() {
+    var draft = RecordDraft()
+    draft.sender = Bytes("ann")
+    draft.renew(.standard, hasMessage: true)
+    var buffer = ByteBuffer()
+    draft.encode(topic: "t", key: "k", payload: [7], into: &buffer)
+    buffer.withUnsafeMutableBytes { memory in
+      let view = RecordView(trusting: memory.baseAddress!)
+      #expect(view.hasConsistentLength && Lease(in: view) == .standard)
+      #expect(Array(view.sender) == Array("ann".utf8) && Array(view.payload) == [7])
+      memory[view.length - 2] = 255
+      #expect(view.properties.isEmpty && view.sender.count == draft.addedLength - 1)
+    }
+  }
+
   private func check(_ bytes: some Collection<UInt8>) -> EntryCheck { Array(bytes).withUnsafeBytes(RecordView.check) }
 
   @Test("All parts of a message can be read again")

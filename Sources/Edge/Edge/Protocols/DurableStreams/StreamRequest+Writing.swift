@@ -6,7 +6,8 @@ internal import HTTP
 extension StreamRequest {
   /// Why the client may not write this, or nil. It counts the messages for the client's rate limit.
   private func problem(of write: StreamWrite) -> Problem? {
-    write.fits(in: topic) ? connection.rateProblem(publishing: max(1, write.messages.count)) : StreamWrite.tooLarge
+    guard write.fits(in: topic, sender: connection.access.sender(on: topic)) else { return StreamWrite.tooLarge }
+    return connection.rateProblem(publishing: max(1, write.messages.count))
   }
 
   // MARK: Appending

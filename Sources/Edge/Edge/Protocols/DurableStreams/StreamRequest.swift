@@ -68,7 +68,10 @@ final class StreamRequest {
   func write(_ write: StreamWrite, to topic: Bytes, then: @escaping (PublishResult.Outcome) -> Void) {
     waiting = .written(then)
     let ticket = nextTicket()
+    let sender = connection.access.sender(on: topic)
     write.forEachRecord { draft, properties, payload, index, isLast in
+      var draft = draft
+      draft.sender = sender
       let entry = PublishEntry(ticket: ticket, length: 0, wantsAnswer: isLast, continuesRequest: index > 0)
       edge.publishing.enqueue(draft, topic: topic, contentType: write.contentType, properties: properties, payload: payload, entry)
     }

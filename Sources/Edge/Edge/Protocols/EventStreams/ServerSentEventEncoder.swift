@@ -65,6 +65,11 @@ final class ServerSentEventEncoder: EventEncoder {
       buffer.append(type)
       buffer.append(UInt8(ascii: "\n"))
     }
+    if !isJSON, !record.sender.isEmpty, EventType.isOneLine(record.sender) {
+      buffer.append("sender: ")
+      buffer.append(record.sender)
+      buffer.append(UInt8(ascii: "\n"))
+    }
     if isJSON {
       buffer.append("data: {")
       renderer.appendEvent(kind, record, shard, into: &buffer)

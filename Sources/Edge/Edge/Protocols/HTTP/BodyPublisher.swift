@@ -12,17 +12,19 @@ internal import Security
 ///                           finish ──▶ close the topic ─▶ response
 ///                           interrupt ▶ the event tidings.interrupted
 /// ```
+///
+/// The producer may pause for any time. While its connection is open, the node renews the topic's lease for it. So the topic also ends if this
+/// node fails.
 final class BodyPublisher {
   enum Split: String {
     case lines, events, chunks
   }
 
-  /// A producer that sends nothing for this time counts as gone.
-  static let longestPause = TimeSpan.seconds(600)
   /// The maximum number of turns whose messages are not stored yet. Then no more of the body is read.
   private static let maximumWaiting = 16
   /// The most that a record has besides its topic and its payload.
-  private static let largestOverhead = RecordLayout.headerSize + RequestLimits.typeLength + RequestLimits.contentTypeLength + EdgeKey.retryLength
+  private static let largestOverhead =
+    RecordLayout.headerSize + RequestLimits.typeLength + RequestLimits.contentTypeLength + EdgeKey.retryLength + RecordLayout.longestSender + 1
   /// The event type that tells subscribers that the producer has gone before the end.
   static let interruptedType = Bytes(EventType.interrupted.description)
 
@@ -34,6 +36,9 @@ final class BodyPublisher {
   private let isJSON: Bool
   private let timeToLive: UInt32
   private let closesTopic: Bool
+  private let lease: Lease?
+  /// The number of the newest renewal.
+  private var renewal: UInt32?
   /// Chunks are divided if they are larger than a message may be.
   private let largestChunk: Int
   private unowned(unsafe) let edge: EdgeReactor
@@ -73,6 +78,7 @@ final class BodyPublisher {
     isJSON = isLines || headers.isJSON
     timeToLive = headers.timeToLive
     closesTopic = closes
+    lease = headers.lease ?? (closes ? Lease.standard : nil)
     largestChunk = max(4, edge.settings.maximumMessage)
   }
 
@@ -158,15 +164,31 @@ final class BodyPublisher {
 
   private func publish(_ payload: Bytes, type: Bytes, _ connection: Connection) {
     if type.withUnsafeBytes(EventType.problem) != nil { return fail(Problem(.badRequest, "An event has an invalid type.")) }
-    guard connection.allows(.publish, topic) else {
-      return fail(connection.accessProblem("You may no longer publish to this topic."))
-    }
+    guard checkAccess(connection) else { return }
     if let problem = connection.rateProblem() { return fail(problem) }
     // If the two messages get into different batches, the shard can refuse the first one alone.
     let both = 2 * (topic.count + Self.largestOverhead) + payload.count + (next?.payload.count ?? 0)
     publishNext(connection, wantsAnswer: !edge.publishing.hasRoom(for: both, in: shard))
     next = (type, payload)
     messages += 1
+  }
+
+  private func checkAccess(_ connection: Connection) -> Bool {
+    if connection.allows(.publish, topic) { return true }
+    fail(connection.accessProblem("You may no longer publish to this topic."))
+    return false
+  }
+
+  /// Starts or renews the lease, and sets the timer for the next renewal.
+  func renewLease(_ connection: Connection) {
+    edge.setTimer(connection, after: (lease ?? Lease.standard).renewalInterval)
+    guard let lease, !hasEnded, checkAccess(connection) else { return }
+    var draft = RecordDraft()
+    draft.renew(lease, hasMessage: false)
+    let number = edge.requestNumbers.next()
+    renewal = number
+    let entry = PublishEntry(ticket: edge.ticket(number, of: connection), length: 0)
+    edge.publishing.enqueue(draft, topic: topic, contentType: Bytes(), payload: Bytes(), entry)
   }
 
   private func publishNext(_ connection: Connection, wantsAnswer: Bool) {
@@ -182,7 +204,8 @@ final class BodyPublisher {
   private func send(_ draft: RecordDraft, type: Bytes, _ contentType: Bytes, _ payload: Bytes, _ connection: Connection, wantsAnswer: Bool) {
     var draft = draft
     draft.timeToLiveMilliseconds = timeToLive
-    let bytes = RecordLayout.headerSize + topic.count + type.count + contentType.count + payload.count
+    draft.sender = connection.access.sender(on: topic)
+    let bytes = RecordLayout.headerSize + topic.count + type.count + contentType.count + draft.addedLength + payload.count
     unansweredBytes += bytes
     uncoveredBytes += bytes
     var ticket = Ticket.none
@@ -209,7 +232,7 @@ final class BodyPublisher {
     send(draft, type: Bytes(), Bytes(), Bytes(), connection, wantsAnswer: true)
   }
 
-  /// The producer has gone. Subscribers are told, and the topic stays open, so that the producer can continue.
+  /// The producer has gone. Subscribers are told, and the topic stays open for the time of the lease, so that the producer can continue.
   func interrupt(_ connection: Connection) {
     guard !hasEnded else { return }
     hasEnded = true
@@ -226,6 +249,11 @@ final class BodyPublisher {
 
   /// Handles the result of a message. Returns false if it belongs to another request.
   func receive(_ outcome: PublishResult.Outcome, _ number: UInt32, _ shard: ShardID) -> Bool {
+    if number == renewal {
+      // The next renewal makes up for one that has failed for another reason.
+      if case .refused(let error) = outcome, case .topicClosed = error { fail(Problem(ofPublish: error)) }
+      return true
+    }
     guard let index = waiting.index(ofRequest: number, { $0.number }) else { return false }
     unansweredBytes -= waiting.remove(at: index).bytes
     switch outcome {
@@ -250,7 +278,7 @@ extension HTTPSession {
   }
 
   /// Checks the request before its body is published. Returns nil if the request has been refused. Then no more of it is read.
-  private func beginPublishingBody(_ connection: Connection) -> BodyPublisher? {
+  @discardableResult func beginPublishingBody(_ connection: Connection) -> BodyPublisher? {
     guard let split = head.first(.tidingsSplit) else { return nil }
     let span = headSpan
     var (options, problem) = examineRequest(connection)
@@ -277,6 +305,7 @@ extension HTTPSession {
     let topic = Bytes(copying: topics.bytes.extracting(topicStart..<topics.count))
     let publisher = BodyPublisher(edge, kind ?? .lines, to: topic, facts, closes: closes, span, response: response)
     bodyPublisher = publisher
+    publisher.renewLease(connection)
     return publisher
   }
 

@@ -87,7 +87,8 @@ final class HTTPService: EdgeService {
 }
 
 extension ResponseOptions {
-  static let exposedHeaders: StaticString = "ETag, Retry-After, Tidings-Behind, Tidings-Cursor, Tidings-Event, Tidings-Outcome, Tidings-Position"
+  static let exposedHeaders: StaticString =
+    "ETag, Retry-After, Tidings-Behind, Tidings-Cursor, Tidings-Event, Tidings-Outcome, Tidings-Position, Tidings-Sender"
 
   /// `exposing` names the headers that the pages of other origins may read.
   func appendCrossOrigin(exposing headers: StaticString = exposedHeaders, into buffer: inout ByteBuffer) {

@@ -82,7 +82,8 @@ extension HTTPSession {
         } else {
           batch.items.append(.waiting(topic: event.topic))
           batch.waiting += 1
-          edge.publishing.enqueue(event, owner: connection.owner, edge.ticket(batch.firstMessage &+ UInt32(index), of: connection))
+          edge.publishing.enqueue(
+            event, sender: connection.sender(of: event), owner: connection.owner, edge.ticket(batch.firstMessage &+ UInt32(index), of: connection))
         }
       }
     }

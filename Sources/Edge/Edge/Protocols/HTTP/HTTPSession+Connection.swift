@@ -45,7 +45,7 @@ extension HTTPSession: ClientProtocol {
   func setWaiting(_ isWaiting: Bool) { isPaused = isWaiting }
 
   func inputHandled(_ connection: Connection) {
-    bodyPublisher?.flush(connection)
+    if let bodyPublisher { return bodyPublisher.flush(connection) }
     if connection.undecodedBytes == 0, bodyStarted == nil {
       unfinishedSince = nil
     } else if !isInputPaused(connection), connection.budgetPool == .regular {
@@ -128,8 +128,8 @@ extension HTTPSession: ClientProtocol {
       return
     }
     if let publisher = bodyPublisher {
-      let rest = TimeSpan(nanoseconds: BodyPublisher.longestPause.nanoseconds - (edge.host.instant - connection.lastActive).nanoseconds)
-      return publisher.hasEnded || rest > .zero ? edge.setTimer(connection, after: max(.seconds(1), rest)) : edge.close(connection)
+      publisher.renewLease(connection)
+      return finishPublishingBody(connection)
     }
     let isUnfinished = (bodyStarted != nil || connection.undecodedBytes > 0) && !isInputPaused(connection)
     if isUnfinished {

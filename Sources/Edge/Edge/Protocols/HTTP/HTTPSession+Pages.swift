@@ -174,8 +174,8 @@ extension HTTPSession {
           "Access-Control-Allow-Headers",
           """
           Authorization, Content-Type, Accept, Cache-Control, Idempotency-Key, If-Match, If-None-Match, Last-Event-ID, Tidings-Ack, Tidings-Close, \
-          Tidings-Event, Tidings-Split, Tidings-TTL, Stream-Closed, Stream-Expires-At, Stream-Fork-Offset, Stream-Fork-Sub-Offset, Stream-Forked-From, Stream-Seq, \
-          Stream-TTL, Producer-Epoch, Producer-Id, Producer-Seq
+          Tidings-Event, Tidings-Lease, Tidings-Split, Tidings-TTL, Stream-Closed, Stream-Expires-At, Stream-Fork-Offset, Stream-Fork-Sub-Offset, \
+          Stream-Forked-From, Stream-Seq, Stream-TTL, Producer-Epoch, Producer-Id, Producer-Seq
           """,
           into: &buffer)
         HTTPFieldEncoder.field("Access-Control-Max-Age", decimal: 600, into: &buffer)

@@ -14,6 +14,7 @@ struct PublishHeaders {
   var key: Range<Int> = 0..<0
   var timeToLive: UInt32 = 0
   var expectedHead: Offset?
+  var lease: Lease?
   var wantsCommit = true
   var closesTopic = false
   var isJSON = false
@@ -39,6 +40,12 @@ enum RequestValueParser {
     } catch {
       return .failure(error)
     }
+  }
+
+  static func lease(_ text: String) -> Lease? { (try? TimeSpan(reading: text)).flatMap { Lease($0) } }
+
+  static func leaseRule(_ name: String) -> String {
+    "\(name) must be a time from \(Lease.bounds.lowerBound.text) to \(Lease.bounds.upperBound.text), such as \(Lease.standard.span.text)."
   }
 
   /// Accepts `7`, `"7"`, `3.7` and `v1~…~3.7`. Only the offset matters.
@@ -158,10 +165,13 @@ extension HTTPSession {
     var draft = RecordDraft()
     if facts.isRetained { draft.flags.insert(.retain) }
     draft.timeToLiveMilliseconds = facts.timeToLive
-    if facts.closesTopic { draft.close(hasMessage: facts.isRetained || body.byteCount > 0 || !facts.type.isEmpty) }
+    let hasMessage = facts.isRetained || body.byteCount > 0 || !facts.type.isEmpty
+    if facts.closesTopic { draft.close(hasMessage: hasMessage) }
+    if let lease = facts.lease { draft.renew(lease, hasMessage: hasMessage) }
     draft.flags.formUnion(RecordFlags(payload: body, isJSON: facts.isJSON))
     let ticket = facts.wantsCommit ? edge.ticket(sequence, of: connection) : Ticket.none
     self.topics.withUnsafeBytes { topics in
+      draft.sender = connection.access.sender(on: UnsafeRawBufferPointer(rebasing: topics[topic]))
       headBytes.withUnsafeBytes { head in
         body.withUnsafeBytes { payload in
           edge.publishing.enqueue(
@@ -197,6 +207,7 @@ extension HTTPSession {
     if facts.closesTopic { draft.close(hasMessage: true) }
     let nothing = UnsafeRawBufferPointer(start: nil, count: 0)
     self.topics.withUnsafeBytes { topics in
+      draft.sender = connection.access.sender(on: UnsafeRawBufferPointer(rebasing: topics[topic]))
       headBytes.withUnsafeBytes { head in
         edge.publishing.enqueue(
           draft, topic: UnsafeRawBufferPointer(rebasing: topics[topic]), type: nothing, contentType: nothing,
@@ -256,6 +267,10 @@ extension HTTPSession {
       case .success(let milliseconds): facts.timeToLive = milliseconds
       case .failure(let problem): return Problem(.badRequest, "Tidings-TTL: \(problem.description)")
       }
+    }
+    if let text = head.first(.tidingsLease) {
+      guard let lease = RequestValueParser.lease(span.text(text)) else { return Problem(.badRequest, RequestValueParser.leaseRule("Tidings-Lease")) }
+      facts.lease = lease
     }
     if let ack = head.first(.tidingsAck) {
       switch span.text(ack) {

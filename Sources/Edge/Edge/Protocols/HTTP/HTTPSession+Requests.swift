@@ -16,6 +16,8 @@ extension HTTPSession {
       }
       switch decoder.next(rest, head: &head) {
       case .needMore:
+        // The first piece can take long, and its producer already needs the lease or the refusal.
+        if bodyStarted != nil, head.isBodyDivided, bodyPublisher == nil { beginPublishingBody(connection) }
         return offset
       case .head(let consumed):
         unfinishedSince = nil
@@ -86,8 +88,12 @@ extension HTTPSession {
   /// ones.
   func rejectMalformedRequest(_ failure: HTTPDecodeError, _ connection: Connection) {
     edge.counters.protocolErrors += 1
-    let sequence = reserveResponse(ResponseOptions(connection: .close))
-    respondWithProblem(connection, sequence, Problem(failure.status, "\(failure.explanation)"))
+    let problem = Problem(failure.status, "\(failure.explanation)")
+    if let publisher = bodyPublisher, !publisher.hasEnded {
+      publisher.fail(problem)
+      return finishPublishingBody(connection)
+    }
+    respondWithProblem(connection, reserveResponse(ResponseOptions(connection: .close)), problem)
   }
 
   /// How the response to the current request must be sent, and why the request is refused before its operation begins, or nil.

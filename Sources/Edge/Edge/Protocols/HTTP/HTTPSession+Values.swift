@@ -118,6 +118,12 @@ extension HTTPSession {
         edge.fanout.renderer.appendCursor(shard, page.upTo, into: &buffer)
         buffer.append("\r\n")
         if !record.type.isEmpty { HTTPFieldEncoder.field("Tidings-Event", bytes: record.type.bytes, into: &buffer) }
+        if !record.sender.isEmpty {
+          // Clients remove the spaces around a header's value, which would turn one user into another.
+          buffer.append("Tidings-Sender: ")
+          PercentCoding.encode(path: record.sender.bytes, into: &buffer)
+          buffer.append("\r\n")
+        }
         // A browser must not run published content as a page of this origin.
         HTTPFieldEncoder.field("X-Content-Type-Options", "nosniff", into: &buffer)
         HTTPFieldEncoder.field("Content-Security-Policy", "sandbox", into: &buffer)

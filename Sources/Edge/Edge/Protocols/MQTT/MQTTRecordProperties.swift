@@ -19,8 +19,10 @@ enum MQTTRecordProperties {
   static let closeName: StaticString = "tidings-close"
   /// Requests the position of each message in SUBSCRIBE, and contains it in PUBLISH.
   static let positionName: StaticString = "tidings-position"
-  /// The maximum size of the properties in a record.
-  static let maximumLength = 0xffff
+  /// The verified name of the publisher.
+  static let senderName: StaticString = "tidings-sender"
+  /// The most bytes of a publisher's properties. The rest of the record's field is for their framing.
+  static let maximumLength = RecordLayout.longestProperties - 16
 
   /// Messages that were not published over MQTT have no QoS of their own, so the subscription decides.
   static func qos(of record: RecordView) -> MQTTQoS {
@@ -69,8 +71,8 @@ struct MQTTRecordFields {
         key = property.value
       } else if property.name.isEqual(to: MQTTRecordProperties.closeName) {
         closesTopic = property.value.isEqual(to: "true")
-      } else if property.name.isEqual(to: MQTTRecordProperties.positionName) {
-        // Only the log assigns positions. A position from a publisher is removed.
+      } else if property.name.isEqual(to: MQTTRecordProperties.positionName) || property.name.isEqual(to: MQTTRecordProperties.senderName) {
+        // Subscribers rely on these, so only the node sets them.
         continue
       } else {
         properties.appendUserProperty(property.name, property.value)

@@ -94,8 +94,8 @@ extension MQTTService {
       return (.implementationSpecificError, "A content type must be a single line of at most \(RequestLimits.contentTypeLength) bytes.")
     }
     let size = facts.properties.encodedSize + (responseTopic?.count ?? 0) + (correlationData?.count ?? 0)
-    guard size + 16 <= MQTTRecordProperties.maximumLength else {
-      return (.quotaExceeded, "The properties of a message can have at most 65,519 bytes in total.")
+    guard size <= MQTTRecordProperties.maximumLength else {
+      return (.quotaExceeded, "The properties of a message can have at most \(MQTTRecordProperties.maximumLength) bytes in total.")
     }
     return nil
   }
@@ -147,6 +147,7 @@ extension MQTTSession {
       countPublish(connection)
       var draft = RecordDraft()
       draft.publisher = publisher
+      draft.sender = connection.access.sender(on: topic)
       draft.flags = RecordFlags(payload: payload.bytes, isJSON: false)
       let (nothing, entry) = (UnsafeRawBufferPointer(start: nil, count: 0), awaitResult(request.ticket, packetIdentifier: 0, connection))
       edge.scratch.removeAll()
@@ -175,6 +176,7 @@ extension MQTTSession {
   ) {
     var draft = RecordDraft()
     draft.publisher = publisher
+    draft.sender = connection.access.sender(on: request.topic)
     if let seconds = request.messageExpiry { draft.timeToLiveMilliseconds = edge.mqtt.milliseconds(seconds) }
     edge.mqtt.setFlags(&draft, isRetained: request.isRetained, request.payload, request.contentType)
     if facts.closesTopic { draft.close(hasMessage: request.payload.count > 0 || request.isRetained) }
@@ -199,6 +201,7 @@ extension MQTTSession {
     var facts = MQTTRecordFields(will.properties)
     var draft = RecordDraft()
     draft.publisher = publisher
+    draft.sender = access.sender(on: will.topic)
     if let seconds = will.properties.messageExpiry { draft.timeToLiveMilliseconds = edge.mqtt.milliseconds(seconds) }
     edge.mqtt.setFlags(&draft, isRetained: will.isRetained, will.payload, will.properties.contentType)
     facts.properties.isPayloadText = will.properties.isPayloadText

@@ -20,9 +20,10 @@ extension WebSocketSession {
     }
     var options = PresenceOptions()
     let topic = operation.topic
-    if operation.member != nil { options.topicsToEnter = [topic] }
+    if let member = operation.member { (options.topicsToEnter, options.memberID) = ([topic], member.id) }
     if operation.events == true { options.topicsToWatch = [topic] }
     if let problem = edge.presence.refusal(of: options, connection) {
+      if problem.status == .badRequest { return refuse("bad-request", problem.detail) }
       return refuse([.forbidden, .unauthorized].contains(problem.status) ? "forbidden" : "unavailable", problem.detail)
     }
     let connectionPresence = connection.presence
@@ -48,8 +49,8 @@ extension WebSocketSession {
         buffer.append(operation.leaves ? "}" : ",\"events\":false}")
       }
     }
-    if let member = operation.member {
-      edge.presence.enter(topic, member.id, data: member.data, connection, subscription: id ?? Bytes(), reference: reference ?? Bytes())
+    if let member = operation.member, let name = options.name(of: connection) {
+      edge.presence.enter(topic, name, data: member.data, connection, subscription: id ?? Bytes(), reference: reference ?? Bytes())
     }
     if operation.events == true { edge.presence.watch(topic, connection) }
   }
@@ -88,7 +89,7 @@ extension WebSocketSession {
 /// A decoded presence operation.
 private struct PresenceOperation {
   var topic: Topic
-  var member: (id: Bytes, data: Bytes)?
+  var member: (id: Bytes?, data: Bytes)?
   var leaves = false
   var events: Bool?
 
@@ -128,7 +129,7 @@ private struct PresenceOperation {
     return .success(operation)
   }
 
-  private static func decode(member text: RawSpan, _ kind: JSONKind) throws(JSONError) -> Result<(id: Bytes, data: Bytes), Problem> {
+  private static func decode(member text: RawSpan, _ kind: JSONKind) throws(JSONError) -> Result<(id: Bytes?, data: Bytes), Problem> {
     guard kind == .object else { return .failure(Problem(.badRequest, "'member' must be an object: {\"id\":NAME,\"data\":…}.")) }
     var id: Bytes?
     var data = Bytes()
@@ -148,7 +149,6 @@ private struct PresenceOperation {
       case let name: return .failure(Problem(.badRequest, "'member' can contain only 'id' and 'data', not '\(name.prefix(64))'."))
       }
     }
-    guard let id else { return .failure(Problem(.badRequest, "'member' requires an 'id'.")) }
     return .success((id, data))
   }
 }

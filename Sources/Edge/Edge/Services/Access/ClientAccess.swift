@@ -15,6 +15,7 @@ final class ClientAccess {
   private(set) var isOver = false
   /// The user of an identity never changes.
   private(set) lazy var owner = Owner(identity: identity)
+  let publicName: Bytes?
   /// Counts what the user does on this node; nil for clients without a name.
   let usage: (any SharedUserUsage)?
   /// The password that the client has signed in with, if the node has checked it.
@@ -31,6 +32,7 @@ final class ClientAccess {
     password: PasswordCheck? = nil
   ) {
     self.identity = identity
+    publicName = identity.publicName
     self.permissions = permissions
     self.limits = limits
     self.usage = usage
@@ -38,6 +40,14 @@ final class ClientAccess {
   }
 
   func isExpired(at now: WallTime) -> Bool { identity.expiresAt.map { $0 <= now } ?? false }
+
+  /// The name with which a message on this topic is stamped; empty if it gets none.
+  @inline(__always) func sender(on topic: UnsafeRawBufferPointer) -> Bytes {
+    guard let publicName, permissions.stamps(topic) else { return Bytes() }
+    return publicName
+  }
+
+  func sender(on topic: Bytes) -> Bytes { topic.withUnsafeBytes { sender(on: $0) } }
 
   /// Applies the current rules.
   func update(_ identity: Identity, by policy: AccessPolicy) {
@@ -74,11 +84,17 @@ extension Connection {
   /// Whether the client may still receive everything that it has subscribed to.
   var usesOnlyAllowedTopics: Bool {
     let filters = audience?.filters ?? reader?.filters ?? []
-    return filters.allSatisfy { allows(.subscribe, $0.bytes) } && presenceTopics.allSatisfy { allows(.subscribe, $0.bytes) }
+    return filters.allSatisfy { allows(.subscribe, $0.bytes) } && forbiddenPresenceTopics.isEmpty
   }
 
-  /// The topics that the client has entered or watches.
-  var presenceTopics: [Topic] { (presence?.memberships.map(\.topic) ?? []) + (presence?.watches.map(\.topic) ?? []) }
+  /// The topics that the client has entered or watches, but could not now. It may also have become another user.
+  var forbiddenPresenceTopics: [Topic] {
+    guard let presence else { return [] }
+    let entered = presence.memberships.filter { !allows(.subscribe, $0.topic.bytes) || !mayEnter($0.topic, as: $0.id) }
+    return entered.map(\.topic) + presence.watches.map(\.topic).filter { !allows(.subscribe, $0.bytes) }
+  }
+
+  func mayEnter(_ topic: Topic, as name: Bytes) -> Bool { name == access.publicName || allows(.enterAsAnyone, topic.bytes) }
 
   /// Why the client may not change what others rely on, such as the position of a consumer; nil if it may. Reading alone needs no user.
   var sharingProblem: Problem? {

@@ -53,6 +53,10 @@ final class EventRenderer {
     buffer.append("\"topic\":")
     buffer.append(jsonString: record.topic)
     appendPosition(shard, record.offset, record.time, into: &buffer)
+    if flags.contains(.sender) {
+      buffer.append(",\"sender\":")
+      buffer.append(jsonString: record.sender)
+    }
     if let type = kind.reservedType {
       buffer.append(",\"type\":\"")
       buffer.append(type)

@@ -34,7 +34,7 @@ extension NotifyingProtocol {
     subscriptionCursors = reader.cursors
     edge.reading.release(old, of: connection)
     edge.reading.start(reader, on: connection, format: format)
-    let left = connection.presenceTopics.filter { !connection.allows(.subscribe, $0.bytes) }
+    let left = connection.forbiddenPresenceTopics
     for topic in left { _ = (edge.presence.leave(topic, connection), edge.presence.unwatch(topic, connection)) }
     send(.revoked(lost.map(\.bytes) + left.map(\.bytes)), connection)
     return true

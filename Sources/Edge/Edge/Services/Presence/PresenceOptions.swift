@@ -13,6 +13,9 @@ struct PresenceOptions {
 
   var isEmpty: Bool { topicsToEnter.isEmpty && memberID == nil && memberData == nil && topicsToWatch.isEmpty }
 
+  /// The name under which the client enters: the one that it has chosen, or else that of its user.
+  func name(of connection: Connection) -> Bytes? { memberID ?? connection.access.publicName }
+
   mutating func addTopicToEnter(_ text: String) -> Problem? { PresenceOptions.add(text, to: &topicsToEnter, "enter") }
 
   mutating func addTopicToWatch(_ text: String) -> Problem? { PresenceOptions.add(text, to: &topicsToWatch, "presence") }
@@ -48,9 +51,8 @@ struct PresenceOptions {
 
   /// Returns a problem if a parameter is missing that another one requires.
   var problem: Problem? {
-    if !topicsToEnter.isEmpty, memberID == nil { return Problem(.badRequest, "enter=TOPIC requires member=NAME.") }
     if topicsToEnter.isEmpty, memberID != nil { return Problem(.badRequest, "member=NAME requires enter=TOPIC.") }
-    if topicsToEnter.isEmpty, memberData != nil { return Problem(.badRequest, "memberData requires enter=TOPIC and member=NAME.") }
+    if topicsToEnter.isEmpty, memberData != nil { return Problem(.badRequest, "memberData requires enter=TOPIC.") }
     return nil
   }
 

@@ -37,6 +37,15 @@ final class PresenceService: EdgeService {
     for topic in options.topicsToEnter + options.topicsToWatch where !connection.allows(.subscribe, topic.bytes) {
       return connection.accessProblem("You may not subscribe to '\(topic)' or see its members.")
     }
+    for topic in options.topicsToEnter {
+      guard let name = options.name(of: connection) else {
+        return Problem(.badRequest, "You have no user name that can be a member's. So enter=TOPIC requires member=NAME, and 'member' an 'id'.")
+      }
+      guard connection.mayEnter(topic, as: name) else {
+        return connection.accessProblem(
+          "You may enter '\(topic)' only under your user name. Leave out the member's name, or ask for the grant 'enter-as-anyone'.")
+      }
+    }
     for topic in options.topicsToWatch where !registry.canWatch(topic, for: connection.owner) {
       return Problem(.unavailable, "This node cannot watch the presence of more topics. Try again later, or connect to another node.")
     }
@@ -45,7 +54,9 @@ final class PresenceService: EdgeService {
 
   /// Applies the presence options of a stream or long-poll, which have already been checked.
   func apply(_ options: PresenceOptions, _ connection: Connection) {
-    for topic in options.topicsToEnter { if let id = options.memberID { enter(topic, id, data: options.memberData ?? Bytes(), connection) } }
+    if let name = options.name(of: connection) {
+      for topic in options.topicsToEnter { enter(topic, name, data: options.memberData ?? Bytes(), connection) }
+    }
     for topic in options.topicsToWatch { watch(topic, connection) }
   }
 

@@ -17,9 +17,11 @@ struct EventDraft {
   var clearsValue = false
   var timeToLive: UInt32 = 0
   var expectedHead: Offset?
+  /// Without data and type, the event only renews this lease.
+  var lease: Lease?
 
   /// Decodes the object in `range` of `input`. It ignores unknown members, and members that a received event contains
-  /// but publishing does not need (`position`, `time`, `id`, `source`). A client can therefore publish a received event
+  /// but publishing does not need (`position`, `time`, `sender`, `id`, `source`). A client can therefore publish a received event
   /// again.
   static func decode(_ input: RawSpan, _ range: Range<Int>, isLine: Bool) -> Result<EventDraft, Problem> {
     var event = EventDraft()
@@ -65,6 +67,11 @@ struct EventDraft {
           case .success(let milliseconds): event.timeToLive = milliseconds
           case .failure(let error): return .failure(Problem(.badRequest, "'ttl': \(error.description)"))
           }
+        case "lease":
+          guard member.kind == .string, let lease = RequestValueParser.lease(try JSONText.string(input, member.value)) else {
+            return .failure(Problem(.badRequest, RequestValueParser.leaseRule("'lease'")))
+          }
+          event.lease = lease
         case "ifMatch":
           guard
             let head = RequestValueParser.expectedHead(member.kind == .string ? try JSONText.string(input, member.value) : input.text(member.value))

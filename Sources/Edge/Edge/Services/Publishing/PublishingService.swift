@@ -60,12 +60,16 @@ final class PublishingService {
   }
 
   /// Adds an event that was received as JSON to its shard's batch.
-  func enqueue(_ event: EventDraft, owner: @autoclosure () -> Owner = .implicit, _ ticket: Ticket, wantsAnswer: Bool = true) {
+  func enqueue(_ event: EventDraft, sender: Bytes = Bytes(), owner: @autoclosure () -> Owner = .implicit, _ ticket: Ticket, wantsAnswer: Bool = true)
+  {
     var draft = RecordDraft()
     draft.flags = RecordFlags(payload: event.payload.bytes, isJSON: event.isJSON)
     if event.retain { draft.flags.insert(.retain) }
     if event.clearsValue { draft.flags = [.clear, .text] }
-    if event.closesTopic { draft.close(hasMessage: event.retain || event.clearsValue || event.payload.count > 0 || !event.type.isEmpty) }
+    let hasMessage = event.retain || event.clearsValue || event.payload.count > 0 || !event.type.isEmpty
+    if event.closesTopic { draft.close(hasMessage: hasMessage) }
+    if let lease = event.lease { draft.renew(lease, hasMessage: hasMessage) }
+    draft.sender = sender
     draft.timeToLiveMilliseconds = event.timeToLive
     let parts = Bytes(event.topic + event.type + event.contentType + event.key)
     let a = event.topic.utf8.count
@@ -98,7 +102,8 @@ final class PublishingService {
       edgeKey.withNext(followsOtherShard: followsOtherShard(shard, entry.ticket)) { owner.qualify($0, into: &ownedKey) }
     }
     let keyLength = isOwned ? ownedKey.count : EdgeKey.retryLength
-    let length = RecordLayout.headerSize + topic.count + type.count + contentType.count + keyLength + properties.count + payload.count
+    let length =
+      RecordLayout.headerSize + topic.count + type.count + contentType.count + keyLength + properties.count + draft.addedLength + payload.count
     let batch = batch(for: shard, adding: length, entry)
     let before = batch.records.count
     if isOwned {

@@ -1,0 +1,44 @@
+internal import Core
+internal import Feeds
+internal import Journal
+internal import Shard
+
+/// Measures how long a leader has accepted messages without a break. Only this time counts against a lease: an election, a full disk or a paused
+/// process is not the producer's fault.
+struct LeaseWatch {
+  static let checkInterval = TimeSpan.milliseconds(250)
+  /// After a longer time without a check, all leases start again.
+  static let longestBreak = TimeSpan.seconds(3)
+  /// The most topics that one check closes.
+  static let topicsPerCheck = 2500
+
+  private var checks: (first: Instant, last: Instant)?
+
+  /// Returns the time without a break, or nil if no check is due.
+  mutating func beginCheck(at now: Instant) -> TimeSpan? {
+    guard let (first, last) = checks, now - last <= LeaseWatch.longestBreak else {
+      checks = (now, now)
+      return nil
+    }
+    guard now - last >= LeaseWatch.checkInterval else { return nil }
+    checks = (first, now)
+    return now - first
+  }
+}
+
+extension ShardReplica {
+  /// Closes the topics whose producers have disappeared.
+  mutating func tickLeases(wall: WallTime, into output: inout ReplicaOutput) {
+    guard isServing, appendRefusal == nil, spaceRefusal(from: .low) == nil, let reachable = leaseWatch.beginCheck(at: clock) else { return }
+    let batch = PublishBatch()
+    var draft = RecordDraft()
+    draft.flags = [.text, .close]
+    for topic in state.expiredLeases(at: wall, reachable: reachable, limit: LeaseWatch.topicsPerCheck) {
+      if topic.withUnsafeBytes({ gate.hasRecords(of: $0) }) { continue }
+      let before = batch.records.count
+      draft.encode(topic: topic.text, type: Lease.failedType, payload: [], into: &batch.records)
+      batch.entries.append(PublishEntry(ticket: .none, length: batch.records.count - before, wantsAnswer: false))
+    }
+    if !batch.entries.isEmpty { publish(batch, from: EdgeReactorID(0), wall: wall, into: &output) }
+  }
+}

@@ -1,0 +1,115 @@
+"""A topic with a lease always ends: if its producer disappears, readers get `failed`. A producer that is only slow can continue."""
+
+import json
+import subprocess
+import sys
+import time
+import unittest
+
+from harness.cluster import Cluster
+from harness.documents import PYTHON_CLIENT
+from harness.node import Node
+from support.python_client import PATIENCE, tidings
+from support.upload import Upload
+
+SECONDS = 3  # long enough for a producer on a busy machine to renew it
+LEASE = {"Tidings-Lease": f"{SECONDS}s"}
+
+# A relay that publishes one piece and then waits for ever.
+PRODUCER = f"""
+import sys, threading, tidings
+def pieces():
+    yield "half"
+    threading.Event().wait()
+tidings.Client(sys.argv[1]).relay("frozen", pieces(), lease={SECONDS})
+"""
+
+
+class LeaseTestCase(unittest.TestCase):
+    def follow(self, node, topic):
+        return self.enterContext(tidings.Client(node.url)).subscribe(topic, since="earliest", timeout=PATIENCE)
+
+    def read(self, node, topic):
+        """Returns the data, or else the type, of each message. Only returns if the topic is closed."""
+        return [message.data or message.type for message in self.follow(node, topic)]
+
+    def outlast_lease(self, node, topic):
+        """Returns when a lease that was not renewed has run out, and with it all older ones."""
+        node.publish(topic, "", LEASE)
+        self.assertEqual(self.read(node, topic), ["failed"])
+
+
+class NodeTests(LeaseTestCase):
+    def setUp(self):
+        self.node = self.enterContext(Node("--shards", "1"))
+
+    def test_producers(self):
+        """Producers that think for longer than their lease continue, and the topics of those that have disappeared end in time"""
+        node = self.node
+        process = self.enterContext(subprocess.Popen([sys.executable, "-B", "-c", PRODUCER, node.url], cwd=PYTHON_CLIENT))
+        self.addCleanup(process.kill)
+        next(self.follow(node, "frozen"))
+        process.kill()
+        thinking = self.enterContext(Upload(node.port, "thinking", "chunks", LEASE.items()))
+        Upload(node.port, "broken", "chunks", LEASE.items()).close()
+        node.request("POST", "/v1/publish", json.dumps([{"topic": "silent", "data": "a", "lease": f"{SECONDS}s"}]))
+        node.publish("deleted", "a", LEASE)
+        node.request("DELETE", "/v1/streams/deleted")
+        node.publish("complete", "a", LEASE)
+        node.publish("complete", "b", {"Tidings-Close": "true"})
+
+        def slowly():
+            self.outlast_lease(node, "clock")
+            yield "relayed"
+
+        self.enterContext(tidings.Client(node.url)).relay("relay", slowly(), lease=SECONDS)
+        thinking.piece("at last")
+        self.assertEqual(thinking.end().status, 200)
+        expected = {
+            "thinking": ["at last"], "relay": ["relayed"], "complete": ["a", "b"],
+            "frozen": ["half", "failed"], "broken": ["tidings.interrupted", "failed"], "silent": ["a", "failed"]}
+        self.assertEqual({topic: self.read(node, topic) for topic in expected}, expected)
+        first, last = self.follow(node, "silent")
+        self.assertTrue(SECONDS <= (last.time - first.time).total_seconds() < SECONDS + 5, (first, last))
+        self.assertEqual(node.json("/v1/history?topic=deleted")["events"], [])
+        self.assertEqual(node.request("POST", "/v1/topics/silent", "", LEASE)[0], 409)
+
+    def test_restart(self):
+        """A lease survives a restart, from the snapshot and from the log, and the time without a node does not count"""
+        self.node.publish("snapshot", "a", LEASE)
+        self.node.terminate()
+        self.node.start().publish("log", "a", LEASE)
+        self.node.kill()
+        restarted = time.time()
+        self.node.start()
+        for topic in ("snapshot", "log"):
+            _, last = self.follow(self.node, topic)
+            self.assertEqual(last.type, "failed")
+            self.assertGreater(last.time.timestamp(), restarted + SECONDS - 0.1)
+
+    def test_invalid(self):
+        """A lease outside its bounds is refused with the bounds"""
+        for text in ("0s", "999ms", "61m", "soon", "9" * 30 + "h"):
+            status, _, body = self.node.request("POST", "/v1/topics/a", "", {"Tidings-Lease": text})
+            self.assertEqual((status, json.loads(body)["detail"]), (400, "Tidings-Lease must be a time from 1s to 1h, such as 20s."))
+        events = [{"topic": "a", "lease": lease} for lease in (20, "2h", None)]
+        self.assertEqual(json.loads(self.node.request("POST", "/v1/publish", json.dumps(events))[2])["failed"], 3)
+
+
+class ClusterTests(LeaseTestCase):
+    def test_killed(self):
+        """If the producer's node and the leader are killed together, readers are told, unless the producer continues on another node"""
+        with Cluster(broker_options=("--shards", "1")) as cluster:
+            lost, other = cluster.edges
+            uploads = [self.enterContext(Upload(lost.port, topic, "chunks", LEASE.items())) for topic in ("gone", "moved")]
+            for upload, topic in zip(uploads, ("gone", "moved")):
+                upload.piece("a")
+                next(self.follow(other, topic))
+            leader = cluster.leader_of(0)
+            lost.kill()
+            leader.kill()
+            with Upload(other.port, "moved", "chunks", LEASE.items()) as upload:
+                self.assertEqual(self.read(other, "gone"), ["a", "failed"])
+                upload.piece("b")
+                self.assertEqual(upload.end().status, 200)
+            self.assertEqual(self.read(other, "moved"), ["a", "b"])
