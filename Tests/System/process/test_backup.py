@@ -185,6 +185,16 @@ def test_what_retention_has_deleted_stays_deleted(tmp_path):
             assert node.json("/v1/events?consumer=slow")["gap"]["reason"] == "expired"
 
 
+def test_a_lease_runs_out_after_a_restore(tmp_path):
+    with Node("--shards", "1") as node:
+        node.publish("run", "first word", {"Tidings-Lease": "5s"})
+        succeed("backup", tmp_path / "backup", "--url", node.url)
+    succeed("restore", "--data", tmp_path / "data", "--shards", 2, tmp_path / "backup")
+    with Node(data=str(tmp_path / "data")) as node:
+        until(lambda: len(node.json("/v1/history?topic=run")["events"]) > 1, 60, "the topic to end")
+        assert node.request("POST", "/v1/topics/run", "more")[0] == 409
+
+
 def test_bad_backups_and_used_directories_change_nothing(original, tmp_path):
     def change(name, how):
         return lambda folder: (path := max(folder.glob(name))).write_bytes(how(path.read_bytes()))
