@@ -19,6 +19,8 @@ struct NonMessageEntries {
 
   init() {}
 
+  init(unknownUpTo offset: Offset) { knownAfter = offset }
+
   init?(runs: [Run], knownAfter: Offset) {
     var end = knownAfter
     for run in runs {
