@@ -17,7 +17,7 @@ import Testing
     mutating func put(_ topic: String, by owner: String, size: Int = 200, flags: RecordFlags = .retain) -> Bool {
       number += 1
       // The key must be valid text for `LogWriter`.
-      let digits = (0..<8).reduce(UInt64(0)) { $0 | ((number >> UInt64(7 * $1)) & 0x7f) << UInt64(8 * $1) }
+      let digits: UInt64 = number / 128 * 256 + number % 128
       let edgeKey = EdgeKey.withKey(edge: 1, number: digits, for: .retryAndOrder) { String(decoding: $0, as: UTF8.self) }
       let key = flags.contains(.retain) ? Owner(owner)!.qualify(edgeKey) : edgeKey
       var measuring = LogWriter()
