@@ -50,6 +50,7 @@ public final class Restoration {
     map.finishCopying(ends: ends)
     if keepsPositions { ends = sources.map(\.state.applied) }
     closeTopics()
+    for source in sources { source.state.forEachLease { targets[shard(of: $0, in: source)].add($1, of: $0) } }
     try copyTables()
 
     let hasForgotten = sources.contains { $0.state.newestForgotten > .zero }

@@ -26,6 +26,11 @@ package struct RestoredState {
 
   package mutating func close(_ topic: UnsafeRawBufferPointer) { _ = state.topics.restoreClosed(topic) }
 
+  /// The time of the renewal does not matter, because the first leader starts all leases again.
+  package mutating func add(_ lease: Lease, of topic: UnsafeRawBufferPointer) {
+    state.leases.set(topic, LeaseTable.Entry(lease: lease, renewed: WallTime(milliseconds: 0)))
+  }
+
   package mutating func add(_ consumer: Consumer) { _ = state.consumers.restore(consumer) }
 
   package mutating func add(_ session: StoredSession, of client: Bytes, progress: Bytes) {
@@ -102,6 +107,10 @@ extension ShardState {
   package var newestForgotten: Offset { forgottenUpTo }
 
   package func storedSession(at index: Int) -> (client: Bytes, session: StoredSession) { sessions.session(at: index) }
+
+  package func forEachLease(_ body: (UnsafeRawBufferPointer, Lease) -> Void) {
+    for index in 0..<leases.table.count { leases.table.withKey(at: index) { body($0, leases.table[at: index].lease) } }
+  }
 
   package func storedStream(at index: Int) -> StoredStream {
     StoredStream(topic: streams.table.withKey(at: index) { Bytes(copying: $0) }, content: streams.table[at: index])

@@ -3,12 +3,13 @@
 import json
 import subprocess
 import sys
+import tempfile
 import time
 import unittest
 
 from harness.cluster import Cluster
 from harness.documents import PYTHON_CLIENT
-from harness.node import Node
+from harness.node import BINARY, Node
 from support.python_client import PATIENCE, tidings
 from support.upload import Upload
 
@@ -86,6 +87,17 @@ class NodeTests(LeaseTestCase):
             _, last = self.follow(self.node, topic)
             self.assertEqual(last.type, "failed")
             self.assertGreater(last.time.timestamp(), restarted + SECONDS - 0.1)
+
+    def test_backup(self):
+        """A run that was in progress during a backup ends after the restore"""
+        folder = self.enterContext(tempfile.TemporaryDirectory())
+        with Upload(self.node.port, "running", "chunks", LEASE.items()) as upload:
+            upload.piece("a")
+            next(self.follow(self.node, "running"))
+            subprocess.run([BINARY, "backup", f"{folder}/backup", "--url", self.node.url], check=True)
+        subprocess.run([BINARY, "restore", f"{folder}/backup", "--data", f"{folder}/data"], check=True)
+        with Node(data=f"{folder}/data") as restored:
+            self.assertEqual(self.read(restored, "running"), ["a", "failed"])
 
     def test_invalid(self):
         """A lease outside its bounds is refused with the bounds"""
