@@ -1,5 +1,5 @@
 public import Core
-import Reactor
+import Hosting
 import Security
 
 /// A host name or IP address, and a port, to listen on or to connect to.
