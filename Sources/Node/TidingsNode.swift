@@ -29,9 +29,9 @@ public final class TidingsNode {
   public func step(_ signal: Signal?) -> Int32? {
     let code: Int32
     do throws(NodeStartError) {
-      let bootstrap = try self.bootstrap ?? NodeBootstrap(configuration, host, log)
+      let bootstrap = if let existing = self.bootstrap { existing } else { try NodeBootstrap(configuration, host, log) }
       self.bootstrap = bootstrap
-      let run = try self.run ?? NodeRun(bootstrap, loops: configuration.reactors, on: host.machine)
+      let run = if let existing = self.run { existing } else { try NodeRun(bootstrap, loops: configuration.reactors, on: host.machine) }
       self.run = run
       switch try run.step(signal) {
       case nil: return nil

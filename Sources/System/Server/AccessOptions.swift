@@ -3,7 +3,6 @@ public import Core
 internal import Disks
 internal import Linux
 public import Node
-internal import Reactor
 
 /// What commands read from the files of a node's access options.
 public enum AccessOptions {
