@@ -1,5 +1,5 @@
 internal import Client
-public import Core
+internal import Core
 public import Disks
 internal import Glibc
 internal import HTTP
