@@ -193,3 +193,7 @@ public final class SimulatedCluster {
 
   func log(_ text: @autoclosure () -> String) { listener?("\(Double(now.nanoseconds / 1_000_000) / 1000) \(text())") }
 }
+
+extension TimeSpan {
+  static func + (a: TimeSpan, b: TimeSpan) -> TimeSpan { TimeSpan(nanoseconds: a.nanoseconds + b.nanoseconds) }
+}

@@ -139,7 +139,8 @@ extension SimulatedCluster {
   /// Makes the system clock of a broker jump, and corrects it later. The clocks of a majority of the brokers stay correct. The clocks of edges
   /// have no such limit, because they have no influence.
   private func jumpClock(of broker: SimulatedMachine, and edge: SimulatedMachine) -> Bool {
-    let error = Int64([2, 20, 900, 3600, 6 * 3600, 24 * 3600, 30 * 24 * 3600][random.below(7)] * [1000, -1000][random.below(2)])
+    let seconds: [Int64] = [2, 20, 900, 3600, 21_600, 86_400, 2_592_000]
+    let error = seconds[random.below(seconds.count)] * (random.below(2) == 0 ? 1000 : -1000)
     if !edge.isBroker { edge.clockError = -error }
     guard (brokers.count { $0 !== broker && $0.clockError != 0 } + 1) * 2 < plan.brokers, plan.clocksStartAhead == 0 else { return false }
     log("the system clock of \(broker.name) jumps by \(error / 1000) s")
