@@ -76,6 +76,7 @@ extension SimulatedConnections: LinkNetwork {
     }
 
     func receive(into buffer: inout ByteBuffer, limit: Int) throws(LinkStreamError) -> Bool {
+      try handle(.readable)
       guard let bytes = socket.read(atMost: limit) else { throw .ended }
       buffer.append(bytes)
       return !bytes.isEmpty
