@@ -60,8 +60,7 @@ public struct SimulationPlan: Sendable {
   let eventsPerPoll = 40
 
   var sizes = NodeSizes()
-  /// The value of `--retention`; nil if subscribers can read every message.
-  var shortRetention: String?
+  var retentionAge: String?
   var network = NetworkConditions()
   /// How often a thread of a node has to wait some milliseconds for a processor.
   var lateThreadsPerThousand = 0
@@ -119,7 +118,7 @@ public struct SimulationPlan: Sendable {
     edges = isClustered ? draw(0, 1, 2, 2, 3) : 0
     brokersServeClients = edges == 0 || draw.one(in: 2)
     shards = draw(1, 2, 3, 4)
-    if draw.one(in: 4) { shortRetention = draw("64KiB", "256KiB") }
+    if draw.one(in: 4) { sizes.logBytes = draw(64 << 10, 256 << 10) }
     sizes.append = draw(400, 2 << 10, 16 << 10)
     sizes.tail = draw(1 << 10, 8 << 10, 64 << 10)
     sizes.cache = draw(1 << 10, 8 << 10, 64 << 10)
@@ -176,7 +175,7 @@ public struct SimulationPlan: Sendable {
       setFaults([.kill: 2, .allPowerCut: 4, .powerCut: 2, .isolation: 3, .shortFile: 4, .bitRot: 4, .damagedGroupLog: 4, .stalledDisk: 1])
     case 4:
       // The disks of all brokers are damaged, one after another, between power cuts.
-      (damagesMajority, damageableBrokers, shortRetention) = (true, Array(0..<brokers), nil)
+      (damagesMajority, damageableBrokers, sizes.logBytes) = (true, Array(0..<brokers), nil)
       (clients, workers, consumers, streamWriters) = (0, 0, 0, 0)
       (meanFaultMilliseconds, faultDurationPercent) = (draw(500, 2000), draw(20, 50))
       setFaults([
@@ -199,7 +198,7 @@ public struct SimulationPlan: Sendable {
 
   /// Publishers fill the small disks again and again. Only the expiry of their messages makes room.
   mutating func fillDisks() {
-    (diskBytes, shortRetention, payloadBytes, thinkMilliseconds) = ((5 << 20) + (700 << 10), "15s,1GiB", 2000, 50)
+    (diskBytes, retentionAge, payloadBytes, thinkMilliseconds) = ((5 << 20) + (700 << 10), "15s", 2000, 50)
     (clients, workers, streamWriters, hasPipeliningProducer, clocksStartAhead) = (0, 0, 0, false, 0)
     faults.removeAll { $0 == .fullDisk }
   }
@@ -207,7 +206,7 @@ public struct SimulationPlan: Sendable {
   private mutating func setFaults(_ weights: KeyValuePairs<FaultKind, Int>) { faults = weights.flatMap { repeatElement($0.key, count: $0.value) } }
 
   /// Whether retention deletes messages that subscribers have not read yet.
-  var hasShortRetention: Bool { shortRetention != nil }
+  var hasShortRetention: Bool { retentionAge != nil || sizes.logBytes != nil }
 
   func shard(ofTopic topic: Int) -> Int { Bytes("t\(topic)").withUnsafeBytes { Topic.shard(of: $0, among: shards) }.index }
 
@@ -229,7 +228,7 @@ public struct SimulationPlan: Sendable {
   func options(of machine: SimulatedMachine) -> [String] {
     var text = """
       --node \(machine.name) --http \(machine.address(.http)) --mqtt \(machine.address(.mqtt)) --data \(Self.dataPath) --shards \(shards)
-      --retention \(shortRetention ?? "365d,1GiB") --drain-window 3s --write-timeout 20s
+      --retention \(retentionAge ?? "365d"),1GiB --drain-window 3s --write-timeout 20s
       --mqtt-max-session-expiry 1h --mqtt-max-inflight 12 --mqtt-receive-maximum 32
       """
     text += hasAccessRules ? " --access \(Self.rulesPath) --jwt-secret-file \(Self.tokenSecretPath)" : " --auth none"
@@ -254,6 +253,8 @@ struct NodeSizes {
   var tail = 16 << 10
   var append = 8 << 10
   var snapshotEveryEntries = 400
+  /// The size of the log of a shard, if it is smaller than `--retention` can make it.
+  var logBytes: Int?
   var groupLog = 24 << 10
   /// How long a group log may contain writes that are not synced in their own files.
   var checkpointAfter = TimeSpan.seconds(1)
@@ -268,6 +269,7 @@ struct NodeSizes {
   }
 
   func adjust(_ settings: inout BrokerSettings) {
+    if let logBytes { settings.retention.bytes = logBytes }
     settings.groupLog.length = groupLog
     settings.groupLog.checkpointAfter = checkpointAfter
     settings.journal.segmentBytes = 32 << 10

@@ -60,7 +60,7 @@ struct Ledger {
   init(shards: Int, topicMessages: Int, clients: Int, removesExpiredTopics: Bool) {
     self.removesExpiredTopics = removesExpiredTopics
     self.topicMessages = TopicMessages(topics: topicMessages)
-    sessionChecker = SessionChecker(clients: clients, shards: shards)
+    sessionChecker = SessionChecker(clients: clients)
     self.shards = [Shard](repeating: Shard(topics: topicMessages), count: shards)
   }
 

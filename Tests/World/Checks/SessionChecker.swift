@@ -55,30 +55,29 @@ struct SessionChecker {
   private var willMessages: [UInt32] = []
   private var publishedWills: Set<UInt32> = []
 
-  private let shards: Int
+  /// The shard that stores the session of each client.
+  private var shards: [Int?]
 
-  init(clients: Int, shards: Int) {
-    self.shards = shards
+  init(clients: Int) {
+    shards = [Int?](repeating: nil, count: clients)
     sessions = [Session?](repeating: nil, count: clients)
     saves = [[UInt64: UInt64]](repeating: [:], count: clients)
   }
 
   static func clientID(of client: Int) -> Bytes { Bytes("c\(client)") }
 
-  /// The shard that stores the session.
-  private static func shard(of client: Int, among shards: Int) -> Int {
-    clientID(of: client).withUnsafeBytes { Int(StableHash.of($0) % UInt64(shards)) }
-  }
-
-  private static func clientIndex(_ name: Bytes) -> Int { Int(name[1]) - 48 }
+  /// With access rules, the name of a session begins with its owner.
+  private static func clientIndex(_ name: Bytes) -> Int { Int(name[name.count - 1]) - 48 }
 
   mutating func apply(_ change: SessionChange, of shard: Int, at offset: Offset, _ time: WallTime) {
     switch change {
-    case .open(let opening): open(SessionChecker.clientIndex(opening.client), opening, offset, time)
+    case .open(let opening):
+      shards[SessionChecker.clientIndex(opening.client)] = shard
+      open(SessionChecker.clientIndex(opening.client), opening, offset, time)
     case .save(let save): recordSave(save)
     case .close(let closing): close(closing, time)
     case .ownerLost(let owner):
-      for client in sessions.indices where SessionChecker.shard(of: client, among: shards) == shard && sessions[client]?.owner == owner {
+      for client in sessions.indices where shards[client] == shard && sessions[client]?.owner == owner {
         disconnect(client, isNormal: false)
       }
     case .expire(let claim): expire(SessionChecker.clientIndex(claim.client), claim.epoch, time)

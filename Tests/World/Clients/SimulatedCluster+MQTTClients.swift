@@ -80,7 +80,7 @@ extension SimulatedCluster {
     }
   }
 
-  private func breakConnection(of client: SimulatedMQTTClient) {
+  func breakConnection(of client: SimulatedMQTTClient) {
     guard let socket = client.socket else { return }
     log("MQTT client \(client.index) loses its connection")
     breakConnection(socket)

@@ -152,8 +152,8 @@ final class SimulatedMQTTClient: SimulatedClient {
     if frames == nil {
       upgrade.receive(bytes)
       guard case .head(let status) = try upgrade.next() else { return }
-      // A draining edge refuses the upgrade, and closes the connection.
-      guard status == 101 else { return }
+      // A node that drains or has no cluster yet refuses the upgrade.
+      guard status == 101 else { return cluster.breakConnection(of: self) }
       var rest = ByteBuffer()
       swap(&rest, &upgrade.input)
       received = rest.freeze()

@@ -90,8 +90,9 @@ final class SimulatedPublisher: SimulatedClient {
     var received = bytes
     if frames == nil {
       upgrade.receive(bytes)
-      // A draining edge refuses the upgrade, and closes the connection.
-      guard case .head(101) = try upgrade.next() else { return }
+      guard case .head(let status) = try upgrade.next() else { return }
+      // A node that drains or has no cluster yet refuses the upgrade.
+      guard status == 101 else { return cluster.disconnect(self) }
       var rest = ByteBuffer()
       swap(&rest, &upgrade.input)
       received = rest.freeze()
@@ -160,7 +161,7 @@ extension SimulatedCluster {
     publisher.sendMessage(self)
   }
 
-  private func disconnect(_ publisher: SimulatedPublisher) {
+  fileprivate func disconnect(_ publisher: SimulatedPublisher) {
     guard let socket = publisher.socket else { return }
     if clientRandom.below(2) == 0 { close(socket) } else { breakConnection(socket) }
     publisher.connectionEnded(self)

@@ -120,6 +120,8 @@ final class SimulatedSubscriber: SimulatedClient {
       case .head(let status):
         self.status = status
         body.removeAll()
+        // The frames that it has already sent are no request.
+        if transport == .webSocket, status == 503 { return try cluster.disconnect(self) }
         guard status == 101 else { continue }
         var rest = ByteBuffer()
         swap(&rest, &exchange.input)
