@@ -185,14 +185,16 @@ def test_what_retention_has_deleted_stays_deleted(tmp_path):
             assert node.json("/v1/events?consumer=slow")["gap"]["reason"] == "expired"
 
 
-def test_a_lease_runs_out_after_a_restore(tmp_path):
-    with Node("--shards", "1") as node:
+def test_leases_run_out_and_wills_are_published_after_a_restore(tmp_path):
+    port = free_port()
+    with Node("--shards", "1", "--mqtt", f"127.0.0.1:{port}") as node, wire.Client(port, "sensor", will=("offline", b"sensor"), timeout=30):
         node.publish("run", "first word", {"Tidings-Lease": "5s"})
         succeed("backup", tmp_path / "backup", "--url", node.url)
     succeed("restore", "--data", tmp_path / "data", "--shards", 2, tmp_path / "backup")
     with Node(data=str(tmp_path / "data")) as node:
         until(lambda: len(node.json("/v1/history?topic=run")["events"]) > 1, 60, "the topic to end")
         assert node.request("POST", "/v1/topics/run", "more")[0] == 409
+        until(lambda: read(node, "offline"), 60, "the will")
 
 
 def test_bad_backups_and_used_directories_change_nothing(original, tmp_path):

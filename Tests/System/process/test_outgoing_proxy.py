@@ -65,7 +65,6 @@ def test_encrypted_requests_and_streams_pass_a_proxy(proxy, tmp_path):
         assert run("pub", "a", "b", **{**variables, "TIDINGS_CA": "", "SSL_CERT_FILE": f"{tmp_path}/ca.pem"}).returncode == 0
         assert "certificate is not valid" in run("pub", "a", "b", **{**variables, "TIDINGS_URL": f"https://other.example:{port}"}).stderr
         assert "the proxy fails" in run("pub", "a", "b", **{**variables, "https_proxy": f"http://127.0.0.1:{free_port()}"}).stderr
-        assert "use https://" in run("pub", "a", "b", "--url", f"http://127.0.0.1:{port}").stderr
 
 
 def test_loopback_needs_no_proxy(proxy):

@@ -50,10 +50,13 @@ func retrying<Value>(for timeout: TimeSpan, _ body: () throws -> Value) throws -
   var backoff = Backoff()
   var generator = SystemRandomNumberGenerator()
   let deadline = ClientClock.now + timeout
+  var shown: ClientError?
   while true {
     do {
       return try body()
     } catch let error as ClientError where error.isTransient && ClientClock.now < deadline {
+      if error != shown { Console.printNotice("tidings: \(error); retrying for up to \(timeout.text)") }
+      shown = error
       ClientClock.wait(min(backoff.nextDelay(using: &generator), deadline - ClientClock.now))
     }
   }
