@@ -83,7 +83,9 @@ struct Ledger {
     if entry.kind == .erased, offset.value <= UInt64(known) { return nil }
     if offset.value <= UInt64(known) {
       guard shards[shard].entries[Int(offset.value) - 1] == digest else {
-        return CheckError("\(broker) committed a different entry at offset \(offset) of shard \(shard) than another broker")
+        let term = shards[shard].entries[Int(offset.value) - 1] & 0xffff
+        return CheckError(
+          "\(broker) committed a \(entry.kind) of term \(entry.term) at offset \(offset) of shard \(shard), but another broker a different entry of term \(term)")
       }
       return nil
     }
