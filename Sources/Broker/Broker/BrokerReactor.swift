@@ -268,7 +268,10 @@ public final class BrokerReactor {
       shard.isDirty = true
       changedShards.append(shard)
     }
-    settings.observer?.produced(output, by: shard.id, committed: shard.replica.committed)
+    if let observer = settings.observer {
+      observer.produced(output, by: shard.id, committed: shard.replica.committed)
+      output.commits.clear()
+    }
     if output.isEmpty { return }
     for batch in output.disk.batches { journalBatches.append(JournalBatch(journal: shard.id.index, batch)) }
     shard.batchesInProgress += output.disk.batches.count
