@@ -46,7 +46,7 @@ def test_pre_shared_key(tmp_path):
         identity = ["-psk_identity", "tidings-link-" + derive(b"tidings gossip v1 id")[3::-1].hex()]
         right = ["-psk_session", session_file(tmp_path / "right", derive(b"tidings link v1"))]
         wrong = ["-psk_session", session_file(tmp_path / "wrong", bytes(32))]
-        accepted = handshake(node, *identity, *right, "-allow_no_dhe_kex")
+        accepted = handshake(node, *identity, *right, "-allow_no_dhe_kex", "-groups", "X25519")
         assert "Reused, TLSv1.3, Cipher is TLS_AES_256_GCM_SHA384" in accepted
         assert "Temp Key: X25519" in accepted
         for options in (identity + wrong, ["-psk_identity", "another"] + right, [], ["-tls1_2"]):

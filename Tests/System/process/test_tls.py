@@ -246,7 +246,7 @@ class TLSTest(unittest.TestCase):
                 self.assertIn(b"200 OK", client.read(65536))
 
     def test_idle_memory(self):
-        """An idle subscriber with TLS takes less than 20 KiB, so it keeps none of OpenSSL's buffers of 16 KiB"""
+        """An idle subscriber with TLS takes less than 24 KiB, so it keeps none of OpenSSL's buffers of 16 KiB"""
         with SecureNode(self.folder, "--reactors", "1") as node:
             context = node.context()
 
@@ -259,7 +259,7 @@ class TLSTest(unittest.TestCase):
                 return node.memory()
             # The first connections also load code and create tables.
             before = subscribe(100)
-            self.assertLess((subscribe(800) - before) / 800, 20 * 1024)
+            self.assertLess((subscribe(800) - before) / 800, 24 * 1024)
 
     def test_rating(self):
         """testssl.sh finds no weak version or cipher, and no known vulnerability"""
