@@ -22,7 +22,7 @@ from harness.node import BINARY, Node, free_port, until
 from support.clients import PATIENCE, Balancer, Failure, Library, build_swift, driver_commands, running, website
 
 SECRET = secrets.token_hex(32)
-RULES = "anyone status, publish open/#, subscribe open/#\n"
+RULES = "anyone status, publish open/#, subscribe open/#\nusers stamp open/test_sender/#\n"
 
 
 def token(*topics, user="ann", lifetime=600):
@@ -152,7 +152,16 @@ class ClientTests(unittest.TestCase):
         def check(library):
             for name, expected in messages.items():
                 items = library.connect(library.url).subscribe(f"open/values/{name}/#").take(len(values))
-                self.assertEqual([{field: item[field] for field in item.keys() - {"cursor"}} for item in items], expected)
+                self.assertEqual([{field: item[field] for field in item.keys() - {"cursor", "sender"}} for item in items], expected)
+        self.each(check)
+
+    def test_sender(self):
+        """A stamped message has its user as the sender, and no payload can pose as one"""
+        def check(library):
+            self.sign_in(library, token).publish(library.topic, "signed")
+            client = library.connect(library.url)
+            client.publish(library.topic, json={"sender": [1]})
+            self.assertEqual([item["sender"] for item in client.subscribe(library.topic).take(2)], ["ann", None])
         self.each(check)
 
     def test_start(self):

@@ -94,6 +94,7 @@ class Document:
         self.background = []
         self.node = None
         self.ports = {}
+        self.variables = {}
 
     def __enter__(self):
         self.directory = pathlib.Path(tempfile.mkdtemp(prefix="tidings-docs-"))
@@ -107,6 +108,8 @@ class Document:
                 self.ports[MQTT_PORT] = str(free_port())
                 mqtt = ["--mqtt", f"127.0.0.1:{self.ports[MQTT_PORT]}"]
             self.node = Node("--diagnostics", *mqtt, data=str(self.directory / "tidings-data")).start()
+        elif any(f"--mqtt 127.0.0.1:{MQTT_PORT}" in line for line in console):
+            self.ports[MQTT_PORT] = str(free_port())
         self.port = self.node.port if self.node else free_port()
         if any(f"http.server {PAGE_PORT}" in line or f"127.0.0.1:{PAGE_PORT}" in line for line in console):
             self.ports[PAGE_PORT] = str(free_port())
@@ -135,9 +138,12 @@ class Document:
                 elif block.kind == "console":
                     self.run_console(block)
                 elif block.words:
-                    (self.directory / block.words[0]).write_text(self.localize("\n".join(block.lines) + "\n"))
+                    self.write(block)
             for process, output, shown, location in self.background:
                 self.await_output(process, output, shown, location)
+
+    def write(self, block):
+        (self.directory / block.words[0]).write_text(self.localize("\n".join(block.lines) + "\n"))
 
     def localize(self, text):
         text = text.replace(ADDRESS, f"127.0.0.1:{self.port}")
@@ -149,7 +155,7 @@ class Document:
 
     def environment(self):
         plain = {name: value for name, value in os.environ.items() if not name.startswith("TIDINGS_")}
-        return plain | {
+        return plain | self.variables | {
             "PATH": f"{BINARY.parent}:/usr/bin:/bin:{os.environ['PATH']}",
             "TIDINGS_HTTP": f"127.0.0.1:{self.port}", "TIDINGS_URL": f"http://127.0.0.1:{self.port}",
             # These two have the effect of installing the Python library.

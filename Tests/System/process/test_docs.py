@@ -35,7 +35,9 @@ class DocumentationTests(unittest.TestCase):
         """The documentation contains WebSocket transcripts, and all code blocks have known types"""
         kinds = {block.kind for path in DOCS.rglob("*.md") for block in blocks(path)}
         self.assertIn("websocket", kinds)
-        self.assertLessEqual(kinds, {"", "console", "websocket", "sh", "python", "js", "tsx", "cpp", "html", "json", "json5", "nginx", "ini", "yaml", "text", "promql", "swift"})
+        self.assertLessEqual(kinds, {
+            "", "console", "websocket", "sh", "python", "js", "tsx", "cpp", "html", "json", "json5", "nginx", "ini", "yaml", "text", "promql", "swift",
+            "php", "ruby", "go", "sql"})
 
     def help(self, *words):
         return subprocess.run([LAB if words[:1] == ("bench",) else BINARY, *words, "--help"], capture_output=True, text=True, check=True).stdout

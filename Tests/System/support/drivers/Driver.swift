@@ -96,7 +96,7 @@ enum Driver {
     switch item {
     case .gap(let gap): return ["gap": gap.reason]
     case .message(let message):
-      var fields: [String: Any?] = ["topic": message.topic, "type": message.type, "cursor": message.cursor]
+      var fields: [String: Any?] = ["topic": message.topic, "type": message.type, "sender": message.sender, "cursor": message.cursor]
       switch message.contentType {
       case "application/json": fields["json"] = try message.decode([String: [Int?]].self)
       case "application/octet-stream": fields["hex"] = message.data.map { String(format: "%02x", $0) }.joined()

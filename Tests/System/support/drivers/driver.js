@@ -16,9 +16,9 @@ class Uncompressed extends WebSocket {
   }
 }
 
-function describe({ topic, type = null, data }) {
-  if (data instanceof Uint8Array) return { topic, type, hex: Buffer.from(data).toString("hex") };
-  return { topic, type, [typeof data === "string" ? "text" : "json"]: data };
+function describe({ topic, type = null, sender = null, data }) {
+  if (data instanceof Uint8Array) return { topic, type, sender, hex: Buffer.from(data).toString("hex") };
+  return { topic, type, sender, [typeof data === "string" ? "text" : "json"]: data };
 }
 
 const commands = {

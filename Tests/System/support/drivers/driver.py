@@ -38,7 +38,7 @@ def describe(item):
     if isinstance(item, tidings.Gap):
         return {"gap": item.reason}
     kind = {str: "text", bytes: "hex"}.get(type(item.data), "json")
-    return {"topic": item.topic, "type": item.type, "cursor": item.cursor, kind: item.data.hex() if kind == "hex" else item.data}
+    return {"topic": item.topic, "type": item.type, "sender": item.sender, "cursor": item.cursor, kind: item.data.hex() if kind == "hex" else item.data}
 
 
 async def take(name, count):

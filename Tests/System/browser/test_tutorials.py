@@ -1,0 +1,126 @@
+"""The tutorials for FastAPI and Django work in a browser, with their own commands."""
+
+import json
+import urllib.request
+
+from harness import javascript
+from harness.browser import BrowserTestCase
+from harness.documents import PAGE_PORT, Document, blocks
+from harness.node import ROOT, free_port, until
+
+TUTORIALS = ROOT / "docs" / "tutorials"
+PATIENCE = 60  # seconds
+LINES = '[...document.querySelectorAll("li")].map((line) => line.textContent).join("|")'
+
+
+def wait_for(url):
+    def answers():
+        try:
+            urllib.request.urlopen(url, timeout=PATIENCE).close()
+        except OSError as error:
+            return isinstance(error, urllib.error.HTTPError)
+        return True
+    until(answers, PATIENCE, url)
+
+
+class TutorialTests(BrowserTestCase):
+    def shows(self, page, script, text):
+        page.until(f"{script} === {json.dumps(text)}", PATIENCE)
+
+    def submit(self, page, action, **fields):
+        """Submits a form, and waits for the next page."""
+        page.run(f"""
+          window.isOld = true;
+          const form = document.querySelector("form[action='{action}']");
+          for (const [name, value] of Object.entries({json.dumps(fields)})) form.elements[name].value = value;
+          setTimeout(() => form.submit());
+        """)
+
+        def is_loaded():
+            try:
+                return page.evaluate("!window.isOld && document.readyState === 'complete'")
+            except AssertionError as error:  # The navigation has interrupted the script.
+                assert "Runtime.evaluate" in str(error), error
+        until(is_loaded, PATIENCE, "the next page")
+
+    def test_fastapi(self):
+        """With the FastAPI application, users log in, see each other, chat through its restart, get only their rooms and log out"""
+        def say(page, text):
+            page.call("Page.bringToFront")
+            page.run('document.querySelector("main input").focus()')
+            page.call("Input.insertText", text=text)
+            page.run('document.querySelector("main form").requestSubmit()')
+
+        def open_room(page, name):
+            page.run(f'[...document.querySelectorAll("nav button")].find((button) => button.textContent === "{name}").click()')
+
+        guide = self.enterContext(Document(TUTORIALS / "fastapi.md"))
+        port = guide.ports[PAGE_PORT] = str(free_port())
+        for block in [*blocks(TUTORIALS / "react.md"), *guide.blocks]:
+            if block.words:
+                guide.write(block)
+        (guide.directory / "node_modules").symlink_to(javascript.install(type(self)) / "node_modules")
+        prepare, node, application = ("\n".join(block.lines) for block in guide.blocks if block.kind == "sh")
+        # Debian's packages of React are links, unlike those of npm.
+        process, output = guide.start(f"{prepare} --preserve-symlinks")
+        self.assertEqual(process.wait(PATIENCE), 0, guide.text(output))
+        guide.variables["TIDINGS_MQTT"] = "off"
+        guide.start(node)
+        server, _ = guide.start(f"exec {application}")
+        wait_for(f"http://127.0.0.1:{guide.port}/readyz")
+        wait_for(f"http://127.0.0.1:{port}/")
+
+        members = 'document.querySelector("h1")?.textContent'
+        ann, bob = (self.browser.open(f"http://{host}:{port}/") for host in ("localhost", "127.0.0.1"))
+        self.submit(bob, "/login", user="ann", password="guessed")
+        self.assertEqual(bob.evaluate('fetch("/token").then(({ status }) => status)'), 401)
+        bob.navigate(f"http://127.0.0.1:{port}/")
+        self.submit(ann, "/login", user="ann", password="correct horse")
+        self.submit(bob, "/login", user="bob", password="battery staple")
+        for page in (ann, bob):
+            self.shows(page, members, "ann, bob")
+
+        server.kill()
+        server.wait()
+        say(ann, "hello")
+        self.shows(bob, LINES, "ann: hello")
+        guide.start(application)
+        wait_for(f"http://127.0.0.1:{port}/")
+
+        for page in (ann, bob):
+            open_room(page, "staff")
+        self.shows(ann, members, "ann")
+        self.shows(bob, 'document.querySelector("[role=alert]")?.textContent', "You may not subscribe to 'rooms/staff/chat'.")
+        for page in (ann, bob):
+            open_room(page, "lobby")
+        self.shows(ann, members, "ann, bob")
+        self.submit(bob, "/logout")
+        self.shows(ann, members, "ann")
+        self.assertEqual((bob.evaluate('fetch("/token").then(({ status }) => status)'), ann.console), (401, []))
+
+    def test_django(self):
+        """The page of the Django tutorial shows a user's earlier and new notifications, and none of another user"""
+        def manage(command):
+            process, output = guide.start(f"python3 manage.py {command}")
+            self.assertEqual(process.wait(PATIENCE), 0, guide.text(output))
+            return guide.text(output).strip()
+
+        guide = self.enterContext(Document(TUTORIALS / "django.md"))
+        guide.variables["TIDINGS_MQTT"] = "off"
+        for block in guide.blocks:
+            if block.words:
+                guide.write(block)
+            elif block.kind == "console" and "manage.py test" not in block.lines[0]:
+                guide.run_console(block)
+        manage("migrate")
+        imports = "from django.contrib.auth.models import User; from django.test import Client; from shop.notifications import notify"
+        session = manage(f"""shell -c '{imports}; ann, bob = map(User.objects.create_user, ["ann", "bob"]); notify(ann, "earlier"); notify(bob, "other")
+client = Client(); client.force_login(ann); print(client.session.session_key)'""")
+        site = f"127.0.0.1:{free_port()}"
+        guide.start(f"python3 manage.py runserver --noreload {site}")
+        wait_for(f"http://{site}/")
+        page = self.browser.open(f"http://{site}/inbox", before=f'document.cookie = "sessionid={session}; path=/"')
+        page.navigate(f"http://{site}/inbox")
+        self.shows(page, LINES, "earlier")
+        manage(f"""shell -c '{imports}; notify(User.objects.get(username="ann"), "<b>new</b>")'""")
+        self.shows(page, LINES, "<b>new</b>|earlier")
