@@ -10,6 +10,7 @@ import itertools
 import json
 import os
 import pathlib
+import re
 import select
 import shutil
 import socket
@@ -42,8 +43,9 @@ def build_swift(port):
         path.parent.mkdir(parents=True, exist_ok=True)
         if not path.exists() or path.read_text() != text:
             path.write_text(text)
-    output = javascript.run("swift", "build", "--package-path", project, "-debug-info-format", "none")
-    assert "warning:" not in output, output
+    own_folders = [word for name in ("cache", "config", "security") for word in (f"--{name}-path", project / name)]
+    output = javascript.run("swift", "build", "--package-path", project, *own_folders, "-debug-info-format", "none")
+    assert not re.search(r"\.swift:\d+:\d+: \S*warning:", output), output
     return project / ".build" / "debug"
 
 

@@ -1,9 +1,16 @@
 import Foundation
 
+#if canImport(FoundationNetworking)
+import FoundationNetworking
+#endif
+
 /// Keeps the result of the application's token function until it is about to expire or a node refuses it.
 actor TokenCache {
   /// The seconds before its expiry at which a token is replaced. A token with a short life is replaced after half of it.
   static let renewBefore: TimeInterval = 60
+
+  /// After this time, a function that has not returned counts as failed, and is called again.
+  static let timeout = Duration.seconds(10)
 
   private let function: @Sendable () async throws -> String?
   private var token: String?
@@ -30,15 +37,24 @@ actor TokenCache {
   }
 
   private func renew() async {
+    let timer = Task {
+      try await Task.sleep(for: TokenCache.timeout)
+      finish(.failure(URLError(.timedOut)))
+    }
+    defer { timer.cancel() }
     do {
       token = try await function()?.trimmingCharacters(in: .whitespacesAndNewlines)
       let left = token.flatMap(TokenCache.expiry)?.timeIntervalSinceNow ?? 0
       // If the expiry is unknown or this clock is wrong, the node's refusal causes the renewal.
       renewAt = left > 0 ? Date(timeIntervalSinceNow: max(left / 2, left - TokenCache.renewBefore)) : .distantFuture
-      for waiter in waiters { waiter.yield(token) }
+      finish(.success(token))
     } catch {
-      for waiter in waiters { waiter.finish(throwing: error) }
+      finish(.failure(error))
     }
+  }
+
+  private func finish(_ result: Result<String?, any Error>) {
+    for waiter in waiters { waiter.yield(with: result) }
     waiters = []
   }
 

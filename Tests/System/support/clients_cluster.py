@@ -1,0 +1,132 @@
+"""A cluster with access control, all client libraries, and the steps that their cases share."""
+
+import concurrent.futures
+import json
+import pathlib
+import secrets
+import tempfile
+import unittest
+
+from harness.access import create_token
+from harness.cluster import Cluster
+from harness.node import Node, until
+from support.clients import PATIENCE, Balancer, Failure, Library, build_swift, driver_commands, running, website
+
+SECRET = secrets.token_hex(32)
+RULES = "anyone status, publish open/#, subscribe open/#\nusers stamp open/test_sender/#\n"
+
+
+def token(*topics, user="ann", lifetime=600):
+    return create_token(SECRET.encode(), user, lifetime, tidings={"publish": topics, "subscribe": topics})
+
+
+def numbers(*bounds):
+    return [str(number) for number in range(*bounds)]
+
+
+class LibrariesTestCase(unittest.TestCase):
+    @classmethod
+    def setUpClass(cls):
+        cls.folder = folder = pathlib.Path(cls.enterClassContext(tempfile.TemporaryDirectory()))
+        (folder / "secret").write_text(SECRET)
+        (folder / "rules").write_text(RULES)
+        options = ("--jwt-secret-file", f"{folder}/secret", "--access", f"{folder}/rules", "--drain-window", "1s")
+        cls.cluster = Cluster(options=options, broker_options=("--shards", "4"))
+        cls.node = Node()  # for the program of the Swift manual
+        cls.addClassCleanup(cls.node.stop)
+        cls.swift_products = build_swift(cls.node.port)
+        cls.libraries = {name: cls.enterClassContext(Library(name, command)) for name, command in driver_commands(cls, cls.swift_products).items()}
+        cls.enterClassContext(cls.cluster)
+        # Clients use the first edge while it runs. The tests publish and look through the second one.
+        cls.first, cls.second = cls.cluster.edges
+
+    def setUp(self):
+        for library in self.libraries.values():
+            library.balancer = self.enterContext(running(Balancer([edge.port for edge in self.cluster.edges])))
+            library.url = library.balancer.url
+            library.topic = f"open/{self._testMethodName}/{library.name}"
+
+    def tearDown(self):
+        self.each(lambda library: library.call("reset"))
+        for node in self.cluster.nodes:
+            if not node.is_running:
+                node.start(wait=False)
+        self.cluster.wait_healthy(PATIENCE)
+
+    def each(self, step, only=None):
+        """Runs a step for all libraries at once. A failure names its library."""
+        def run(library):
+            try:
+                step(library)
+            except Exception as error:
+                error.add_note(f"library: {library.name}")
+                raise
+        with concurrent.futures.ThreadPoolExecutor(len(self.libraries)) as pool:
+            list(pool.map(run, [self.libraries[name] for name in only or self.libraries]))
+
+    def fails(self, kind, words, action):
+        """Expects a typed error. Clients retry for `PATIENCE`, so one that retries this fails the test."""
+        with self.assertRaises(Failure) as caught:
+            action()
+        self.assertEqual(caught.exception.kind, kind, caught.exception.message)
+        self.assertRegex(caught.exception.message, words)
+        return caught.exception
+
+    def publish(self, topic, texts, node=None):
+        pending = [{"topic": topic, "data": text, "key": secrets.token_hex(8)} for text in texts]
+
+        def is_stored():
+            return json.loads((node or self.second).request("POST", "/v1/publish", json.dumps(pending), timeout=PATIENCE)[2]).get("failed") == 0
+        until(is_stored, PATIENCE, "the messages to be stored")
+
+    def sign_in(self, library, issue):
+        """Returns a client whose token function returns `issue()`. `library.issued` lists the tokens."""
+        def answer(_):
+            library.issued.append(issue())
+            return 200, {}, library.issued[-1]
+        library.issued = []
+        return library.connect(library.url, token_url=self.enterContext(website(answer)).url)
+
+    def subscribe(self, library):
+        """Gives the library a client, and a subscription that has received its first message."""
+        library.client = library.connect(library.url)
+        library.subscription = library.client.subscribe(f"{library.topic}/#")
+        library.client.publish(library.topic, "first")
+        self.assertEqual(library.subscription.texts(1), ["first"])
+
+    def exchange_during(self, *failures):
+        """Each library publishes on several shards without a pause, and must receive exactly that. It makes progress after each failure."""
+        def publish(library):
+            while not is_over:
+                library.client.publish(f"{library.topic}/{library.sent % 7}", str(library.sent))
+                library.sent += 1
+            for shard in range(7):
+                library.client.publish(f"{library.topic}/{shard}", "end")
+
+        def receive(library):
+            while library.received.count("end") < 7:
+                library.received += library.subscription.texts(1)
+
+        def wait_for_progress():
+            goals = {library: library.sent + 15 for library in self.libraries.values()}
+            until(lambda: any(job.done() for job in jobs) or all(len(each.received) >= goal for each, goal in goals.items()), PATIENCE, "messages")
+
+        self.each(self.subscribe)
+        for library in self.libraries.values():
+            library.sent, library.received = 0, []
+        is_over = False
+        with concurrent.futures.ThreadPoolExecutor(2) as pool:
+            jobs = [pool.submit(self.each, publish), pool.submit(self.each, receive)]
+            try:
+                for failure in failures:
+                    wait_for_progress()
+                    failure()
+                wait_for_progress()
+            finally:
+                is_over = True
+            for job in jobs:
+                job.result()
+        for library in self.libraries.values():
+            received = [int(text) for text in library.received if text != "end"]
+            # The sort keeps the order within each topic.
+            self.assertEqual(*(sorted(each, key=lambda number: number % 7) for each in (received, range(library.sent))), library.name)
