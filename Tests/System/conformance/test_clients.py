@@ -5,7 +5,6 @@ All libraries run each case at the same time, so that they live through the same
 
 import collections
 import itertools
-import json
 import pathlib
 import re
 import subprocess
@@ -45,8 +44,7 @@ class ClientTests(clients_cluster.LibrariesTestCase):
 
     def test_start(self):
         """A subscription can start with the last messages, or with more current values than its buffer holds"""
-        values = [{"topic": f"open/start/{number}", "data": str(number), "retain": True} for number in range(1_200)]
-        self.assertEqual(json.loads(self.second.request("POST", "/v1/publish", json.dumps(values), timeout=PATIENCE)[2])["failed"], 0)
+        self.store([{"topic": f"open/start/{number}", "data": str(number), "retain": True} for number in range(1_200)])
 
         def check(library):
             self.publish(library.topic, numbers(5))
@@ -114,11 +112,15 @@ class ClientTests(clients_cluster.LibrariesTestCase):
         def unavailable(request):
             name = re.search(r"probe_[\w-]+", request)[0]
             attempts[name].append(time.monotonic())
+            if len(attempts[name]) >= 4:  # Further attempts would only delay those of other clients.
+                return 413, {}, ""
             return 503, {"Retry-After": "2"} if "told" in name else {}, ""
 
+        def connect(library):
+            library.clients = [library.connect(server.url) for _ in range(20)]
+
         def start(library):
-            for number in range(20):
-                client = library.connect(server.url)
+            for number, client in enumerate(library.clients):
                 library.send("publish", client=client.name, topic=f"probe_{library.name}_publish_{number}", text="")
                 name = f"probe_{library.name}_subscribe_{number}"
                 library.send("subscribe", client=client.name, name=name, filters=[name], since="earliest")
@@ -141,8 +143,8 @@ class ClientTests(clients_cluster.LibrariesTestCase):
             self.assertGreaterEqual(delays(f"probe_{library.name}_told", 0), 2)
 
         server = self.enterContext(website(unavailable))
-        self.each(start)
-        self.each(check)
+        for step in (connect, start, check):
+            self.each(step)
 
     def test_token_renewal(self):
         """A token is reused, is replaced before it expires, and a waiting subscription outlives it"""
@@ -250,14 +252,20 @@ class ClientTests(clients_cluster.LibrariesTestCase):
 
     def test_slow_consumer(self):
         """A subscriber that takes nothing stops reading from its node, and later receives everything in order, although that node is killed"""
-        def fall_behind(library):
-            self.subscribe(library)
-            for batch in (numbers(2_500), numbers(2_500, 3_000)):
-                self.publish(library.topic, batch)
-                until(lambda: not library.balancer.reading, PATIENCE, "the library to stop reading")
-        self.each(fall_behind)
+        def subscribe(library):
+            library.subscription = library.connect(library.url).subscribe(topic)
+            self.assertEqual(library.subscription.texts(1), ["first"])
+
+        topic = "open/slow"
+        self.publish(topic, ["first"])
+        self.each(subscribe)
+        for batch in (numbers(2_500), numbers(2_500, 3_000)):
+            self.publish(topic, batch)
+            self.each(lambda library: until(lambda: not library.balancer.reading, PATIENCE, "the library to stop reading"))
+        stored = [text for _, text in self.cluster.read_all(topic)][1:]
+        self.assertCountEqual(stored, numbers(3_000))
         self.first.kill()
-        self.each(lambda library: self.assertEqual(library.subscription.texts(3_000), numbers(3_000)))
+        self.each(lambda library: self.assertEqual(library.subscription.texts(3_000), stored))
 
     # -- Bad input
 

@@ -72,12 +72,17 @@ class LibrariesTestCase(unittest.TestCase):
         self.assertRegex(caught.exception.message, words)
         return caught.exception
 
-    def publish(self, topic, texts, node=None):
-        pending = [{"topic": topic, "data": text, "key": secrets.token_hex(8)} for text in texts]
+    def publish(self, topic, texts):
+        self.store([{"topic": topic, "data": text} for text in texts])
 
+    def store(self, events):
+        """Publishes in small batches. If a busy shard refuses a part of one, that part is stored later than the rest."""
         def is_stored():
-            return json.loads((node or self.second).request("POST", "/v1/publish", json.dumps(pending), timeout=PATIENCE)[2]).get("failed") == 0
-        until(is_stored, PATIENCE, "the messages to be stored")
+            return json.loads(self.second.request("POST", "/v1/publish", batch, timeout=PATIENCE)[2]).get("failed") == 0
+
+        for start in range(0, len(events), 200):
+            batch = json.dumps([event | {"key": secrets.token_hex(8)} for event in events[start:start + 200]])
+            until(is_stored, PATIENCE, "the messages to be stored")
 
     def sign_in(self, library, issue):
         """Returns a client whose token function returns `issue()`. `library.issued` lists the tokens."""
