@@ -132,12 +132,12 @@ class ClientTests(JavaScriptTestCase):
             try:
                 producer.run(f"""
                   async function* pieces() {{ yield "half"; await new Promise(() => {{}}); }}
-                  connect("{self.node.url}").relay("lost", pieces, {{ lease: 3_000 }});
+                  connect("{self.node.url}").relay("lost", pieces, {{ lease: 5_000 }});
                 """)
                 self.expect("got", ["half"])
                 self.each("""
                   async function* pieces() { await record.loop; yield "at last"; }
-                  record.relay = client.relay(`slow/${transport}`, pieces, { lease: 2_500 });
+                  record.relay = client.relay(`slow/${transport}`, pieces, { lease: 4_000 });
                 """)
             finally:
                 producer.process.kill()

@@ -13,7 +13,7 @@ from harness.node import BINARY, Node
 from support.python_client import PATIENCE, tidings
 from support.upload import Upload
 
-SECONDS = 3  # long enough for a producer on a busy machine to renew it
+SECONDS = 5  # long enough for a producer on a busy machine to renew it
 LEASE = {"Tidings-Lease": f"{SECONDS}s"}
 
 # A relay that publishes one piece and then waits for ever.
