@@ -208,7 +208,7 @@ final class NodeBootstrap {
       throw NodeStartError(
         event: "data-directory",
         message: "The file 'birth' in data directory \(configuration.dataDirectory) is damaged. Nothing was changed. Restore the file"
-          + " from any backup (it never changes once the node is in a cluster), or see 'A broker is lost' in docs/operate/operations.md.")
+          + " from a copy of the directory (it never changes in a cluster), or see 'A broker is lost' in docs/operate/operations.md.")
     }
     return record
   }

@@ -182,11 +182,11 @@ extension DataDirectoryError: CustomStringConvertible {
           + " of that version, and publish its output to a node with a new directory"
       default:
         "the file 'format' in data directory \(path) contains '\(found.prefix(40).split(separator: "\n").first ?? "")', which is not a known format;"
-          + " nothing was changed; restore the file from a backup"
+          + " nothing was changed; restore the file from a copy of the directory"
       }
     case .damagedIdentity(let path):
       "the identity file in data directory \(path) is missing or damaged; nothing was changed; restore the file from any"
-        + " backup (it does not change once the node belongs to a cluster), or see 'A broker is lost' in docs/operate/operations.md"
+        + " copy of the directory (it does not change once the node belongs to a cluster), or see 'A broker is lost' in docs/operate/operations.md"
     case .damagedShardList(let path):
       "the file 'holds' in data directory \(path) is missing or damaged; nothing was changed; write the numbers of the folders in 'shards' into it,"
         + " in one line, separated by spaces"
