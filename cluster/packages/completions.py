@@ -63,7 +63,7 @@ def zsh(commands):
 
     cases = ""
     for command in commands:
-        operands = f"*:action:({' '.join(command.actions)})" if command.actions else "*:file:_files" if command.takes_file else "*: : "
+        operands = f"*:action:({' '.join(command.actions)})" if command.actions else "*:file:_files" if command.takes_file else "*:operand:()"
         cases += f"  {command.name}) _arguments {shlex.join([*map(specification, command.options), operands])} ;;\n"
     return f"""#compdef tidings
 if ((CURRENT == 2)); then
