@@ -191,6 +191,8 @@ public final class SimulatedCluster {
   /// Reports a violated guarantee where no error can be thrown. The run ends after the current event.
   func fail(_ text: String) { failure = failure ?? CheckError(text) }
 
+  var isLogging: Bool { listener != nil }
+
   func log(_ text: @autoclosure () -> String) { listener?("\(Double(now.nanoseconds / 1_000_000) / 1000) \(text())") }
 }
 

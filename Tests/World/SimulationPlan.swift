@@ -185,6 +185,8 @@ public struct SimulationPlan: Sendable {
     case 5...8:
       // A replaced disk is a lost disk, so no other disk is damaged.
       (hasOperator, damageableBrokers) = (true, [])
+      // If all other nodes restart too, none knows the name of a broker that was replaced. Only this time helps then.
+      replaceAfterSeconds = 30
       // These clients cannot return to the time of a backup.
       (hasPoller, hasPipeliningProducer) = (false, false)
       faults.removeAll { $0 == .failedSync || $0 == .fullDisk || $0 == .drain }
@@ -198,7 +200,7 @@ public struct SimulationPlan: Sendable {
 
   /// Publishers fill the small disks again and again. Only the expiry of their messages makes room.
   mutating func fillDisks() {
-    (diskBytes, retentionAge, payloadBytes, thinkMilliseconds) = ((5 << 20) + (700 << 10), "15s", 2000, 50)
+    (diskBytes, retentionAge, payloadBytes, thinkMilliseconds) = ((5 << 20) + (1000 << 10), "15s", 2000, 50)
     (clients, workers, streamWriters, hasPipeliningProducer, clocksStartAhead) = (0, 0, 0, false, 0)
     faults.removeAll { $0 == .fullDisk }
   }

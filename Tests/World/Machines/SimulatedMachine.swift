@@ -80,7 +80,7 @@ extension SimulatedCluster {
     let process = SimulatedProcess(on: machine, of: self)
     machine.process = process
     do throws(UsageError) {
-      try process.serve(plan.options(of: machine))
+      try process.serve(plan.options(of: machine) + (isLogging ? ["--log-level", "debug"] : []))
     } catch {
       fail("\(machine.name) refuses its options: \(error)")
     }

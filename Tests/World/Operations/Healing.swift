@@ -13,7 +13,7 @@ extension SimulatedCluster {
     ledger.toleratesExpired = plan.clocksStartAhead != 0
     log("all faults end; the cluster must recover now")
     network.partitions = []
-    network.conditions.loss = 0
+    (network.conditions.loss, network.conditions.stragglers) = (0, 0)
     for machine in machines {
       (machine.diskTimeTenths, machine.diskStalledUntil, machine.clockError) = (10, now, 0)
       (machine.disk.foreignBytes, machine.disk.failsSync) = (0, false)
@@ -82,9 +82,9 @@ extension SimulatedCluster {
         }
       }
       for subscriber in subscribers {
-        guard subscriber.socket != nil else { return "subscriber \(subscriber.index) is not connected" }
         // A connection cannot be served if one of its subscriptions includes a stopped shard.
         guard !subscriber.topics.shards(of: plan).contains(where: isStoppedByDamage) else { continue }
+        guard subscriber.socket != nil else { return "subscriber \(subscriber.index) is not connected" }
         for subscription in subscriber.subscriptions {
           guard let missing = subscription.missing(in: shard, self) else { continue }
           return "subscriber \(subscriber.index), which resumes with \(subscription.resumeText), has not received message \(missing.message) at "
