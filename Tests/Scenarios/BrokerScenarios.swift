@@ -73,6 +73,23 @@ struct BrokerScenarios {
     }
   }
 
+  @Test("A broker that has lost the record of its shards' members repairs them, and leads its share again")
+  func lostMembers() {
+    let report = scenario(with: { $0.shards = 3 }) { cluster in
+      let broker = cluster.brokers[0]
+      cluster.kill(broker)
+      broker.disk.isDamaged = true
+      for shard in 0..<3 {
+        let folder = try #require(broker.disk.folder(at: "\(SimulationPlan.dataPath)/shards/\(shard)"))
+        for (name, _) in folder.files where name.hasSuffix(".snapshot") { folder.change { $0[name] = nil } }
+      }
+      try cluster.waitForAcknowledgements()
+      cluster.start(broker)
+      try cluster.wait(until: "it leads a shard") { (0..<3).contains { cluster.leader(of: $0)?.machine === broker } }
+    }
+    #expect(report.repaired > 0)
+  }
+
   @Test("A standalone node keeps what it has acknowledged through power cuts")
   func standalone() {
     scenario(with: { ($0.brokers, $0.replicas, $0.edges, $0.isClustered, $0.brokersServeClients) = (1, 1, 0, false, true) }) { cluster in

@@ -20,6 +20,11 @@ extension ShardReplica {
         return
       }
       if case .append(let append) = message, !compare(append, from: node, incarnation: incarnation, into: &output) { break }
+      if case .timeoutNow(let term) = message, term == group.term, group.membership.voters.isEmpty {
+        // Only a voter with the whole log is asked to lead. If no entry names the members, its first snapshot did.
+        beginRepair("the snapshot with the members of the shard is missing or damaged", into: &output)
+        break
+      }
       if message.isFromLeader { ownIncarnation = incarnation }
       group.receive(message, from: node, at: now, into: &consensus)
     case .repair(.diskFull(let level, let logBytes)): noteFullDisk(of: node, level, logBytes: logBytes)
