@@ -164,6 +164,15 @@ def install(follow_page):
     assert service.get("/v1/cluster")[0] == 401
 
 
+@step("Change the rules", load=False)
+def rules(follow_page):
+    service = Service()
+    path = "/v1/events?topic=weather/today"
+    assert service.get(path)[0] == 401
+    follow_page()
+    until(lambda: service.get(path)[0] in (200, 204), "the new rule")
+
+
 @step("Values", load=False)
 def values(follow_page):
     assert "clusterSecret:" in follow_page()
