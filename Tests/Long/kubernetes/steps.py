@@ -36,14 +36,18 @@ def until(condition, what, seconds=180):
     return value
 
 
+def note(text):
+    with open(FOLDER.parent / "steps.log", "a") as log:
+        log.write(text + "\n")
+
+
 def shell(script):
     """Runs commands and returns their output. A command that begins with `!` must fail."""
     lines = [f"if {line[2:]}; then exit 1; fi" if line.startswith("! ") else line for line in script.splitlines()]
     done = subprocess.run(
         ["bash", "-ec", "\n".join(lines)], cwd=FOLDER, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True,
         timeout=STEP_TIMEOUT)
-    with open(FOLDER.parent / "commands.log", "a") as log:
-        log.write(f"$ {script}\n{done.stdout[:5000]}\n")
+    note(f"$ {script}\n{done.stdout[:5000]}")
     assert done.returncode == 0, f"{script}\n{done.stdout}"
     return done.stdout
 
@@ -119,6 +123,12 @@ class SignedInConnection(http.client.HTTPConnection):
         if self.sock and select.select([self.sock], [], [], 0)[0]:
             self.close()
         super().request(method, url, body, headers | self.credentials)
+
+    def getresponse(self):
+        response = super().getresponse()
+        if response.status != 200:
+            note(f"{time.strftime('%T')} {response.peek(500)}")
+        return response
 
 
 class SignedInPublisher(Publisher):
