@@ -1,5 +1,6 @@
 """Operators replace brokers: the reported status must be true at any time, and no acknowledged message may be lost."""
 
+import http.client
 import shutil
 import subprocess
 import time
@@ -125,6 +126,29 @@ class ReplacingTests(unittest.TestCase):
             self.assertEqual(result.returncode, 0, result.stderr)
             self.assertEqual(len(cluster.read_all("kept/#")), 50)
             self.assertTrue(third.is_running)
+
+    def test_publish_while_edge_stops(self):
+        """A publish that waits while its edge begins to drain is answered with `Connection: close`, so that the next one goes elsewhere"""
+        with Cluster(brokers=1, edges=1, options=("--shards", "1", "--reactors", "1")) as cluster:
+            broker, edge = cluster.brokers[0], cluster.edges[0]
+
+            def is_draining():
+                try:
+                    return edge.get("/readyz")[0] == 503
+                except OSError:
+                    return True
+            connection = http.client.HTTPConnection(edge.host, edge.port, timeout=30)
+            self.addCleanup(connection.close)
+            connection.request("POST", "/v1/topics/kept/1", "first")
+            connection.getresponse().read()
+            broker.pause()
+            connection.request("POST", "/v1/topics/kept/1", "second")
+            self.assertFalse(is_draining())
+            edge.process.terminate()
+            until(is_draining, 10, "the edge to drain")
+            broker.resume()
+            response = connection.getresponse()
+            self.assertEqual((response.status, response.headers["Connection"]), (200, "close"))
 
     def test_broker_just_stopped_responding(self):
         """`status --wait` also detects a broker that stopped responding a moment ago, and says that it is not safe to continue"""

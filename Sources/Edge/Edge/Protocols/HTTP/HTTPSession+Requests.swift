@@ -239,7 +239,7 @@ extension HTTPSession {
   /// Sends the responses that waited only for earlier ones.
   func sendReadyResponses(_ connection: Connection, closes: Bool = false) {
     var closes = closes
-    sending: while let response = pendingResponses.first {
+    sending: while var response = pendingResponses.first {
       switch response.state {
       case .waiting: break sending
       case .rendered:
@@ -247,6 +247,8 @@ extension HTTPSession {
         renderedBytes -= bytes.count
         connection.output.own.append(bytes)
       case .published(let shard, let offset, let time, let isDuplicate):
+        // The request may have arrived before the draining began. Without the header, the client would send its next one into the closed connection.
+        if pendingResponses.count == 1, closesForDraining(connection) { response.connection = .close }
         appendPublishResponse(response, Position(shard, offset), time, isDuplicate: isDuplicate, connection)
       }
       if response.connection == .close { closes = true }
@@ -254,8 +256,7 @@ extension HTTPSession {
     }
     discardAnsweredTopics()
     isLongPolling = false
-    // A draining node closes connections that have no pending requests.
-    if closes || (pendingResponses.isEmpty && edge.isDraining && deferredRequest == nil && connection.undecodedBytes == 0) {
+    if closes || (pendingResponses.isEmpty && closesForDraining(connection)) {
       edge.closeWhenSent(connection)
       return
     }
@@ -265,6 +266,11 @@ extension HTTPSession {
     }
     if !connection.isWriteScheduled { edge.scheduleWrite(connection) }
     resumeRequests(connection)
+  }
+
+  /// A draining node closes a connection after its last pending response, unless more requests have arrived.
+  @inline(__always) private func closesForDraining(_ connection: Connection) -> Bool {
+    edge.isDraining && deferredRequest == nil && connection.undecodedBytes == 0
   }
 
   /// Resumes requests that waited for earlier responses.

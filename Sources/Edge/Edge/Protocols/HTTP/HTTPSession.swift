@@ -122,7 +122,7 @@ struct PendingResponse {
   /// The number of the request to the shard or to the node, if one was necessary.
   let number: UInt32
   var state: State = .waiting
-  let connection: HTTPResponseEncoder.Connection
+  var connection: HTTPResponseEncoder.Connection
   let isHead: Bool
   /// The published topic, as a range of the session's `topics`.
   var topic: Range<Int> = 0..<0
