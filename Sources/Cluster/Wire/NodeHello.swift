@@ -22,7 +22,7 @@ public struct NodeHello: Hashable, Sendable {
   public var clock: WallTime?
 
   /// The versions that this release supports.
-  public static let supportedVersions: ClosedRange<UInt16> = 2...2
+  public static let supportedVersions: ClosedRange<UInt16> = 3...3
   /// The oldest release that supports the lowest of these versions.
   static let oldestRelease = "0.2.0"
 
