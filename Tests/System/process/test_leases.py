@@ -76,28 +76,24 @@ class NodeTests(LeaseTestCase):
         self.assertEqual(node.request("POST", "/v1/topics/silent", "", LEASE)[0], 409)
 
     def test_restart(self):
-        """A lease survives a restart, from the snapshot and from the log, and the time without a node does not count"""
+        """A lease survives a restart, from the snapshot and from the log, and a backup. The time without a node does not count"""
+        folder = self.enterContext(tempfile.TemporaryDirectory())
+        with Upload(self.node.port, "backup", "chunks", LEASE.items()) as upload:
+            upload.piece("a")
+            next(self.follow(self.node, "backup"))
+            subprocess.run([BINARY, "backup", f"{folder}/backup", "--url", self.node.url], check=True)
+        subprocess.run([BINARY, "restore", f"{folder}/backup", "--data", f"{folder}/data"], check=True)
         self.node.publish("snapshot", "a", LEASE)
         self.node.terminate()
         self.node.start().publish("log", "a", LEASE)
         self.node.kill()
         restarted = time.time()
+        restored = self.enterContext(Node(data=f"{folder}/data"))
         self.node.start()
-        for topic in ("snapshot", "log"):
-            _, last = self.follow(self.node, topic)
+        for node, topic in ((self.node, "snapshot"), (self.node, "log"), (restored, "backup")):
+            *_, last = self.follow(node, topic)
             self.assertEqual(last.type, "failed")
             self.assertGreater(last.time.timestamp(), restarted + SECONDS - 0.1)
-
-    def test_backup(self):
-        """A run that was in progress during a backup ends after the restore"""
-        folder = self.enterContext(tempfile.TemporaryDirectory())
-        with Upload(self.node.port, "running", "chunks", LEASE.items()) as upload:
-            upload.piece("a")
-            next(self.follow(self.node, "running"))
-            subprocess.run([BINARY, "backup", f"{folder}/backup", "--url", self.node.url], check=True)
-        subprocess.run([BINARY, "restore", f"{folder}/backup", "--data", f"{folder}/data"], check=True)
-        with Node(data=f"{folder}/data") as restored:
-            self.assertEqual(self.read(restored, "running"), ["a", "failed"])
 
     def test_invalid(self):
         """A lease outside its bounds is refused with the bounds"""

@@ -2,6 +2,7 @@
 
 import os
 import pathlib
+import re
 import shutil
 import signal
 import subprocess
@@ -47,8 +48,8 @@ class Proxy:
         return {}
 
     def shorten_timeouts(self, seconds):
-        """Lets the timeouts for ordinary requests, also those that nginx has by default, pass in a short test. Call it before the start."""
-        text = self.path.read_text().replace(" 75s", f" {seconds}s")
+        """Shortens the timeouts that would end a pause in a request body, also the default of nginx. Call it before the start."""
+        text = re.sub(r"(timeout (?:client|server)) 75s", rf"\1 {seconds}s", self.path.read_text())
         self.path.write_text(text.replace("http {", f"http {{ client_body_timeout {seconds}s;"))
         return self
 
