@@ -40,6 +40,8 @@ public final class DiskReserve: Sendable {
   private let level = Atomic(DiskSpace.Level.ample.rawValue)
   private let freeBytes = Atomic(DiskReserve.unlimited)
   private let users = Atomic(1)
+  /// The size that the file had last.
+  private let knownBytes = Atomic(0)
 
   init(in directory: DirectoryHandle) {
     self.directory = directory
@@ -123,9 +125,16 @@ public final class DiskReserve: Sendable {
     return segmentBytes + snapshotBytes.withLock { $0.values.reduce(0, +) } / step * step
   }
 
-  /// The size of the file, or 0 if there is none or it cannot be used.
+  /// The size of the file, or 0 if there is none.
   private var heldBytes: Int {
-    do throws(DiskError) { return try directory.entries.open(Self.name, .read).size() } catch { return 0 }
+    do throws(DiskError) {
+      let size = try directory.entries.open(Self.name, .read).size()
+      knownBytes.store(size, ordering: .relaxed)
+    } catch {
+      // A process without a free descriptor cannot open the file, which still has its space.
+      if error.kind == .missing { knownBytes.store(0, ordering: .relaxed) }
+    }
+    return knownBytes.load(ordering: .relaxed)
   }
 
   private func resize(from old: Int, to new: Int) -> DiskError? {
@@ -139,6 +148,7 @@ public final class DiskReserve: Sendable {
         throw error
       }
       try file.truncate(to: new)
+      knownBytes.store(new, ordering: .relaxed)
       return nil
     } catch {
       return error
