@@ -42,7 +42,7 @@ public final class TidingsNode {
       case .ended(let result): code = result
       case .abandoned:
         log.finish()
-        return 0
+        return run.plan.sharedState.failure == nil ? 0 : 1
       }
     } catch {
       log.error(error.event, error.message, error.fields)
