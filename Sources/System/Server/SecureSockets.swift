@@ -149,7 +149,11 @@ final class SecureSockets {
         offset += length
         if offset == parts[part].count { (part, offset) = (part + 1, 0) }
       }
-      guard session.connection.send(UnsafeRawBufferPointer(rebasing: gathered[..<size])) else { return .closed }
+      guard session.connection.send(UnsafeRawBufferPointer(rebasing: gathered[..<size])) else {
+        // The next connection must not send the records that this one leaves.
+        records.output.removeAll()
+        return .closed
+      }
       sent += size
       switch sendRecords(of: session, to: socket) {
       case .bytes: continue
