@@ -1,12 +1,15 @@
 """A topic with a lease always ends: if its producer disappears, readers get `failed`. A producer that is only slow can continue."""
 
 import json
+import pathlib
+import secrets
 import subprocess
 import sys
 import tempfile
 import time
 import unittest
 
+from harness.access import create_token
 from harness.cluster import Cluster
 from harness.documents import PYTHON_CLIENT
 from harness.node import BINARY, Node
@@ -102,6 +105,22 @@ class NodeTests(LeaseTestCase):
             self.assertEqual((status, json.loads(body)["detail"]), (400, "Tidings-Lease must be a time from 1s to 1h, such as 20s."))
         events = [{"topic": "a", "lease": lease} for lease in (20, "2h", None)]
         self.assertEqual(json.loads(self.node.request("POST", "/v1/publish", json.dumps(events))[2])["failed"], 3)
+
+
+class LimitTests(LeaseTestCase):
+    def test_renewals_count(self):
+        """A silent request with a short lease makes the node write no more than its user may publish"""
+        folder, secret = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory())), secrets.token_hex(32).encode()
+        (folder / "secret").write_bytes(secret)
+        (folder / "rules").write_text("anyone publish #, subscribe #, status\nusers messages 1/s\n")
+        node = self.enterContext(Node("--access", f"{folder}/rules", "--jwt-secret-file", f"{folder}/secret", "--shards", "1"))
+        headers = {"Authorization": f"Bearer {create_token(secret, 'ann', 600)}", "Tidings-Lease": "1s"}
+        node.publish("clock", "a", LEASE)
+        with Upload(node.port, "silent", "chunks", headers.items()):
+            first, last = self.follow(node, "clock")
+        entries = int(last.position.split(".")[1]) - int(first.position.split(".")[1])
+        # Besides the renewals, there are the ends of both topics and a few entries of the node.
+        self.assertLess(entries, (last.time - first.time).total_seconds() + 8)
 
 
 class ClusterTests(LeaseTestCase):

@@ -183,6 +183,8 @@ final class BodyPublisher {
   func renewLease(_ connection: Connection) {
     edge.setTimer(connection, after: (lease ?? Lease.standard).renewalInterval)
     guard let lease, !hasEnded, checkAccess(connection) else { return }
+    // Otherwise silent requests with short leases could write more than their user may. The request itself has counted for the first renewal.
+    if renewal != nil, lease.milliseconds < Lease.standard.milliseconds, connection.rateProblem() != nil { return }
     var draft = RecordDraft()
     draft.renew(lease, hasMessage: false)
     let number = edge.requestNumbers.next()
