@@ -16,9 +16,6 @@ extension Restoration {
         targets[shard(storing: client)].add(session, of: client, progress: progress)
       }
       for will in source.state.sessions.dueWills { targets[shard(storing: will.client)].add(will) }
-      for lease in source.state.storedLeases {
-        targets[lease.topic.withUnsafeBytes { Topic.shard(of: $0, among: targets.count).index }].add(lease)
-      }
       for group in source.state.groups.all { groups[group.group, default: [:]][source.id] = group }
     }
     for (name, progress) in groups { try copy(name, progress) }

@@ -57,8 +57,6 @@ package struct RestoredState {
     _ = state.streams.restore(stream.topic, stream.content)
   }
 
-  package mutating func add(_ lease: StoredLease) { lease.topic.withUnsafeBytes { _ = state.leases.set($0, lease.content) } }
-
   /// Returns the state after an entry at `end` that is no message. Offsets before it may be without entries.
   package func finish(at end: Offset, _ time: WallTime, forgottenUpTo: Offset) -> ShardState {
     var state = state
@@ -93,16 +91,7 @@ package struct StoredStream {
   }
 }
 
-package struct StoredLease {
-  package let topic: Bytes
-  fileprivate let content: LeaseTable.Entry
-}
-
 extension ShardState {
-  package var storedLeases: [StoredLease] {
-    (0..<leases.table.count).map { StoredLease(topic: leases.table.withKey(at: $0) { Bytes(copying: $0) }, content: leases.table[at: $0]) }
-  }
-
   package var newestWill: UInt64 { sessions.newestWill }
   package var newestForgotten: Offset { forgottenUpTo }
 
