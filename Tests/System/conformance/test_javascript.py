@@ -145,6 +145,15 @@ class ClientTests(JavaScriptTestCase):
         self.assertEqual(self.each("return record.relay"), [{"messages": 1, "stopped": False}] * 3)
         self.assertEqual(self.each("return failure(collect(client.events('silent', { timeout: 50 })))"), ["TimeoutError"] * 3)
 
+    def test_fast_source(self):
+        """JavaScript: a relay joins no more text than fits into a message, and skips the empty pieces of models"""
+        self.js.run(f"open('{self.node.url}')")
+        self.assertEqual(self.js.run("""
+          const [{ client }] = clients;
+          await client.relay("fast", [null, undefined, "", ...Array(12).fill("x".repeat(100_000))]);
+          return (await collect(client.events("fast", { since: "earliest" }))).map((data) => data?.length);
+        """), [100_000] * 12)
+
     def test_errors(self):
         """JavaScript: data that cannot be encoded and a node that does not answer have their own errors"""
         self.js.run(f"open('{self.node.url}')")

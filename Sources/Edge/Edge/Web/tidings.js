@@ -25,10 +25,11 @@ const PUBLISHING = 60_000; // ms for which a publish is repeated
 const RENEWING = 30_000; // ms before its expiry at which a token is replaced
 const BUFFERING = 1_000; // events that wait for a slow `for await` loop before its subscription pauses
 // The HTTP status for WebSocket error codes. All others count as 400.
-const STATUS = { unauthorized: 401, forbidden: 403, overloaded: 429, "too-many-connections": 429, "disk-full": 507, unavailable: 503 };
+const STATUS = { unauthorized: 401, forbidden: 403, overloaded: 429, "too-many-connections": 429, "disk-full": 507, "retained-full": 507, unavailable: 503 };
 const CLOSED = "tidings.closed"; // the type of the notice that no message follows on a topic
 const LEASE = 20_000; // ms after which the node ends the topic of a relay that has disappeared
 const RELAYING = 1_000; // pieces that a relay reads before the earlier ones are stored
+const JOINING = 8_192; // characters of text that a relay joins into one message
 const LONGEST_TIMER = 2 ** 31 - 1; // ms; `setTimeout` fires immediately for more
 const NOT_A_NODE = "answers, but it is not a Tidings node";
 const LONGEST_URL = 1_800; // characters; longer requests use POST
@@ -974,12 +975,14 @@ class Client {
     let messages = 0;
     let storing = null;
     let problem;
-    const endRenewals = this.#keepLease(topic, lease, (error) => ((problem ??= error), control.abort()));
+    let isClosing = false;
+    // A renewal that arrives after the end is refused, which is no failure.
+    const endRenewals = this.#keepLease(topic, lease, (error) => isClosing || ((problem ??= error), control.abort()));
     const store = async () => {
       try {
         while (pieces.length > 0) {
           let piece = pieces.shift();
-          while (typeof piece === "string" && typeof pieces[0] === "string") piece += pieces.shift();
+          while (typeof piece === "string" && typeof pieces[0] === "string" && piece.length + pieces[0].length <= JOINING) piece += pieces.shift();
           await this.publish(topic, piece, { type, ttl, contentType });
           messages += 1;
         }
@@ -995,6 +998,7 @@ class Client {
       for (;;) {
         const { done, value } = await Promise.race([stopped, steps.next()]);
         if (done || problem) break;
+        if (value === undefined || value === null || value === "") continue;
         pieces.push(value);
         storing ??= store();
         if (pieces.length >= RELAYING) await storing;
@@ -1008,9 +1012,11 @@ class Client {
     requests.unsubscribe();
     detach();
     await storing;
-    endRenewals();
+    isClosing = true;
     const ending = problem ? "failed" : control.signal.aborted ? "stopped" : undefined;
     await this.publish(topic, ending && "", { type: ending, close: true }).catch((error) => (problem ??= error));
+    // Only now, so that a complete text does not fail while its end is retried.
+    endRenewals();
     if (problem) throw problem;
     return { messages, stopped: ending === "stopped" };
   }
