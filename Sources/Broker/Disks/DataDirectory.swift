@@ -82,12 +82,10 @@ public final class DataDirectory: Sendable {
       try DirectoryHandle.create(shards, in: root.files)
       try root.files.directory(at: shards).sync()
       for shard in try root.shards() {
-        do throws(DiskError) {
-          try root.directory(of: shard).entries.sync()
-        } catch {
-          // Such a shard is reported when it is opened, and the others serve.
-          guard error.kind == .notPermitted else { throw error }
-        }
+        let directory: DirectoryHandle
+        // A directory that cannot be opened is reported when its shard is opened.
+        do throws(DiskError) { directory = try root.directory(of: shard) } catch { continue }
+        try directory.entries.sync()
       }
     }
   }

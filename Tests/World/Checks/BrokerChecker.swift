@@ -131,7 +131,7 @@ extension SimulatedCluster {
   func isStoppedByDamage(_ shard: Int) -> Bool {
     guard plan.damagesMajority else { return false }
     let sound = replicas(of: shard).filter { $0.status.condition == .ok }
-    guard let membership = sound.map(\.status).max(by: { $0.raft.last < $1.raft.last })?.raft.membership else { return true }
+    guard let membership = sound.map(\.status).filter({ !$0.raft.membership.voters.isEmpty }).max(by: { $0.raft.last < $1.raft.last })?.raft.membership else { return true }
     return !membership.isQuorum { voter in sound.contains { $0.machine.disk.nodeID == voter } }
   }
 }

@@ -88,7 +88,7 @@ struct CheckedStream {
   init(topic: String) { self.topic = topic }
 
   /// Whether a topic belongs to these clients. Other topics have no levels.
-  static func isTopic(_ name: UnsafeRawBufferPointer) -> Bool { name.count > 2 && name[1] == UInt8(ascii: "/") }
+  static func isTopic(_ name: UnsafeRawBufferPointer) -> Bool { name.count >= 2 && name[1] == UInt8(ascii: "/") }
 
   /// The current use of the name.
   var life: StreamLife {
