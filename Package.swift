@@ -54,20 +54,35 @@ let modules: [Module] = [
   Module(path: "Sources/Cluster/Wire", kind: .pure, imports: ["Core", "Feeds", "Journal", "Raft", "Replica", "Gossip", "Placement"]),
   Module(path: "Sources/Cluster/Links", kind: .pure, imports: ["Core", "Clocks", "Hosting", "Gossip", "Sealing", "Wire"]),
   Module(path: "Sources/Broker/Disks", kind: .pure, imports: ["Core", "Hosting", "Journal", "GroupLogs"]),
-  Module(path: "Sources/Broker/Broker", kind: .pure, imports: ["Core", "Hosting", "Feeds", "Journal", "GroupLogs", "Raft", "Shard", "Replica", "Placement", "Disks"]),
-  Module(path: "Sources/Node", kind: .pure, imports: ["Core", "Clocks", "Hosting", "JSON", "HTTP", "MQTT", "Security", "Access", "Feeds", "Journal", "GroupLogs", "Raft", "Replica", "Gossip", "Placement", "Sealing", "Wire", "Disks", "Links", "Broker", "Edge"]),
-  Module(path: "Tests/World", kind: .pure, imports: ["Core", "Clocks", "Hosting", "JSON", "HTTP", "SSE", "WebSocket", "MQTT", "Access", "Journal", "GroupLogs", "Disks", "Shard", "Feeds", "Reading", "Raft", "Sealing", "Links", "Edge", "Replica", "Broker", "Node", "CNGHTTP2"]),
+  Module(
+    path: "Sources/Broker/Broker", kind: .pure,
+    imports: ["Core", "Hosting", "Feeds", "Journal", "GroupLogs", "Raft", "Shard", "Replica", "Placement", "Disks"]),
+  Module(
+    path: "Sources/Node", kind: .pure,
+    imports: [
+      "Core", "Clocks", "Hosting", "JSON", "HTTP", "MQTT", "Security", "Access", "Feeds", "Journal", "GroupLogs", "Raft", "Replica", "Gossip",
+      "Placement", "Sealing", "Wire", "Disks", "Links", "Broker", "Edge",
+    ]),
+  Module(
+    path: "Tests/World", kind: .pure,
+    imports: [
+      "Core", "Clocks", "Hosting", "JSON", "HTTP", "SSE", "WebSocket", "MQTT", "Access", "Journal", "GroupLogs", "Disks", "Shard", "Feeds", "Reading",
+      "Raft", "Sealing", "Links", "Edge", "Replica", "Broker", "Node", "CNGHTTP2",
+    ]),
   Module(path: "Sources/System/Linux", kind: .shell, imports: ["Core", "Hosting", "Journal", "Disks", "CLinux"]),
   Module(path: "Sources/System/TLS", kind: .shell, imports: ["Core", "Gossip", "Sealing", "COpenSSL"]),
   Module(path: "Sources/System/Client", kind: .shell, imports: ["Core", "JSON", "HTTP", "SSE", "CCurl"]),
   Module(path: "Sources/System/SecureLinks", kind: .shell, imports: ["Core", "Sealing", "TLS", "Hosting", "Linux", "Links"]),
-  Module(path: "Sources/System/Server", kind: .shell, imports: ["Core", "Hosting", "HTTP", "Access", "Sealing", "Disks", "Links", "Edge", "Node", "Linux", "TLS", "Client", "SecureLinks"]),
+  Module(
+    path: "Sources/System/Server", kind: .shell,
+    imports: ["Core", "Hosting", "HTTP", "Access", "Sealing", "Disks", "Links", "Edge", "Node", "Linux", "TLS", "Client", "SecureLinks"]),
   Module(path: "Sources/Programs/Bench", kind: .shell, imports: ["Core", "JSON", "HTTP", "WebSocket", "CLinux"]),
   Module(path: "Sources/Programs/Terminal", kind: .shell, imports: ["Core", "Node"]),
   Module(
     path: "Sources/Programs/tidings", kind: .program,
     imports: [
-      "CLinux", "Core", "JSON", "HTTP", "Feeds", "Journal", "Replica", "Disks", "Linux", "Server", "TLS", "Access", "Security", "Node", "Client", "Terminal",
+      "CLinux", "Core", "JSON", "HTTP", "Feeds", "Journal", "Replica", "Disks", "Linux", "Server", "TLS", "Access", "Security", "Node", "Client",
+      "Terminal",
       "Restore", "COpenSSL",
     ]),
   Module(path: "Sources/Programs/tidings-lab", kind: .program, imports: ["Core", "Linux", "Node", "Terminal", "Bench", "World"]),
@@ -165,7 +180,10 @@ let testTargets: [Target] =
     tests("Unit/Broker/Disks", ["Disks", "Hosting", "Linux", "GroupLogs", "Journal"]),
     tests(
       "Unit/Edge/Edge",
-      ["Edge", "Access", "Clocks", "HTTP", "JSON", "MQTT", "WebSocket", "SSE", "Feeds", "Reading", "Presence", "Security", "Sessions", "Hosting", "Linux"]),
+      [
+        "Edge", "Access", "Clocks", "HTTP", "JSON", "MQTT", "WebSocket", "SSE", "Feeds", "Reading", "Presence", "Security", "Sessions", "Hosting",
+        "Linux",
+      ]),
     tests("Unit/Node", ["Node", "Edge", "JSON", "MQTT", "Placement", "Hosting", "Linux", "Security", "Server"]),
     tests("Unit/System/Client", ["Client", "HTTP", "JSON"]),
     tests("Unit/Programs/Bench", ["Bench", "JSON"]),

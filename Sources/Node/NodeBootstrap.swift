@@ -92,7 +92,9 @@ final class NodeBootstrap {
     }
   }
 
-  private static func open(_ configuration: NodeConfiguration, _ newIdentity: NodeIdentity, _ host: any Host, _ log: Log) throws(NodeStartError) -> BrokerStore {
+  private static func open(_ configuration: NodeConfiguration, _ newIdentity: NodeIdentity, _ host: any Host, _ log: Log) throws(NodeStartError)
+    -> BrokerStore
+  {
     let holder = "node \(configuration.name), process \(host.processID), since \(host.machine.systemTime().timestamp)"
     let directory: DataDirectory
     do throws(DataDirectoryError) {
@@ -189,7 +191,8 @@ final class NodeBootstrap {
     edge.isForming = cluster == nil
     let httpAddress = http.first?.reachable(at: clusterPlan?.advertisedAddress.host ?? configuration.hostName).description ?? ""
     return NodePlan(
-      configuration: configuration, node: identity.node, cluster: cluster ?? ClusterID(0), shardCount: shards, seed: machine.randomNumber(), store: store,
+      configuration: configuration, node: identity.node, cluster: cluster ?? ClusterID(0), shardCount: shards, seed: machine.randomNumber(),
+      store: store,
       broker: broker, edge: edge, listeners: listeners, log: log, httpAddress: httpAddress, started: started,
       machine: machine, connections: connections, mailboxes: mailboxes, access: access,
       clusterPlan: clusterPlan, hasCluster: cluster != nil, replicas: replicas, holdings: heldShards)
@@ -303,7 +306,8 @@ final class NodeBootstrap {
     let formationSettings = ClusterFormationSettings(
       expectedBrokers: configuration.expectedBrokers, shards: configuration.shards, replicas: configuration.replicas)
     return ClusterPlan(
-      role: configuration.role, secret: secret, join: configuration.join, formationSettings: formationSettings, listener: listener, datagrams: datagrams, resolver: resolver,
+      role: configuration.role, secret: secret, join: configuration.join, formationSettings: formationSettings, listener: listener,
+      datagrams: datagrams, resolver: resolver,
       advertisedAddress: try advertised(bound), incarnation: try incarnation(), formationRecord: record)
   }
 

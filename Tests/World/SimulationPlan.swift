@@ -168,7 +168,9 @@ public struct SimulationPlan: Sendable {
       // Leaders change in quick succession. This finds bugs that need several elections in a row.
       (meanFaultMilliseconds, faultDurationPercent) = (draw(200, 400, 800), draw(10, 20, 40))
       (network.delayMicroseconds, network.jitterMicroseconds) = (draw(500, 5000, 20_000), draw(1000, 30_000))
-      setFaults([.kill: 4, .powerCut: 4, .newLeaderKill: draw(0, 6), .pause: 2, .isolation: 4, .oneWayPartition: 3, .partition: 2, .stalledDisk: 3, .drain: 1])
+      setFaults([
+        .kill: 4, .powerCut: 4, .newLeaderKill: draw(0, 6), .pause: 2, .isolation: 4, .oneWayPartition: 3, .partition: 2, .stalledDisk: 3, .drain: 1,
+      ])
     case 2, 3:
       damageableBrokers = [draw.random.below(brokers)]
       (meanFaultMilliseconds, faultDurationPercent) = (draw(500, 1500), draw(20, 50))

@@ -44,7 +44,8 @@ public struct SocketAddress: Hashable, Sendable, CustomStringConvertible {
   /// Parses an IPv4 or IPv6 address without brackets and port. It never asks a name server.
   public init?(numericHost text: String) {
     let halves = (text.contains(":") ? text : "::ffff:\(text)").split(separator: "::", maxSplits: 1, omittingEmptySubsequences: false)
-    guard let before = Self.groups(in: halves[0], isEnd: halves.count == 1), let after = halves.count == 2 ? Self.groups(in: halves[1], isEnd: true) : [],
+    guard let before = Self.groups(in: halves[0], isEnd: halves.count == 1),
+      let after = halves.count == 2 ? Self.groups(in: halves[1], isEnd: true) : [],
       case let missing = 8 - before.count - after.count, halves.count == 2 ? missing > 0 : missing == 0
     else { return nil }
     let all = before + [UInt64](repeating: 0, count: missing) + after

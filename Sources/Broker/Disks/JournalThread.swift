@@ -18,7 +18,8 @@ public final class JournalThread: Sendable {
 
   /// Starts the thread. `onLogFailure` is called there, at most once, when it has to continue without its group log.
   package static func start(
-    on machine: any Machine, durability: Durability = .fsync, logsIn directory: DataDirectory? = nil, _ settings: GroupLogSettings = GroupLogSettings(),
+    on machine: any Machine, durability: Durability = .fsync, logsIn directory: DataDirectory? = nil,
+    _ settings: GroupLogSettings = GroupLogSettings(),
     onLogFailure: @escaping @Sendable (DiskError) -> Void = { _ in }
   ) throws(SystemError) -> JournalThread {
     let queue = WorkQueue<WriterWork>(for: machine.makeThread(named: "journal"))

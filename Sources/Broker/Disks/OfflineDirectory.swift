@@ -53,7 +53,8 @@ public final class OfflineDirectory {
   }
 
   private func readGroupLogs() throws(DataDirectoryError) {
-    let names = try DataDirectory.mappingDiskErrors(path) { () throws(DiskError) in Set(try root.entries.list().compactMap { GroupLogName($0.name) }) }
+    let names = try DataDirectory.mappingDiskErrors(path) { () throws(DiskError) in Set(try root.entries.list().compactMap { GroupLogName($0.name) })
+    }
     for thread in Set(names.map(\.thread)).sorted() {
       let (log, mark) = try DataDirectory.mappingDiskErrors(path) { () throws(DiskError) in
         (try read(.log(thread), names), try read(.mark(thread), names))

@@ -38,9 +38,13 @@ final class ClientHost: EdgeHost {
     return ClientSource(high: address.v6Bits.high, low: address.v6Bits.low, text: address.host)
   }
 
-  func receive(from socket: ClientSocket, into target: UnsafeMutableRawBufferPointer) -> ClientInput { sockets.receive(from: socket.descriptor, into: target) }
+  func receive(from socket: ClientSocket, into target: UnsafeMutableRawBufferPointer) -> ClientInput {
+    sockets.receive(from: socket.descriptor, into: target)
+  }
   func send(_ bytes: UnsafeRawPointer, count: Int, to socket: ClientSocket) -> IOResult { sockets.send(bytes, count: count, to: socket.descriptor) }
-  func send(parts: UnsafePointer<OutputPart>, count: Int, to socket: ClientSocket) -> IOResult { sockets.send(parts: parts, count: count, to: socket.descriptor) }
+  func send(parts: UnsafePointer<OutputPart>, count: Int, to socket: ClientSocket) -> IOResult {
+    sockets.send(parts: parts, count: count, to: socket.descriptor)
+  }
   func finishSending(_ socket: ClientSocket) { sockets.finishSending(socket.descriptor) }
   func unacknowledgedBytes(of socket: ClientSocket) -> Int { sockets.unacknowledgedBytes(of: socket.descriptor) }
   func close(_ socket: ClientSocket, discardsOutput: Bool) { sockets.close(socket.descriptor, discardsOutput: discardsOutput) }

@@ -93,7 +93,8 @@ final class ClusterService: LinkHost, GossipHost {
     let node = GossipNode(
       id: plan.node, address: GossipAddress(cluster.advertisedAddress), profile: profile, seed: plan.seed ^ 0x60551, at: loop.now)
     gossip = GossipPort(
-      node: node, secret: cluster.secret, socket: cluster.datagrams, links: links, loop: loop, host: self, random: { [machine = plan.machine] in machine.randomBytes(32) })
+      node: node, secret: cluster.secret, socket: cluster.datagrams, links: links, loop: loop, host: self,
+      random: { [machine = plan.machine] in machine.randomBytes(32) })
     let box = ListenerBox(cluster.listener, rejectionResponse: [])
     try loop.startAccepting(box.acceptor, PollToken(kind: Self.listenerKind))
     acceptor = box

@@ -18,7 +18,9 @@ public struct ConfigurationCheck: Sendable {
     mistakes = earlier + reading.mistakes
     if !depends.contains(where: reading.isInvalid) {
       mistakes += reading.configuration.exposureProblems
-      if !["http", "mqtt", "bootstrap-expect"].contains(where: reading.isInvalid) { mistakes += reading.configuration.addressConflicts(machine.resolve) }
+      if !["http", "mqtt", "bootstrap-expect"].contains(where: reading.isInvalid) {
+        mistakes += reading.configuration.addressConflicts(machine.resolve)
+      }
     }
     if let text = reading.configuration.clusterSecret {
       do throws(ClusterSecretError) {

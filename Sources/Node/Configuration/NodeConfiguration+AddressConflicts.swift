@@ -19,7 +19,9 @@ extension NodeConfiguration {
 
   /// Addresses that the node would bind twice.
   func addressConflicts(_ resolve: (Endpoint) -> [SocketAddress]) -> [UsageError] {
-    func listener(_ option: String, _ endpoint: Endpoint) -> ListenAddress { ListenAddress(option: option, endpoint: endpoint, addresses: resolve(endpoint)) }
+    func listener(_ option: String, _ endpoint: Endpoint) -> ListenAddress {
+      ListenAddress(option: option, endpoint: endpoint, addresses: resolve(endpoint))
+    }
     // In the order in which a node binds them.
     var doors = http.map { listener("--http", $0) }
     doors += https.map { listener("--https", $0) }

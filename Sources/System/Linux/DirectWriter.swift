@@ -21,7 +21,8 @@ final class DirectWriter {
 
   deinit { memory.deallocate() }
 
-  func write(_ bytes: UnsafeRawBufferPointer, at position: Int, with write: (UnsafeRawBufferPointer, Int) throws(DiskError) -> Void) throws(DiskError) {
+  func write(_ bytes: UnsafeRawBufferPointer, at position: Int, with write: (UnsafeRawBufferPointer, Int) throws(DiskError) -> Void) throws(DiskError)
+  {
     precondition(position == end || position.isMultiple(of: Self.block), "the start of the block is unknown")
     end = position
     while end < position + bytes.count {

@@ -71,7 +71,8 @@ private final class LinuxDirectory: Directory {
     let opened = tidings_disk_open(descriptor, name, flags, 0o644)
     guard opened >= 0 else { throw DiskError(errno: -opened, "open", name) }
     // An error names the file that a temporary one replaces.
-    return LinuxFile(opened, name: name.hasSuffix(DirectoryHandle.temporarySuffix) ? String(name.dropLast(DirectoryHandle.temporarySuffix.count)) : name)
+    return LinuxFile(
+      opened, name: name.hasSuffix(DirectoryHandle.temporarySuffix) ? String(name.dropLast(DirectoryHandle.temporarySuffix.count)) : name)
   }
 
   func rename(_ old: String, to new: String) throws(DiskError) {

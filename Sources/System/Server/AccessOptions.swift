@@ -7,7 +7,9 @@ public import Node
 /// What commands read from the files of a node's access options.
 public enum AccessOptions {
   /// The first secret of the file, with which new tokens are signed.
-  public static func secret(in file: String) throws(UsageError) -> Bytes { try AccessFiles.secrets(in: file, option: "--secret-file", of: LinuxFiles())[0] }
+  public static func secret(in file: String) throws(UsageError) -> Bytes {
+    try AccessFiles.secrets(in: file, option: "--secret-file", of: LinuxFiles())[0]
+  }
 
   /// The rules for an ACL file of Mosquitto.
   public static func rules(fromMosquitto file: String) throws(UsageError) -> String {

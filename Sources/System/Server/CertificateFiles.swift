@@ -18,7 +18,8 @@ struct CertificateFiles: Sendable {
     let isForLinks: Bool
 
     var summary: CertificateSummary {
-      CertificateSummary(file: file, names: certificate.names, validFrom: certificate.validFrom, expiresAt: certificate.expiresAt, isForLinks: isForLinks)
+      CertificateSummary(
+        file: file, names: certificate.names, validFrom: certificate.validFrom, expiresAt: certificate.expiresAt, isForLinks: isForLinks)
     }
   }
 

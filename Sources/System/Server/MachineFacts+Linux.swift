@@ -29,7 +29,8 @@ extension MachineFacts {
     }
     facts.resolve = { host.machine.addresses(of: $0) }
     do throws(UsageError) { _ = try configuration.access.loadOnce(on: host) } catch { facts.accessProblem = error }
-    if configuration.isClustered, configuration.advertise == nil, let bound = facts.resolve(configuration.clusterEndpoint).first, bound.isUnspecified {
+    if configuration.isClustered, configuration.advertise == nil, let bound = facts.resolve(configuration.clusterEndpoint).first, bound.isUnspecified
+    {
       facts.isHostNameReachable = host.machine.reachableAddress(of: configuration.hostName, like: bound) != nil
     }
     return facts

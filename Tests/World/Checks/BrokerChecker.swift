@@ -86,7 +86,9 @@ final class BrokerChecker: BrokerObserver, @unchecked Sendable {
       }
       hasFailed = true
     case .journalFailed(let reason):
-      guard machine.disk.isFull || machine.disk.hasFailedSync else { throw CheckError("the journal of shard \(shard) on \(name) has failed: \(reason)") }
+      guard machine.disk.isFull || machine.disk.hasFailedSync else {
+        throw CheckError("the journal of shard \(shard) on \(name) has failed: \(reason)")
+      }
       hasFailed = true
     case .repaired: cluster.report.repaired += 1
     case .erased(let bytes): cluster.report.erasedBytes += bytes
@@ -131,7 +133,9 @@ extension SimulatedCluster {
   func isStoppedByDamage(_ shard: Int) -> Bool {
     guard plan.damagesMajority else { return false }
     let sound = replicas(of: shard).filter { $0.status.condition == .ok }
-    guard let membership = sound.map(\.status).filter({ !$0.raft.membership.voters.isEmpty }).max(by: { $0.raft.last < $1.raft.last })?.raft.membership else { return true }
+    guard
+      let membership = sound.map(\.status).filter({ !$0.raft.membership.voters.isEmpty }).max(by: { $0.raft.last < $1.raft.last })?.raft.membership
+    else { return true }
     return !membership.isQuorum { voter in sound.contains { $0.machine.disk.nodeID == voter } }
   }
 }

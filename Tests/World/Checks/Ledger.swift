@@ -85,7 +85,8 @@ struct Ledger {
       guard shards[shard].entries[Int(offset.value) - 1] == digest else {
         let term = shards[shard].entries[Int(offset.value) - 1] & 0xffff
         return CheckError(
-          "\(broker) committed an entry of term \(entry.term) at offset \(offset) of shard \(shard), but another broker a different entry of term \(term)")
+          "\(broker) committed an entry of term \(entry.term) at offset \(offset) of shard \(shard), but another broker a different entry of term \(term)"
+        )
       }
       return nil
     }

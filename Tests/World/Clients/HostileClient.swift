@@ -30,7 +30,8 @@ struct HostileClient {
     let consumer = "hostile-\(random.below(3))"
     let plain = "Content-Type: text/plain"
     switch random.below(12) {
-    case 0: return ("GET", "/v1/events?consumer=\(consumer)-\(random.below(50))&" + (0..<count()).map { "topic=h/\($0)" }.joined(separator: "&"), [], "")
+    case 0:
+      return ("GET", "/v1/events?consumer=\(consumer)-\(random.below(50))&" + (0..<count()).map { "topic=h/\($0)" }.joined(separator: "&"), [], "")
     case 1: return ("GET", "/v1/events?consumer=\(consumer)&topic=\(topic())&limit=\(number())&wait=\(number())&ack=explicit", [], "")
     case 2: return ("POST", "/v1/consumers/\(consumer)/ack", [], "{\"cursor\":\"\(cursor(cluster))\",\"reset\":\(pick(["true", "false"]))}")
     case 3: return ("GET", "/v1/events?topic=\(topic())&" + pick(["cursor=\(cursor(cluster))", "since=\(number())s", "last=\(number())"]), [], "")
@@ -43,7 +44,8 @@ struct HostileClient {
       return (pick(["POST", "PUT", "DELETE"]), "/v1/topics/\(topic())", [header], String(repeating: pick(["x", "\n"]), count: count()))
     case 6:
       let header = pick([
-        "Stream-TTL: \(number())", "Stream-Expires-At: \(number())-01-01T00:00:00Z", "Stream-Forked-From: /v1/streams/\(topic())", "Stream-Closed: true",
+        "Stream-TTL: \(number())", "Stream-Expires-At: \(number())-01-01T00:00:00Z", "Stream-Forked-From: /v1/streams/\(topic())",
+        "Stream-Closed: true",
       ])
       return ("PUT", "/v1/streams/\(topic())", [plain, header] + (random.below(3) == 0 ? ["Stream-Fork-Sub-Offset: \(number())"] : []), text())
     case 7:
@@ -51,7 +53,9 @@ struct HostileClient {
       return ("POST", "/v1/streams/\(topic())", [plain, "Stream-Closed: \(pick(["true", "false"]))"] + producer.prefix(random.below(5)), text())
     case 8:
       let live = pick(["", "&live=long-poll", "&live=sse", "&live=stream"])
-      return (pick(["GET", "HEAD"]), "/v1/streams/\(topic())?offset=\(pick(["-1", "now", number()]))&timeout=\(number())&cursor=\(number())\(live)", [], "")
+      return (
+        pick(["GET", "HEAD"]), "/v1/streams/\(topic())?offset=\(pick(["-1", "now", number()]))&timeout=\(number())&cursor=\(number())\(live)", [], ""
+      )
     case 9: return ("DELETE", pick(["/v1/streams/\(topic())", "/v1/consumers/\(consumer)"]), [], "")
     case 10: return ("GET", "/v1/events?topic=h/0&wait=1&enter=\(topic())&member=\(text())&memberData=%22\(text())%22", [], "")
     default: return ("GET", pick(["/v1/owned?kind=keys&limit=", "/v1/topics?topic=h/%23&limit=", "/readyz/cluster?wait="]) + number(), [], "")

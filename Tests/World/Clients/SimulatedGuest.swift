@@ -78,7 +78,8 @@ final class SimulatedGuest: SimulatedClient {
     let choice = cluster.clientRandom.below(ways.count + 1)
     cluster.log("the guest connects to \(machine.name): \(choice < ways.count ? ways[choice].0 : "WebSocket")")
     guard choice == ways.count else {
-      return cluster.send(HTTPExchange.request("GET", ways[choice].0, ["Accept: \(ways[choice].1)", "Connection: close"], as: "guest"), through: socket)
+      return cluster.send(
+        HTTPExchange.request("GET", ways[choice].0, ["Accept: \(ways[choice].1)", "Connection: close"], as: "guest"), through: socket)
     }
     cluster.send(WebSocketInput.upgrade(to: "/v1/ws", protocol: "tidings.v1", as: "guest"), through: socket)
     cluster.send(WebSocketInput.frame("{\"op\":\"subscribe\",\"id\":1,\"topics\":[\"t0\"],\"since\":\"\(since)\"}"), through: socket)

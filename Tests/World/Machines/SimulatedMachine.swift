@@ -50,7 +50,9 @@ final class SimulatedMachine {
   static func correctTime(_ now: Instant) -> WallTime { WallTime(milliseconds: startTime + now.nanoseconds / 1_000_000) }
 
   /// No two machines have been running for the same time.
-  func monotonicTime(_ now: Instant) -> Instant { Instant(nanoseconds: now.nanoseconds + now.nanoseconds * drift / 1_000_000) + .seconds(1000 * (index + 1)) }
+  func monotonicTime(_ now: Instant) -> Instant {
+    Instant(nanoseconds: now.nanoseconds + now.nanoseconds * drift / 1_000_000) + .seconds(1000 * (index + 1))
+  }
 
   func systemTime(_ now: Instant) -> WallTime {
     let inaccuracy = now.nanoseconds / 1_000_000 * drift / 1_000_000 % Self.maximumError
@@ -118,7 +120,9 @@ extension SimulatedCluster {
     // If it was killed just before, it reports an error: it has left, and cannot return.
     if machine.isLeaving, !process.isAskedToStop, !isExcused, code == 0 || process.lastError.contains("has left its cluster") {
       (machine.hasLeft, machine.isHeld) = (true, true)
-    } else if !isExcused, code != 0 || !process.isAskedToStop { fail("\(machine.name) has stopped by itself with the code \(code): \(process.lastError)") }
+    } else if !isExcused, code != 0 || !process.isAskedToStop {
+      fail("\(machine.name) has stopped by itself with the code \(code): \(process.lastError)")
+    }
     end(machine, cuttingPower: machine.disk.hasFailedSync)
     after(.milliseconds(100 + random.below(2000))) { self.start(machine) }
   }

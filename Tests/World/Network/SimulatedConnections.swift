@@ -17,7 +17,9 @@ final class SimulatedConnections {
   }
 
   private subscript(descriptor: FileDescriptor) -> SimulatedSocket {
-    guard let socket = process.sockets[descriptor.rawValue] as? SimulatedSocket else { preconditionFailure("a node uses a socket that it has closed") }
+    guard let socket = process.sockets[descriptor.rawValue] as? SimulatedSocket else {
+      preconditionFailure("a node uses a socket that it has closed")
+    }
     return socket
   }
 
@@ -54,7 +56,9 @@ extension SimulatedConnections: ClientSockets {
 }
 
 extension SimulatedConnections: LinkNetwork {
-  func connect(to address: SocketAddress) -> any LinkStream { Stream(SimulatedSocket.connect(from: process, nil, to: address, process.cluster), self) }
+  func connect(to address: SocketAddress) -> any LinkStream {
+    Stream(SimulatedSocket.connect(from: process, nil, to: address, process.cluster), self)
+  }
   func accept(_ socket: FileDescriptor) -> any LinkStream { Stream(self[socket], self) }
 
   private final class Stream: LinkStream {

@@ -207,7 +207,8 @@ final class SimulatedSocket: Watchable {
     isReadScheduled = false
     guard let client else { return }
     guard client.stalledUntil <= cluster.now else { return scheduleRead(after: .zero) }
-    guard translator?.isBroken != true, var bytes = read(atMost: cluster.random.below(3) == 0 ? 1 + cluster.random.below(input.count + 1) : .max) else {
+    guard translator?.isBroken != true, var bytes = read(atMost: cluster.random.below(3) == 0 ? 1 + cluster.random.below(input.count + 1) : .max)
+    else {
       close()
       return try client.connectionEnded(cluster)
     }

@@ -171,7 +171,9 @@ extension SimulatedCluster {
     }
   }
 
-  private func damage(_ kind: FaultKind, in path: String, of broker: SimulatedMachine, lastBytes: Int = .max, where isWanted: (String) -> Bool) -> Bool {
+  private func damage(_ kind: FaultKind, in path: String, of broker: SimulatedMachine, lastBytes: Int = .max, where isWanted: (String) -> Bool)
+    -> Bool
+  {
     guard let folder = broker.disk.folder(at: path), let (name, file) = pick(folder.files.filter { isWanted($0.name) && $0.file.size > 1 }) else {
       return false
     }

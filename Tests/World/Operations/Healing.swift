@@ -75,7 +75,9 @@ extension SimulatedCluster {
       guard status.raft.last == status.committed else { return "shard \(shard) has uncommitted entries" }
       let replicas = replicas(of: shard)
       for member in status.raft.membership.voters {
-        guard let (machine, other) = replicas.first(where: { $0.machine.disk.nodeID == member }) else { return "member \(member) of shard \(shard) is gone" }
+        guard let (machine, other) = replicas.first(where: { $0.machine.disk.nodeID == member }) else {
+          return "member \(member) of shard \(shard) is gone"
+        }
         guard other.condition == .ok else { return "\(machine.name), shard \(shard): the condition is \(other.condition)" }
         guard other.committed == status.committed else {
           return "\(machine.name), shard \(shard): committed up to offset \(other.committed) of \(status.committed)"
@@ -107,7 +109,9 @@ extension SimulatedCluster {
     let stopped = (0..<plan.shards).filter(isStoppedByDamage)
     for shard in 0..<plan.shards {
       if stopped.contains(shard) {
-        if let leader = leader(of: shard) { throw CheckError("\(leader.machine.name) serves shard \(shard), although a majority of its replicas is damaged") }
+        if let leader = leader(of: shard) {
+          throw CheckError("\(leader.machine.name) serves shard \(shard), although a majority of its replicas is damaged")
+        }
       } else if let committed = leader(of: shard)?.status.committed, committed.value < ledger.shards[shard].entries.count {
         throw CheckError("shard \(shard) had \(ledger.shards[shard].entries.count) committed entries, and has only \(committed) after a power cut")
       }

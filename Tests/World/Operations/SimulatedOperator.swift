@@ -30,7 +30,8 @@ final class SimulatedOperator {
     cluster.request("GET", "/readyz/cluster?wait=20", to: node) { response throws(CheckError) in
       guard response?.status == 200, !cluster.isHealing else { return cluster.after(Self.interval) { self.begin(cluster) } }
       try cluster.checkSafety(reportedBy: node, committed: committed)
-      self.perform(Procedure.allCases[cluster.random.below(Procedure.allCases.count)], cluster.brokers[cluster.random.below(cluster.plan.brokers)], cluster)
+      self.perform(
+        Procedure.allCases[cluster.random.below(Procedure.allCases.count)], cluster.brokers[cluster.random.below(cluster.plan.brokers)], cluster)
     }
   }
 
@@ -107,7 +108,8 @@ extension SimulatedCluster {
       guard let voters = leader(of: shard)?.status.raft.membership.voters else { continue }
       // The disk of a member can have been replaced. A member that has just stopped cannot be asked.
       let complete = brokers.count { broker in
-        broker.disk.nodeID.map(voters.contains) == true && broker.process?.checker.status(of: shard).map { $0.raft.durable.value >= committed[shard] } ?? true
+        broker.disk.nodeID.map(voters.contains) == true
+          && broker.process?.checker.status(of: shard).map { $0.raft.durable.value >= committed[shard] } ?? true
       }
       guard complete >= plan.replicas else {
         throw CheckError("\(node.name) reports that it is safe to continue, but only \(complete) replicas of shard \(shard) have everything")

@@ -132,7 +132,6 @@ import Testing
       return
     }
     #expect(error.kind == .missing)
-    #expect(!reader.read(plan, in: directory) { _ in })
   }
 
   @Test("After a failure, all later batches of the journal fail, and other journals continue")

@@ -32,7 +32,7 @@ struct PartialRevocationTests {
     let client = try harness.connect(sending: request(path, "Accept: \(type)", try fixture.bearer("reader")))
     try revokeOrders()
     expectOnlyNews(in: text(client.received), notice: start + #"{"topics":["orders/#","orders/7"]}"#)
-    #expect(!client.hasEnded && harness.edge.connections.keys.allSatisfy { harness.edge.connections[$0]?.presenceTopics.isEmpty == true })
+    #expect(!client.hasEnded && harness.edge.connections.keys.allSatisfy { harness.edge.connections[$0]?.presence?.watches.isEmpty ?? true })
   }
 
   @Test("A stream that is still reading old messages receives none of a lost topic afterwards", arguments: 1...12, ["since=earliest", "last=1"])

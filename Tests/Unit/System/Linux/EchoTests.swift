@@ -82,7 +82,7 @@ struct EchoTests {
 
     func stopped() {
       for key in connections.keys { connections.remove(key)?.descriptor.close() }
-      acceptor.source.close()
+      acceptor.source.descriptor.close()
     }
   }
 
