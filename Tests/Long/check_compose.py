@@ -60,6 +60,11 @@ def release_copy(release):
         shutil.copytree(release, folder, dirs_exist_ok=True)
         try:
             yield pathlib.Path(folder)
+        except AssertionError:
+            for container in run("docker", "ps", "--all", "--format", "{{.Names}}", "--filter", f"label=com.docker.compose.project={PROJECT}").split():
+                log(f"the end of the log of {container}:")
+                subprocess.run(["docker", "logs", "--tail", "40", container])
+            raise
         finally:
             for kind, listing, removal in (("container", ["--all"], ["--force"]), ("volume", [], []), ("network", [], [])):
                 if found := run("docker", kind, "ls", "--quiet", *listing, "--filter", f"label=com.docker.compose.project={PROJECT}").split():
@@ -137,7 +142,8 @@ def plain_requests(balancer):
         while not stopped.wait(0.03):
             for method, body in (("PUT", b"on"), ("GET", None)):
                 try:
-                    results[balancer.request(method, "/v1/topics/plain", body, timeout=30)[0]] += 1
+                    status, _, response = balancer.request(method, "/v1/topics/plain", body, timeout=30)
+                    results[status if status == 200 else response] += 1
                 except OSError as error:
                     results[repr(error)] += 1
     thread = threading.Thread(target=send)
