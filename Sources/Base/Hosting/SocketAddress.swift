@@ -43,6 +43,7 @@ public struct SocketAddress: Hashable, Sendable, CustomStringConvertible {
 
   /// Parses an IPv4 or IPv6 address without brackets and port. It never asks a name server.
   public init?(numericHost text: String) {
+    guard text.contains(":") || text.contains(".") else { return nil }
     let halves = (text.contains(":") ? text : "::ffff:\(text)").split(separator: "::", maxSplits: 1, omittingEmptySubsequences: false)
     guard let before = Self.groups(in: halves[0], isEnd: halves.count == 1),
       let after = halves.count == 2 ? Self.groups(in: halves[1], isEnd: true) : [],
