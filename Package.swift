@@ -75,7 +75,7 @@ let modules: [Module] = [
   Module(path: "Sources/System/SecureLinks", kind: .shell, imports: ["Core", "Sealing", "TLS", "Hosting", "Linux", "Links"]),
   Module(
     path: "Sources/System/Server", kind: .shell,
-    imports: ["Core", "Hosting", "HTTP", "Access", "Sealing", "Disks", "Links", "Edge", "Node", "Linux", "TLS", "Client", "SecureLinks"]),
+    imports: ["Core", "Clocks", "Hosting", "HTTP", "Access", "Sealing", "Disks", "Links", "Edge", "Node", "Linux", "TLS", "Client", "SecureLinks"]),
   Module(path: "Sources/Programs/Bench", kind: .shell, imports: ["Core", "JSON", "HTTP", "WebSocket", "CLinux"]),
   Module(path: "Sources/Programs/Terminal", kind: .shell, imports: ["Core", "Node"]),
   Module(
