@@ -28,7 +28,10 @@ class NodeNameTests(unittest.TestCase):
             edge = cluster.add("edge", "edge").start()
             for node in (first, edge):
                 until(lambda: all(each in node.get("/v1/cluster")[2].decode() for each in (old, new)), 10, "both brokers in the status")
-                code, output = run_to_exit([BINARY, "leave", "--no-wait", lost.name, "--url", node.url])
+                leave = [BINARY, "leave", "--no-wait", lost.name, "--url", node.url]
+                # The last report of the lost broker counts as a sign of life for some seconds.
+                until(lambda: f"{old} (not running)" in run_to_exit(leave)[1], 15, "the node to know which broker has died")
+                code, output = run_to_exit(leave)
                 self.assertEqual(code, 1, output)
                 self.assertIn(f"{old} (not running)", output)
                 self.assertIn(f"{new} (running)", output)
