@@ -33,7 +33,8 @@ need_packages() {
   fi
 }
 
-# Runs the Swift package manager. All files that it writes stay in the repository's .build folder.
+# Runs the Swift package manager. All files that it writes stay in the repository's .build folder. Builds that run at the same
+# time need different values of $scratch, which names a folder there.
 package() {
   local command="$1"
   shift
@@ -42,7 +43,7 @@ package() {
   local temporary="$root/.build/tmp"
   mkdir -p "$temporary"
   find "$temporary" -maxdepth 1 -name 'TemporaryDirectory.*' -mmin +60 -exec rm -rf {} +
-  TMPDIR="$temporary" swift "$command" --package-path "$root" --scratch-path "$root/.build" --cache-path "$root/.build/cache" \
+  TMPDIR="$temporary" swift "$command" --package-path "$root" --scratch-path "$root/.build${scratch:+/$scratch}" --cache-path "$root/.build/cache" \
     --config-path "$root/.build/configuration" --security-path "$root/.build/security" \
     --explicit-target-dependency-import-check error "$@"
 }
