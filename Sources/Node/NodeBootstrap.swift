@@ -50,6 +50,7 @@ final class NodeBootstrap {
   private let access: AccessStore?
   private var clusterEndpoint: Endpoint
   private let started: Instant
+  private var lastIncarnation: UInt64 = 0
 
   init(_ configuration: NodeConfiguration, _ host: any Host, _ log: Log) throws(NodeStartError) {
     let machine = host.machine
@@ -314,13 +315,12 @@ final class NodeBootstrap {
   /// Higher than in all earlier runs, even if the clock was set back. Other nodes refuse a node that looks like an older copy
   /// of one that they know.
   private func incarnation() throws(NodeStartError) -> UInt64 {
-    let clock = UInt64(max(1, machine.systemTime().milliseconds))
-    guard let store else { return clock }
     do throws(DataDirectoryError) {
-      let last = try store.directory.read(.incarnation).flatMap { UInt64($0) } ?? 0
-      let incarnation = max(clock, last + 1)
-      try store.directory.write(.incarnation, String(incarnation))
-      return incarnation
+      // An edge has no disk, but it also runs twice with one identity: before and after it has found its cluster.
+      let stored = try store?.directory.read(.incarnation).flatMap { UInt64($0) } ?? 0
+      lastIncarnation = max(UInt64(max(0, machine.systemTime().milliseconds)), max(stored, lastIncarnation) + 1)
+      try store?.directory.write(.incarnation, String(lastIncarnation))
+      return lastIncarnation
     } catch {
       throw NodeStartError(event: "data-directory", message: error.description)
     }
