@@ -182,15 +182,17 @@ final class NodeBootstrap {
     }
     let cluster = identity.cluster
     let listeners = try bindListeners()
-    let clusterPlan = configuration.isClustered ? try clusterPlan(record) : nil
+    let clusterPlan = ClusterPlan(
+      role: configuration.role, port: configuration.isClustered ? try bindClusterPort() : nil,
+      formationSettings: ClusterFormationSettings(
+        expectedBrokers: configuration.expectedBrokers, shards: configuration.shards, replicas: configuration.replicas), formationRecord: record)
     var broker = NodeBootstrap.brokerSettings(configuration)
     if configuration.isClustered, case .formed(let certificate) = record { replicas = certificate.settings.replicas }
     let heldShards = cluster == nil ? nil : try prepareShards(record, &broker)
     let shards = cluster == nil ? configuration.shards : identity.shards
     var edge = edgeSettings(cluster ?? ClusterID(0), shards: shards)
-    edge.retriesPublishes = configuration.isClustered
     edge.isForming = cluster == nil
-    let httpAddress = http.first?.reachable(at: clusterPlan?.advertisedAddress.host ?? configuration.hostName).description ?? ""
+    let httpAddress = http.first?.reachable(at: clusterPlan.port?.advertisedAddress.host ?? configuration.hostName).description ?? ""
     return NodePlan(
       configuration: configuration, node: identity.node, cluster: cluster ?? ClusterID(0), shardCount: shards, seed: machine.randomNumber(),
       store: store,
@@ -292,7 +294,7 @@ final class NodeBootstrap {
     for list in listeners { for each in list { each.listener.close() } }
   }
 
-  private func clusterPlan(_ record: ClusterFormationRecord) throws(NodeStartError) -> ClusterPlan {
+  private func bindClusterPort() throws(NodeStartError) -> ClusterPort.Plan {
     let listener: any Listener
     let datagrams: any DatagramSocket
     do throws(SystemError) {
@@ -304,12 +306,9 @@ final class NodeBootstrap {
     }
     let bound = listener.boundAddress
     clusterEndpoint = Endpoint(host: clusterEndpoint.host, port: bound.port)
-    let formationSettings = ClusterFormationSettings(
-      expectedBrokers: configuration.expectedBrokers, shards: configuration.shards, replicas: configuration.replicas)
-    return ClusterPlan(
-      role: configuration.role, secret: secret, join: configuration.join, formationSettings: formationSettings, listener: listener,
-      datagrams: datagrams, resolver: resolver,
-      advertisedAddress: try advertised(bound), incarnation: try incarnation(), formationRecord: record)
+    return ClusterPort.Plan(
+      secret: secret, join: configuration.join, listener: listener, datagrams: datagrams, resolver: resolver, advertisedAddress: try advertised(bound),
+      incarnation: try incarnation())
   }
 
   /// Higher than in all earlier runs, even if the clock was set back. Other nodes refuse a node that looks like an older copy

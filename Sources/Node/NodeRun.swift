@@ -116,7 +116,7 @@ final class NodeRun {
         "started", "The node is not in a cluster yet. It refuses clients until it has joined one.",
         [
           "node": LogValue(plan.configuration.name), "id": LogValue(plan.node), "http": LogValue(addresses.joined(separator: ",")),
-          "mqtt": mqtt, "cluster-port": LogValue(plan.clusterPlan?.advertisedAddress.description ?? ""),
+          "mqtt": mqtt, "cluster-port": LogValue(plan.clusterPlan.port?.advertisedAddress.description ?? ""),
         ])
       return
     }

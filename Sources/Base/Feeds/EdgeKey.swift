@@ -6,61 +6,43 @@ public import Core
 /// the message at this edge. The number tells in which order the edge received messages that are stored in different shards. Its highest
 /// bit is set if the message directly follows one that the same publisher sent to another shard and that is not acknowledged yet.
 ///
-/// In a cluster it is also the idempotency key with which the edge can send the record again without creating a duplicate. A standalone
-/// node never sends a record twice. Its keys are shorter, and no one remembers them.
+/// It is also the idempotency key with which the edge can send the record again without creating a duplicate.
 ///
 /// The key of a current value begins with its `Owner`, as every key of a publisher does. `RecordView.messageKey` removes it again.
 public struct EdgeKey: Sendable {
-  public enum Purpose: Sendable {
-    case retryAndOrder
-    case order
-  }
-
-  static let mark: UInt8 = 0
-  public static let retryLength = 17
-  static let orderLength = 13
+  @usableFromInline static let mark: UInt8 = 0
+  public static let length = 17
   static let followsOtherShard: UInt64 = 1 << 63
 
   private let edge: UInt64
-  private let purpose: Purpose
   private var number: UInt64 = 0
 
   /// `edge` must be a new random number for every start of every reactor.
-  public init(edge: UInt64, for purpose: Purpose = .retryAndOrder) {
-    self.edge = edge
-    self.purpose = purpose
-  }
+  public init(edge: UInt64) { self.edge = edge }
 
   /// Passes the next key to `body`. The key is valid only during the call.
   @inline(__always) public mutating func withNext<T>(followsOtherShard: Bool = false, _ body: (UnsafeRawBufferPointer) -> T) -> T {
     number += 1
-    return EdgeKey.withKey(edge: edge, number: followsOtherShard ? number | EdgeKey.followsOtherShard : number, for: purpose, body)
+    return EdgeKey.withKey(edge: edge, number: followsOtherShard ? number | EdgeKey.followsOtherShard : number, body)
   }
 
-  @inline(__always) public static func withKey<T>(edge: UInt64, number: UInt64, for purpose: Purpose, _ body: (UnsafeRawBufferPointer) -> T) -> T {
-    let length = purpose == .order ? orderLength : retryLength
+  @inline(__always) public static func withKey<T>(edge: UInt64, number: UInt64, _ body: (UnsafeRawBufferPointer) -> T) -> T {
     var memory: (UInt64, UInt64, UInt8) = (0, 0, 0)
     return withUnsafeMutableBytes(of: &memory) { key in
-      // In a short key, the number replaces half of the edge.
       key.storeBytes(of: edge.littleEndian, toByteOffset: 1, as: UInt64.self)
-      key.storeBytes(of: number.littleEndian, toByteOffset: length - 8, as: UInt64.self)
+      key.storeBytes(of: number.littleEndian, toByteOffset: 9, as: UInt64.self)
       return body(UnsafeRawBufferPointer(rebasing: key[..<length]))
     }
   }
 
-  /// The two numbers of a key for retries; nil for all other keys.
-  @inline(__always) public static func parts(ofRetryKey key: UnsafeRawBufferPointer) -> (edge: UInt64, number: UInt64)? {
-    guard isRetryKey(key) else { return nil }
+  /// The two numbers of the key; nil for all other keys.
+  @inline(__always) public static func parts(of key: UnsafeRawBufferPointer) -> (edge: UInt64, number: UInt64)? {
+    guard isEdgeKey(key) else { return nil }
     let number = UInt64(littleEndian: key.loadUnaligned(fromByteOffset: 9, as: UInt64.self))
     return (UInt64(littleEndian: key.loadUnaligned(fromByteOffset: 1, as: UInt64.self)), number & ~followsOtherShard)
   }
 
-  public static func isEdgeKey(_ key: UnsafeRawBufferPointer) -> Bool { isRetryKey(key) || isOrderKey(key) }
-
-  public static func isRetryKey(_ key: UnsafeRawBufferPointer) -> Bool { key.count == retryLength && key[0] == mark }
-
-  /// Whether the key only tells the order, so that shards must not remember it.
-  public static func isOrderKey(_ key: UnsafeRawBufferPointer) -> Bool { key.count == orderLength && key[0] == mark }
+  @inlinable public static func isEdgeKey(_ key: UnsafeRawBufferPointer) -> Bool { key.count == length && key[0] == mark }
 }
 
 extension RecordView {
@@ -95,11 +77,8 @@ public struct PublishOrder: Equatable, Sendable {
       (edge, number, followsOtherShard) = (0, 0, false)
       return
     }
-    edge =
-      key.count == EdgeKey.retryLength
-      ? UInt64(littleEndian: start.loadUnaligned(fromByteOffset: 1, as: UInt64.self))
-      : UInt64(UInt32(littleEndian: start.loadUnaligned(fromByteOffset: 1, as: UInt32.self)))
-    let word = UInt64(littleEndian: start.loadUnaligned(fromByteOffset: key.count - 8, as: UInt64.self))
+    edge = UInt64(littleEndian: start.loadUnaligned(fromByteOffset: 1, as: UInt64.self))
+    let word = UInt64(littleEndian: start.loadUnaligned(fromByteOffset: 9, as: UInt64.self))
     number = word & ~EdgeKey.followsOtherShard
     followsOtherShard = word != number
   }

@@ -49,8 +49,8 @@ public final class BrokerReactor {
   private static let watchedFreeBytes = 4 << 30
   private let seed: UInt64
   var isClosing = false
-  /// Whether entries may get the node's time. A standalone node needs no confirmation.
-  public var isTimeUsable: Bool
+  /// Whether entries may get the node's time.
+  public var isTimeUsable = false
   /// Called on this reactor's thread when a replica is created or deleted while the node runs.
   public var onReplicaChange: (ShardID, ReplicaChange) -> Void = { _, _ in }
   /// Replicas whose files are not deleted yet.
@@ -76,7 +76,6 @@ public final class BrokerReactor {
     self.shards = shards
     self.store = store
     self.settings = settings
-    isTimeUsable = !settings.isClustered
     self.seed = seed
     self.postToSelf = postToSelf
     self.postToEdge = postToEdge

@@ -113,7 +113,7 @@ extension ShardReplica {
   var appendRefusal: ShardError? {
     mutating get {
       if let failure { return .journalFailed(failure) }
-      if isClosing { return .journalFailed("the node is shutting down") }
+      if isClosing { return .notLeader(nil) }
       if repair != nil { return readRefusal }
       switch log.admission {
       case .accepting: return consensusRefusal()

@@ -61,10 +61,10 @@ public struct IdempotencyKeys {
   /// Adds the key of a record, if it has one, and removes the keys that have expired at its time. `name` is memory for the key's name.
   @inline(__always) mutating func apply(_ record: RecordView, name: inout [UInt8]) {
     let (key, use) = (record.messageKey, Use(offset: record.offset, time: record.time))
-    if let key = EdgeKey.parts(ofRetryKey: key) {
+    if let key = EdgeKey.parts(of: key) {
       // The previous record had the same time, so nothing has expired since.
       if edges.insert(key, use) { return }
-    } else if !key.isEmpty, !EdgeKey.isOrderKey(key) {
+    } else if !key.isEmpty {
       IdempotencyKeys.encodeName(topic: record.topic, key: key, into: &name)
       name.withUnsafeBytes { publishers.insert($0, use) }
     }
@@ -75,7 +75,7 @@ public struct IdempotencyKeys {
 
   /// Adds a key from a snapshot.
   mutating func restore(_ name: UnsafeRawBufferPointer, _ use: Use) {
-    if let key = EdgeKey.parts(ofRetryKey: IdempotencyKeys.parts(of: name).key) { edges.insert(key, use) } else { publishers.add(name, use) }
+    if let key = EdgeKey.parts(of: IdempotencyKeys.parts(of: name).key) { edges.insert(key, use) } else { publishers.add(name, use) }
   }
 
   /// Visits one key of a publisher and returns the position of the next one. A nil `position` means the first key. At the end, it visits the keys
@@ -86,7 +86,7 @@ public struct IdempotencyKeys {
     edges.visitAll { key, use in
       name.removeAll()
       name.append(littleEndian: UInt16(0))
-      EdgeKey.withKey(edge: key.edge, number: key.number, for: .retryAndOrder) { name.append($0) }
+      EdgeKey.withKey(edge: key.edge, number: key.number) { name.append($0) }
       name.withUnsafeBytes { body($0, use) }
     }
     return nil

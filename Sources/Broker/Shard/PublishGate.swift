@@ -61,8 +61,9 @@ public struct PublishGate {
   public mutating func admit(
     _ record: RecordView, parts: Int = 0, expectedHead: Offset?, at offset: Offset, time: WallTime, over state: inout ShardState
   ) -> Decision {
-    if let use = earlierUse(ofKeyIn: record, at: time, over: &state) { return .duplicate(use) }
-    if let key = EdgeKey.parts(ofRetryKey: record.messageKey), state.keys.edges.isForgotten(key) { return .retryTooLate }
+    let key = record.messageKey
+    if let use = earlierUse(of: key, on: record.topic, at: time, over: &state) { return .duplicate(use) }
+    if let key = EdgeKey.parts(of: key), state.keys.edges.isForgotten(key) { return .retryTooLate }
     let topic = record.topic
     var growth = PendingValues.Growth()
     if record.flags.contains(.retain) {
@@ -74,7 +75,7 @@ public struct PublishGate {
       if let refusal = changeStream(record, parts: parts, at: offset, time, over: &state) { return .streamRefused(refusal) }
       if record.isSilent {
         newer.last = offset
-        noteKey(of: record, at: offset, time)
+        note(key, at: offset, time)
         return .accept(previous: .zero)
       }
     } else if parts > 0 {
@@ -92,7 +93,7 @@ public struct PublishGate {
     if record.isSilent {
       // It only renews a lease. The head stays, but its entry makes `hasRecords` true, so the lease cannot run out before the commit.
       newer.last = offset
-      noteKey(of: record, at: offset, time)
+      note(key, at: offset, time)
       return .accept(previous: .zero)
     }
     if !changesStream, hasStreams(&state), var stream = stream(topic, over: &state) {
@@ -107,30 +108,29 @@ public struct PublishGate {
     }
     newer.last = offset
     if record.flags.contains(.close) { newer.closed.set(topic, true) }
-    noteKey(of: record, at: offset, time)
+    note(key, at: offset, time)
     return .accept(previous: previous)
   }
 
-  @inline(__always) private mutating func earlierUse(ofKeyIn record: RecordView, at time: WallTime, over state: inout ShardState) -> IdempotencyKeys
-    .Use?
-  {
-    let key = record.messageKey
-    if let key = EdgeKey.parts(ofRetryKey: key) {
+  @inline(__always) private mutating func earlierUse(
+    of key: UnsafeRawBufferPointer, on topic: UnsafeRawBufferPointer, at time: WallTime, over state: inout ShardState
+  ) -> IdempotencyKeys.Use? {
+    if let key = EdgeKey.parts(of: key) {
       if let use = retryKeys.use(key) { return use }
       return state.keys.edges.use(key)
     }
-    guard !key.isEmpty, !EdgeKey.isOrderKey(key) else { return nil }
-    IdempotencyKeys.encodeName(topic: record.topic, key: key, into: &keyName)
+    guard !key.isEmpty else { return nil }
+    IdempotencyKeys.encodeName(topic: topic, key: key, into: &keyName)
     guard let appended = keyName.withUnsafeBytes({ newer.keys[$0] ?? older.keys[$0] }) else { return state.keys.use(keyName, at: time) }
     return IdempotencyKeys.publisherLimits.isValid(appended, at: time) ? appended : nil
   }
 
   /// `earlierUse` has encoded the name of a publisher's key.
-  @inline(__always) private mutating func noteKey(of record: RecordView, at offset: Offset, _ time: WallTime) {
-    let (key, use) = (record.messageKey, IdempotencyKeys.Use(offset: offset, time: time))
-    if let key = EdgeKey.parts(ofRetryKey: key) {
+  @inline(__always) private mutating func note(_ key: UnsafeRawBufferPointer, at offset: Offset, _ time: WallTime) {
+    let use = IdempotencyKeys.Use(offset: offset, time: time)
+    if let key = EdgeKey.parts(of: key) {
       retryKeys.insert(key, use)
-    } else if !key.isEmpty, !EdgeKey.isOrderKey(key) {
+    } else if !key.isEmpty {
       keyName.withUnsafeBytes { newer.keys.set($0, use) }
     }
   }

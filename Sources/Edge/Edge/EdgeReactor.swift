@@ -87,7 +87,7 @@ public final class EdgeReactor {
     self.nodeServices = nodeServices
     fanout = Fanout(host: sockets, cluster: settings.cluster, shardCount: settings.shardCount, limits: settings.fanout)
     generator = HostGenerator(host: host)
-    let key = EdgeKey(edge: generator.next(), for: settings.retriesPublishes ? .retryAndOrder : .order)
+    let key = EdgeKey(edge: generator.next())
     publishing = PublishingService(shardCount: settings.shardCount, key: key)
     memory = MemoryBudgets(self)
     access = AccessService(self)

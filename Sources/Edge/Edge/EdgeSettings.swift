@@ -19,8 +19,6 @@ public struct EdgeSettings: Sendable {
   /// nil: everybody may do everything.
   public var access: AccessControl?
   public var diagnostics = false
-  /// Whether the edge may have to send a publish again. If so, it gives an idempotency key to messages that have none.
-  public var retriesPublishes = false
   /// Whether the node is not part of a cluster yet. It then reports what it waits for, and serves nothing else.
   public var isForming = false
 

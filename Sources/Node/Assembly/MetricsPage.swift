@@ -192,9 +192,8 @@ struct MetricsPage {
   }
 
   private func cluster(_ writer: inout MetricsWriter) {
-    let routed = reports.compactMap(\.routing)
-    guard !routed.isEmpty, let report = reports.compactMap(\.clusterPort).first else { return }
-    func sum(_ value: (RouterCounters) -> UInt64) -> Int { Int(routed.reduce(0) { $0 + value($1) }) }
+    guard let report = reports.compactMap(\.clusterPort).first else { return }
+    func sum(_ value: (RouterCounters) -> UInt64) -> Int { Int(reports.reduce(0) { $0 + value($1.routing) }) }
     writer.write(
       .counter("tidings_publishes_resent_total", "Batches sent again with the same keys, because a leader changed or a link broke."),
       sum(\.resent))

@@ -33,8 +33,7 @@ final class NodePlan: Sendable {
   /// The address for clients, as bound.
   let httpAddress: String
   let started: Instant
-  /// nil on a standalone node.
-  let clusterPlan: ClusterPlan?
+  let clusterPlan: ClusterPlan
   /// Whether the node belongs to a cluster. Before that, the number of shards and replicas has no meaning.
   let hasCluster: Bool
   let replicas: Int
@@ -44,7 +43,7 @@ final class NodePlan: Sendable {
   init(
     configuration: NodeConfiguration, node: NodeID, cluster: ClusterID, shardCount: Int, seed: UInt64, store: BrokerStore?,
     broker: BrokerSettings, edge: EdgeSettings, listeners: [[ClientListener]], log: Log, httpAddress: String, started: Instant,
-    machine: any Machine, connections: any Connections, mailboxes: [Mailbox<ReactorMessage>], access: AccessStore?, clusterPlan: ClusterPlan?,
+    machine: any Machine, connections: any Connections, mailboxes: [Mailbox<ReactorMessage>], access: AccessStore?, clusterPlan: ClusterPlan,
     hasCluster: Bool, replicas: Int, holdings: HeldShards?
   ) {
     self.machine = machine

@@ -15,7 +15,7 @@ extension NodeReactor {
     let edge = edge.report()
     return ReactorReport(
       index: index, edge: edge, shards: broker?.statuses ?? [], loop: loop.counters, rates: rateMeter.rates,
-      latencies: latencyWindow.recent(of: edge.latencies), routing: routing?.counters, clusterPort: clusterService?.portReport)
+      latencies: latencyWindow.recent(of: edge.latencies), routing: routing.counters, clusterPort: clusterService?.portReport)
   }
 
   func handle(_ report: ReactorReport, _ request: ReportRequest) {
@@ -119,7 +119,7 @@ extension NodeReactor: NodeServices {
   }
 
   func runAdminCommand(_ command: AdminCommand, on node: String, for page: ResponseTicket) {
-    guard plan.clusterPlan != nil else {
+    guard plan.clusterPlan.port != nil else {
       return edge.respond(
         to: page.ticket,
         .conflict("This is a standalone node: no other node can take over its shards and clients. To stop it, send it SIGTERM."))
@@ -136,7 +136,7 @@ extension NodeReactor: NodeServices {
   var notReadyReason: String? {
     if isClosing || isDraining { return "The node is draining. Use another node." }
     if !plan.hasCluster { return plan.sharedState.formationStatus }
-    if let routing, !routing.hasReachableBroker {
+    if !routing.hasReachableBroker {
       return "The node cannot reach any broker. Start a broker, or check the network between the nodes."
     }
     return nil

@@ -9,13 +9,11 @@ internal import Wire
 ///
 /// ```
 ///   send ─▶ EdgeRouting ─┬─ a shard of this event loop: a direct call
-///     (in a cluster)     ├─ a shard of another event loop: its mailbox
+///                        ├─ a shard of another event loop: its mailbox
 ///                        └─ a shard of another node: a link
 /// ```
 extension NodeReactor: ShardTransport {
-  func send(_ request: ShardRequest, to shard: ShardID) {
-    if let routing { routing.submit(shard, request, at: loop.now) } else { sendLocally(request, to: shard) }
-  }
+  func send(_ request: ShardRequest, to shard: ShardID) { routing.submit(shard, request, at: loop.now) }
 
   func send(_ routed: RoutedSend) {
     if routed.to == plan.node { return sendLocally(routed.request, to: routed.shard) }
@@ -34,14 +32,12 @@ extension NodeReactor: ShardTransport {
 
   /// Delivers the replies of all shards to the edge.
   func deliverReplies() {
-    guard !localReplies.isEmpty || routing?.hasReplies == true else { return edge.deliverPushes() }
+    guard !localReplies.isEmpty || routing.hasReplies else { return edge.deliverPushes() }
     var replies: [ShardReply] = []
     swap(&replies, &localReplies)
-    if let routing {
-      if !replies.isEmpty { routing.receive(replies, from: plan.node, at: loop.now) }
-      replies.clear()
-      routing.moveReplies(into: &replies)
-    }
+    if !replies.isEmpty { routing.receive(replies, from: plan.node, at: loop.now) }
+    replies.clear()
+    routing.moveReplies(into: &replies)
     for reply in replies {
       if let service = clusterService, service.consume(reply) { continue }
       edge.receive(reply)

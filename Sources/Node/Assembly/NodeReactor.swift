@@ -1,4 +1,3 @@
-internal import Clocks
 internal import Broker
 internal import Core
 internal import Edge
@@ -10,8 +9,8 @@ internal import Replica
 internal import Wire
 
 /// One reactor of a node: an edge, and the shards that this reactor owns. They call each other directly on the same thread,
-/// and exchange mailbox messages between threads. In a cluster, a router connects the edge with all brokers, and the first
-/// reactor has the cluster port.
+/// and exchange mailbox messages between threads. A router connects the edge with all brokers, and the first reactor
+/// represents the node in its cluster.
 ///
 /// ```
 ///   sockets ─▶ EdgeReactor ─ requests ─▶ BrokerReactor ─▶ journal threads
@@ -40,11 +39,9 @@ final class NodeReactor: EventLoopApplication {
   private let clientHost: ClientHost
   /// nil if the node stores no shards.
   var broker: BrokerReactor?
-  /// nil on a standalone node.
-  var routing: EdgeRouting?
+  var routing: EdgeRouting!
+  /// Only on the first reactor.
   var clusterService: ClusterService?
-  /// Only used on a standalone node. In a cluster, `ClusterService` has its own.
-  private var timekeeper: Timekeeper
   /// Messages for other nodes, collected during this turn.
   var peerOutbox = PeerOutbox()
   var localReplies: [ShardReply] = []
@@ -65,7 +62,6 @@ final class NodeReactor: EventLoopApplication {
     self.loop = loop
     index = loop.index
     clientHost = ClientHost(loop: loop, plan: plan)
-    timekeeper = Timekeeper(plan.machine)
     lastSecondAt = loop.now
     latencyWindow = LatencyWindow(at: loop.now, transports: Transport.allCases.count)
     statusNotifier = StatusNotifier(at: loop.now)
@@ -78,16 +74,14 @@ final class NodeReactor: EventLoopApplication {
     let mailbox = loop.mailbox
     if let store = plan.store, plan.hasCluster { broker = makeBroker(store, mailbox) }
     edge = EdgeReactor(edge: EdgeReactorID(UInt32(index)), settings: plan.edge, host: clientHost, nodeServices: self, shards: self)
-    if let cluster = plan.clusterPlan {
-      routing = EdgeRouting(shards: plan.shardCount, seed: plan.seed &+ 77 &* UInt64(index)) { [unowned self] in send($0) }
-      if broker != nil { routing?.brokerConnected(plan.node) }
-      if index == 0 {
-        clusterService = ClusterService(
-          plan: plan, cluster: cluster, loop: loop, ask: { [unowned self] shard, request in routing?.submit(shard, request, at: loop.now) },
-          post: { [unowned self] message, reactor in
-            if reactor == index { handle(message) } else { outgoing[reactor].append(message) }
-          })
-      }
+    routing = EdgeRouting(shards: plan.shardCount, seed: plan.seed &+ 77 &* UInt64(index)) { [unowned self] in send($0) }
+    if broker != nil { routing.brokerConnected(plan.node) }
+    if index == 0 {
+      clusterService = ClusterService(
+        plan: plan, loop: loop, ask: { [unowned self] shard, request in send(request, to: shard) },
+        post: { [unowned self] message, reactor in
+          if reactor == index { handle(message) } else { outgoing[reactor].append(message) }
+        })
     }
     do throws(BrokerError) {
       try broker?.open(at: loop.now)
@@ -109,7 +103,7 @@ final class NodeReactor: EventLoopApplication {
       shards: shards, store: store, settings: settings, seed: plan.seed, postToSelf: { mailbox.post(.broker($0)) },
       postToEdge: { [unowned self] edge, replies in
         if RemoteEdges.isRemote(edge) {
-          if let service = clusterService { service.answer(replies, to: edge) } else { outgoing[0].append(.toRemoteEdge(edge, replies)) }
+          if let port = clusterService?.port { port.answer(replies, to: edge) } else { outgoing[0].append(.toRemoteEdge(edge, replies)) }
         } else if Int(edge.value) == index {
           localReplies.append(contentsOf: replies)
         } else {
@@ -122,7 +116,7 @@ final class NodeReactor: EventLoopApplication {
         plan.logEvent(of: shard, fact)
         if fact.changesStatus { plan.sharedState.statusChanged() }
         if case .becameLeader = fact { send(.announceLeadership(shard), to: 0) }
-        if case .leaderChanged(let leader?, _) = fact { routing?.setLeader(leader, of: shard, at: loop.now) }
+        if case .leaderChanged(let leader?, _) = fact { routing.setLeader(leader, of: shard, at: loop.now) }
       })
     broker.onReplicaChange = { [unowned self] shard, move in plan.logEvent(of: shard, move) }
     return broker
@@ -132,7 +126,7 @@ final class NodeReactor: EventLoopApplication {
     for box in acceptors { box.close() }
     // If the node restarts its reactors as a member of its cluster, the old connections would lead nowhere.
     edge.closeAll()
-    clusterService?.close()
+    clusterService?.port?.close()
     plan.sharedState.reactorEnded()
   }
 
@@ -166,7 +160,7 @@ final class NodeReactor: EventLoopApplication {
       clientHost.encryption?.socketReady(token)
       edge.socketReady(token, SocketEvents(rawValue: readiness.rawValue))
     case Self.listenerKind: accept(Int(token.slot.index))
-    default: if let service = clusterService, service.owns(token.kind) { service.ready(token, readiness) }
+    default: clusterService?.port?.ready(token, readiness)
     }
   }
 
@@ -196,7 +190,7 @@ final class NodeReactor: EventLoopApplication {
     case Self.brokerTimer:
       broker?.tick(at: loop.now, wall: loop.wallTime)
       scheduleSnapshotPart()
-      routing?.tick(at: loop.now)
+      routing.tick(at: loop.now)
       clusterService?.tick()
       if isClosing, broker?.isClosed ?? true { loop.stop() }
       plan.sharedState.setIdle(plan.sharedState.isStopping && edge.connectionCount == 0, at: index)
@@ -214,7 +208,7 @@ final class NodeReactor: EventLoopApplication {
           "listen", "The node no longer accepts clients on one of its addresses. Restart the node.", ["error": LogValue(error)])
       }
     default:
-      if let service = clusterService, service.ownsTimer(token.kind) { service.expired(timer) } else { edge.timerFired(timer) }
+      if ClusterPort.ownsTimer(token.kind) { clusterService?.port?.expired(timer) } else { edge.timerFired(timer) }
     }
   }
 
@@ -237,11 +231,6 @@ final class NodeReactor: EventLoopApplication {
     rateMeter.sample(published: totals.published, delivered: totals.delivered, over: elapsed)
     latencyWindow.sample(edge.latencies, at: loop.now)
     if clusterService != nil { requestReports(.nodeReport, ResponseTicket(edge: edge.id, ticket: Ticket.none)) }
-    if plan.clusterPlan == nil, index == 0 {
-      timekeeper.compare(with: [], brokers: 1, isBroker: true, of: plan) { offset, isUsable in
-        for reactor in 0..<plan.reactors { send(.setTime(offset: offset, isUsable: isUsable), to: reactor) }
-      }
-    }
     pushStatus()
   }
 
@@ -253,11 +242,7 @@ final class NodeReactor: EventLoopApplication {
   /// the other nodes first. Then all reactors send the status to their subscribers.
   private func tickStatusNotifier() {
     if index == 0, statusNotifier.beginUpdateIfDue(changeCount: plan.sharedState.statusChangeCount, at: loop.now) {
-      if clusterService == nil {
-        plan.sharedState.requestStatusPush()
-      } else {
-        requestReports(.nodeReport, ResponseTicket(edge: edge.id, ticket: Ticket.none))
-      }
+      requestReports(.nodeReport, ResponseTicket(edge: edge.id, ticket: Ticket.none))
     }
     if statusNotifier.hasNewPush(pushCount: plan.sharedState.statusPushCount) { pushStatus() }
   }
@@ -270,14 +255,14 @@ final class NodeReactor: EventLoopApplication {
     switch mailboxMessage {
     case .broker(let brokerMessage): broker?.receive(brokerMessage, at: loop.now, wall: loop.wallTime)
     case .localReplies(let replies): localReplies.append(contentsOf: replies)
-    case .brokerReplies(let replies, let node): routing?.receive(replies, from: node, at: loop.now)
+    case .brokerReplies(let replies, let node): routing.receive(replies, from: node, at: loop.now)
     case .brokerLink(let node, let isThere): handleBrokerLink(node, isThere)
     case .setTime(let offset, let isUsable):
       loop.setTime(offset: offset)
       broker?.isTimeUsable = isUsable
     case .toPeer(let node, let messages): for message in messages { clusterService?.send(message, to: node) }
-    case .toRemoteEdge(let edge, let replies): clusterService?.answer(replies, to: edge)
-    case .joinAddresses(let addresses, let problems): clusterService?.joinGossip(addresses, problems)
+    case .toRemoteEdge(let edge, let replies): clusterService?.port?.answer(replies, to: edge)
+    case .joinAddresses(let addresses, let problems): clusterService?.port?.joinGossip(addresses, problems)
     case .announceLeadership(let shard): clusterService?.announceLeadership(of: shard)
     case .startServing: startServing()
     case .requestReport(let request): send(.report(report(), request), to: request.reactor)
@@ -297,9 +282,9 @@ final class NodeReactor: EventLoopApplication {
 
   private func handleBrokerLink(_ node: NodeID, _ isThere: Bool) {
     if isThere {
-      routing?.brokerConnected(node)
+      routing.brokerConnected(node)
     } else {
-      routing?.brokerDisconnected(node, at: loop.now)
+      routing.brokerDisconnected(node, at: loop.now)
     }
   }
 
@@ -329,7 +314,7 @@ final class NodeReactor: EventLoopApplication {
     isClosing = true
     closeAcceptors()
     edge.closeAll()
-    clusterService?.leave()
+    clusterService?.port?.gossip?.leave {}
     broker?.close(at: loop.now, wall: loop.wallTime)
   }
 
@@ -337,7 +322,7 @@ final class NodeReactor: EventLoopApplication {
     var exchanges = 0
     repeat {
       edge.flushRequests()
-      routing?.flush(at: loop.now)
+      routing.flush(at: loop.now)
       // Other event loops may have nothing to do until they get these requests and replies.
       flushMailboxes()
       broker?.finishTurn(at: loop.now, wall: loop.wallTime)
@@ -348,7 +333,7 @@ final class NodeReactor: EventLoopApplication {
     flushOutgoing()
     edge.flushOutput()
     flushOutgoing()
-    clusterService?.flush()
-    if !localReplies.isEmpty || routing?.hasReplies == true { loop.requestImmediateTurn() }
+    clusterService?.port?.links.flush()
+    if !localReplies.isEmpty || routing.hasReplies { loop.requestImmediateTurn() }
   }
 }

@@ -61,7 +61,7 @@ struct NodeReportBuilder {
   private func isDiverged(_ status: ReplicaStatus) -> Bool { if case .diverged = status.condition { true } else { false } }
 
   private var problems: [String] {
-    let prefix = plan.clusterPlan == nil ? "" : "\(plan.configuration.name), "
+    let prefix = plan.clusterPlan.port == nil ? "" : "\(plan.configuration.name), "
     var explanation: [String] = shards.compactMap { status in
       switch status.condition {
       case .ok: nil
@@ -75,7 +75,7 @@ struct NodeReportBuilder {
     for certificate in plan.certificates?.summaries ?? [] {
       if let problem = certificate.problem(at: clock) { explanation.append(prefix + problem) }
     }
-    if plan.sharedState.isDraining { explanation.append(plan.clusterPlan == nil ? "the node is draining" : "\(plan.configuration.name) is draining") }
+    if plan.sharedState.isDraining { explanation.append(plan.clusterPlan.port == nil ? "the node is draining" : "\(plan.configuration.name) is draining") }
     return explanation
   }
 
@@ -95,15 +95,15 @@ struct NodeReportBuilder {
     json.member("state", plan.sharedState.isDraining ? "draining" : "alive", into: &buffer)
     json.member("http", plan.httpAddress, into: &buffer)
     if let certificates = plan.certificates { write(certificates.summaries, &json, &buffer) }
-    if let cluster = plan.clusterPlan {
-      json.member("cluster", cluster.advertisedAddress.description, into: &buffer)
+    if let port = plan.clusterPlan.port {
+      json.member("cluster", port.advertisedAddress.description, into: &buffer)
     } else {
       json.name("cluster", into: &buffer)
       json.null(into: &buffer)
     }
     json.member("version", plan.edge.version, into: &buffer)
     json.member("uptime", Int((now - plan.started).nanoseconds / 1_000_000_000), into: &buffer)
-    json.member("incarnation", plan.clusterPlan?.incarnation ?? 1, into: &buffer)
+    json.member("incarnation", plan.clusterPlan.port?.incarnation ?? 1, into: &buffer)
     json.name("connections", into: &buffer)
     json.beginObject(into: &buffer)
     for transport in Transport.allCases { json.member(transport.name, connections[transport.rawValue], into: &buffer) }

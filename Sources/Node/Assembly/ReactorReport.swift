@@ -16,7 +16,7 @@ struct ReactorReport: Sendable {
   /// The time from the acceptance of a message by its shard's leader until it is written to subscribers, over the last half minute, by `Transport`.
   var latencies: [LatencyHistogram]
   /// Only in a cluster.
-  var routing: RouterCounters?
+  var routing = RouterCounters()
   /// Only from the reactor that has the cluster port.
   var clusterPort: ClusterPortReport?
 }

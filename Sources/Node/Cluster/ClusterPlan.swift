@@ -1,25 +1,14 @@
 internal import Core
 internal import Gossip
-internal import Hosting
 internal import Placement
-internal import Sealing
 internal import Wire
 
-/// The settings of a node that is part of a cluster.
+/// A node's place in its cluster.
 struct ClusterPlan: Sendable {
   let role: NodeConfiguration.Role
-  let secret: ClusterSecret
-  let join: [Endpoint]
+  /// nil on a standalone node, which is a cluster of one that no other node can join.
+  let port: ClusterPort.Plan?
   let formationSettings: ClusterFormationSettings
-  /// The bound sockets of the cluster port.
-  let listener: any Listener
-  let datagrams: any DatagramSocket
-  /// Resolves the names in `join`, which can block.
-  let resolver: Worker
-  /// The address that other nodes connect to.
-  let advertisedAddress: SocketAddress
-  /// Increases with every start.
-  let incarnation: UInt64
   /// The formation record in the data directory. An edge has none.
   let formationRecord: ClusterFormationRecord
 

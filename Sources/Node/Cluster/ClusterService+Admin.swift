@@ -178,7 +178,7 @@ extension ClusterService {
           ? "An operator drains this node. It hands over its leaderships and asks its clients to reconnect elsewhere. It keeps running."
           : "This node takes part in the cluster again.")
     plan.sharedState.setDraining(mustDrain)
-    gossip?.update(profile: profile)
+    port?.gossip?.update(profile: profile)
     for reactor in 0..<plan.reactors { post(mustDrain ? .handOff(over: plan.configuration.drainWindow) : .resume, reactor) }
   }
 }

@@ -30,7 +30,7 @@ extension ClusterService {
   private func joinExistingCluster(_ existing: ClusterDescription) {
     let replaced = members.first { member in
       member.profile.role.ownsShards && member.profile.cluster == existing.cluster
-        && (SocketAddress(member.address) == cluster.advertisedAddress
+        && (SocketAddress(member.address) == cluster.port?.advertisedAddress
           || (member.profile.name == profile.name && !reports.isRecent(member.id, at: now)))
     }
     guard let replaced else { return plan.sharedState.setJoinedCluster(existing) }
@@ -54,7 +54,7 @@ extension ClusterService {
   /// The state of the cluster without this broker, according to the reports of the others.
   private func health(of existing: ClusterDescription) -> ClusterHealth {
     let freshReports = reports.fresh(at: now).filter { $0.node != plan.node }
-    let nodes = members.filter { SocketAddress($0.address) != cluster.advertisedAddress }.map { member in
+    let nodes = members.filter { SocketAddress($0.address) != cluster.port?.advertisedAddress }.map { member in
       NodeView(id: member.id, name: member.profile.name, isBroker: member.profile.role.ownsShards, state: member.status.isLive ? .alive : .dead)
     }
     return ClusterHealth(shards: existing.shards, replicas: existing.replicas, nodes: nodes, reports: freshReports.flatMap(\.replicas))

@@ -16,7 +16,7 @@ extension ClusterService {
     var buffer = ByteBuffer()
     report.encode(age: .zero, into: &buffer)
     let own = buffer.freeze()
-    let brokers = members.filter { $0.profile.role.ownsShards && links.isLinked(to: $0.id) }
+    let brokers = members.filter { $0.profile.role.ownsShards && isLinked(to: $0.id) }
     for broker in brokers { send(.statusReply(ticket: 0, own), to: broker.id) }
     if !cluster.isBroker, !brokers.isEmpty {
       // A broker that is cut off from the others knows of no leader, so an edge must not depend on a single one.
@@ -50,7 +50,7 @@ extension ClusterService {
   /// address or, as in Kubernetes, the same name.
   func isReplaced(_ member: Member) -> Bool {
     guard !member.status.isLive else { return false }
-    return SocketAddress(member.address) == cluster.advertisedAddress
+    return SocketAddress(member.address) == cluster.port?.advertisedAddress
       || members.contains { $0.status.isLive && $0.address == member.address } || hasSuccessorByName(member)
   }
 
@@ -64,24 +64,26 @@ extension ClusterService {
   }
 
   var portReport: ClusterPortReport? {
-    guard let gossip else { return nil }
-    let status = links.status
+    guard let port, let gossip = port.gossip else { return nil }
+    let status = port.links.status
     return ClusterPortReport(
-      links: links.counters, linkCount: status.count { $0.state == .linked }, queuedBytes: status.reduce(0) { $0 + $1.queuedBytes },
-      gossip: gossip.node.counters, packets: gossip.portCounters, membersAlive: gossip.node.liveCount, remoteEdges: remoteEdgeCount,
+      links: port.links.counters, linkCount: status.count { $0.state == .linked }, queuedBytes: status.reduce(0) { $0 + $1.queuedBytes },
+      gossip: gossip.node.counters, packets: gossip.portCounters, membersAlive: gossip.node.liveCount, remoteEdges: port.remoteEdges.count,
       unreachable: unreachable)
   }
 
+  private func isLinked(to node: NodeID) -> Bool { port?.links.isLinked(to: node) ?? false }
+
   /// Live brokers to which this node has no link at the moment. Suspects count, because the status shows them as alive for up to a second.
   private var unreachable: [NodeID] {
-    members.filter { $0.profile.role.ownsShards && status(of: $0).isLive && !links.isLinked(to: $0.id) && !isReplaced($0) }.map(\.id)
+    members.filter { $0.profile.role.ownsShards && status(of: $0).isLive && !isLinked(to: $0.id) && !isReplaced($0) }.map(\.id)
   }
 
   private func view(_ member: Member) -> PeerView.Member {
     let status: PeerView.Status =
       switch self.status(of: member) {
       // The link closes when the process ends. Gossip needs some seconds more to detect that.
-      case .alive: member.profile.role.ownsShards && !links.isLinked(to: member.id) && !reports.isRecent(member.id, at: now) ? .suspect : .alive
+      case .alive: member.profile.role.ownsShards && !isLinked(to: member.id) && !reports.isRecent(member.id, at: now) ? .suspect : .alive
       case .suspect: .suspect
       // An operator has removed this node, and others store its shards, so its death is no problem.
       case .dead: membership.state.removed.contains(member.id) ? .left : .dead

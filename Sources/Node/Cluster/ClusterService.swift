@@ -7,7 +7,6 @@ internal import Hosting
 internal import Links
 internal import Placement
 internal import Replica
-internal import Sealing
 internal import Wire
 
 /// The part of a node that connects it to its cluster: membership, links to brokers, the formation of the cluster, and
@@ -18,23 +17,15 @@ internal import Wire
 ///   links: replica messages ─▶ shards    requests ─▶ shards ─▶ answers    replies ─▶ routers
 /// ```
 ///
-/// It runs on the first reactor. The others reach it through mailbox messages.
+/// It runs on the first reactor. The others reach it through mailbox messages. On a standalone node, it has no port and finds no other members.
 final class ClusterService: LinkHost, GossipHost {
-  static let listenerKind: UInt8 = 6
-  static let listenerTimer: UInt8 = 7
-
   let plan: NodePlan
   let cluster: ClusterPlan
   let loop: EventLoop<NodeReactor>
   /// Sends a message to a reactor of this node.
   let post: (ReactorMessage, Int) -> Void
-  private var acceptor: ListenerBox?
-  private let network: any LinkNetwork
-  private(set) var links: LinkPort!
-  private(set) var gossip: GossipPort!
-  private var remoteEdges = RemoteEdges()
-  /// The links on which other nodes can send requests.
-  private var acceptedLinks: [ConnectionID] = []
+  /// nil on a standalone node.
+  private(set) var port: ClusterPort?
   var formation: ClusterFormation?
   var reports = PeerReports()
   /// How often this edge has requested the reports.
@@ -61,26 +52,20 @@ final class ClusterService: LinkHost, GossipHost {
   var isLeaving = false
   /// Sends a request to a shard, through the router of this reactor.
   let ask: (ShardID, ShardRequest) -> Void
-  private var isResolving = false
 
   init(
-    plan: NodePlan, cluster: ClusterPlan, loop: EventLoop<NodeReactor>, ask: @escaping (ShardID, ShardRequest) -> Void,
+    plan: NodePlan, loop: EventLoop<NodeReactor>, ask: @escaping (ShardID, ShardRequest) -> Void,
     post: @escaping (ReactorMessage, Int) -> Void
   ) {
     self.ask = ask
     self.plan = plan
-    self.cluster = cluster
+    cluster = plan.clusterPlan
     self.loop = loop
     self.post = post
-    network = plan.connections.linkNetwork(on: loop)
     timekeeper = Timekeeper(plan.machine)
     placementController = PlacementController(policy: ClusterService.placementPolicy(of: plan))
-    let hello = NodeHello(
-      cluster: plan.hasCluster ? plan.cluster : nil, node: plan.node, incarnation: cluster.incarnation, roles: cluster.roles,
-      shards: plan.hasCluster ? UInt16(plan.shardCount) : 0, replicas: plan.hasCluster ? UInt8(plan.replicas) : 0,
-      name: plan.configuration.name)
-    links = LinkPort(settings: LinkSettings(), network: network, own: hello, loop: loop, host: self, seed: plan.seed ^ 0x11235)
-    if cluster.isBroker {
+    port = cluster.port.map { ClusterPort($0, of: plan, loop: loop, host: self) }
+    if cluster.isBroker, port != nil {
       formation = ClusterFormation(id: plan.node, settings: cluster.formationSettings, record: cluster.formationRecord, seed: plan.seed, at: loop.now)
     }
   }
@@ -90,19 +75,12 @@ final class ClusterService: LinkHost, GossipHost {
   // MARK: Start and stop
 
   func start() throws(SystemError) {
-    let node = GossipNode(
-      id: plan.node, address: GossipAddress(cluster.advertisedAddress), profile: profile, seed: plan.seed ^ 0x60551, at: loop.now)
-    gossip = GossipPort(
-      node: node, secret: cluster.secret, socket: cluster.datagrams, links: links, loop: loop, host: self,
-      random: { [machine = plan.machine] in machine.randomBytes(32) })
-    let box = ListenerBox(cluster.listener, rejectionResponse: [])
-    try loop.startAccepting(box.acceptor, PollToken(kind: Self.listenerKind))
-    acceptor = box
-    try gossip.start()
+    try port?.start(as: profile, host: self)
+    compareClocks()
   }
 
   var profile: MemberProfile {
-    var profile = MemberProfile(role: cluster.gossipRole, boot: cluster.incarnation, name: String(plan.configuration.name.prefix(64)))
+    var profile = MemberProfile(role: cluster.gossipRole, boot: port?.plan.incarnation ?? 0, name: String(plan.configuration.name.prefix(64)))
     profile.version = TidingsNode.version
     profile.httpAddress = plan.httpAddress
     profile.rack = plan.configuration.rack
@@ -114,58 +92,8 @@ final class ClusterService: LinkHost, GossipHost {
 
   /// Refuses new links and announces that this node is draining. Existing links stay open.
   func drain() {
-    links.isDraining = true
-    gossip?.update(profile: profile)
-  }
-
-  /// Announces that this node stops.
-  func leave() {
-    gossip?.leave {}
-  }
-
-  func close() {
-    if let acceptor {
-      loop.unwatch(acceptor.acceptor.source.descriptor)
-      acceptor.close()
-    }
-    acceptor = nil
-    links.close(sending: nil)
-    gossip?.close()
-  }
-
-  // MARK: Events of the event loop
-
-  func owns(_ kind: UInt8) -> Bool { LinkPort.kinds.contains(kind) || kind == GossipPort.kind || kind == Self.listenerKind }
-  func ownsTimer(_ kind: UInt8) -> Bool { owns(kind) || kind == Self.listenerTimer }
-
-  func ready(_ token: PollToken, _ readiness: Readiness) {
-    switch token.kind {
-    case Self.listenerKind: accept()
-    case GossipPort.kind: gossip?.ready(token, readiness)
-    default: links.ready(token, readiness)
-    }
-  }
-
-  func expired(_ timer: TimerKey) {
-    switch PollToken(rawValue: timer.rawValue).kind {
-    case Self.listenerTimer:
-      guard let acceptor else { return }
-      do throws(SystemError) {
-        try loop.resumeAccepting(&acceptor.acceptor, PollToken(kind: Self.listenerKind))
-      } catch {
-        plan.log.error(
-          "cluster-port", "The cluster port has failed, so other nodes cannot connect to this one. Restart the node.",
-          ["error": LogValue(error)])
-      }
-    case GossipPort.kind: gossip?.expired(timer)
-    default: links.expired(timer)
-    }
-  }
-
-  private func accept() {
-    guard let acceptor else { return }
-    let key = TimerKey(PollToken(kind: Self.listenerTimer).rawValue)
-    _ = loop.accept(&acceptor.acceptor, resumeKey: key) { descriptor, address in links.accepted(network.accept(descriptor), from: address) }
+    port?.links.isDraining = true
+    port?.gossip?.update(profile: profile)
   }
 
   /// Runs every 50 ms.
@@ -174,28 +102,15 @@ final class ClusterService: LinkHost, GossipHost {
     tickMembership()
   }
 
-  func flush() { links.flush() }
-
   // MARK: Messages from reactors of this node
 
-  func send(_ message: NodeMessage, to node: NodeID) { _ = links.send(message, to: node) }
-
-  func answer(_ replies: [ShardReply], to edge: EdgeReactorID) {
-    guard let address = remoteEdges.address(of: edge) else { return }
-    for reply in replies {
-      guard case .push(let push) = reply else {
-        links.answer(.reply(edge: address.edge, reply), on: address.connection)
-        continue
-      }
-      for part in push.parts() { links.answer(.reply(edge: address.edge, .push(part)), on: address.connection) }
-    }
-  }
+  func send(_ message: NodeMessage, to node: NodeID) { _ = port?.links.send(message, to: node) }
 
   /// Tells the edges of all nodes that this node leads the shard.
   func announceLeadership(of shard: ShardID) {
     let notice = ShardReply.newLeader(plan.node, of: shard)
     for reactor in 0..<plan.reactors { post(.brokerReplies([notice], from: plan.node), reactor) }
-    for link in acceptedLinks { links.answer(.reply(edge: EdgeReactorID(0), notice), on: link) }
+    for link in port?.acceptedLinks ?? [] { port?.links.answer(.reply(edge: EdgeReactorID(0), notice), on: link) }
   }
 
   // MARK: Links
@@ -205,7 +120,7 @@ final class ClusterService: LinkHost, GossipHost {
       "linked", dialled ? "Connected to \(hello.name)." : "\(hello.name) has connected to this node.",
       ["node": LogValue(hello.node), "name": LogValue(hello.name)])
     if plan.hasCluster, hello.cluster == plan.cluster { recordClock(of: hello) }
-    if !dialled { acceptedLinks.append(connection) }
+    if !dialled { port?.acceptedLinks.append(connection) }
     guard dialled, hello.roles.contains(.broker) else { return }
     if !plan.hasCluster, let found = hello.cluster, hello.shards > 0 {
       let existing = ClusterDescription(cluster: found, shards: Int(hello.shards), replicas: Int(hello.replicas))
@@ -225,9 +140,8 @@ final class ClusterService: LinkHost, GossipHost {
     if dialled {
       for reactor in 0..<plan.reactors { post(.brokerLink(node, isUp: false), reactor) }
     } else {
-      acceptedLinks.removeAll { $0 == connection }
-      let removed = remoteEdges.remove(connection)
-      guard !removed.isEmpty else { return }
+      port?.acceptedLinks.removeAll { $0 == connection }
+      guard let removed = port?.remoteEdges.remove(connection), !removed.isEmpty else { return }
       for reactor in 0..<plan.reactors { post(.broker(.edgesRemoved(removed)), reactor) }
     }
   }
@@ -237,15 +151,15 @@ final class ClusterService: LinkHost, GossipHost {
     case .replica(let shard, let message): forward(message, of: shard, from: peer)
     case .heartbeats(let beats): for beat in beats { forward(beat.message, of: beat.shard, from: peer) }
     case .request(let shard, var request):
-      guard isValid(shard), !peer.dialled, plan.hasShards else { return }
-      request.edge = remoteEdges.number(of: request.edge, on: peer.connection)
+      guard let port, isValid(shard), !peer.dialled, plan.hasShards else { return }
+      request.edge = port.remoteEdges.number(of: request.edge, on: peer.connection)
       post(.broker(.request(shard, request)), plan.owner(of: shard))
     case .reply(let edge, let reply):
       guard peer.dialled, Int(edge.value) < plan.reactors, isValid(reply.shard) else { return }
       let reactors = reply.isNewLeader(peer.node) ? 0..<plan.reactors : Int(edge.value)..<Int(edge.value) + 1
       for reactor in reactors { post(.brokerReplies([reply], from: peer.node), reactor) }
     case .formation(let message): received(message, from: peer.node)
-    case .statusRequest(let ticket, _): for page in reports.pages(at: now) { links.offer(status: page, ticket: ticket, on: peer.connection) }
+    case .statusRequest(let ticket, _): for page in reports.pages(at: now) { port?.links.offer(status: page, ticket: ticket, on: peer.connection) }
     case .statusReply(_, let bytes): if reports.store(bytes, at: now) { plan.sharedState.statusChanged() }
     case .order(let shard, let order):
       guard isValid(shard), plan.hasShards, peer.roles.contains(.broker) else { return }
@@ -286,11 +200,11 @@ final class ClusterService: LinkHost, GossipHost {
       }
       if member.profile.role.ownsShards, member.status.isLive { link(to: member) }
       // A restarted broker soon leads shards again. A node that is not linked to it by then cannot use them.
-      if case .joined = fact { links.reconnectNow(to: member.id) }
+      if case .joined = fact { port?.links.reconnectNow(to: member.id) }
     case .suspected(let node, _): plan.log.debug("node-suspected", nil, ["node": LogValue(node)])
     case .recovered(let node):
       plan.log.debug("node-cleared", nil, ["node": LogValue(node)])
-      links.reconnectNow(to: node)
+      port?.links.reconnectNow(to: node)
     // If the same identity is alive in a newer run, the node has restarted. Its `joined` fact comes next.
     case .died(let node) where members.contains { $0.id == node && $0.status.isLive }:
       plan.log.info("node-restarted", "\(plan.sharedState.name(of: node)) has restarted.", logFields(of: node))
@@ -299,10 +213,12 @@ final class ClusterService: LinkHost, GossipHost {
         "node-died",
         "\(plan.sharedState.name(of: node)) no longer responds. Its clients reconnect to other nodes."
           + " Start it again, or see 'A broker is lost' in docs/operate/operations.md.", logFields(of: node))
+      linkToSuccessor(of: node)
     case .left(let node):
       plan.log.info("node-left", "\(plan.sharedState.name(of: node)) was stopped.", logFields(of: node))
-      links.disconnect(from: node)
-    case .removed(let node): links.disconnect(from: node)
+      port?.links.disconnect(from: node)
+      linkToSuccessor(of: node)
+    case .removed(let node): port?.links.disconnect(from: node)
     case .selfSuspected(let by): plan.log.debug("self-suspected", nil, ["by": LogValue(by)])
     }
   }
@@ -316,37 +232,19 @@ final class ClusterService: LinkHost, GossipHost {
   /// older one would replace its link, because that node would see the same peer connect again.
   private func link(to member: Member) {
     let rivals = members.filter { $0.id != member.id && $0.address == member.address }
-    guard rivals.allSatisfy({ $0.profile.boot < member.profile.boot }) else { return }
-    for rival in rivals { links.disconnect(from: rival.id) }
-    links.connect(to: member.id, at: SocketAddress(member.address), name: member.profile.name)
+    guard rivals.allSatisfy({ !$0.status.isLive || $0.profile.boot < member.profile.boot }) else { return }
+    for rival in rivals { port?.links.disconnect(from: rival.id) }
+    port?.links.connect(to: member.id, at: SocketAddress(member.address), name: member.profile.name)
   }
 
-  func gossipNeedsSeeds() {
-    guard !cluster.join.isEmpty, !isResolving else { return }
-    isResolving = true
-    // Each attempt resolves all names again, and uses all addresses of a name.
-    cluster.resolver.perform { [mailbox = loop.mailbox, machine = plan.machine, endpoints = cluster.join] in
-      var found: [SocketAddress] = []
-      var problems: [String] = []
-      for endpoint in endpoints {
-        do throws(SystemError) {
-          for address in try machine.resolve(endpoint.address) where !found.contains(address) { found.append(address) }
-        } catch {
-          problems.append("\(endpoint): \(error)")
-        }
-      }
-      mailbox.post(.joinAddresses(found, problems))
-    }
+  /// If the clock at this address was set back, the successor has seemed to be the older one until now.
+  private func linkToSuccessor(of node: NodeID) {
+    let address = members.first { $0.id == node }?.address
+    for member in members where member.address == address && member.status.isLive && member.profile.role.ownsShards { link(to: member) }
   }
 
-  func joinGossip(_ addresses: [SocketAddress], _ problems: [String]) {
-    isResolving = false
-    for problem in problems { plan.log.debug("join", "Cannot resolve an address in --join: \(problem)") }
-    gossip?.join(addresses)
-  }
-
-  var remoteEdgeCount: Int { remoteEdges.count }
+  func gossipNeedsSeeds() { port?.resolveJoinAddresses() }
 
   /// All known members except this node.
-  var members: [Member] { gossip?.members ?? [] }
+  var members: [Member] { port?.gossip?.members ?? [] }
 }

@@ -1,7 +1,7 @@
 internal import Core
 internal import Feeds
 
-/// Sends the requests of one reactor's edge to the right broker. Only used in a cluster.
+/// Sends the requests of one reactor's edge to the right broker.
 final class EdgeRouting {
   private var router: ShardRouter
   private var output = RouterOutput()

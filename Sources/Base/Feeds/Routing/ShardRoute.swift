@@ -212,8 +212,10 @@ struct RoutedBatch {
     if result.ticket.owner == .router { return nil }
     if result.outcome == .refused(.retryTooLate) { return PublishResult(ticket: result.ticket, outcome: .refused(.unknownOutcome)) }
     // This broker has written nothing, but an earlier attempt at another broker may have succeeded.
-    if isUncertain, result.outcome == .refused(.diskFull) || result.outcome == .refused(.overloaded) {
-      return PublishResult(ticket: result.ticket, outcome: .refused(.unknownOutcome))
+    switch result.outcome {
+    case .refused(.diskFull), .refused(.overloaded), .refused(.journalFailed):
+      if isUncertain { return PublishResult(ticket: result.ticket, outcome: .refused(.unknownOutcome)) }
+    default: break
     }
     guard case .duplicate(let offset, let time) = result.outcome, isUncertain, hasOwnKey(entry) else { return result }
     // The first message is an earlier attempt of this router, because no one else knows the key.
@@ -242,7 +244,7 @@ struct RoutedBatch {
 
   private func hasOwnKey(_ entry: Int) -> Bool {
     let position = batch.entries[firstOpen..<entry].reduce(firstPosition) { $0 + $1.length }
-    return EdgeKey.isRetryKey(RecordView(trusting: batch.records.readPointer + position).messageKey)
+    return EdgeKey.isEdgeKey(RecordView(trusting: batch.records.readPointer + position).messageKey)
   }
 
   /// Refuses all unanswered entries.

@@ -53,6 +53,11 @@ extension ShardRouter {
     if case .failure(let refusal) = result { refusal } else { nil }
   }
 
+  /// A broker whose journal has failed does not recover. If there is no other one to ask, the client learns the reason at once.
+  private func isWorthRetrying(_ refusal: ShardError) -> Bool {
+    if case .journalFailed = refusal { brokers.count > 1 } else { refusal.isRetryable }
+  }
+
   // MARK: Publishes
 
   private mutating func handlePublishResults(
@@ -68,7 +73,7 @@ extension ShardRouter {
     var isDone = accepted > 0
     for result in results[accepted...] {
       guard let (batch, entry) = routes[index].find(result.ticket) else { continue }
-      if case .refused(let refusal) = result.outcome, refusal.isRetryable {
+      if case .refused(let refusal) = result.outcome, isWorthRetrying(refusal) {
         // This is the reply to an earlier attempt, and does not apply to the last one.
         guard routes[index].publishes[batch].sentTo == broker else { continue }
         routes[index].publishes[batch].countRefusal(refusal)
@@ -98,7 +103,7 @@ extension ShardRouter {
       // No request waits for this reply.
       return
     }
-    if let refusal, refusal.isRetryable {
+    if let refusal, isWorthRetrying(refusal) {
       guard routes[index].requests[position].sentTo == broker else { return }
       routes[index].requests[position].sentTo = nil
       return redirect(index, refusal, from: broker, at: now, into: &output)

@@ -71,7 +71,6 @@ final class FuzzedNode: EdgeHost, NodeServices, ShardTransport {
     }
     var settings = EdgeSettings(cluster: Self.cluster, node: NodeID(1), nodeName: "node", version: "0", shardCount: shards.count)
     settings.access = access
-    settings.retriesPublishes = usesLinks
     settings.reading.pageBytes = 8 << 10
     edge = EdgeReactor(edge: EdgeReactorID(0), settings: settings, host: self, nodeServices: self, shards: self)
     settle()

@@ -32,9 +32,9 @@ struct ShardMergeTests {
     return (visited, end)
   }
 
-  @Test("Messages of one edge keep its order, even if the clocks of the shards' leaders differ", arguments: [EdgeKey.Purpose.order, .retryAndOrder])
-  func sameEdge(purpose: EdgeKey.Purpose) {
-    var edge = EdgeKey(edge: 7, for: purpose)
+  @Test("Messages of one edge keep its order, even if the clocks of the shards' leaders differ")
+  func sameEdge() {
+    var edge = EdgeKey(edge: 7)
     let keys = (0..<4).map { _ in edge.next() }
     var merge = ShardMerge()
     merge.add([record(1, time: 50, key: keys[0]), record(2, time: 51, key: keys[3])], of: ShardID(0))
@@ -105,7 +105,7 @@ struct PushSequencerTests {
 
   @Test("A message with number 0 that claims to follow another one is delivered after the usual wait")
   mutating func followsNothing() {
-    let key = EdgeKey.withKey(edge: 7, number: EdgeKey.followsOtherShard, for: .retryAndOrder) { Array($0) }
+    let key = EdgeKey.withKey(edge: 7, number: EdgeKey.followsOtherShard) { Array($0) }
     push(1, [record(1, time: 5, key: key)], at: start)
     #expect(deliver(at: start + PushSequencer.longestWait).visited == ["1.1"])
   }

@@ -60,7 +60,7 @@ import Testing
     func next() -> String {
       while true {
         let key = keys.withNext { String(decoding: $0, as: UTF8.self) }
-        if key.utf8.count == EdgeKey.retryLength { return key }
+        if key.utf8.count == EdgeKey.length { return key }
       }
     }
     try state.apply(log.record("a", key: "k"))

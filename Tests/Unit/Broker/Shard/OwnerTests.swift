@@ -116,7 +116,7 @@ import Testing
   func lateRetry() throws {
     var scene = Fixture()
     func record(edge: UInt64, number: UInt64) -> Bytes {
-      scene.log.record("a", key: EdgeKey.withKey(edge: edge, number: number, for: .retryAndOrder) { String(decoding: $0, as: UTF8.self) })
+      scene.log.record("a", key: EdgeKey.withKey(edge: edge, number: number) { String(decoding: $0, as: UTF8.self) })
     }
     try scene.state.apply(record(edge: 1, number: 1))
     for number in 0..<UInt64(IdempotencyKeys.edgeLimits.count) {

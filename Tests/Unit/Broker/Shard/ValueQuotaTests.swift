@@ -18,7 +18,7 @@ import Testing
       number += 1
       // The key must be valid text for `LogWriter`.
       let digits: UInt64 = number / 128 * 256 + number % 128
-      let edgeKey = EdgeKey.withKey(edge: 1, number: digits, for: .retryAndOrder) { String(decoding: $0, as: UTF8.self) }
+      let edgeKey = EdgeKey.withKey(edge: 1, number: digits) { String(decoding: $0, as: UTF8.self) }
       let key = flags.contains(.retain) ? Owner(owner)!.qualify(edgeKey) : edgeKey
       var measuring = LogWriter()
       let payload = String(repeating: "x", count: size - measuring.record(topic, "", key: key).count)

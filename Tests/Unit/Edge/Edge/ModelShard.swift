@@ -142,7 +142,7 @@ final class ModelShard {
     if let refusal { return .refused(refusal) }
     let view = RecordView(trusting: record.readPointer)
     let topic = String(decoding: view.topic, as: UTF8.self)
-    let key = EdgeKey.isOrderKey(view.key) ? Bytes() : Bytes(copying: view.key)
+    let key = EdgeKey.isEdgeKey(view.key) ? Bytes() : Bytes(copying: view.key)
     let head = heads[topic] ?? .zero
     if !key.isEmpty, let used = keys[key] { return .duplicate(used.0, used.1) }
     if closed.contains(topic) { return .refused(.topicClosed(head)) }

@@ -28,7 +28,7 @@ struct StreamWrite {
   var closes = false
 
   /// The size of a part's record without its topic, type and payload: the header, the key and the change.
-  private static let recordOverhead = RecordLayout.headerSize + EdgeKey.retryLength + 15
+  private static let recordOverhead = RecordLayout.headerSize + EdgeKey.length + 15
   /// The change in the last record is not longer. It has up to three names and the source of a fork.
   private static let longestChange = 2048
 

@@ -101,7 +101,7 @@ final class PublishingService {
       let owner = owner()
       edgeKey.withNext(followsOtherShard: followsOtherShard(shard, entry.ticket)) { owner.qualify($0, into: &ownedKey) }
     }
-    let keyLength = isOwned ? ownedKey.count : EdgeKey.retryLength
+    let keyLength = isOwned ? ownedKey.count : EdgeKey.length
     let length =
       RecordLayout.headerSize + topic.count + type.count + contentType.count + keyLength + properties.count + draft.addedLength + payload.count
     let batch = batch(for: shard, adding: length, entry)

@@ -87,7 +87,7 @@ struct PublishingServiceTests {
   @Test("A message keeps its publisher's key, and all others get distinct keys for retries")
   func keys() {
     for key in ["", "mine", ""] { publish(1, in: 0, key: key) }
-    #expect(flush { EdgeKey.parts(ofRetryKey: $0.key).map { "\($0.number)" } ?? Bytes(copying: $0.key).text } == [0: ["1", "mine", "2"]])
+    #expect(flush { EdgeKey.parts(of: $0.key).map { "\($0.number)" } ?? Bytes(copying: $0.key).text } == [0: ["1", "mine", "2"]])
   }
 
   @Test("A current value names its owner, and is retried and ordered like every other message")
@@ -98,7 +98,7 @@ struct PublishingServiceTests {
       let owner = try #require(Owner(owner))
       service.enqueue(event, owner: owner, .none)
     }
-    let found = flush { "\(Bytes(copying: $0.owner).text) \(EdgeKey.parts(ofRetryKey: $0.messageKey)?.number ?? 0) \(PublishOrder($0).number)" }
+    let found = flush { "\(Bytes(copying: $0.owner).text) \(EdgeKey.parts(of: $0.messageKey)?.number ?? 0) \(PublishOrder($0).number)" }
     #expect(found == [0: ["user:ann 1 1", " 2 2", "user:bob 0 0", " 3 3"]])
   }
 
