@@ -13,4 +13,9 @@ public enum KeyedHash {
     let hash = StableHash.fold(bytes, from: key.start, by: key.factor)
     return StableHash.mix(hash ^ UInt64(truncatingIfNeeded: bytes.count) ^ (UInt64(scope) &<< 32), key.end)
   }
+
+  @inlinable public static func of(_ number: UInt64) -> UInt64 {
+    let key = KeyedHash.key
+    return StableHash.mix(StableHash.mix(number ^ key.start, key.factor), key.end)
+  }
 }

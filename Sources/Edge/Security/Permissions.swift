@@ -24,10 +24,20 @@ public struct Permissions: Sendable, Hashable {
     case filters([Bytes])
   }
 
-  private var publishing: Scope
-  private var subscribing: Scope
-  private var enteringAsAnyone: Scope
-  private var stamped: Scope
+  /// Behind one reference, because the permissions are copied for each check.
+  private final class Scopes: Sendable, Hashable {
+    let publishing, subscribing, enteringAsAnyone, stamped: Scope
+
+    init(publishing: Scope, subscribing: Scope, enteringAsAnyone: Scope, stamped: Scope) {
+      (self.publishing, self.subscribing, self.enteringAsAnyone, self.stamped) = (publishing, subscribing, enteringAsAnyone, stamped)
+    }
+
+    private var all: [Scope] { [publishing, subscribing, enteringAsAnyone, stamped] }
+    static func == (one: Scopes, other: Scopes) -> Bool { one.all == other.all }
+    func hash(into hasher: inout Hasher) { hasher.combine(all) }
+  }
+
+  private let scopes: Scopes
   private var mayReadStatus: Bool
   private var isAdmin: Bool
 
@@ -46,10 +56,7 @@ public struct Permissions: Sendable, Hashable {
   }
 
   private init(publishing: Scope, subscribing: Scope, enteringAsAnyone: Scope, stamped: Scope, mayReadStatus: Bool, isAdmin: Bool) {
-    self.publishing = publishing
-    self.subscribing = subscribing
-    self.enteringAsAnyone = enteringAsAnyone
-    self.stamped = stamped
+    scopes = Scopes(publishing: publishing, subscribing: subscribing, enteringAsAnyone: enteringAsAnyone, stamped: stamped)
     self.mayReadStatus = mayReadStatus
     self.isAdmin = isAdmin
   }
@@ -59,14 +66,14 @@ public struct Permissions: Sendable, Hashable {
   /// For a shared subscription, `$share/GROUP/FILTER`, only FILTER is checked.
   public func allows(_ action: Action, _ text: UnsafeRawBufferPointer) -> Bool {
     switch action {
-    case .publish: Permissions.covers(publishing, text)
-    case .subscribe: Permissions.covers(subscribing, Permissions.removingSharePrefix(text))
-    case .enterAsAnyone: Permissions.covers(enteringAsAnyone, text)
+    case .publish: Permissions.covers(scopes.publishing, text)
+    case .subscribe: Permissions.covers(scopes.subscribing, Permissions.removingSharePrefix(text))
+    case .enterAsAnyone: Permissions.covers(scopes.enteringAsAnyone, text)
     }
   }
 
   /// Whether the client's messages on this topic are stamped with its user name.
-  public func stamps(_ topic: UnsafeRawBufferPointer) -> Bool { Permissions.covers(stamped, topic) }
+  public func stamps(_ topic: UnsafeRawBufferPointer) -> Bool { Permissions.covers(scopes.stamped, topic) }
 
   public func allows(_ action: Action, _ text: String) -> Bool {
     var text = text

@@ -58,7 +58,7 @@ struct MQTTIdentifierSet {
   ///
   /// Clients choose the identifiers. Those that form one long run in neighbouring slots would make each search slow.
   private func preferredSlot(_ identifier: UInt16) -> Int {
-    withUnsafeBytes(of: identifier) { Int(truncatingIfNeeded: KeyedHash.of($0)) } & (slots.count - 1)
+    Int(truncatingIfNeeded: KeyedHash.of(UInt64(identifier))) & (slots.count - 1)
   }
 
   private mutating func grow() {

@@ -51,7 +51,7 @@ struct MQTTIncomingMessages {
   func isAcknowledging(_ identifier: UInt16) -> Bool { acknowledging.contains(identifier) }
   func isReceiving(_ identifier: UInt16) -> Bool { receiving.contains(identifier) }
   func isUnreleased(_ identifier: UInt16) -> Bool { unreleased.contains(identifier) }
-  func isInUse(_ identifier: UInt16) -> Bool {
+  @inline(__always) func isInUse(_ identifier: UInt16) -> Bool {
     acknowledging.contains(identifier) || receiving.contains(identifier) || unreleased.contains(identifier)
   }
 
