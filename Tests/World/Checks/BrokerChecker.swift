@@ -136,6 +136,8 @@ extension SimulatedCluster {
     guard
       let membership = sound.map(\.status).filter({ !$0.raft.membership.voters.isEmpty }).max(by: { $0.raft.last < $1.raft.last })?.raft.membership
     else { return true }
+    // A replica that has lost the record of its members looks sound. It votes, but it cannot be elected, also if it has the longest log.
+    if leader(of: shard) == nil, sound.max(by: { $0.status.raft.last < $1.status.raft.last })?.status.raft.membership.voters == [] { return true }
     return !membership.isQuorum { voter in sound.contains { $0.machine.disk.nodeID == voter } }
   }
 }

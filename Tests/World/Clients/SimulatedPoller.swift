@@ -1,17 +1,24 @@
 internal import Core
 
-/// Polls as a consumer with `ack=auto`, each time at another node and as soon as it has the last response. It must receive no message twice.
+/// Polls as a consumer with `ack=auto`, each time at another node and as soon as it has the last response. It must receive no message twice,
+/// unless its acknowledgement could not be stored.
 final class SimulatedPoller {
   private var received: Set<String> = []
 
   func poll(_ cluster: SimulatedCluster) {
     guard !cluster.isHealing else { return }
     guard let node = cluster.randomEdge else { return cluster.after(.seconds(1)) { self.poll(cluster) } }
+    let start = cluster.now
     cluster.request("GET", "/v1/events?consumer=poller&topic=t0&topic=t1&since=earliest&limit=2", to: node) { [self] response throws(CheckError) in
       let events = response?.status == 200 ? try ReceivedJSON.elements(of: ReceivedJSON.members(of: response!.body)["events"] ?? "") : []
+      // A node gives up on an acknowledgement after half a second at the earliest, unless it is refused.
+      let isAcknowledged =
+        cluster.now - start < .milliseconds(500) && (0..<cluster.plan.shards).allSatisfy { cluster.leader(of: $0) != nil }
+        && !cluster.brokers.contains { $0.disk.isFull }
       for event in events {
         let position = try ReceivedJSON.members(of: event)["position"] ?? ""
-        guard received.insert(position).inserted else { throw CheckError("the consumer with ack=auto received position \(position) twice") }
+        guard !received.contains(position) else { throw CheckError("the consumer with ack=auto received position \(position) twice") }
+        if isAcknowledged { received.insert(position) }
       }
       cluster.after(events.isEmpty ? .milliseconds(1000) : .zero) { self.poll(cluster) }
     }
