@@ -95,10 +95,12 @@ let strict: [SwiftSetting] = [
   .enableExperimentalFeature("Lifetimes"),
 ]
 
-/// Release builds omit the run-time exclusivity checks, which cost time on every access. Debug builds and tests keep them.
-let release: [SwiftSetting] = [
-  .unsafeFlags(["-enforce-exclusivity=unchecked", "-cross-module-optimization"], .when(configuration: .release))
-]
+/// Release builds omit assertions and the checks of exclusive access, which cost time. With `WITH_CHECKS=1` they keep them, and the unit tests can use
+/// the same optimised modules as the programs. `Tests/run` builds this way, so it compiles everything once.
+let checks = Context.environment["WITH_CHECKS"] == nil ? ["-enforce-exclusivity=unchecked"] : ["-assert-config", "Debug", "-enable-testing"]
+let release: [SwiftSetting] = [.unsafeFlags(checks + ["-cross-module-optimization"], .when(configuration: .release))]
+/// Optimising the tests themselves would take longer than it saves.
+let testing = strict + [.unsafeFlags(["-Onone"])]
 
 func dependencies(_ names: [String]) -> [Target.Dependency] {
   names.map { .byName(name: $0) }
@@ -144,12 +146,12 @@ func tests(_ folder: String, _ imports: [String], exclude: [String] = []) -> Tar
     dependencies: dependencies(imports + testSupport.filter { !imports.contains($0) }),
     path: "Tests/\(folder)",
     exclude: exclude,
-    swiftSettings: strict)
+    swiftSettings: testing)
 }
 
 let testTargets: [Target] =
   [
-    .target(name: "TestSupport", dependencies: ["Core"], path: "Tests/Unit/TestSupport", swiftSettings: strict),
+    .target(name: "TestSupport", dependencies: ["Core"], path: "Tests/Unit/TestSupport", swiftSettings: strict + release),
     tests("Unit/Base/Core", ["Core"]),
     tests("Unit/Base/Clocks", ["Clocks"]),
     tests("Unit/Base/JSON", ["JSON"]),

@@ -3,6 +3,9 @@
 # The Debian packages that a build needs.
 build_packages=(zlib1g-dev libssl-dev libnghttp2-dev libcurl4-openssl-dev pkg-config)
 
+# The build with checks (see Package.swift) has its own folder, so that switching between the two compiles nothing.
+scratch="$root/.build${WITH_CHECKS:+/checked}"
+
 # Prints an error and exits.
 fail() {
   printf '%s: %s\n' "${0##*/}" "$*" >&2
@@ -33,8 +36,7 @@ need_packages() {
   fi
 }
 
-# Runs the Swift package manager. All files that it writes stay in the repository's .build folder. Builds that run at the same
-# time need different values of $scratch, which names a folder there.
+# Runs the Swift package manager. All files that it writes stay in the repository's .build folder.
 package() {
   local command="$1"
   shift
@@ -43,7 +45,12 @@ package() {
   local temporary="$root/.build/tmp"
   mkdir -p "$temporary"
   find "$temporary" -maxdepth 1 -name 'TemporaryDirectory.*' -mmin +60 -exec rm -rf {} +
-  TMPDIR="$temporary" swift "$command" --package-path "$root" --scratch-path "$root/.build${scratch:+/$scratch}" --cache-path "$root/.build/cache" \
+  TMPDIR="$temporary" swift "$command" --package-path "$root" --scratch-path "$scratch" --cache-path "$root/.build/cache" \
     --config-path "$root/.build/configuration" --security-path "$root/.build/security" \
     --explicit-target-dependency-import-check error "$@"
+}
+
+# Builds optimised code in $scratch/release. Debug information would only make that slower.
+build_optimised() {
+  package build -c release -debug-info-format none "$@"
 }

@@ -307,7 +307,8 @@ final class NodeBootstrap {
     let bound = listener.boundAddress
     clusterEndpoint = Endpoint(host: clusterEndpoint.host, port: bound.port)
     return ClusterPort.Plan(
-      secret: secret, join: configuration.join, listener: listener, datagrams: datagrams, resolver: resolver, advertisedAddress: try advertised(bound),
+      secret: secret, join: configuration.join, listener: listener, datagrams: datagrams, resolver: resolver,
+      advertisedAddress: try advertised(bound),
       incarnation: try incarnation())
   }
 

@@ -75,7 +75,9 @@ struct NodeReportBuilder {
     for certificate in plan.certificates?.summaries ?? [] {
       if let problem = certificate.problem(at: clock) { explanation.append(prefix + problem) }
     }
-    if plan.sharedState.isDraining { explanation.append(plan.clusterPlan.port == nil ? "the node is draining" : "\(plan.configuration.name) is draining") }
+    if plan.sharedState.isDraining {
+      explanation.append(plan.clusterPlan.port == nil ? "the node is draining" : "\(plan.configuration.name) is draining")
+    }
     return explanation
   }
 
