@@ -1,10 +1,12 @@
 internal import Broker
+internal import Clocks
 internal import Core
 internal import Edge
 internal import Feeds
+internal import Hosting
+internal import Links
 internal import Placement
 internal import Raft
-internal import Hosting
 internal import Replica
 internal import Wire
 

@@ -1,3 +1,4 @@
+internal import Clocks
 internal import Core
 internal import Feeds
 internal import Gossip
