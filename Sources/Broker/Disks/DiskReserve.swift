@@ -42,6 +42,9 @@ public final class DiskReserve: Sendable {
   private let users = Atomic(1)
   /// The size that the file had last.
   private let knownBytes = Atomic(0)
+  /// The part of `protectedBytes` that the file has got in addition to `logBytes`. Current values can grow faster than the file. The logs must keep
+  /// their part then, because deleting the values needs it.
+  private let securedBytes = Atomic(0)
 
   init(in directory: DirectoryHandle) {
     self.directory = directory
@@ -88,6 +91,8 @@ public final class DiskReserve: Sendable {
       let size = min(protected + logBytes, held + max(0, free - Self.overhead))
       // A quota does not show in the free space. Other errors of the disk are reported by the journals.
       if size != held, resize(from: held, to: size)?.kind == .noSpace { free = 0 }
+      let secured = max(securedBytes.load(ordering: .relaxed), segmentBytes, size - logBytes)
+      securedBytes.store(min(protected, secured), ordering: .relaxed)
 
       let spare = free + held - protected
       // The distance keeps the level from changing with every message.
@@ -110,7 +115,7 @@ public final class DiskReserve: Sendable {
     }
     let failure: DiskError? = isStarted.withLock { _ in
       let held = heldBytes
-      let size = max(held - bytes - Self.overhead, purpose == .log ? protectedBytes : 0)
+      let size = max(held - bytes - Self.overhead, purpose == .log ? securedBytes.load(ordering: .relaxed) : 0)
       // If this fails, the operation reports the full disk.
       if size < held { _ = resize(from: held, to: size) }
       do throws(DiskError) { try operation() } catch { return error }

@@ -104,10 +104,7 @@ import Testing
     #expect(harness.takeResults().count == 10)
     #expect(harness.facts.contains(.snapshotWritten(Offset(10))))
     harness.publish([Draft("a")])
-    guard case .refused(.journalFailed) = harness.takeResults().first?.outcome else {
-      Issue.record("taken")
-      return
-    }
+    #expect(harness.takeResults().first?.outcome == .refused(.notLeader(nil)))
     var random = SeededGenerator(seed: 1)
     try harness.restart(losing: &random)
     #expect(harness.facts == [.opened(.clean, first: Offset(1), committed: Offset(10)), .becameLeader(term: 2)])

@@ -60,6 +60,13 @@ extension EventLoop {
 
   /// Runs the loop on the calling thread.
   func run(_ application: Application) { (poller as! EPoller).run(begin(application)) }
+
+  /// The first turn of a loop does not wait for anything. This leaves it out.
+  func runFromFirstSleep(_ application: Application) {
+    let step = begin(application)
+    var hasSlept = false
+    (poller as! EPoller).run { exchange(&hasSlept, with: true) ? step() : self.beginSleep() }
+  }
 }
 
 /// An event loop on a thread of its own.

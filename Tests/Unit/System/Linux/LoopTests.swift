@@ -35,7 +35,7 @@ struct LoopTests {
       loop.stop()
     }
     application.onStop = { story.append("stopped") }
-    loop.run(application)
+    loop.runFromFirstSleep(application)
     #expect(story == ["started", "writable", "mail", "timer", "end", "end", "stopped"])
     #expect(loop.counters.turns == 1 && loop.counters.events == 1 && loop.counters.timers == 1)
   }
@@ -93,7 +93,7 @@ struct LoopTests {
       turns += 1
       if turns < 5 { request() } else { loop.stop() }
     }
-    loop.run(application)
+    loop.runFromFirstSleep(application)
     #expect(loop.counters.turns == 5 && loop.counters.timers == 0)
   }
 
