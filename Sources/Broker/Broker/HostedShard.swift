@@ -6,7 +6,7 @@ internal import Replica
 /// its reactor's thread.
 final class HostedShard {
   let id: ShardID
-  var replica: ShardReplica
+  let replica: ShardReplica
   let directory: DirectoryHandle
   var reads: [ReplicaRead] = []
   /// The number of batches that the journal thread has not completed yet.
@@ -16,7 +16,7 @@ final class HostedShard {
   var isDirty = false
   var hasClosed = false
 
-  init(id: ShardID, replica: consuming ShardReplica, directory: DirectoryHandle) {
+  init(id: ShardID, replica: ShardReplica, directory: DirectoryHandle) {
     self.id = id
     self.replica = replica
     self.directory = directory

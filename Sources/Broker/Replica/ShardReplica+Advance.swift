@@ -12,7 +12,7 @@ extension ShardReplica {
   }
 
   /// Continues a scan to the end of its page, or to the next read from the disk.
-  mutating func advance(_ scan: inout LogScan, wall: WallTime) -> ReadStep {
+  func advance(_ scan: inout LogScan, wall: WallTime) -> ReadStep {
     while scan.position < committed {
       if scan.isFull || scan.examined >= settings.examinedBytesPerRead { return .done }
       if hasNothing(after: scan.position, for: scan.filters) {
@@ -54,7 +54,7 @@ extension ShardReplica {
   }
 
   /// Whether the topics of exact filters certainly have nothing after `offset`. A few lookups can replace a scan.
-  private mutating func hasNothing(after offset: Offset, for filters: FilterSet) -> Bool {
+  private func hasNothing(after offset: Offset, for filters: FilterSet) -> Bool {
     guard filters.isExact else { return false }
     for filter in filters.filters {
       let head = filter.bytes.withUnsafeBytes { state.topics.newest($0) }
@@ -70,7 +70,7 @@ extension ShardReplica {
   }
 
   /// The gap to report. There is none if the oldest message of the only topic directly follows what the subscriber has seen.
-  mutating func gap(of scan: LogScan) -> ReadGap? {
+  func gap(of scan: LogScan) -> ReadGap? {
     guard var gap = scan.gap, gap.reason == .expired else { return scan.gap }
     gap.skipped = state.messages(matching: scan.filters.filters, after: gap.from, upTo: gap.to)
     guard scan.filters.isExact, scan.filters.filters.count == 1, let previous = scan.previousOfFirst else { return gap }
@@ -79,7 +79,7 @@ extension ShardReplica {
     return previous <= gap.from ? nil : gap
   }
 
-  mutating func lastMessagesRead(_ request: ReadRequest, for requester: Requester, _ count: Int) -> TopicChainRead {
+  func lastMessagesRead(_ request: ReadRequest, for requester: Requester, _ count: Int) -> TopicChainRead {
     let limit = settings.maximumChainRecords
     var chain = TopicChainRead(
       edge: requester.edge, ticket: requester.ticket, purpose: .last(upTo: committed), maximumRecords: limit,
@@ -98,7 +98,7 @@ extension ShardReplica {
 
   /// Reads back along the matching topics, for a subscriber that is far behind, if that costs less than examining everything since. A client that was
   /// away from a busy log for a day then costs only as much as its few messages.
-  mutating func sparseRead(_ scan: LogScan, _ request: ReadRequest, for requester: Requester) -> TopicChainRead? {
+  func sparseRead(_ scan: LogScan, _ request: ReadRequest, for requester: Requester) -> TopicChainRead? {
     guard scan.gap == nil, scan.position >= beforeFirst, committed > scan.position else { return nil }
     guard !scan.followsFullPage else { return nil }
     let span = committed.value - scan.position.value
@@ -116,7 +116,7 @@ extension ShardReplica {
   }
 
   /// The scan that replaces the read if the chains had more messages than expected, or if retention has deleted some of them in the meantime.
-  mutating func scan(insteadOf chain: TopicChainRead) -> LogScan? {
+  func scan(insteadOf chain: TopicChainRead) -> LogScan? {
     guard case .since(let scan, upTo: _) = chain.purpose else { return nil }
     let isWhole = chain.steps.isEmpty && chain.bytes < chain.maximumBytes && chain.examined < chain.maximumRecords
     return isWhole && scan.position >= beforeFirst ? nil : scan
@@ -125,7 +125,7 @@ extension ShardReplica {
   /// The number of entries that are read before the wanted one. The next record of the chain is often among them.
   private static var lookBack: UInt64 { 255 }
 
-  mutating func advance(_ chain: inout TopicChainRead, wall: WallTime) -> ReadStep {
+  func advance(_ chain: inout TopicChainRead, wall: WallTime) -> ReadStep {
     var search = BackwardSearch()
     while true {
       chain.dropTrimmed(before: log.first)
@@ -148,7 +148,7 @@ extension ShardReplica {
     }
   }
 
-  private mutating func plan(for offset: Offset, _ chain: inout TopicChainRead) -> ReadPlan? {
+  private func plan(for offset: Offset, _ chain: inout TopicChainRead) -> ReadPlan? {
     let back = min(ShardReplica.lookBack, offset.value - log.first.value)
     let from = Offset(offset.value - back)
     let tried = chain.stretch.map { $0.first == from && !chain.wantsSingle } ?? false
@@ -156,7 +156,7 @@ extension ShardReplica {
     return tried ? log.plan(single: offset) : log.plan(from: from, maximumBytes: settings.readChunkBytes)
   }
 
-  private mutating func step(_ plan: ReadPlan?) -> ReadStep {
+  private func step(_ plan: ReadPlan?) -> ReadStep {
     if let plan { return .read(plan) }
     // Committed entries within the retention are in memory or on the disk, unless the log is damaged.
     guard let failure else { preconditionFailure("a committed entry is neither in memory nor on the disk") }

@@ -36,7 +36,7 @@ final class StateExport {
 
 extension ShardReplica {
   /// Answers `ReadStart.state`. A replica keeps one copy at most, so that backups cannot fill its memory.
-  mutating func exportState(at offset: Offset, from position: UInt64) -> Result<ReadReply.Page, ShardError> {
+  func exportState(at offset: Offset, from position: UInt64) -> Result<ReadReply.Page, ShardError> {
     if position == 0 {
       // A replica that is not the leader may lack messages that were acknowledged before the backup began.
       guard knowsNewestOffset else { return .failure(consensusRefusal() ?? .electing) }
@@ -59,7 +59,7 @@ extension ShardReplica {
     return .success(page)
   }
 
-  mutating func discardUnusedStateExport() {
+  func discardUnusedStateExport() {
     if let usedAt = stateExport?.usedAt, clock - usedAt >= StateExport.lifetime { stateExport = nil }
   }
 }

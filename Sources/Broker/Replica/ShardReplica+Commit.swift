@@ -6,7 +6,7 @@ internal import Shard
 /// Committing. Appended entries have no visible effect before this.
 extension ShardReplica {
   /// Commits everything up to `offset`: applies it to the state, answers the waiting requests, and pushes to the feeds.
-  mutating func commit(upTo offset: Offset, into output: inout ReplicaOutput) {
+  func commit(upTo offset: Offset, into output: inout ReplicaOutput) {
     var moved = false
     while !queue.isEmpty, queue[0].last <= offset {
       moved = true
@@ -25,7 +25,7 @@ extension ShardReplica {
   }
 
   /// Returns false if the state cannot apply an entry. Then nothing more is served from this shard.
-  private mutating func apply(_ appended: PendingAppend, into output: inout ReplicaOutput) -> Bool {
+  private func apply(_ appended: PendingAppend, into output: inout ReplicaOutput) -> Bool {
     outcomes.clear()
     let before = committed
     let problem = applyEntries(appended.bytes)
@@ -52,7 +52,7 @@ extension ShardReplica {
     return true
   }
 
-  private mutating func applyEntries(_ bytes: Bytes) -> ShardStateError? {
+  private func applyEntries(_ bytes: Bytes) -> ShardStateError? {
     let hasFeeds = !feeds.isEmpty
     if hasFeeds { feeds.beginBatch() }
     let problem: ShardStateError? = bytes.withUnsafeBytes { memory in
@@ -77,7 +77,7 @@ extension ShardReplica {
     return problem
   }
 
-  private mutating func answer(_ waiting: PendingAppend.PendingReplies, into output: inout ReplicaOutput) {
+  private func answer(_ waiting: PendingAppend.PendingReplies, into output: inout ReplicaOutput) {
     switch waiting {
     case .noReply: break
     case .results(let edge, let results): answer(edge, results)
@@ -101,7 +101,7 @@ extension ShardReplica {
     }
   }
 
-  mutating func answer(_ requester: CommandRequester, _ result: Result<CommandReply, ShardError>, into output: inout ReplicaOutput) {
+  func answer(_ requester: CommandRequester, _ result: Result<CommandReply, ShardError>, into output: inout ReplicaOutput) {
     let shard = settings.shard
     let reply: ShardReply =
       switch requester.kind {
@@ -113,7 +113,7 @@ extension ShardReplica {
     output.replies.append(AddressedReply(edge: requester.edge, reply: reply))
   }
 
-  mutating func refuse(_ waiting: PendingAppend.PendingReplies, _ refusal: ShardError, into output: inout ReplicaOutput) {
+  func refuse(_ waiting: PendingAppend.PendingReplies, _ refusal: ShardError, into output: inout ReplicaOutput) {
     switch waiting {
     case .noReply: break
     case .results(let edge, let results):
@@ -129,7 +129,7 @@ extension ShardReplica {
   }
 
   /// Collects results, so that each edge gets one reply per commit.
-  mutating func answer(_ edge: EdgeReactorID, _ results: [PublishResult]) {
+  func answer(_ edge: EdgeReactorID, _ results: [PublishResult]) {
     guard !results.isEmpty else { return }
     if let index = pendingResults.firstIndex(where: { $0.edge == edge }) {
       pendingResults[index].results.append(contentsOf: results)
@@ -138,7 +138,7 @@ extension ShardReplica {
     }
   }
 
-  mutating func flushAnswers(into output: inout ReplicaOutput) {
+  func flushAnswers(into output: inout ReplicaOutput) {
     for (edge, results) in pendingResults {
       output.replies.append(AddressedReply(edge: edge, reply: .published(settings.shard, results)))
     }

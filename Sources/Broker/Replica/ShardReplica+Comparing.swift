@@ -8,7 +8,7 @@ internal import Raft
 /// two leaders, and a replica would continue the entries of one leader with those of the other.
 extension ShardReplica {
   /// Whether consensus can handle the message now. If not, the leader is disputed, or this replica must first read its own entry.
-  mutating func compare(_ append: AppendEntries, from node: NodeID, incarnation: UInt32, into output: inout ReplicaOutput) -> Bool {
+  func compare(_ append: AppendEntries, from node: NodeID, incarnation: UInt32, into output: inout ReplicaOutput) -> Bool {
     guard let shared = group.sharedEntry(in: append) else { return true }
     // Only committed entries are erased.
     guard append.entries.withEntry(shared.offset, { $0.kind }) != .erased else { return true }
@@ -19,7 +19,7 @@ extension ShardReplica {
   }
 
   /// The exact offset if the entries are in memory. Otherwise the start of the term in which the logs differ.
-  private mutating func firstDifference(from append: AppendEntries, upTo shared: LogPosition) -> Offset {
+  private func firstDifference(from append: AppendEntries, upTo shared: LogPosition) -> Offset {
     append.entries.withUnsafeBytes { memory in
       // It is unknown whether the entries before the first one are equal, or those that are not in memory.
       var isPreviousEqual = false
@@ -32,13 +32,13 @@ extension ShardReplica {
     }
   }
 
-  private mutating func checksum(of entry: LogPosition) -> UInt32? {
+  private func checksum(of entry: LogPosition) -> UInt32? {
     if let comparison, comparison.entry == entry { return comparison.checksum }
     return batch(holding: entry.offset)?.withEntry(entry.offset) { $0.checksum }
   }
 
   /// The append that contains an entry, if it is in memory.
-  mutating func batch(holding offset: Offset) -> Bytes? {
+  func batch(holding offset: Offset) -> Bytes? {
     if let batch = tail.batch(holding: offset) { return batch }
     for index in 0..<queue.count where !queue[index].bytes.isEmpty && queue[index].first <= offset && offset <= queue[index].last {
       return queue[index].bytes
@@ -47,7 +47,7 @@ extension ShardReplica {
   }
 
   /// Returns false if the entry is not on the disk either. It was deleted in the meantime, and there is nothing to compare.
-  private mutating func read(
+  private func read(
     _ entry: LogPosition, for append: AppendEntries, from node: NodeID, incarnation: UInt32, into output: inout ReplicaOutput
   ) -> Bool {
     // One waiting message is sufficient, because the leader repeats it.
@@ -60,7 +60,7 @@ extension ShardReplica {
   }
 
   /// Handles this replica's own entry after it was read.
-  mutating func finishComparison(_ held: HeldAppend, _ entry: Bytes?, into output: inout ReplicaOutput) {
+  func finishComparison(_ held: HeldAppend, _ entry: Bytes?, into output: inout ReplicaOutput) {
     // The entry was truncated in the meantime, or it is damaged, which was reported. The leader repeats its message.
     guard repair == nil, let entry, !entry.isEmpty else { return }
     let own = entry.withUnsafeBytes { memory in

@@ -6,7 +6,7 @@ public import Raft
 /// Consensus: handles the messages of other replicas, and does what Raft requests.
 extension ShardReplica {
   /// Handles a message from another replica of this shard.
-  public mutating func receive(_ message: ReplicaMessage, from node: NodeID, at now: Instant, into output: inout ReplicaOutput) {
+  public func receive(_ message: ReplicaMessage, from node: NodeID, at now: Instant, into output: inout ReplicaOutput) {
     clock = now
     guard failure == nil else { return }
     switch message {
@@ -42,7 +42,7 @@ extension ShardReplica {
   }
 
   /// Replaces the members by `target`. Voters without the log must be learners first. The leader lets learners vote as soon as they have the log.
-  public mutating func changeMembership(
+  public func changeMembership(
     to target: Membership, at now: Instant, into output: inout ReplicaOutput
   ) -> MembershipChangeResult {
     clock = now
@@ -53,7 +53,7 @@ extension ShardReplica {
   }
 
   /// Transfers the leadership to `target`, or to the voter with the most complete log.
-  public mutating func transferLeadership(
+  public func transferLeadership(
     to target: NodeID? = nil, at now: Instant, into output: inout ReplicaOutput
   ) -> TransferResult {
     clock = now
@@ -64,7 +64,7 @@ extension ShardReplica {
   }
 
   /// Proposes entries that this replica has already appended to its log.
-  mutating func propose(_ entries: Bytes) {
+  func propose(_ entries: Bytes) {
     let verdict = group.propose(entries, isWritten: true, at: clock, into: &consensus)
     guard case .accepted(let last) = verdict, last == lastAppended else {
       preconditionFailure("consensus refused entries that were already appended: \(verdict)")
@@ -72,7 +72,7 @@ extension ShardReplica {
   }
 
   /// Does everything that consensus requests, until it requests nothing more.
-  mutating func processConsensus(into output: inout ReplicaOutput) {
+  func processConsensus(into output: inout ReplicaOutput) {
     while !consensus.isEmpty {
       var step = spareConsensus.take() ?? RaftOutput()
       swap(&step, &consensus)
@@ -83,7 +83,7 @@ extension ShardReplica {
     if group.isReadyToServe, !isServing, failure == nil, repair == nil { beginServing(into: &output) }
   }
 
-  private mutating func perform(_ step: borrowing RaftOutput, into output: inout ReplicaOutput) {
+  private func perform(_ step: borrowing RaftOutput, into output: inout ReplicaOutput) {
     if let state = step.hardState { save(state, into: &output) }
     for write in step.writes { handle(write, into: &output) }
     for fact in step.facts { note(fact, into: &output) }
@@ -99,18 +99,18 @@ extension ShardReplica {
     for piece in step.snapshotWrites { handle(piece, into: &output) }
   }
 
-  private mutating func post(_ message: RaftMessage, to node: NodeID, into output: inout ReplicaOutput) {
+  private func post(_ message: RaftMessage, to node: NodeID, into output: inout ReplicaOutput) {
     let incarnation = group.role == .leader ? incarnations.of(node) : ownIncarnation
     output.messages.append(AddressedReplicaMessage(to: node, message: .raft(message, incarnation: incarnation)))
   }
 
-  private mutating func save(_ state: HardState, into output: inout ReplicaOutput) {
+  private func save(_ state: HardState, into output: inout ReplicaOutput) {
     log.saveHardState(state, into: &output.disk)
     // The entries of a single replica contain its term, and there is no other candidate for its vote.
     if !settings.waitsForDisk || isOnlyReplica { group.hardStateSaved(state, at: clock, into: &consensus) }
   }
 
-  private mutating func note(_ fact: RaftFact, into output: inout ReplicaOutput) {
+  private func note(_ fact: RaftFact, into output: inout ReplicaOutput) {
     switch fact {
     case .becameLeader:
       incarnations = ReplicaIncarnations()

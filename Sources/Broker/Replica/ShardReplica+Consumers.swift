@@ -6,7 +6,7 @@ internal import Shard
 
 /// Consumers: read from the state, and changed through the log.
 extension ShardReplica {
-  mutating func handleConsumer(_ operation: ConsumerOperation, _ sender: Requester, wall: WallTime, into output: inout ReplicaOutput) {
+  func handleConsumer(_ operation: ConsumerOperation, _ sender: Requester, wall: WallTime, into output: inout ReplicaOutput) {
     let requester = CommandRequester(sender, .consumer)
     // A replica that is not the leader may not have the newest change.
     guard knowsNewestOffset || isOnlyReplica else { return answer(requester, .failure(consensusRefusal() ?? .electing), into: &output) }
@@ -25,16 +25,16 @@ extension ShardReplica {
     }
   }
 
-  mutating func answer(_ lookup: ConsumerLookup, into output: inout ReplicaOutput) {
+  func answer(_ lookup: ConsumerLookup, into output: inout ReplicaOutput) {
     answer(lookup.requester, state.consumers[lookup.name].map { .success(.consumers([$0])) } ?? .failure(.noSuchConsumer), into: &output)
   }
 
-  private mutating func answerAfterPendingAppends(_ lookup: ConsumerLookup, into output: inout ReplicaOutput) {
+  private func answerAfterPendingAppends(_ lookup: ConsumerLookup, into output: inout ReplicaOutput) {
     guard !queue.isEmpty else { return answer(lookup, into: &output) }
     queue.append(PendingAppend(first: lastAppended, last: lastAppended, bytes: Bytes(), cost: 0, pendingReplies: .lookup(lookup)))
   }
 
-  mutating func addCommand(_ command: ShardCommand, _ requester: CommandRequester, wall: WallTime, into output: inout ReplicaOutput) {
+  func addCommand(_ command: ShardCommand, _ requester: CommandRequester, wall: WallTime, into output: inout ReplicaOutput) {
     if commandBatch.isFull { appendCommands(wall: wall, into: &output) }
     let diskRefusal: ShardError? =
       switch command {
@@ -49,7 +49,7 @@ extension ShardReplica {
   }
 
   /// Appends the collected commands in as few entries as possible. Refuses those that could not be read again.
-  mutating func appendCommands(wall: WallTime, into output: inout ReplicaOutput) {
+  func appendCommands(wall: WallTime, into output: inout ReplicaOutput) {
     guard !commandBatch.isEmpty else { return }
     let (commands, requesters, lookups) = commandBatch.removeAll()
     var next = 0
@@ -74,7 +74,7 @@ extension ShardReplica {
   }
 
   /// Appends one entry that is not a message.
-  mutating func appendNonMessage(
+  func appendNonMessage(
     _ kind: EntryKind, body: borrowing ByteBuffer, _ requesters: [[CommandRequester]], wall: WallTime, into output: inout ReplicaOutput
   ) {
     stamped = max(stamped, wall)

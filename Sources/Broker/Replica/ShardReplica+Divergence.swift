@@ -9,7 +9,7 @@ internal import Raft
 /// unchanged. This remains so after a restart, until an operator discards this version. Then the replica is repaired like a damaged one.
 extension ShardReplica {
   /// Handles a contradiction between this replica's log and that of a leader.
-  mutating func diverge(_ divergence: Divergence, into output: inout ReplicaOutput) {
+  func diverge(_ divergence: Divergence, into output: inout ReplicaOutput) {
     guard failure == nil, repair?.isDiverged != true else { return }
     guard hasUniqueData(from: divergence.offset) else {
       return beginRepair("the other replicas have lost entries of elections that this one has, but no messages", into: &output)
@@ -20,7 +20,7 @@ extension ShardReplica {
 
   /// Whether there is a message or a command at or after `offset`, as far as memory reaches. The log of an idle shard contains only entries of
   /// consensus itself, which can be lost.
-  private mutating func hasUniqueData(from offset: Offset) -> Bool {
+  private func hasUniqueData(from offset: Offset) -> Bool {
     var next = offset
     while next <= lastAppended {
       guard let batch = batch(holding: next) else { return true }
@@ -37,13 +37,13 @@ extension ShardReplica {
   }
 
   /// Handles a divergence that was found on the disk at the start.
-  mutating func restoreDivergence(_ divergence: Divergence, into output: inout ReplicaOutput) {
+  func restoreDivergence(_ divergence: Divergence, into output: inout ReplicaOutput) {
     guard divergence.acceptsClusterVersion else { return stop(divergence, into: &output) }
     beginRepair("its version was discarded in favor of the other replicas", into: &output)
     repair?.divergence = divergence
   }
 
-  private mutating func stop(_ divergence: Divergence, into output: inout ReplicaOutput) {
+  private func stop(_ divergence: Divergence, into output: inout ReplicaOutput) {
     var repair = RepairState(reason: "diverged", incident: random.next())
     repair.divergence = divergence
     stopParticipating(repair, into: &output)
@@ -51,7 +51,7 @@ extension ShardReplica {
   }
 
   /// Writes the divergence to the disk again after the disk was full. Otherwise the replica would have to detect it again after a restart.
-  mutating func saveDivergence(into output: inout ReplicaOutput) {
+  func saveDivergence(into output: inout ReplicaOutput) {
     guard needsDivergenceSave, failure == nil, let divergence = repair?.divergence else { return }
     needsDivergenceSave = false
     log.saveDivergence(divergence, into: &output.disk)

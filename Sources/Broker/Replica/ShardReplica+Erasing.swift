@@ -43,7 +43,7 @@ extension ShardReplica {
   private static var patience: TimeSpan { .seconds(30) }
 
   /// As the leader, allows all replicas to erase what was deleted, if that is worth the work.
-  mutating func allowErasing(wall: WallTime, into output: inout ReplicaOutput) {
+  func allowErasing(wall: WallTime, into output: inout ReplicaOutput) {
     if let requestedAt = erasure.requestedAt, clock - requestedAt < ShardReplica.repetition { return }
     if erasure.remainingEntries > 0, appendRefusal == nil {
       erasure.remainingEntries -= 1
@@ -59,7 +59,7 @@ extension ShardReplica {
   }
 
   /// Examines the next part of the log.
-  mutating func maintainErasure(into output: inout ReplicaOutput) {
+  func maintainErasure(into output: inout ReplicaOutput) {
     let deletions = state.deletions
     if deletions.commands != erasure.commands, let erasable = deletions.erasable {
       // After a restart it is unknown how much was erased.
@@ -97,7 +97,7 @@ extension ShardReplica {
   }
 
   /// Handles entries that were read. Nil means that they could not be read, and are read again later.
-  mutating func eraseDeletedMessages(of entries: ReadEntries?, into output: inout ReplicaOutput) {
+  func eraseDeletedMessages(of entries: ReadEntries?, into output: inout ReplicaOutput) {
     erasure.isReading = false
     guard var new = erasure.replacement.take(), let entries, let range = erasure.range else { return }
     entries.bytes.withUnsafeBytes { memory in
@@ -114,7 +114,7 @@ extension ShardReplica {
   }
 
   /// Handles a full disk.
-  mutating func eraseLater(from first: Offset) {
+  func eraseLater(from first: Offset) {
     guard let last = state.deletions.erasable?.upperBound, first <= last else { return }
     erasure.range = min(first, erasure.range?.lowerBound ?? first)...last
     erasure.pausedUntil = clock + ShardReplica.pauseAfterFullDisk

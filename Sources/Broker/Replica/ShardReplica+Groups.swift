@@ -5,7 +5,7 @@ internal import Shard
 
 /// Groups: their progress is stored in the log, and the leader remembers which edge has which message.
 extension ShardReplica {
-  mutating func handleGroup(
+  func handleGroup(
     _ name: GroupName, _ operation: GroupOperation, _ sender: Requester, wall: WallTime, into output: inout ReplicaOutput
   ) {
     var requester = CommandRequester(sender, .group)
@@ -54,12 +54,12 @@ extension ShardReplica {
     }
   }
 
-  private mutating func answer(_ requester: CommandRequester, _ refusal: ShardError?, into output: inout ReplicaOutput) {
+  private func answer(_ requester: CommandRequester, _ refusal: ShardError?, into output: inout ReplicaOutput) {
     output.replies.append(AddressedReply(edge: requester.edge, reply: .group(GroupReply(shard: settings.shard, .answer(requester.ticket, refusal)))))
   }
 
   /// Answers a group request with the result of its command. Returns false if the command did not come from a group request.
-  mutating func answerGroup(_ requester: CommandRequester, _ outcome: CommandOutcome, into output: inout ReplicaOutput) -> Bool {
+  func answerGroup(_ requester: CommandRequester, _ outcome: CommandOutcome, into output: inout ReplicaOutput) -> Bool {
     let joined: GroupName?
     switch requester.kind {
     case .consumer, .owned, .session: return false
@@ -85,7 +85,7 @@ extension ShardReplica {
   private var hasSettled: Bool { clock - groups.leadingSince >= min(settings.groupSettling, settings.presenceSettling) }
 
   /// Assigns committed messages to the edges, as far as they accept them.
-  mutating func distributeToGroups(wall: WallTime, into output: inout ReplicaOutput) {
+  func distributeToGroups(wall: WallTime, into output: inout ReplicaOutput) {
     guard isServing, !groups.entries.isEmpty, hasSettled else { return }
     for index in groups.entries.indices {
       sendAssigned(index, into: &output)
@@ -99,7 +99,7 @@ extension ShardReplica {
     }
   }
 
-  private mutating func sendAssigned(_ index: Int, into output: inout ReplicaOutput) {
+  private func sendAssigned(_ index: Int, into output: inout ReplicaOutput) {
     guard groups[index].isStarted, let progress = state.groups[groups[index].group] else { return }
     var given = groups[index].assignMessages { progress.isDone($0) }
     var gap = groups[index].gap
@@ -113,12 +113,12 @@ extension ShardReplica {
     }
   }
 
-  mutating func handleGroupPage(_ scan: LogScan) { groups.handlePage(scan, gap: gap(of: scan)) }
+  func handleGroupPage(_ scan: LogScan) { groups.handlePage(scan, gap: gap(of: scan)) }
 
   // MARK: Log entries
 
   /// Writes the acknowledgements since the last tick to the log, with one command for each group.
-  mutating func tickGroups(into output: inout ReplicaOutput) {
+  func tickGroups(into output: inout ReplicaOutput) {
     guard isServing, !groups.entries.isEmpty, appendRefusal == nil else { return }
     var rangeCount = 0
     for index in groups.entries.indices.reversed() {
@@ -129,7 +129,7 @@ extension ShardReplica {
   }
 
   /// Writes the acknowledgements of one group to the log. Without space, they wait for the next tick. Returns the number of ranges.
-  @discardableResult private mutating func appendAcknowledgements(_ index: Int, into output: inout ReplicaOutput) -> Int {
+  @discardableResult private func appendAcknowledgements(_ index: Int, into output: inout ReplicaOutput) -> Int {
     guard !groups[index].acknowledging.isEmpty || !groups[index].assignments.acknowledged.isEmpty, let progress = state.groups[groups[index].group],
       appendRefusal == nil, !commandBatch.isFull
     else { return 0 }
@@ -145,7 +145,7 @@ extension ShardReplica {
   }
 
   /// Ends a group that its last member has left permanently, as soon as it is known that there are no other members.
-  private mutating func finishLeaving(_ index: Int, into output: inout ReplicaOutput) {
+  private func finishLeaving(_ index: Int, into output: inout ReplicaOutput) {
     if groups[index].assignments.members > 0 { return answerLeaving(index, into: &output) }
     guard hasSettled, appendRefusal == nil, !commandBatch.isFull else { return }
     // Later acknowledgements belong to a group that no longer exists.
@@ -154,13 +154,13 @@ extension ShardReplica {
   }
 
   /// Answers the edges that have left permanently, because the group has members again.
-  private mutating func answerLeaving(_ index: Int, into output: inout ReplicaOutput) {
+  private func answerLeaving(_ index: Int, into output: inout ReplicaOutput) {
     for requester in groups[index].leaving { answer(requester, nil, into: &output) }
     groups[index].leaving.removeAll()
   }
 
   /// Writes the progress of quiet groups, so that it stays within the retention, and removes groups without sessions.
-  mutating func maintainGroups(wall: WallTime) {
+  func maintainGroups(wall: WallTime) {
     guard hasSettled, appendRefusal == nil else { return }
     for entry in groups.entries where entry.isStarted && !commandBatch.isFull {
       guard let progress = state.groups[entry.group] else { continue }
@@ -188,12 +188,12 @@ extension ShardReplica {
   }
 
   /// Ends all memberships, because another replica leads. The edges join there.
-  mutating func endGroups(into output: inout ReplicaOutput) {
+  func endGroups(into output: inout ReplicaOutput) {
     let entries = groups.end()
     endMemberships(of: entries, readRefusal, into: &output)
   }
 
-  mutating func endMemberships(of entries: [GroupCoordinator.Entry], _ reason: ShardError, into output: inout ReplicaOutput) {
+  func endMemberships(of entries: [GroupCoordinator.Entry], _ reason: ShardError, into output: inout ReplicaOutput) {
     var notifiedEdges: [EdgeReactorID] = []
     for entry in entries {
       for requester in entry.acknowledging + entry.leaving { answer(requester, reason, into: &output) }

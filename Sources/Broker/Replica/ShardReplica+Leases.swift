@@ -28,7 +28,7 @@ struct LeaseWatch {
 
 extension ShardReplica {
   /// Closes the topics whose producers have disappeared.
-  mutating func tickLeases(wall: WallTime, into output: inout ReplicaOutput) {
+  func tickLeases(wall: WallTime, into output: inout ReplicaOutput) {
     guard isServing, appendRefusal == nil, spaceRefusal(from: .low) == nil, let reachable = leaseWatch.beginCheck(at: clock) else { return }
     let batch = PublishBatch()
     var draft = RecordDraft()

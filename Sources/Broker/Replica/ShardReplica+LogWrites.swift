@@ -5,7 +5,7 @@ internal import Raft
 
 /// Writes to the log what consensus requests.
 extension ShardReplica {
-  mutating func handle(_ write: LogWrite, into output: inout ReplicaOutput) {
+  func handle(_ write: LogWrite, into output: inout ReplicaOutput) {
     if let cut = write.truncateFrom { truncate(from: cut, into: &output) }
     guard !write.entries.isEmpty else { return }
     let first = log.next
@@ -19,7 +19,7 @@ extension ShardReplica {
   }
 
   /// Removes entries that the new leader does not have.
-  private mutating func truncate(from cut: Offset, into output: inout ReplicaOutput) {
+  private func truncate(from cut: Offset, into output: inout ReplicaOutput) {
     log.truncate(from: cut, droppedBytes: queuedBytes(from: cut, through: log.extent(holding: cut).offsets.upperBound), into: &output.disk)
     while let newest = queue.last, newest.last >= cut {
       let item = queue.removeLast()
@@ -37,7 +37,7 @@ extension ShardReplica {
     commit(upTo: group.committed, into: &output)
   }
 
-  private mutating func queuedBytes(from cut: Offset, through last: Offset) -> Int {
+  private func queuedBytes(from cut: Offset, through last: Offset) -> Int {
     var bytes = 0
     for index in (0..<queue.count).reversed() {
       let item = queue[index]

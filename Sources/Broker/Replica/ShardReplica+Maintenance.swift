@@ -6,7 +6,7 @@ internal import Shard
 
 /// Regular work: snapshots, retention, the removal of topics, and the shutdown.
 extension ShardReplica {
-  mutating func runMaintenance(at now: Instant, wall: WallTime, into output: inout ReplicaOutput) {
+  func runMaintenance(at now: Instant, wall: WallTime, into output: inout ReplicaOutput) {
     if needsHardStateSave, failure == nil, repair == nil {
       needsHardStateSave = false
       log.saveHardState(group.hardState, into: &output.disk)
@@ -41,12 +41,12 @@ extension ShardReplica {
     if isClosing { continueClosing(at: now, into: &output) }
   }
 
-  public var isEncodingSnapshot: Bool { mutating get { snapshots.isEncoding } }
+  public var isEncodingSnapshot: Bool { snapshots.isEncoding }
 
   /// Encodes about this many bytes of the snapshot between two ticks. When it is complete, the next tick writes it.
-  public mutating func continueSnapshot(by bytes: Int) { snapshots.advance(by: bytes) }
+  public func continueSnapshot(by bytes: Int) { snapshots.advance(by: bytes) }
 
-  private mutating func beginSnapshot(at now: Instant) {
+  private func beginSnapshot(at now: Instant) {
     wantsSnapshot = false
     snapshots.begin(state, group.logMetadata(at: state.applied), at: now)
   }
@@ -55,7 +55,7 @@ extension ShardReplica {
   private static var expiryInterval: TimeSpan { .seconds(5) }
 
   /// Removes expired current values, and topics without messages, through the log, so that all replicas remove the same ones.
-  private mutating func forgetTopics(wall: WallTime, into output: inout ReplicaOutput) {
+  private func forgetTopics(wall: WallTime, into output: inout ReplicaOutput) {
     guard commandBatch.isEmpty, appendRefusal == nil, state.topics.count > 0 else { return }
     if !state.isForgetting {
       // If retention has deleted only maintenance entries since the newest message, another pass would find nothing, and its entry would cause the
@@ -74,7 +74,7 @@ extension ShardReplica {
 
   /// Appends an empty entry to an idle shard, once per retention time. The last messages are after the older of the two snapshots and would never
   /// expire. The empty entry makes the next snapshot possible.
-  private mutating func appendNothingIfIdle(wall: WallTime, into output: inout ReplicaOutput) {
+  private func appendNothingIfIdle(wall: WallTime, into output: inout ReplicaOutput) {
     guard queue.isEmpty, snapshots.isIdle, snapshots.entriesSince == 0, committed > .zero else { return }
     guard log.first <= snapshots.lastOffset, snapshots.olderOffset < snapshots.lastOffset else { return }
     guard wall.milliseconds - state.time.milliseconds >= settings.retention.ageMilliseconds else { return }
@@ -83,7 +83,7 @@ extension ShardReplica {
 
   /// Starts the orderly shutdown. The replica accepts no more requests, waits for everything that was appended, and writes a last snapshot. Keep
   /// calling `tick`. The fact `closed` reports the end.
-  public mutating func close(at now: Instant, wall: WallTime, into output: inout ReplicaOutput) {
+  public func close(at now: Instant, wall: WallTime, into output: inout ReplicaOutput) {
     guard !isClosing else { return }
     endTurn(at: now, wall: wall, into: &output)
     isClosing = true
@@ -91,7 +91,7 @@ extension ShardReplica {
     processEvents(into: &output)
   }
 
-  private mutating func continueClosing(at now: Instant, into output: inout ReplicaOutput) {
+  private func continueClosing(at now: Instant, into output: inout ReplicaOutput) {
     // Without the other replicas, the outcome of the waiting requests may never be known.
     guard queue.isEmpty || !isOnlyReplica, log.durable == lastAppended, snapshots.isIdle, !hasClosed else { return }
     if committed > snapshots.lastOffset, snapshots.entriesSince > 0 {
@@ -105,7 +105,7 @@ extension ShardReplica {
     finishClosing(into: &output)
   }
 
-  private mutating func finishClosing(into output: inout ReplicaOutput) {
+  private func finishClosing(into output: inout ReplicaOutput) {
     guard !hasClosed else { return }
     hasClosed = true
     output.facts.append(.closed)

@@ -36,7 +36,7 @@ extension ShardReplica {
       // The node would go on as if the first members were stored, and no later start would know them.
       guard !settings.isClustered || settings.members.voters != [settings.node] else { throw error }
       let group = RaftGroup(settings.raft, hardState: HardState(), log: LogSummary(membership: Membership(voters: [])), seed: seed, at: now)
-      var replica = ShardReplica(
+      let replica = ShardReplica(
         settings: settings, log: JournalLog.unavailable(cause, settings: journal), group: group, state: ShardState(), tail: RecentTail(limit: 0),
         seed: seed, at: now)
       replica.failure = "\(cause)"
@@ -80,7 +80,7 @@ extension ShardReplica {
       settings, verdict, opening.hardState, opening.log, history, seed: seed, at: now, into: &output)
   }
 
-  private init(
+  private convenience init(
     _ settings: ReplicaSettings, _ verdict: JournalVerdict, _ finding: RecoveredHardState, _ log: consuming JournalLog,
     _ history: LogReplay, seed: UInt64, at now: Instant, into output: inout ReplicaOutput
   ) {
@@ -97,7 +97,7 @@ extension ShardReplica {
     begin(damage: history.damage, isVoteLost: isLost, into: &output)
   }
 
-  private mutating func begin(damage: String?, isVoteLost: Bool, into output: inout ReplicaOutput) {
+  private func begin(damage: String?, isVoteLost: Bool, into output: inout ReplicaOutput) {
     if let divergence = log.divergence {
       return restoreDivergence(divergence, into: &output)
     } else if isOnlyReplica || (!settings.isClustered && group.membership.voters.isEmpty) {

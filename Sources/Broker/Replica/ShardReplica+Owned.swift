@@ -4,7 +4,7 @@ internal import Shard
 
 /// What clients have created: listed from the state, and removed through the log.
 extension ShardReplica {
-  mutating func handleOwned(_ operation: OwnedOperation, _ sender: Requester, wall: WallTime, into output: inout ReplicaOutput) {
+  func handleOwned(_ operation: OwnedOperation, _ sender: Requester, wall: WallTime, into output: inout ReplicaOutput) {
     let requester = CommandRequester(sender, .owned)
     // A replica that is not the leader may not have the newest change.
     guard knowsNewestOffset else { return answer(requester, .failure(consensusRefusal() ?? .electing), into: &output) }
@@ -16,7 +16,7 @@ extension ShardReplica {
   }
 
   /// Disconnects the clients of removed sessions. Edges with members of a removed group join again, which creates a new group.
-  mutating func notifyEdges(of removal: OwnedRemoval, into output: inout ReplicaOutput) {
+  func notifyEdges(of removal: OwnedRemoval, into output: inout ReplicaOutput) {
     for session in removal.sessions { notifyTakeover(session.holder, of: session.claim, into: &output) }
     var ended: [GroupCoordinator.Entry] = []
     for name in removal.groups {

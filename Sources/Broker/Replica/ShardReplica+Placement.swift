@@ -5,7 +5,7 @@ internal import Raft
 extension ShardReplica {
   /// Performs a placement step as the leader of the shard. Refusals are not reported, because the placement controller examines the shard again and
   /// makes a new plan.
-  public mutating func perform(_ step: PlacementStep, at now: Instant, into output: inout ReplicaOutput) {
+  public func perform(_ step: PlacementStep, at now: Instant, into output: inout ReplicaOutput) {
     let members = group.membership
     guard isServing, !members.isJoint else { return }
     var voters = members.voters

@@ -4,7 +4,7 @@ internal import Presence
 
 /// Presence: only the leader knows who is present, and stores it in memory.
 extension ShardReplica {
-  mutating func handlePresence(_ operation: PresenceOperation, _ requester: Requester, into output: inout ReplicaOutput) {
+  func handlePresence(_ operation: PresenceOperation, _ requester: Requester, into output: inout ReplicaOutput) {
     let answer: Result<PresenceReply.Answer, ShardError>
     if !isServing {
       answer = .failure(consensusRefusal() ?? .electing)
@@ -20,13 +20,13 @@ extension ShardReplica {
   }
 
   /// Removes members that are gone, and sends the pending changes to the edges that watch them.
-  mutating func tickPresence(into output: inout ReplicaOutput) {
+  func tickPresence(into output: inout ReplicaOutput) {
     guard isServing else { return }
     presence.tick(at: clock)
     pushPresence(changes: true, into: &output)
   }
 
-  private mutating func pushPresence(changes: Bool, into output: inout ReplicaOutput) {
+  private func pushPresence(changes: Bool, into output: inout ReplicaOutput) {
     for delivery in presence.drainPushes(changes: changes) {
       output.replies.append(AddressedReply(edge: delivery.edge, reply: .presencePush(delivery.push)))
     }

@@ -6,7 +6,7 @@ internal import Shard
 
 /// Publishing: checks the records, stamps them in place, and appends them.
 extension ShardReplica {
-  mutating func publish(_ batch: PublishBatch, from edge: EdgeReactorID, wall: WallTime, into output: inout ReplicaOutput) {
+  func publish(_ batch: PublishBatch, from edge: EdgeReactorID, wall: WallTime, into output: inout ReplicaOutput) {
     if let refusal = publishRefusal(batch.records.count) {
       refuseAll(batch, from: edge, refusal, into: &output)
       return
@@ -44,7 +44,7 @@ extension ShardReplica {
   }
 
   /// Decides on every record. The accepted ones are moved together and stamped. Returns their number.
-  private mutating func admit(
+  private func admit(
     _ entries: [PublishEntry], _ records: inout ByteBuffer, from next: Offset, _ results: inout [PublishResult]
   ) -> Int {
     var offset = next
@@ -111,25 +111,23 @@ extension ShardReplica {
 
   /// Why nothing can be appended now, or nil.
   var appendRefusal: ShardError? {
-    mutating get {
-      if let failure { return .journalFailed(failure) }
-      if isClosing { return .notLeader(nil) }
-      if repair != nil { return readRefusal }
-      switch log.admission {
-      case .accepting: return consensusRefusal()
-      case .full: return .diskFull
-      case .failed(let error): return .journalFailed("\(error)")
-      case .damaged(let damage): return .journalFailed("\(damage)")
-      }
+    if let failure { return .journalFailed(failure) }
+    if isClosing { return .notLeader(nil) }
+    if repair != nil { return readRefusal }
+    switch log.admission {
+    case .accepting: return consensusRefusal()
+    case .full: return .diskFull
+    case .failed(let error): return .journalFailed("\(error)")
+    case .damaged(let damage): return .journalFailed("\(damage)")
     }
   }
 
-  private mutating func publishRefusal(_ count: Int) -> ShardError? {
+  private func publishRefusal(_ count: Int) -> ShardError? {
     if let refusal = appendRefusal { return refusal }
     return pendingBytes > 0 && pendingBytes + count > settings.maximumPendingBytes ? .overloaded : nil
   }
 
-  private mutating func refuseAll(_ batch: PublishBatch, from edge: EdgeReactorID, _ refusal: ShardError, into output: inout ReplicaOutput) {
+  private func refuseAll(_ batch: PublishBatch, from edge: EdgeReactorID, _ refusal: ShardError, into output: inout ReplicaOutput) {
     counters.refused += UInt64(batch.entries.count)
     var results: [PublishResult] = []
     for entry in batch.entries where entry.wantsAnswer {

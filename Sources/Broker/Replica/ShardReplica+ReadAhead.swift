@@ -17,7 +17,7 @@ struct ReadAhead {
 /// While the edge sends a page of old messages, the disk reads the next one.
 extension ShardReplica {
   /// Call this when a page is full. Only subscribers that have already continued after a full page are expected to continue again.
-  mutating func beginReadAhead(after scan: LogScan, into output: inout ReplicaOutput) {
+  func beginReadAhead(after scan: LogScan, into output: inout ReplicaOutput) {
     guard readAhead == nil, scan.followsFullPage, let position = scan.readPosition, position.offset == scan.position.next,
       tail.batch(holding: position.offset) == nil,
       let plan = log.plan(continuing: position, maximumBytes: min(settings.readChunkBytes, scan.maximumBytes)),
@@ -29,14 +29,14 @@ extension ShardReplica {
   }
 
   /// Errors are left to the read that a subscriber requests, which meets them again.
-  mutating func finishReadAhead(_ read: PendingReads.DiskRead, _ result: Result<CheckedRead, DiskError>) {
+  func finishReadAhead(_ read: PendingReads.DiskRead, _ result: Result<CheckedRead, DiskError>) {
     guard readAhead?.plan == read.plan, readAhead?.cuts == read.cuts else { return }
     if let entries = try? result.get().entries() { readAhead?.entries = entries } else { readAhead = nil }
   }
 
-  mutating func takeReadAhead(from offset: Offset) -> ReadAhead? {
+  func takeReadAhead(from offset: Offset) -> ReadAhead? {
     readAhead?.plan.from == offset && readAhead?.cuts == log.counters.cuts ? readAhead.take() : nil
   }
 
-  mutating func discardUnusedReadAhead() { if let since = readAhead?.since, clock - since >= ReadAhead.lifetime { readAhead = nil } }
+  func discardUnusedReadAhead() { if let since = readAhead?.since, clock - since >= ReadAhead.lifetime { readAhead = nil } }
 }

@@ -6,7 +6,7 @@ internal import Shard
 
 /// Reads of the log: where they start, how they continue, and how they are answered.
 extension ShardReplica {
-  mutating func read(_ request: ReadRequest, for requester: Requester, wall: WallTime, into output: inout ReplicaOutput) {
+  func read(_ request: ReadRequest, for requester: Requester, wall: WallTime, into output: inout ReplicaOutput) {
     counters.reads += 1
     guard canRead else { return answer(requester, .failure(readRefusal), into: &output) }
     guard pendingReads.waitingCount < settings.maximumWaitingReads else {
@@ -60,7 +60,7 @@ extension ShardReplica {
   }
 
   /// One page of the current values that were set after one offset and up to another.
-  private mutating func currentValues(_ request: ReadRequest, after: Offset, upTo: Offset, wall: WallTime) -> ReadReply.Page {
+  private func currentValues(_ request: ReadRequest, after: Offset, upTo: Offset, wall: WallTime) -> ReadReply.Page {
     let limit = request.start == .current ? settings.firstValuesPageBytes : settings.valuesPageBytes
     let found = state.topics.currentValues(matching: request.filters, at: wall, after: after, upTo: upTo, maximumBytes: limit)
     var page = ReadReply.Page(
@@ -70,7 +70,7 @@ extension ShardReplica {
     return page
   }
 
-  mutating func history(_ request: HistoryRequest, for requester: Requester, wall: WallTime, into output: inout ReplicaOutput) {
+  func history(_ request: HistoryRequest, for requester: Requester, wall: WallTime, into output: inout ReplicaOutput) {
     counters.histories += 1
     guard canRead else {
       answer(requester.edge, HistoryReply(shard: settings.shard, ticket: requester.ticket, result: .failure(readRefusal)), into: &output)
@@ -104,7 +104,7 @@ extension ShardReplica {
   var beforeFirst: Offset { Offset(log.first.value - 1) }
 
   /// Handles the result of a read from the disk.
-  public mutating func readCompleted(
+  public func readCompleted(
     _ ticket: ReadTicket, _ result: Result<CheckedRead, DiskError>, at now: Instant, wall: WallTime, into output: inout ReplicaOutput
   ) {
     clock = now
@@ -137,7 +137,7 @@ extension ShardReplica {
     }
   }
 
-  private mutating func entries(of read: CheckedRead, into output: inout ReplicaOutput) -> Result<ReadEntries, ShardError> {
+  private func entries(of read: CheckedRead, into output: inout ReplicaOutput) -> Result<ReadEntries, ShardError> {
     do {
       return .success(try read.entries())
     } catch {
@@ -149,7 +149,7 @@ extension ShardReplica {
   /// The error for data that cannot be read here. If there are other replicas, they have the data, and one of them will soon lead.
   private func readError(_ reason: String) -> ShardError { repair == nil ? .damaged(reason) : .notLeader(nil) }
 
-  private mutating func resumeRead(
+  private func resumeRead(
     _ waiting: PendingReads.Operation, _ plan: ReadPlan, _ entries: ReadEntries, wall: WallTime, into output: inout ReplicaOutput
   ) {
     switch waiting {
@@ -170,7 +170,7 @@ extension ShardReplica {
   }
 
   /// Continues as far as memory allows: to the reply, or to the next read from the disk.
-  mutating func continueRead(_ waiting: PendingReads.Operation, wall: WallTime, into output: inout ReplicaOutput) {
+  func continueRead(_ waiting: PendingReads.Operation, wall: WallTime, into output: inout ReplicaOutput) {
     guard canRead else { return refuse(waiting, readRefusal, into: &output) }
     switch waiting {
     case .scan(var scan):
@@ -193,7 +193,7 @@ extension ShardReplica {
     }
   }
 
-  private mutating func wait(_ waiting: PendingReads.Operation, for plan: ReadPlan, into output: inout ReplicaOutput) {
+  private func wait(_ waiting: PendingReads.Operation, for plan: ReadPlan, into output: inout ReplicaOutput) {
     if let ticket = pendingReads.add(waiting, for: plan, cuts: log.counters.cuts) {
       counters.diskReads += 1
       output.reads.append(ReplicaRead(ticket: ticket, plan: plan))
@@ -202,16 +202,16 @@ extension ShardReplica {
     }
   }
 
-  private mutating func answer(_ requester: Requester, _ result: Result<ReadReply.Page, ShardError>, into output: inout ReplicaOutput) {
+  private func answer(_ requester: Requester, _ result: Result<ReadReply.Page, ShardError>, into output: inout ReplicaOutput) {
     let reply = ReadReply(shard: settings.shard, ticket: requester.ticket, result: result)
     output.replies.append(AddressedReply(edge: requester.edge, reply: .read(reply)))
   }
 
-  private mutating func answer(_ edge: EdgeReactorID, _ reply: HistoryReply, into output: inout ReplicaOutput) {
+  private func answer(_ edge: EdgeReactorID, _ reply: HistoryReply, into output: inout ReplicaOutput) {
     output.replies.append(AddressedReply(edge: edge, reply: .history(reply)))
   }
 
-  private mutating func answer(_ scan: LogScan, into output: inout ReplicaOutput) {
+  private func answer(_ scan: LogScan, into output: inout ReplicaOutput) {
     if scan.isNearlyFull {
       pendingReads.fullPageEnded(at: scan.position)
       beginReadAhead(after: scan, into: &output)
@@ -223,7 +223,7 @@ extension ShardReplica {
     output.replies.append(AddressedReply(edge: scan.edge, reply: .read(reply)))
   }
 
-  private mutating func answer(_ chain: TopicChainRead, into output: inout ReplicaOutput) {
+  private func answer(_ chain: TopicChainRead, into output: inout ReplicaOutput) {
     switch chain.purpose {
     case .history:
       let reply = HistoryReply(shard: settings.shard, ticket: chain.ticket, result: .success(chain.found), isBehind: isNonLeader)
@@ -239,7 +239,7 @@ extension ShardReplica {
     }
   }
 
-  private mutating func refuse(_ waiting: PendingReads.Operation, _ refusal: ShardError, into output: inout ReplicaOutput) {
+  private func refuse(_ waiting: PendingReads.Operation, _ refusal: ShardError, into output: inout ReplicaOutput) {
     switch waiting {
     case .scan(let scan) where scan.group != nil: _ = groups.finishRead(scan)
     case .scan(let scan), .time(let scan):

@@ -23,12 +23,12 @@ struct RepairState {
 /// replicas remove its vote, and it copies the whole log from them.
 extension ShardReplica {
   /// Handles damage to the log, or to the stored term and vote.
-  mutating func handleDamage(_ reason: String, into output: inout ReplicaOutput) {
+  func handleDamage(_ reason: String, into output: inout ReplicaOutput) {
     // A single replica has no source for a repair. Its intact data can still be read.
     if !isOnlyReplica { beginRepair(reason, into: &output) }
   }
 
-  mutating func beginRepair(_ reason: String, into output: inout ReplicaOutput) {
+  func beginRepair(_ reason: String, into output: inout ReplicaOutput) {
     guard repair == nil, failure == nil else { return }
     stopParticipating(RepairState(reason: reason, incident: random.next()), into: &output)
     output.facts.append(.damaged(reason))
@@ -36,14 +36,14 @@ extension ShardReplica {
 
   /// Copies the whole log, because the other replicas have erased an entry that this one has never had. This happens to a replica that was removed
   /// from the shard and returns later.
-  mutating func startOver(_ reason: String, into output: inout ReplicaOutput) {
+  func startOver(_ reason: String, into output: inout ReplicaOutput) {
     guard repair == nil, failure == nil else { return }
     stopParticipating(RepairState(reason: reason, incident: random.next()), into: &output)
     output.facts.append(.outdated(reason))
   }
 
   /// Ends this replica's participation in the shard.
-  mutating func stopParticipating(_ repair: RepairState, into output: inout ReplicaOutput) {
+  func stopParticipating(_ repair: RepairState, into output: inout ReplicaOutput) {
     stopServing(into: &output)
     endFeeds(into: &output)
     self.repair = repair
@@ -53,7 +53,7 @@ extension ShardReplica {
   }
 
   /// Requests the repair from the other replicas. The leader starts it by removing this replica's vote.
-  mutating func requestRepair(at now: Instant, into output: inout ReplicaOutput) {
+  func requestRepair(at now: Instant, into output: inout ReplicaOutput) {
     guard let known = repair, !known.isRestarting, !known.isDiverged else { return }
     if let requestedAt = known.requestedAt, now - requestedAt < settings.repairRequestInterval { return }
     repair?.requestedAt = now
@@ -66,7 +66,7 @@ extension ShardReplica {
   }
 
   /// Handles another replica's request for a repair. Only a leader can help.
-  mutating func repairMember(_ node: NodeID, _ incident: UInt64, into output: inout ReplicaOutput) {
+  func repairMember(_ node: NodeID, _ incident: UInt64, into output: inout ReplicaOutput) {
     guard isServing, repair == nil, node != settings.node else { return }
     let membership = group.membership
     if membership.isVoter(node) {
@@ -85,7 +85,7 @@ extension ShardReplica {
   }
 
   /// Deletes the log, because the leader no longer relies on anything that this replica had.
-  mutating func wipeLog(
+  func wipeLog(
     _ term: Term, after last: Offset, under leader: NodeID, _ incident: UInt64, into output: inout ReplicaOutput
   ) {
     guard let known = repair, known.incident == incident, !known.isRestarting, !known.isDiverged else { return }
@@ -106,7 +106,7 @@ extension ShardReplica {
   }
 
   /// Joins the shard again with an empty log.
-  mutating func rejoinAfterWipe(into output: inout ReplicaOutput) {
+  func rejoinAfterWipe(into output: inout ReplicaOutput) {
     guard let hardState = restartState else { preconditionFailure("the log was deleted without a request") }
     self.restartState = nil
     repair = nil
@@ -119,7 +119,7 @@ extension ShardReplica {
   }
 
   /// Discards the acknowledgements of a replica without a vote. This happens once per incident, because a repeated request may arrive late.
-  private mutating func forgetAcknowledgements(of node: NodeID, _ incident: UInt64) {
+  private func forgetAcknowledgements(of node: NodeID, _ incident: UInt64) {
     membersInRepair.removeAll { $0.node == node }
     let session = UInt32(truncatingIfNeeded: incident) | 1
     guard incarnations.of(node) != session else { return }
@@ -128,7 +128,7 @@ extension ShardReplica {
   }
 
   /// Lets learners vote that have the log.
-  mutating func promoteLearners(into output: inout ReplicaOutput) {
+  func promoteLearners(into output: inout ReplicaOutput) {
     guard isServing else { return }
     if !membersInRepair.isEmpty, !group.membership.isJoint, group.isMembershipCommitted {
       for (node, incident) in membersInRepair where !group.membership.isVoter(node) { forgetAcknowledgements(of: node, incident) }

@@ -29,7 +29,7 @@ extension ShardReplica {
     return .notLeader(group.leader == settings.node ? nil : group.leader)
   }
 
-  mutating func beginServing(into output: inout ReplicaOutput) {
+  func beginServing(into output: inout ReplicaOutput) {
     isServing = true
     gate.reset()
     stamped = max(stamped, group.lastTime)
@@ -41,7 +41,7 @@ extension ShardReplica {
   }
 
   /// Ends the service. Publishers whose messages are in the log keep waiting until the outcome is known.
-  mutating func stopServing(into output: inout ReplicaOutput) {
+  func stopServing(into output: inout ReplicaOutput) {
     guard isServing else { return }
     isServing = false
     presence.end()
@@ -53,7 +53,7 @@ extension ShardReplica {
   }
 
   /// Refuses the requests that are not in the log. Requests that were completed, and whose replies were delayed, are answered.
-  mutating func refuseWaiting(_ refusal: ShardError, into output: inout ReplicaOutput) {
+  func refuseWaiting(_ refusal: ShardError, into output: inout ReplicaOutput) {
     let waiting = commandBatch.removeAll()
     refuse(.commands(waiting.requesters), refusal, into: &output)
     for lookup in waiting.lookups { refuse(.lookup(lookup), refusal, into: &output) }
@@ -61,14 +61,14 @@ extension ShardReplica {
     for waiting in sessionOwnership.removeTakeovers() { answer(waiting.requester, .failure(refusal), into: &output) }
   }
 
-  mutating func endFeeds(into output: inout ReplicaOutput) {
+  func endFeeds(into output: inout ReplicaOutput) {
     for edge in feeds.removeAll() {
       output.replies.append(AddressedReply(edge: edge, reply: .feedEnded(settings.shard, readRefusal)))
     }
   }
 
   /// Why consensus would refuse an entry now, or nil.
-  mutating func consensusRefusal() -> ShardError? {
+  func consensusRefusal() -> ShardError? {
     guard isServing else { return group.role == .leader ? .electing : .notLeader(group.leader) }
     switch group.rejectionReason(at: clock) {
     case nil, .accepted: return nil

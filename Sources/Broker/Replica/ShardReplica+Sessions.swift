@@ -5,7 +5,7 @@ internal import Shard
 
 /// MQTT sessions: changed through the log. The leader monitors their owners.
 extension ShardReplica {
-  mutating func handleSession(_ operation: SessionOperation, _ sender: Requester, wall: WallTime, into output: inout ReplicaOutput) {
+  func handleSession(_ operation: SessionOperation, _ sender: Requester, wall: WallTime, into output: inout ReplicaOutput) {
     let requester = CommandRequester(sender, .session)
     guard isServing else { return answer(requester, .failure(consensusRefusal() ?? .electing), into: &output) }
     switch operation {
@@ -31,7 +31,7 @@ extension ShardReplica {
   }
 
   /// Asks the current owner to return the session, so that it resumes with its latest progress. Returns false if the owner cannot be reached.
-  private mutating func requestTakeover(for opening: SessionOpening, into output: inout ReplicaOutput) -> Bool {
+  private func requestTakeover(for opening: SessionOpening, into output: inout ReplicaOutput) -> Bool {
     guard let session = state.sessions[opening.client], let owner = session.owner, owner != opening.owner,
       sessionOwnership.edge(of: owner) != nil, sessionOwnership.takeovers.count < SessionOwnership.maximumTakeovers
     else { return false }
@@ -40,7 +40,7 @@ extension ShardReplica {
   }
 
   /// Opens the sessions that were returned, and those whose owners did not answer in time.
-  mutating func openTakeovers(into output: inout ReplicaOutput) {
+  func openTakeovers(into output: inout ReplicaOutput) {
     guard !sessionOwnership.takeovers.isEmpty else { return }
     for ready in sessionOwnership.removeReadyTakeovers(state.sessions, at: clock) {
       addCommand(.session(.open(ready.opening)), ready.requester, wall: ready.wall, into: &output)
@@ -49,13 +49,13 @@ extension ShardReplica {
 
   /// Delays the reply to a client until the will of its earlier connection is published, so that "offline" comes before "online". The delay is
   /// limited, because the will's shard may have no leader.
-  mutating func delayReplyIfNeeded(_ requester: CommandRequester, _ outcome: CommandOutcome) -> Bool {
+  func delayReplyIfNeeded(_ requester: CommandRequester, _ outcome: CommandOutcome) -> Bool {
     guard case .session(let opened, of: let client, ended: _, heldBy: _) = outcome, state.sessions.hasPendingWill(of: client) else { return false }
     sessionOwnership.delayReply(opened, of: client, requester, at: clock)
     return true
   }
 
-  mutating func sendDelayedReplies(into output: inout ReplicaOutput) {
+  func sendDelayedReplies(into output: inout ReplicaOutput) {
     guard !sessionOwnership.delayedReplies.isEmpty else { return }
     for held in sessionOwnership.removeReadyReplies(state.sessions, at: clock) {
       answer(held.requester, .success(.opened(held.opened)), into: &output)
@@ -63,13 +63,13 @@ extension ShardReplica {
   }
 
   /// Informs the previous owner that the client has connected elsewhere.
-  mutating func notifyTakeover(_ holder: SessionOwner, of lost: SessionClaim, into output: inout ReplicaOutput) {
+  func notifyTakeover(_ holder: SessionOwner, of lost: SessionClaim, into output: inout ReplicaOutput) {
     guard let edge = sessionOwnership.edge(of: holder) else { return }
     output.replies.append(AddressedReply(edge: edge, reply: .sessionNotice(.takenOver(settings.shard, lost))))
   }
 
   /// Handles lost owners, expired sessions and unpublished wills.
-  mutating func tickSessions(wall: WallTime, into output: inout ReplicaOutput) {
+  func tickSessions(wall: WallTime, into output: inout ReplicaOutput) {
     guard isServing, failure == nil, repair == nil else { return }
     sendDueWills(into: &output)
     openTakeovers(into: &output)
@@ -89,7 +89,7 @@ extension ShardReplica {
   }
 
   /// Sends due wills to the edge on the same node, and repeats this until they are known to be published.
-  mutating func sendDueWills(into output: inout ReplicaOutput) {
+  func sendDueWills(into output: inout ReplicaOutput) {
     guard isServing, !state.sessions.dueWills.isEmpty else { return }
     sessionOwnership.retainWills(state.sessions.dueWills.lazy.map(\.number))
     for will in state.sessions.dueWills.prefix(SessionOwnership.maximumWills) where sessionOwnership.shouldSendWill(will.number, at: clock) {

@@ -37,23 +37,23 @@ extension ShardReplica {
   private static var validity: TimeSpan { .seconds(1) }
 
   /// The size of the appends that the disk does not have yet.
-  public var undurableBytes: Int { mutating get { log.undurableBytes } }
+  public var undurableBytes: Int { log.undurableBytes }
 
   /// The size of the newest snapshot on the disk, and an estimate for the next one that is not smaller.
   public var snapshotSizes: (stored: Int, next: Int) {
-    mutating get { (log.snapshotBytes, max(log.snapshotBytes, snapshots.lastSize, stateStorage.state.estimatedSnapshotBytes)) }
+    (log.snapshotBytes, max(log.snapshotBytes, snapshots.lastSize, stateStorage.state.estimatedSnapshotBytes))
   }
 
   /// Whether any member waits for disk space, so that deleted messages are erased at once.
-  var isSpaceNeeded: Bool { mutating get { diskSpace.level != .ample || !space.reports.isEmpty } }
+  var isSpaceNeeded: Bool { diskSpace.level != .ample || !space.reports.isEmpty }
 
   /// Why a request that needs a disk below `level` is refused, or nil.
-  mutating func spaceRefusal(from level: DiskSpace.Level, bytes: Int = 0) -> ShardError? {
+  func spaceRefusal(from level: DiskSpace.Level, bytes: Int = 0) -> ShardError? {
     guard diskSpace.level >= level || space.majorityLevel >= level || bytes > diskSpace.freeBytes else { return nil }
     return space.successor == nil ? .diskFull : .electing
   }
 
-  mutating func tickSpace(into output: inout ReplicaOutput) {
+  func tickSpace(into output: inout ReplicaOutput) {
     log.growthBytes = diskSpace.growthBytes
     announceSpace(into: &output)
     let now = clock
@@ -67,7 +67,7 @@ extension ShardReplica {
     if !isClosing, space.successor != nil || log.admission == .full { _ = group.transferLeadership(to: space.successor, at: now, into: &consensus) }
   }
 
-  mutating func announceSpace(into output: inout ReplicaOutput) {
+  func announceSpace(into output: inout ReplicaOutput) {
     let isFull = diskSpace.level != .ample || log.admission == .full
     guard isFull != space.isFull else { return }
     space.isFull = isFull
@@ -77,7 +77,7 @@ extension ShardReplica {
   }
 
   /// Tells all members, because any of them can be the next leader.
-  private mutating func reportSpace(into output: inout ReplicaOutput) {
+  private func reportSpace(into output: inout ReplicaOutput) {
     if let reportedAt = space.reportedAt, clock - reportedAt < ShardReplica.reportInterval { return }
     space.reportedAt = clock
     let level = log.admission == .full ? .exhausted : diskSpace.level
@@ -87,13 +87,13 @@ extension ShardReplica {
     }
   }
 
-  mutating func noteFullDisk(of node: NodeID, _ level: DiskSpace.Level, logBytes: UInt64) {
+  func noteFullDisk(of node: NodeID, _ level: DiskSpace.Level, logBytes: UInt64) {
     guard group.membership.contains(node) else { return }
     space.reports.removeAll { $0.node == node }
     space.reports.append(ShardSpace.Report(node: node, level: level, logBytes: logBytes, receivedAt: clock))
   }
 
-  private mutating func assessMembers(into output: inout ReplicaOutput) {
+  private func assessMembers(into output: inout ReplicaOutput) {
     let (now, membership, known, own) = (clock, group.membership, space, (node: settings.node, level: diskSpace.level))
     let present = group.status.members.filter { $0.node != own.node && now - $0.heardAt < ShardReplica.validity }
     func hasMajority(atMost level: DiskSpace.Level) -> Bool {
@@ -113,7 +113,7 @@ extension ShardReplica {
   }
 
   /// Whether all members have the log up to `offset` on their disks, except those whose logs cannot grow.
-  mutating func isOnAllWritableDisks(_ offset: Offset) -> Bool {
+  func isOnAllWritableDisks(_ offset: Offset) -> Bool {
     if group.offsetOnAllMembers >= offset { return true }
     let (known, own) = (space, settings.node)
     guard !known.reports.isEmpty, log.durable >= offset else { return false }
@@ -121,13 +121,13 @@ extension ShardReplica {
   }
 
   /// Removes the older snapshot, which is only needed if the newest one is damaged.
-  mutating func removeFallbackSnapshot(into output: inout ReplicaOutput) {
+  func removeFallbackSnapshot(into output: inout ReplicaOutput) {
     log.removeOlderSnapshots(into: &output.disk)
     snapshots.olderRemoved()
   }
 
   /// Refuses the records of a batch that need disk space, and returns the others. A record that belongs to a larger request is always refused.
-  mutating func refuseMessages(
+  func refuseMessages(
     of batch: PublishBatch, from edge: EdgeReactorID, _ refusal: ShardError, into output: inout ReplicaOutput
   ) -> PublishBatch {
     let (rest, entries, acceptsChanges) = (PublishBatch(), batch.entries, spaceRefusal(from: .scarce) == nil)

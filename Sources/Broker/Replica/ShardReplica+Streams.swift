@@ -8,7 +8,7 @@ extension ShardReplica {
   private static var examinedStreams: Int { 10_000 }
 
   /// Answers a request for the status of a stream. Only the leader knows the newest one.
-  mutating func answerStatus(of topic: Topic, _ requester: Requester, wall: WallTime, into output: inout ReplicaOutput) {
+  func answerStatus(of topic: Topic, _ requester: Requester, wall: WallTime, into output: inout ReplicaOutput) {
     let result: Result<StreamStatus?, ShardError> =
       knowsNewestOffset ? .success(topic.bytes.withUnsafeBytes { state.stream($0, at: wall) }) : .failure(consensusRefusal() ?? .electing)
     let reply = StreamReply(shard: settings.shard, ticket: requester.ticket, result: result)
@@ -16,12 +16,12 @@ extension ShardReplica {
   }
 
   /// Deletes the messages of streams that have expired. Until then, nobody can read the streams, but subscribers of the topics see the messages.
-  mutating func purgeExpiredStreams(wall: WallTime, into output: inout ReplicaOutput) {
+  func purgeExpiredStreams(wall: WallTime, into output: inout ReplicaOutput) {
     append(.purge, for: state.expiredStreams(at: wall, examining: ShardReplica.examinedStreams), wall: wall, into: &output)
   }
 
   /// Deletes the topics that were not used for as long as their `TopicRetention`, so that their disk space is released.
-  mutating func deleteExpiredTopics(wall: WallTime, into output: inout ReplicaOutput) {
+  func deleteExpiredTopics(wall: WallTime, into output: inout ReplicaOutput) {
     guard !settings.topicRetention.isEmpty else { return }
     let expired = state.expiredTopics(examining: ShardReplica.examinedStreams) { [rules = settings.topicRetention, gate] topic, time in
       rules.isExpired(topic, lastUsed: time, at: wall) && !gate.hasRecords(of: topic)
@@ -29,7 +29,7 @@ extension ShardReplica {
     append(.delete, for: expired, wall: wall, into: &output)
   }
 
-  private mutating func append(_ action: StreamChange.Action, for expired: [Bytes], wall: WallTime, into output: inout ReplicaOutput) {
+  private func append(_ action: StreamChange.Action, for expired: [Bytes], wall: WallTime, into output: inout ReplicaOutput) {
     guard !expired.isEmpty else { return }
     let batch = PublishBatch()
     var change = ByteBuffer()

@@ -22,28 +22,28 @@ struct ReceivedSnapshot: ~Copyable {
 
 /// Reads for followers, and the snapshot that arrives when this replica is far behind.
 extension ShardReplica {
-  mutating func begin(_ fetch: EntryFetch, into output: inout ReplicaOutput) {
+  func begin(_ fetch: EntryFetch, into output: inout ReplicaOutput) {
     guard let plan = log.plan(from: fetch.from, maximumBytes: fetch.maximumBytes) else {
       return group.fetched(fetch, nil, at: clock, into: &consensus)
     }
     read(plan, for: .entries(fetch, cuts: log.counters.cuts), into: &output)
   }
 
-  mutating func begin(_ read: SnapshotRead, into output: inout ReplicaOutput) {
+  func begin(_ read: SnapshotRead, into output: inout ReplicaOutput) {
     guard let (plan, isLast) = log.snapshotPlan(read.state, at: read.position, maximumBytes: read.maximumBytes) else {
       return group.snapshotRead(read, nil, isLast: false, at: clock, into: &consensus)
     }
     self.read(plan, for: .snapshot(read, isLast: isLast), into: &output)
   }
 
-  mutating func read(_ plan: ReadPlan, for transfer: Transfer, into output: inout ReplicaOutput) {
+  func read(_ plan: ReadPlan, for transfer: Transfer, into output: inout ReplicaOutput) {
     let ticket = pendingReads.nextTicket()
     transfers.append((ticket, transfer))
     output.reads.append(ReplicaRead(ticket: ticket, plan: plan))
   }
 
   /// Returns false if the read was not for consensus.
-  mutating func completeConsensusRead(_ ticket: ReadTicket, _ result: Result<CheckedRead, DiskError>, into output: inout ReplicaOutput) -> Bool {
+  func completeConsensusRead(_ ticket: ReadTicket, _ result: Result<CheckedRead, DiskError>, into output: inout ReplicaOutput) -> Bool {
     guard let index = transfers.firstIndex(where: { $0.ticket == ticket }) else { return false }
     let transfer = transfers.remove(at: index).transfer
     guard failure == nil, repair == nil else { return true }
@@ -63,7 +63,7 @@ extension ShardReplica {
     return true
   }
 
-  private mutating func entries(of result: Result<CheckedRead, DiskError>, into output: inout ReplicaOutput) -> ReadEntries? {
+  private func entries(of result: Result<CheckedRead, DiskError>, into output: inout ReplicaOutput) -> ReadEntries? {
     guard case .success(let read) = result else { return nil }
     do throws(JournalDamage) {
       return try read.entries()
@@ -73,7 +73,7 @@ extension ShardReplica {
     }
   }
 
-  mutating func handle(_ piece: SnapshotWrite, into output: inout ReplicaOutput) {
+  func handle(_ piece: SnapshotWrite, into output: inout ReplicaOutput) {
     if piece.position == 0 { incoming = ReceivedSnapshot(mark: piece.mark) }
     guard let received = incoming?.bytes.count, incoming!.mark == piece.mark, received == piece.position else {
       return group.snapshotInstallFailed(piece.mark)
@@ -84,7 +84,7 @@ extension ShardReplica {
   }
 
   /// Replaces the log by a complete snapshot.
-  private mutating func install(_ snapshot: consuming ReceivedSnapshot, into output: inout ReplicaOutput) {
+  private func install(_ snapshot: consuming ReceivedSnapshot, into output: inout ReplicaOutput) {
     let mark = snapshot.mark
     let body = snapshot.bytes.freeze()
     guard case .success(let known) = ReplicaSnapshot.decode(body), known.state.applied == mark.state else {
@@ -96,7 +96,7 @@ extension ShardReplica {
   }
 
   /// Continues after the log on the disk was emptied. It now starts after `base`.
-  mutating func logRestarted(after base: Offset, into output: inout ReplicaOutput) {
+  func logRestarted(after base: Offset, into output: inout ReplicaOutput) {
     while !queue.isEmpty { refuse(queue.removeFirst().pendingReplies, .unknownOutcome, into: &output) }
     flushAnswers(into: &output)
     pendingBytes = 0
@@ -115,7 +115,7 @@ extension ShardReplica {
     }
   }
 
-  mutating func logRestartRefused(into output: inout ReplicaOutput) {
+  func logRestartRefused(into output: inout ReplicaOutput) {
     if let (mark, _) = installing {
       installing = nil
       group.snapshotInstallFailed(mark)

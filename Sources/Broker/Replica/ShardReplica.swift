@@ -21,7 +21,7 @@ public import Shard
 ///
 /// Functions that change nothing are `mutating` as well. Otherwise the compiler examines each stored property, also those of nested types, for every
 /// access to one of them, which makes a release build minutes longer.
-public struct ShardReplica: ~Copyable {
+public final class ShardReplica {
   public let settings: ReplicaSettings
 
   var log: JournalLog
@@ -131,10 +131,10 @@ public struct ShardReplica: ~Copyable {
   public var committed: Offset { state.applied }
   public var first: Offset { log.first }
   /// How many entries were appended since the log was opened.
-  public var appendedCount: UInt64 { mutating get { log.counters.entries } }
+  public var appendedCount: UInt64 { log.counters.entries }
 
   /// Handles a request from an edge.
-  public mutating func receive(_ request: ShardRequest, at now: Instant, wall: WallTime, into output: inout ReplicaOutput) {
+  public func receive(_ request: ShardRequest, at now: Instant, wall: WallTime, into output: inout ReplicaOutput) {
     clock = now
     let wall = shardTime(of: wall)
     let requester = Requester(edge: request.edge, ticket: request.ticket)
@@ -154,7 +154,7 @@ public struct ShardReplica: ~Copyable {
   }
 
   /// Ends a turn. Call this when there are no more events for now. The collected commands are appended as one entry.
-  public mutating func endTurn(at now: Instant, wall: WallTime, into output: inout ReplicaOutput) {
+  public func endTurn(at now: Instant, wall: WallTime, into output: inout ReplicaOutput) {
     clock = now
     let wall = shardTime(of: wall)
     appendCommands(wall: wall, into: &output)
@@ -167,21 +167,21 @@ public struct ShardReplica: ~Copyable {
   }
 
   /// The disk has completed a batch, including the syncs.
-  public mutating func completed(_ ticket: JournalTicket, at now: Instant, into output: inout ReplicaOutput) {
+  public func completed(_ ticket: JournalTicket, at now: Instant, into output: inout ReplicaOutput) {
     clock = now
     log.completed(ticket, into: &output.disk)
     processEvents(into: &output)
   }
 
   /// The disk has failed to complete a batch.
-  public mutating func failed(_ ticket: JournalTicket, _ error: DiskError, at now: Instant, into output: inout ReplicaOutput) {
+  public func failed(_ ticket: JournalTicket, _ error: DiskError, at now: Instant, into output: inout ReplicaOutput) {
     clock = now
     log.failed(ticket, error, into: &output.disk)
     processEvents(into: &output)
   }
 
   /// Handles the passage of time. Call this every 50 to 100 ms.
-  public mutating func tick(at now: Instant, wall: WallTime, into output: inout ReplicaOutput) {
+  public func tick(at now: Instant, wall: WallTime, into output: inout ReplicaOutput) {
     clock = now
     let wall = shardTime(of: wall)
     log.tick(at: now, into: &output.disk)
@@ -207,19 +207,19 @@ public struct ShardReplica: ~Copyable {
 
   /// The time in this shard, which decides when data expires. `wall` is the node's time. While it cannot be used, the time comes from the shard's
   /// entries.
-  mutating func shardTime(of wall: WallTime) -> WallTime {
+  func shardTime(of wall: WallTime) -> WallTime {
     shardClock.observe(max(state.time, group.lastTime), at: clock)
     return shardClock.read(at: clock, nodeTime: isTimeUsable || isOnlyReplica ? wall : nil)
   }
 
   /// Removes an edge that is gone or cannot be reached. Nothing more is sent to it.
-  public mutating func removeEdge(_ edge: EdgeReactorID) {
+  public func removeEdge(_ edge: EdgeReactorID) {
     feeds.remove(edge)
     presence.edgeDisconnected(edge, at: clock)
     groups.removeEdge(edge)
   }
 
-  private mutating func changeInterest(_ change: InterestChange, for requester: Requester, into output: inout ReplicaOutput) {
+  private func changeInterest(_ change: InterestChange, for requester: Requester, into output: inout ReplicaOutput) {
     guard isServing || isOnlyReplica, change.seen <= committed || knowsNewestOffset else {
       output.replies.append(AddressedReply(edge: requester.edge, reply: .feedEnded(settings.shard, readRefusal)))
       return
@@ -234,14 +234,14 @@ public struct ShardReplica: ~Copyable {
   var lastAppended: Offset { Offset(log.next.value - 1) }
 
   /// Handles the events of the journal and of consensus, until there are no more.
-  mutating func processEvents(into output: inout ReplicaOutput) {
+  func processEvents(into output: inout ReplicaOutput) {
     while !output.disk.facts.isEmpty || !consensus.isEmpty {
       if !output.disk.facts.isEmpty { processJournalFacts(into: &output) }
       processConsensus(into: &output)
     }
   }
 
-  private mutating func processJournalFacts(into output: inout ReplicaOutput) {
+  private func processJournalFacts(into output: inout ReplicaOutput) {
     while !output.disk.facts.isEmpty {
       switch output.disk.facts.removeFirst() {
       case .durable(let offset):
@@ -275,7 +275,7 @@ public struct ShardReplica: ~Copyable {
   }
 
   /// Stops the shard after a failure. Waiting requests are refused, because their data will never be known to be durable.
-  mutating func fail(_ reason: String, into output: inout ReplicaOutput) {
+  func fail(_ reason: String, into output: inout ReplicaOutput) {
     guard failure == nil else { return }
     failure = reason
     stopServing(into: &output)

@@ -31,7 +31,7 @@ final class ReplicaGroupHarness {
 
     var present: Int { query { $0.status.members } ?? 0 }
 
-    private func query<Value>(_ body: (borrowing ShardReplica) -> Value) -> Value? {
+    private func query<Value>(_ body: (ShardReplica) -> Value) -> Value? {
       guard let replica = replica.take() else { return nil }
       let answer = body(replica)
       self.replica = consume replica
