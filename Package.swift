@@ -48,6 +48,7 @@ let modules: [Module] = [
     path: "Sources/Edge/Edge", kind: .pure,
     imports: [
       "Core", "Clocks", "JSON", "HTTP", "HTTP2", "SSE", "WebSocket", "MQTT", "Security", "Access", "Feeds", "Reading", "Presence", "Sessions",
+      "CWeb",
     ]),
   Module(path: "Sources/Broker/Replica", kind: .pure, imports: ["Core", "Clocks", "Journal", "Shard", "Feeds", "Raft", "Presence", "Placement"]),
   Module(path: "Sources/Broker/Restore", kind: .pure, imports: ["Core", "Feeds", "Journal", "Shard", "Replica", "MQTT", "Sessions"]),
@@ -99,15 +100,13 @@ let strict: [SwiftSetting] = [
 /// the same optimised modules as the programs. `Tests/run` builds this way, so it compiles everything once.
 let checks = Context.environment["WITH_CHECKS"] == nil ? ["-enforce-exclusivity=unchecked"] : ["-assert-config", "Debug", "-enable-testing"]
 let release: [SwiftSetting] = [.unsafeFlags(checks + ["-cross-module-optimization"], .when(configuration: .release))]
-/// Optimising the tests themselves would take longer than it saves.
-let testing = strict + [.unsafeFlags(["-Onone"])]
 
 func dependencies(_ names: [String]) -> [Target.Dependency] {
   names.map { .byName(name: $0) }
 }
 
 let cTargets: [Target] =
-  ["CLinux", "CChecksum"].map { .target(name: $0, path: "Sources/System/C/\($0)", cSettings: [.define("_GNU_SOURCE")]) } + [
+  ["CLinux", "CChecksum", "CWeb"].map { .target(name: $0, path: "Sources/System/C/\($0)", cSettings: [.define("_GNU_SOURCE")]) } + [
     .systemLibrary(name: "CZlib", path: "Sources/System/C/CZlib", pkgConfig: "zlib", providers: [.apt(["zlib1g-dev"])]),
     .systemLibrary(name: "CNGHTTP2", path: "Sources/System/C/CNGHTTP2", pkgConfig: "libnghttp2", providers: [.apt(["libnghttp2-dev"])]),
     .systemLibrary(name: "CCurl", path: "Sources/System/C/CCurl", pkgConfig: "libcurl", providers: [.apt(["libcurl4-openssl-dev"])]),
@@ -132,28 +131,28 @@ let moduleTargets: [Target] = modules.map { module in
     name: module.name,
     dependencies: dependencies(module.imports),
     path: module.path,
-    exclude: ["README.md"],
-    resources: module.name == "Edge" ? [.embedInCode("Web")] : [],
+    exclude: module.name == "Edge" ? ["README.md", "Web"] : ["README.md"],
     swiftSettings: strict + release)
 }
 
 /// The modules that all tests can import.
 let testSupport = ["Core", "TestSupport"]
 
-func tests(_ folder: String, _ imports: [String], exclude: [String] = []) -> Target {
+/// Optimising the tests themselves only pays if they run long simulations.
+func tests(_ folder: String, _ imports: [String], exclude: [String] = [], isOptimised: Bool = false) -> Target {
   .testTarget(
     name: folder.split(separator: "/").last! + "Tests",
     dependencies: dependencies(imports + testSupport.filter { !imports.contains($0) }),
     path: "Tests/\(folder)",
     exclude: exclude,
-    swiftSettings: testing)
+    swiftSettings: strict + (isOptimised ? [] : [.unsafeFlags(["-Onone"])]))
 }
 
 let testTargets: [Target] =
   [
     .target(name: "TestSupport", dependencies: ["Core"], path: "Tests/Unit/TestSupport", swiftSettings: strict + release),
     tests("Unit/Base/Core", ["Core"]),
-    tests("Unit/Base/Clocks", ["Clocks"]),
+    tests("Unit/Base/Clocks", ["Clocks"], isOptimised: true),
     tests("Unit/Base/JSON", ["JSON"]),
     tests("Unit/Protocols/HTTP", ["HTTP"]),
     tests("Unit/Protocols/HTTP2", ["HTTP2", "Clocks", "CNGHTTP2"]),
@@ -165,13 +164,13 @@ let testTargets: [Target] =
     tests("Unit/Base/Feeds", ["Feeds"]),
     tests("Unit/Edge/Reading", ["Reading", "Feeds"]),
     tests("Unit/Features/Sessions", ["Sessions", "MQTT", "Feeds"]),
-    tests("Unit/Cluster/Gossip", ["Gossip"]),
+    tests("Unit/Cluster/Gossip", ["Gossip"], isOptimised: true),
     tests("Unit/Cluster/Sealing", ["Sealing", "Gossip"]),
     tests("Unit/System/TLS", ["TLS", "Sealing", "COpenSSL"]),
     tests("Unit/Cluster/Placement", ["Placement"]),
     tests("Unit/Broker/Journal", ["Journal"]),
-    tests("Unit/Broker/GroupLogs", ["GroupLogs", "Journal"]),
-    tests("Unit/Cluster/Raft", ["Raft"], exclude: ["Scenarios"]),
+    tests("Unit/Broker/GroupLogs", ["GroupLogs", "Journal"], isOptimised: true),
+    tests("Unit/Cluster/Raft", ["Raft"], exclude: ["Scenarios"], isOptimised: true),
     tests("Unit/Broker/Shard", ["Shard", "Feeds"]),
     tests("Unit/Features/Presence", ["Presence", "Feeds"]),
     tests("Unit/Broker/Replica", ["Replica", "Journal", "Shard", "Feeds", "Placement"]),

@@ -1,7 +1,7 @@
 # Functions that cluster/up and Tests/run share. Source this file; do not run it. It expects the repository's path in $root.
 
 # The Debian packages that a build needs.
-build_packages=(zlib1g-dev libssl-dev libnghttp2-dev libcurl4-openssl-dev pkg-config)
+build_packages=(zlib1g-dev libssl-dev libnghttp2-dev libcurl4-openssl-dev pkg-config libmimalloc2.0)
 
 # The build with checks (see Package.swift) has its own folder, so that switching between the two compiles nothing.
 scratch="$root/.build${WITH_CHECKS:+/checked}"
@@ -45,8 +45,11 @@ package() {
   local temporary="$root/.build/tmp"
   mkdir -p "$temporary"
   find "$temporary" -maxdepth 1 -name 'TemporaryDirectory.*' -mmin +60 -exec rm -rf {} +
-  TMPDIR="$temporary" swift "$command" --package-path "$root" --scratch-path "$scratch" --cache-path "$root/.build/cache" \
-    --config-path "$root/.build/configuration" --security-path "$root/.build/security" \
+  # The compiler is a fifth faster with this allocator.
+  local allocator
+  allocator="$(compgen -G '/usr/lib/*/libmimalloc.so.2' | head -n 1 || true)"
+  LD_PRELOAD="$allocator" TMPDIR="$temporary" swift "$command" --package-path "$root" --scratch-path "$scratch" \
+    --cache-path "$root/.build/cache" --config-path "$root/.build/configuration" --security-path "$root/.build/security" \
     --explicit-target-dependency-import-check error "$@"
 }
 

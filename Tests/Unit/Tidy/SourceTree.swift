@@ -50,7 +50,7 @@ struct SourceFile: CustomStringConvertible {
   init(path: String, text: String) {
     self.path = path
     self.text = text
-    lines = text.split(separator: "\n", omittingEmptySubsequences: false)
+    lines = text.utf8.split(separator: UInt8(ascii: "\n"), omittingEmptySubsequences: false).map { Substring($0) }
     var lexer = CodeExtractor()
     codeLines = path.hasSuffix(".swift") ? lines.enumerated().map { ($0.offset + 1, lexer.code(of: $0.element)) } : []
   }

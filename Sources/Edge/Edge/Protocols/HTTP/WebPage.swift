@@ -1,3 +1,5 @@
+internal import CWeb
+
 /// The static files that a node serves to browsers. They load nothing from other servers.
 enum WebPage: Hashable {
   /// The dashboard and its files.
@@ -6,13 +8,15 @@ enum WebPage: Hashable {
   case client
 
   var bytes: [UInt8] {
-    switch self {
-    case .index: PackageResources.index_html
-    case .script: PackageResources.dashboard_js
-    case .messages: PackageResources.messages_js
-    case .style: PackageResources.dashboard_css
-    case .client: PackageResources.tidings_js
-    }
+    let file =
+      switch self {
+      case .index: tidings_web_index_html()
+      case .script: tidings_web_dashboard_js()
+      case .messages: tidings_web_messages_js()
+      case .style: tidings_web_dashboard_css()
+      case .client: tidings_web_tidings_js()
+      }
+    return Array(UnsafeBufferPointer(start: file.start, count: file.count))
   }
 
   var type: StaticString {
