@@ -31,6 +31,30 @@ struct BrokerScenarios {
     }
   }
 
+  @Test("A broker that returns empty, with a clock that is an hour behind, replaces its predecessor")
+  func successorFromThePast() {
+    scenario { cluster in
+      let broker = cluster.brokers[2]
+      cluster.kill(broker)
+      cluster.replaceDisk(of: broker, atNewAddress: false)
+      broker.clockError = -3_600_000
+      cluster.start(broker)
+      try cluster.wait(until: "it votes") { broker.disk.nodeID.flatMap { cluster.leader(of: 0)?.status.raft.membership.isVoter($0) } == true }
+    }
+  }
+
+  @Test("An edge whose clock is set back while it looks for its cluster serves its clients")
+  func edgeClockSetBack() {
+    scenario(with: { $0.edges = 1 }) { cluster in
+      let edge = cluster.machines[3]
+      cluster.separate([edge], from: cluster.machines, for: .seconds(2))
+      cluster.restart(edge)
+      try cluster.wait(.seconds(1))
+      edge.clockError = -3_600_000
+      try cluster.waitForAcknowledgements()
+    }
+  }
+
   @Test("The others copy the shards of a broker that stays away, and it can return afterwards")
   func staysAway() {
     scenario(with: { ($0.brokers, $0.replaceAfterSeconds) = (4, 5) }) { cluster in

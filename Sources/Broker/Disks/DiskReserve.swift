@@ -91,7 +91,7 @@ public final class DiskReserve: Sendable {
       let size = min(protected + logBytes, held + max(0, free - Self.overhead))
       // A quota does not show in the free space. Other errors of the disk are reported by the journals.
       if size != held, resize(from: held, to: size)?.kind == .noSpace { free = 0 }
-      let secured = max(securedBytes.load(ordering: .relaxed), segmentBytes, size - logBytes)
+      let secured = max(securedBytes.load(ordering: .relaxed), size - logBytes)
       securedBytes.store(min(protected, secured), ordering: .relaxed)
 
       let spare = free + held - protected
@@ -115,7 +115,7 @@ public final class DiskReserve: Sendable {
     }
     let failure: DiskError? = isStarted.withLock { _ in
       let held = heldBytes
-      let size = max(held - bytes - Self.overhead, purpose == .log ? securedBytes.load(ordering: .relaxed) : 0)
+      let size = max(held - bytes - Self.overhead, purpose == .log ? max(segmentBytes, securedBytes.load(ordering: .relaxed)) : 0)
       // If this fails, the operation reports the full disk.
       if size < held { _ = resize(from: held, to: size) }
       do throws(DiskError) { try operation() } catch { return error }

@@ -19,8 +19,7 @@ public import Shard
 ///
 /// Invariant: no reply contains anything beyond `committed`.
 ///
-/// Functions that change nothing are `mutating` as well. Otherwise the compiler examines each stored property, also those of nested types, for every
-/// access to one of them, which makes a release build minutes longer.
+/// It is a class, because the compiler needs minutes to check the moves of a noncopyable struct of this size.
 public final class ShardReplica {
   public let settings: ReplicaSettings
 

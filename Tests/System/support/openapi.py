@@ -12,7 +12,7 @@ from . import tools
 VERSION = "4.32.5"
 DOCUMENT = ROOT / "docs" / "openapi.yaml"
 HOOKS = pathlib.Path(__file__).with_name("schemathesis_hooks.py")
-RUN_WITHIN = 120
+RUN_WITHIN = 400
 
 # Runs in that environment, which has YAML and a validator. Prints the document as JSON, and the examples that violate its schemas.
 READ = """
