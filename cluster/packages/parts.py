@@ -12,15 +12,16 @@ from .program import ROOT, UNIT, ReleaseError, run, write
 
 CLIENTS = ROOT / "Sources/Clients"
 DEBIAN = ROOT / "cluster/packages/debian"
+COMPOSE_FILES = [".env", "compose*.yaml", "setup", "upgrade", "balancer/Dockerfile", "balancer/*.cfg", "observability/**/*", "secure/env", "secure/rules"]
 
 
 def archive(folder, file):
     run("tar", "--sort=name", "--owner=0", "--group=0", "--numeric-owner", "-czf", file, "-C", folder.parent, folder.name)
 
 
-def copy_sources(source, target, leaving_out=()):
+def copy_sources(source, target):
     """Copies a folder of the repository without what builds have left in it."""
-    shutil.copytree(source, target, ignore=shutil.ignore_patterns(".build", ".swiftpm", "__pycache__", *leaving_out))
+    shutil.copytree(source, target, ignore=shutil.ignore_patterns(".build", ".swiftpm", "__pycache__"))
     write(target / "LICENSE", ROOT / "LICENSE")
     return target
 
@@ -123,8 +124,11 @@ def clients(program, out):
 
 def compose(program, out):
     check_version(program, ROOT / "docker/.env", r"^TIDINGS_IMAGE=tidings:(.*)")
-    folder = copy_sources(ROOT / "docker", program.new_folder() / "tidings-compose", leaving_out=["refresh", "Dockerfile.dockerignore"])
-    (folder / "Dockerfile").unlink()
+    folder = program.new_folder() / "tidings-compose"
+    # Compose also runs in the repository's folder, where its users leave certificates and keys.
+    for file in (file for pattern in COMPOSE_FILES for file in (ROOT / "docker").glob(pattern) if file.is_file()):
+        write(folder / file.relative_to(ROOT / "docker"), file, 0o755 if os.access(file, os.X_OK) else 0o644)
+    write(folder / "LICENSE", ROOT / "LICENSE")
     archive(folder, out / f"tidings-{program.version}-compose.tar.gz")
 
 
