@@ -25,6 +25,10 @@ app.kubernetes.io/version: {{ (first .).Chart.AppVersion | quote }}
 {{- $_ := set $options $name (ternary $value (toString (int64 $value)) (kindIs "string" $value)) }}
 {{- end }}
 {{- end }}
+{{- /* The Job that removes brokers connects to them by name. */}}
+{{- if and (eq (last .) "broker") $options.hosts }}
+{{- $_ := set $options "hosts" (printf "%s,*.%s-broker" $options.hosts (include "tidings.name" (first .))) }}
+{{- end }}
 {{- toYaml $options }}
 {{- end }}
 
