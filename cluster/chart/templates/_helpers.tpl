@@ -38,6 +38,11 @@ app.kubernetes.io/version: {{ (first .).Chart.AppVersion | quote }}
 {{- end }}
 {{- end }}
 
+{{/* The volume's values as they were given. Kubernetes rewrites a size such as 1024Mi, so the claim template cannot be compared. */}}
+{{- define "tidings.storage" -}}
+size={{ .Values.brokers.storage.size }},className={{ .Values.brokers.storage.className }}
+{{- end }}
+
 {{- define "tidings.replicasPerShard" -}}
 {{ (include "tidings.options" (list . "broker") | fromYaml).replicas | default 3 }}
 {{- end }}

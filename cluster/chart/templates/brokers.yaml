@@ -19,6 +19,7 @@ kind: StatefulSet
 metadata:
   name: {{ $name }}
   labels: {{- include "tidings.labels" $brokers | nindent 4 }}
+  annotations: {tidings/storage: {{ include "tidings.storage" . | quote }}}
 spec:
   serviceName: {{ $name }}
   replicas: {{ .Values.brokers.replicas }}

@@ -1,4 +1,13 @@
 {{- /* Mistakes that the schema cannot express. */}}
+{{- $name := include "tidings.name" . }}
+{{- if not (regexMatch "^[a-z][-a-z0-9]*$" $name) }}
+{{- fail (printf "'%s' cannot be the name of a Service. Choose a release name that begins with a letter and has no dot." $name) }}
+{{- end }}
+{{- /* Kubernetes would refuse this only after Helm has changed the edges. */}}
+{{- $installed := lookup "apps/v1" "StatefulSet" .Release.Namespace (printf "%s-broker" $name) | dig "metadata" "annotations" "tidings/storage" "" }}
+{{- if and $installed (ne $installed (include "tidings.storage" .)) }}
+{{- fail (printf "Kubernetes does not allow changing brokers.storage after the installation. Keep %s." $installed) }}
+{{- end }}
 {{- $perShard := include "tidings.replicasPerShard" . | int }}
 {{- if lt (int .Values.brokers.replicas) $perShard }}
 {{- fail (printf "brokers.replicas is %d, but each shard has %d replicas. Use more brokers, or set brokers.options.replicas when you create the cluster." (int .Values.brokers.replicas) $perShard) }}
