@@ -32,9 +32,9 @@ brokers:
   options: {}
   # 'required' never puts two brokers on one machine. 'preferred' does so if there are too few machines.
   spread: required
-  # Kubernetes does not allow changing these after the installation. The default retention needs 16 GiB.
+  # Kubernetes does not allow changing these after the installation. The default retention needs 19 GiB, and snapshots need more.
   storage:
-    size: 20Gi
+    size: 25Gi
     className: "" # The default is the cluster's default class.
   # A node runs one event loop for each processor that it requests.
   resources:
