@@ -1,4 +1,5 @@
-# The chart creates no Secret. Before it changes anything, it checks that those named here exist and that nodes accept them.
+# The chart creates no Secret. Before it changes anything, it checks that the Secrets which nodes read exist, and that nodes
+# accept them. It does not check image.pullSecrets, ingress.tlsSecret and serviceMonitor.tokenSecret.
 
 image:
   repository: tidings
