@@ -20,14 +20,122 @@ struct BrokerScenarios {
     }
   }
 
-  @Test("A broker that returns empty at a new address replaces its predecessor")
-  func newAddress() {
+  @Test("A broker that returns empty at a new address replaces its predecessor, whether that was killed or stopped", arguments: [true, false])
+  func newAddress(isKilled: Bool) {
     scenario { cluster in
       let broker = try cluster.requireLeader()
-      cluster.kill(broker, cuttingPower: true)
+      if isKilled { cluster.kill(broker, cuttingPower: true) } else { broker.process?.signal(.terminate) }
+      try cluster.wait(until: "it has ended") { !broker.isUp }
       cluster.replaceDisk(of: broker, atNewAddress: true)
       cluster.start(broker)
-      try cluster.wait(until: "it votes") { broker.disk.nodeID.flatMap { cluster.leader(of: 0)?.status.raft.membership.isVoter($0) } == true }
+      try cluster.waitUntilVoter(broker)
+      try cluster.require(200, "GET", "/readyz/cluster")
+      #expect(try cluster.require(200, "GET", "/v1/cluster").text.split(separator: "\"name\":\"\(broker.name)\"").count == 2)
+    }
+  }
+
+  @Test("An empty broker takes nothing from shards that need its old data, says so, and the old data repairs the cluster", arguments: [true, false])
+  func emptiedTooEarly(atNewAddress: Bool) {
+    scenario { cluster in
+      let (first, second) = (cluster.brokers[0], cluster.brokers[1])
+      let (disk, address) = (second.disk, second.address)
+      cluster.kill(first)
+      cluster.kill(second)
+      cluster.replaceDisk(of: second, atNewAddress: atNewAddress)
+      cluster.start(second)
+      // At the address of its predecessor, the other one is empty too.
+      if !atNewAddress {
+        cluster.replaceDisk(of: first, atNewAddress: false)
+        cluster.start(first)
+      }
+      try cluster.wait(until: second, logs: "have no majority without the old data of broker-")
+      #expect(try cluster.ask(second, "GET", "/readyz").status == 503)
+      try cluster.require(503, "GET", "/readyz/cluster")
+      cluster.kill(second)
+      (second.disk, second.address) = (disk, address)
+      cluster.start(second)
+      cluster.start(first)
+      try cluster.require(200, "GET", "/readyz/cluster")
+    }
+  }
+
+  @Test("A broker that is told to leave just after another one has died stays as long as it is needed")
+  func leaveAfterDeath() {
+    scenario(with: { $0.shards = 4 }) { cluster in
+      let leaving = cluster.brokers[1]
+      leaving.isLeaving = true
+      cluster.kill(cluster.brokers[2])
+      try cluster.require(202, "POST", "/v1/cluster/nodes/\(leaving.name)/leave")
+      try cluster.wait(.seconds(15))
+      try cluster.wait(until: "every shard has a leader", within: .seconds(5)) { (0..<4).allSatisfy { cluster.leader(of: $0) != nil } }
+      try cluster.waitForAcknowledgements(within: .seconds(5))
+      #expect(leaving.isUp)
+      cluster.start(cluster.brokers[2])
+      try cluster.wait(until: "it has left") { leaving.hasLeft }
+      cluster.replaceDisk(of: leaving, atNewAddress: false)
+      leaving.isHeld = false
+    }
+  }
+
+  @Test("An edge that reaches no broker is not ready, until one is back")
+  func noBroker() {
+    scenario(with: { ($0.brokers, $0.replicas, $0.edges) = (1, 1, 1) }) { cluster in
+      cluster.kill(cluster.brokers[0])
+      #expect(try cluster.require(503, "GET", "/readyz").text.contains("cannot reach any broker"))
+      cluster.start(cluster.brokers[0])
+      try cluster.require(200, "GET", "/readyz")
+    }
+  }
+
+  @Test("It is not safe to continue while the disk of a leader lacks what its followers have committed")
+  func slowLeader() {
+    scenario { cluster in
+      let leader = try cluster.requireLeader()
+      leader.diskStalledUntil = cluster.now + .seconds(4)
+      try cluster.wait(until: "it is behind") { cluster.leader(of: 0).map { $0.status.raft.durable < $0.status.committed } == true }
+      #expect(try cluster.ask(cluster.machines[3], "GET", "/readyz/cluster").status == 503)
+      try cluster.require(200, "GET", "/readyz/cluster")
+    }
+  }
+
+  @Test("A node that is restarted after a failed sync loses nothing in a later power cut", arguments: [0, 70, 400, 1100])
+  func restartAfterFailedSync(milliseconds: Int) {
+    scenario(with: { $0.makeStandalone() }) { cluster in
+      let node = cluster.brokers[0]
+      try cluster.wait(.milliseconds(milliseconds))
+      node.disk.failsSync = true
+      try cluster.wait(until: "a sync fails") { node.disk.hasFailedSync }
+      cluster.restart(node)
+      try cluster.waitForAcknowledgements()
+      cluster.restart(node, cuttingPower: true)
+    }
+  }
+
+  @Test("A standalone node ignores a wrong clock for some seconds, and adopts one that stays changed after a minute")
+  func standaloneClock() {
+    scenario(with: { $0.makeStandalone() }) { cluster in
+      let node = cluster.brokers[0]
+      func publish() throws -> String {
+        try cluster.ask(node, "PUT", "/v1/topics/h/value", headers: ["Idempotency-Key: one", "Tidings-TTL: 30m"], body: "1").text
+      }
+      func complaint() throws -> String { try cluster.ask(node, "GET", "/v1/cluster").text }
+      #expect(try !publish().contains("\"duplicate\":true"))
+      for (error, expected) in [(3_600_000 as Int64, "60 min ahead"), (-3_600_000, "60 min back")] {
+        node.clockError = error
+        try cluster.wait(.seconds(5))
+        #expect(try complaint().contains(expected))
+        #expect(try cluster.ask(node, "GET", "/v1/topics/h/value").text == "1")
+        node.clockError = 0
+        try cluster.wait(.seconds(5))
+        #expect(try !complaint().contains(expected))
+      }
+      #expect(try publish().contains("\"duplicate\":true"))
+      // The other clients' messages must not expire early, so this change is small.
+      node.clockError = 90_000
+      try cluster.wait(.seconds(55))
+      #expect(try complaint().contains(" ahead"))
+      try cluster.wait(.seconds(15))
+      #expect(try !complaint().contains(" ahead"))
     }
   }
 
@@ -39,7 +147,7 @@ struct BrokerScenarios {
       cluster.replaceDisk(of: broker, atNewAddress: false)
       broker.clockError = -3_600_000
       cluster.start(broker)
-      try cluster.wait(until: "it votes") { broker.disk.nodeID.flatMap { cluster.leader(of: 0)?.status.raft.membership.isVoter($0) } == true }
+      try cluster.waitUntilVoter(broker)
     }
   }
 
@@ -55,13 +163,15 @@ struct BrokerScenarios {
     }
   }
 
-  @Test("The others copy the shards of a broker that stays away, and it can return afterwards")
+  @Test("The others copy the shards of a broker that stays away, and it gets replicas again when it returns")
   func staysAway() {
     scenario(with: { ($0.brokers, $0.replaceAfterSeconds) = (4, 5) }) { cluster in
       let broker = try cluster.requireLeader()
       let node = try #require(broker.disk.nodeID)
       cluster.kill(broker)
       try cluster.wait(until: "shard 0 has other members") { cluster.leader(of: 0)?.status.raft.membership.contains(node) == false }
+      cluster.start(broker)
+      try cluster.wait(until: "it votes again") { (0..<2).contains { cluster.leader(of: $0)?.status.raft.membership.isVoter(node) == true } }
     }
   }
 
@@ -81,7 +191,9 @@ struct BrokerScenarios {
       for broker in cluster.brokers[1...] { cluster.kill(broker) }
       try cluster.require(503, "POST", "/v1/topics/h/probe", body: "x")
       try cluster.require(503, "GET", "/readyz/cluster")
+      try cluster.wait(until: cluster.brokers[0], logs: "publishing is stopped: too few brokers answer; start broker-2 or broker-3")
       cluster.start(cluster.brokers[1])
+      try cluster.wait(until: cluster.brokers[0], logs: "majority-again")
       try cluster.waitForAcknowledgements()
     }
   }
@@ -116,7 +228,7 @@ struct BrokerScenarios {
 
   @Test("A standalone node keeps what it has acknowledged through power cuts")
   func standalone() {
-    scenario(with: { ($0.brokers, $0.replicas, $0.edges, $0.isClustered, $0.brokersServeClients) = (1, 1, 0, false, true) }) { cluster in
+    scenario(with: { $0.makeStandalone() }) { cluster in
       for _ in 0..<3 {
         cluster.restart(cluster.brokers[0], cuttingPower: true)
         try cluster.waitForAcknowledgements()

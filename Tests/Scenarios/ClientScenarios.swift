@@ -38,6 +38,35 @@ struct ClientScenarios {
     #expect(report.mqttAcknowledged > 0 && report.mqttDeliveries > 0 && report.wills > 0 && report.streamReads > 0, "\(report)")
   }
 
+  enum Trouble: CaseIterable { case edgeDies, edgeHangs, leaderDies, leaderDiesWhileEdgeHangs }
+
+  @Test("Workers that share a subscription move to another edge, and neither lose nor repeat a message", arguments: Trouble.allCases)
+  func workersMove(trouble: Trouble) {
+    let report = scenario(with: { ($0.clients, $0.workers, $0.clientMilliseconds) = (1, 4, 100) }) { cluster in
+      try cluster.wait(until: "the workers have joined") { cluster.clients.allSatisfy { !$0.isWorker || $0.hasJoinedGroup } }
+      for edge in cluster.machines[3...] {
+        try cluster.waitForAcknowledgements()
+        // An edge that hangs has not reported its deliveries, misses the end of its connections, and hears of a new leader late.
+        if trouble == .edgeHangs || trouble == .leaderDiesWhileEdgeHangs { edge.process?.pausedUntil = cluster.now + .seconds(8) }
+        if trouble == .edgeDies { cluster.restart(edge) }
+        if trouble == .leaderDies || trouble == .leaderDiesWhileEdgeHangs { cluster.restart(try cluster.requireLeader()) }
+        for worker in cluster.clients where worker.isWorker { cluster.breakConnection(of: worker) }
+        try cluster.wait(.seconds(9))
+      }
+    }
+    #expect(report.mqttDeliveries > 0)
+  }
+
+  @Test("A leader that is cut off while it erases deleted streams follows its successor")
+  func erasingLeaderCutOff() {
+    scenario(with: { ($0.streamWriters, $0.shards) = (3, 1) }) { cluster in
+      try cluster.wait(until: "a stream is deleted") { cluster.report.streamsDeleted > 0 }
+      try cluster.wait(.seconds(9))
+      cluster.separate([try cluster.requireLeader()], from: cluster.brokers, for: .seconds(5))
+      try cluster.wait(until: "messages are erased") { cluster.report.erasedBytes > 0 }
+    }
+  }
+
   @Test("A user who loses a grant receives nothing newer, also over HTTP/2")
   func revocation() {
     let report = scenario(with: { ($0.hasAccessRules, $0.http2Percent) = (true, 100) }) { cluster in

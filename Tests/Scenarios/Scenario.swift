@@ -26,7 +26,30 @@ func scenario(
   return cluster.report
 }
 
+extension SimulationPlan {
+  mutating func makeStandalone() { (brokers, replicas, edges, isClustered, brokersServeClients) = (1, 1, 0, false, true) }
+}
+
 extension SimulatedCluster {
+  func wait(until machine: SimulatedMachine, logs text: String) throws {
+    try wait(until: "\(machine.name) logs '\(text)'") { machine.process?.logLines.contains { $0.contains(text) } == true }
+  }
+
+  func waitUntilVoter(_ broker: SimulatedMachine) throws {
+    try wait(until: "\(broker.name) votes") { broker.disk.nodeID.flatMap { leader(of: 0)?.status.raft.membership.isVoter($0) } == true }
+  }
+
+  /// The response of one node to one request.
+  func ask(_ machine: SimulatedMachine, _ method: String, _ target: String, headers: [String] = [], body: String = "") throws -> (
+    status: Int, text: String
+  ) {
+    var result: SimulatedRequest.Response??
+    request(method, target, headers: headers, body: body, to: machine) { result = $0 }
+    try wait(until: "the request ends") { result != nil }
+    let response = try #require(result ?? nil)
+    return (response.status, response.body.text)
+  }
+
   func restart(_ machine: SimulatedMachine, cuttingPower: Bool = false) {
     kill(machine, cuttingPower: cuttingPower)
     start(machine)

@@ -1,9 +1,5 @@
 """System clocks that jump while a cluster runs: nothing expires early, and timestamps continue to advance."""
 
-import datetime
-import pathlib
-import shutil
-import tempfile
 import time
 import unittest
 
@@ -133,38 +129,6 @@ class JumpTests(unittest.TestCase):
             clock.set(0)
             node.start()
             self.check_expiry(node, port, "past")
-
-    def test_a_node_alone(self):
-        """A standalone node ignores a wrong clock for a few seconds, and adopts a clock that stays changed after a minute"""
-        folder = pathlib.Path(tempfile.mkdtemp(prefix="tidings-clock-"))
-        self.addCleanup(shutil.rmtree, folder)
-        clock = Clock(folder)
-        node = Node()
-        plain = node.command()
-        node.command = lambda: [*clock.prefix, *plain]
-        with node:
-            first = node.publish("alone/key", "1", {"Idempotency-Key": "one"})
-            node.publish("alone/value", "1", {"Tidings-TTL": "30m"}, method="PUT")
-            for ahead, expected in (HOUR, "60 min ahead"), (-HOUR, "60 min back"):
-                clock.set(ahead)
-                until(lambda: any(expected in why for why in node.json("/v1/cluster")["cluster"]["why"]), 5, "the status to report the wrong clock")
-                for number in range(COUNT):
-                    node.publish(f"alone/{number}", "x")
-                self.assertEqual(node.get("/v1/topics/alone/value")[2], b"1")
-                clock.set(0)
-                until(lambda: not node.json("/v1/cluster")["cluster"]["why"], 5, "the status to report no problem")
-            again = node.publish("alone/key", "1", {"Idempotency-Key": "one"})
-            self.assertTrue(again["duplicate"])
-            self.assertEqual(again["position"], first["position"])
-            clock.set(HOUR)
-            began = time.monotonic()
-
-            def ahead():
-                stamp = node.publish("alone/now", "x")["time"]
-                return datetime.datetime.fromisoformat(stamp.replace("Z", "+00:00")).timestamp() - time.time() > HOUR - 5
-
-            until(ahead, 70, "the node to adopt its clock")
-            self.assertGreater(time.monotonic() - began, 55)
 
 
 if __name__ == "__main__":

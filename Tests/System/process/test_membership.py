@@ -1,8 +1,7 @@
-"""Brokers that join, leave, die permanently or return with empty disks, while messages are published."""
+"""Brokers that join, leave or are drained, while messages are published."""
 
 import shutil
 import subprocess
-import time
 import unittest
 
 from harness.cluster import Cluster, replica_counts, is_balanced
@@ -41,47 +40,6 @@ class GrowthTests(unittest.TestCase):
             self.assertEqual(leaving.process.wait(20), 1)
             self.assertIn("has left its cluster permanently", leaving.whole_log())
 
-    def test_dead_permanently(self):
-        """After --replace-after, a dead broker's replicas are moved to the others. It can return later and gets new replicas"""
-        with Cluster(options=("--replace-after", "3s")) as cluster:
-            new_broker = cluster.add("broker-4", "broker", None, "--replace-after", "3s")  # The leader of shard 0 uses its own value of this option.
-            new_broker.start(wait=False)
-            edge = cluster.edges[0]
-            until(lambda: is_balanced(edge, ["broker-1", "broker-2", "broker-3", "broker-4"]), 60, "an even distribution over all brokers")
-            with Workload(cluster, ["mourned"], rate=60, subscribers=2) as workload:
-                workload.wait_for_publishes()
-                cluster.brokers[2].kill()
-                until(lambda: is_balanced(edge, ["broker-1", "broker-2", "broker-4"]), 60, "the remaining brokers to store all replicas")
-                workload.wait_for_publishes()
-                # Its old replicas are no longer used. It is told to delete them, and gets new ones.
-                cluster.brokers[2].start(wait=False)
-                until(lambda: is_balanced(edge, ["broker-1", "broker-2", "broker-3", "broker-4"]), 60, "an even distribution over all brokers")
-                workload.wait_for_publishes()
-                self.check(workload.finish())
-
-    def test_emptied(self):
-        """A broker that returns with an empty disk joins as a new broker and gets copies of all replicas that it had"""
-        with Cluster() as cluster:
-            for number in range(50):
-                cluster.edges[0].publish(f"kept/{number % 7}", str(number))
-            lost = cluster.brokers[0]
-            before = {node["name"]: node["id"] for node in cluster.edges[0].status()["nodes"]}["broker-1"]
-            lost.kill()
-            shutil.rmtree(lost.data)
-            lost.start(wait=False)
-
-            def replaced():
-                shards = cluster.edges[0].status()["shards"]
-                return all(replica["node"] != before and replica["role"] == "voter" for shard in shards for replica in shard["replicas"])
-
-            # This does not wait for --replace-after: an empty disk at the same address means that the old broker is gone.
-            until(lambda: replaced() and is_balanced(cluster.edges[0], ["broker-1", "broker-2", "broker-3"]), 60, "broker-1 to store all its replicas again")
-            for broker in cluster.brokers[1:]:
-                broker.kill()
-            cluster.brokers[1].start(wait=False)
-            until(lambda: cluster.edges[0].status()["cluster"]["state"] != "unavailable", 30, "a majority of two brokers")
-            until(lambda: len(cluster.read_all("kept/#")) == 50, 20, "all messages to be readable")
-
     def test_standalone_node_grows(self):
         """When two brokers join a standalone node, its data is copied to all three and survives the loss of the first"""
         cluster = Cluster(brokers=1, edges=1)
@@ -102,23 +60,6 @@ class GrowthTests(unittest.TestCase):
 
 
 class LeaveAfterDeathTests(unittest.TestCase):
-    def test_leave_after_a_death(self):
-        """If a broker is told to leave just after another one has died, publishing continues, because the leaving one stays as long as it is needed"""
-        with Cluster(edges=1, options=("--drain-window", "1s")) as cluster:
-            edge = cluster.edges[0]
-            topics = cluster.topics_by_shard("left")
-            cluster.brokers[2].kill()
-            self.assertEqual(edge.request("POST", "/v1/cluster/nodes/broker-2/leave")[0] // 100, 2)
-            # Longer than the detection of the death. No shard may remove a replica that it needs for a majority.
-            deadline = time.monotonic() + 15
-            while time.monotonic() < deadline:
-                time.sleep(0.5)
-            for shard, (topic,) in topics.items():
-                def published():
-                    return edge.request("POST", f"/v1/topics/{topic}", b"after")[0] == 200
-                until(published, 5, f"a publish to shard {shard}")
-            self.assertTrue(cluster.brokers[1].is_running)
-
     def test_leave_of_dead_broker(self):
         """A dead broker can be removed with `leave`. The log names the dead broker, and the status no longer mentions it"""
         with Cluster(edges=1, options=("--drain-window", "1s")) as cluster:
@@ -135,28 +76,6 @@ class LeaveAfterDeathTests(unittest.TestCase):
             why = until(lambda: edge.status()["cluster"]["why"], 20, "the status to report a problem")
             new_broker.resume()
             self.assertNotIn("broker-3", " ".join(why))
-
-    def test_no_majority(self):
-        """The last broker of three reports that publishing is stopped, and later that it works again"""
-        with Cluster(edges=0) as cluster:
-            left = cluster.brokers[0]
-            for broker in cluster.brokers[1:]:
-                broker.kill()
-            until(lambda: "publishing is stopped: too few brokers answer; start broker-2 or broker-3" in left.whole_log(), 20, "the report that publishing is stopped")
-            cluster.brokers[1].start(wait=False)
-            until(lambda: "majority-again" in left.whole_log(), 20, "the report that publishing works again")
-
-
-class ReadinessTests(unittest.TestCase):
-    def test_no_broker(self):
-        """An edge that cannot reach any broker is not ready, so load balancers avoid it. It becomes ready again with the broker"""
-        with Cluster(brokers=1, edges=1) as cluster:
-            edge, broker = cluster.edges[0], cluster.brokers[0]
-            broker.kill()
-            status, _, body = until(lambda: (response := edge.get("/readyz"))[0] == 503 and response, 15, "the edge to be not ready")
-            self.assertIn(b"cannot reach any broker", body)
-            broker.start(wait=False)
-            until(lambda: edge.get("/readyz")[0] == 200, 15, "the edge to be ready again")
 
 
 class AdminCommandTests(unittest.TestCase):

@@ -102,19 +102,11 @@ class FaultTests(unittest.TestCase):
                 edges_by_payload[payload].append(edge)
         return {payload: edges for payload, edges in edges_by_payload.items() if len(edges) > 1}
 
-    def test_edge_killed(self):
-        """After an edge is killed, clients with persistent sessions continue at other edges, and each QoS 2 message is delivered once"""
-        self.assertEqual(self.work(True, self.cluster.edges[0].kill), {})
-
     def test_edge_killed_clean(self):
         """After an edge is killed, clients without sessions start again at other edges. Only QoS 2 messages in flight may be repeated; no QoS 1 message is lost"""
         # A client's acknowledgements of QoS 2 messages are lost with its session.
         twice = self.work(False, self.cluster.edges[0].kill, complete=(1,))
         self.assertTrue(all(0 in edges_by_payload for edges_by_payload in twice.values()), twice)
-
-    def test_leader_killed(self):
-        """After a broker that leads the group's shards is killed, each QoS 2 message is delivered once"""
-        self.assertEqual(self.work(True, self.cluster.leader_of_topic("jobs/0").kill), {})
 
     def test_broker_hangs(self):
         """When a broker hangs for ten seconds and resumes, each QoS 2 message is delivered once"""

@@ -6,7 +6,7 @@ import subprocess
 import time
 import unittest
 
-from harness.cluster import Cluster, ClusterNode
+from harness.cluster import Cluster
 from harness.node import BINARY, until
 
 
@@ -38,44 +38,6 @@ class ReplacingTests(unittest.TestCase):
                 self.assertEqual(result.stdout, "safe to continue\n")
             self.assertCountEqual([data for _, data in cluster.read_all("kept/#")], sent)
 
-    def test_same_name_at_new_address(self):
-        """A broker that returns empty under its name, at a new address, replaces its predecessor, whether that was killed or stopped"""
-        with Cluster(edges=1, options=("--shards", "2")) as cluster:
-            edge = cluster.edges[0]
-            for number in range(20):
-                edge.publish(f"kept/{number}", str(number))
-            for old, end in zip(cluster.brokers, (ClusterNode.kill, ClusterNode.terminate)):
-                end(old)
-                shutil.rmtree(old.data)
-                cluster.add(old.name, "broker").start(wait=False)
-                result = wait_safe(edge, 90)
-                self.assertEqual(result.returncode, 0, result.stderr)
-            self.assertCountEqual([node["name"] for node in edge.status()["nodes"]], [node.name for node in cluster.nodes])
-            # Now only the two successors have the messages.
-            cluster.brokers[2].kill()
-            until(lambda: len(cluster.read_all("kept/#")) == 20, 30, "the messages")
-
-    def test_same_name_without_majority(self):
-        """A broker with the name of a stopped one takes nothing from shards that need the old data"""
-        with Cluster(edges=1, options=("--shards", "2")) as cluster:
-            edge = cluster.edges[0]
-            edge.publish("kept/1", "1")
-            first, second, _ = cluster.brokers
-            before = [{replica["node"] for replica in shard["replicas"]} for shard in edge.status()["shards"]]
-            first.kill()
-            second.kill()
-            successor = cluster.add(second.name, "broker")
-            successor.data += "-empty"
-            successor.start(wait=False)
-            until(lambda: "have no majority without the old data of broker-2" in successor.whole_log(), 60, "the report of the missing data")
-            successor.kill()
-            first.start(wait=False)
-            second.start(wait=False)
-            result = wait_safe(edge, 90)
-            self.assertEqual(result.returncode, 0, result.stderr)
-            self.assertEqual([{replica["node"] for replica in shard["replicas"]} for shard in edge.status()["shards"]], before)
-            self.assertEqual(len(cluster.read_all("kept/#")), 1)
-
     def test_never_healthy_too_early(self):
         """After a broker was emptied, no node reports `healthy` before the broker has all its replicas again"""
         with Cluster(edges=1) as cluster:
@@ -101,31 +63,6 @@ class ReplacingTests(unittest.TestCase):
                         self.assertNotIn(old, voters, f"{node.name} reports `healthy`, but shard {shard['id']} still uses a lost replica")
                         self.assertEqual(len(voters), 3, f"{node.name} reports `healthy`, but shard {shard['id']} has {len(voters)} replicas")
             self.assertEqual(len(healthy), 4, "not all nodes reported `healthy`")
-
-    def test_second_broker_too_early(self):
-        """If a second broker is emptied too early, it reports what is missing and changes nothing. Restoring its old data repairs the cluster"""
-        with Cluster(edges=1) as cluster:
-            edge = cluster.edges[0]
-            for number in range(50):
-                edge.publish(f"kept/{number}", str(number))
-            first, second, third = cluster.brokers
-            self.kill_and_empty(first)
-            second.kill()
-            saved = second.data + "-saved"
-            shutil.move(second.data, saved)
-            first.start(wait=False)
-            second.start(wait=False)
-            until(lambda: "have no majority without the old data of broker-" in second.whole_log(), 30, "broker-2 to report the missing data")
-            self.assertEqual(second.get("/readyz")[0], 503)
-            self.assertNotEqual(edge.status()["cluster"]["state"], "healthy")
-            second.kill()
-            shutil.rmtree(second.data)
-            shutil.move(saved, second.data)
-            second.start(wait=False)
-            result = wait_safe(edge, 90)
-            self.assertEqual(result.returncode, 0, result.stderr)
-            self.assertEqual(len(cluster.read_all("kept/#")), 50)
-            self.assertTrue(third.is_running)
 
     def test_publish_while_edge_stops(self):
         """A publish that waits while its edge begins to drain is answered with `Connection: close`, so that the next one goes elsewhere"""

@@ -22,6 +22,8 @@ final class SimulatedProcess: @unchecked Sendable {
   var pausedUntil = Instant.zero
   var isAskedToStop = false
   private(set) var lastError = ""
+  /// Only kept while the cluster is logging.
+  private(set) var logLines: [String] = []
   /// By descriptor. Only used for lookup, and sorted when the process ends.
   var sockets: [Int32: any Watchable] = [:]
   var listeners: [SimulatedListener] = []
@@ -104,6 +106,7 @@ extension SimulatedProcess: Host, LogOutput, Connections {
     // Without the time, and the end of the line.
     let text = String(decoding: line.drop { $0 != UInt8(ascii: " ") }.dropLast(), as: UTF8.self)
     if text.drop(while: \.isWhitespace).lowercased().hasPrefix("error") { lastError = text }
+    if cluster.isLogging { logLines.append(text) }
     cluster.log("\(computer.name):\(text)")
     return true
   }
