@@ -38,6 +38,26 @@ struct ClientScenarios {
     #expect(report.mqttAcknowledged > 0 && report.mqttDeliveries > 0 && report.wills > 0 && report.streamReads > 0, "\(report)")
   }
 
+  @Test("A publish that is called refused is not stored, even if the disks are slow and it would be accepted later", arguments: [true, false])
+  func refusalWithSlowDisks(isStandalone: Bool) {
+    scenario(with: { if isStandalone { $0.makeStandalone() } }) { cluster in
+      let node = cluster.machines[cluster.machines.count - 1]
+      var answers: [SimulatedRequest.Response?] = []
+      try cluster.require(201, "PUT", "/v1/streams/h/s", headers: ["Content-Type: text/plain"])
+      for broker in cluster.brokers { broker.diskStalledUntil = cluster.now + .milliseconds(4200) }
+      // The refusal waits behind the deletion. Before it is answered, the stream is created again.
+      for (method, body) in [("DELETE", ""), ("POST", "too early"), ("PUT", "second")] {
+        cluster.request(method, "/v1/streams/h/s", headers: ["Content-Type: text/plain"], body: body, to: node) {
+          if method == "POST" { answers = [$0] }
+        }
+        try cluster.wait(.milliseconds(200))
+      }
+      try cluster.wait(.seconds(10))
+      let isRefused = try #require(answers.first ?? nil).status == 404
+      #expect(try !(isRefused && cluster.ask(node, "GET", "/v1/streams/h/s?offset=-1").text.contains("too early")))
+    }
+  }
+
   enum Trouble: CaseIterable { case edgeDies, edgeHangs, leaderDies, leaderDiesWhileEdgeHangs }
 
   @Test("Workers that share a subscription move to another edge, and neither lose nor repeat a message", arguments: Trouble.allCases)

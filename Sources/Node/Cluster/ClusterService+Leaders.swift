@@ -4,7 +4,7 @@ internal import Placement
 /// Logs shards that have no leader, or whose leader this broker cannot reach.
 extension ClusterService {
   func watchLeaders(_ own: NodeReport) {
-    guard plan.hasCluster, !plan.sharedState.isStopping else { return }
+    guard plan.configuration.isClustered, plan.hasCluster, !plan.sharedState.isStopping else { return }
     let health = StatusPage(plan: plan, own: own, peers: plan.sharedState.peers).health
     let (stopped, resumed) = leaderless.update(leaderless: health.leaderless, at: now)
     if !stopped.isEmpty, let reason = health.stoppedPublishing { plan.log.warning("no-majority", reason, ["shards": list(stopped)]) }

@@ -96,21 +96,21 @@ struct ShardRoute {
     publishes.removeAll { $0.isAnswered }
   }
 
-  /// Refuses requests that were not answered in time. Requests that a single broker did not answer in time are marked to be sent again.
-  mutating func refuseExpired(at now: Instant, _ settings: RouterSettings) -> [ShardReply] {
+  /// Refuses requests that were not answered in time. With `resends`, requests that one broker did not answer in time are marked to be sent again.
+  mutating func refuseExpired(at now: Instant, resends: Bool, _ settings: RouterSettings) -> [ShardReply] {
     var refused: [ShardReply] = []
     let timeout = isLeaderless(at: now, settings) ? settings.probeTimeout : settings.requestTimeout
     for index in publishes.indices {
-      if publishes[index].sentTo != nil, now - publishes[index].sentAt >= settings.brokerTimeout { publishes[index].requeue() }
+      if resends, publishes[index].sentTo != nil, now - publishes[index].sentAt >= settings.brokerTimeout { publishes[index].requeue() }
       if now - publishes[index].requestedAt >= timeout { refused.append(.published(shard, publishes[index].refuseAll())) }
     }
     dropAnswered()
     requests.removeAll { pending in
       guard now - pending.requestedAt >= timeout else { return false }
-      refused.append(pending.request.refused(.noQuorum, by: shard))
+      refused.append(pending.request.refused(pending.failure, by: shard))
       return true
     }
-    for index in requests.indices where requests[index].sentTo != nil && now - requests[index].sentAt >= settings.brokerTimeout {
+    for index in requests.indices where resends && requests[index].sentTo != nil && now - requests[index].sentAt >= settings.brokerTimeout {
       requests[index].sentTo = nil
     }
     return refused
@@ -123,7 +123,7 @@ struct ShardRoute {
     dropAnswered()
     requests.removeAll { pending in
       guard pending.sentTo == nil else { return false }
-      refused.append(pending.request.refused(.noQuorum, by: shard))
+      refused.append(pending.request.refused(pending.failure, by: shard))
       return true
     }
     return refused
@@ -211,12 +211,8 @@ struct RoutedBatch {
     defer { markAnswered(entry) }
     if result.ticket.owner == .router { return nil }
     if result.outcome == .refused(.retryTooLate) { return PublishResult(ticket: result.ticket, outcome: .refused(.unknownOutcome)) }
-    // This broker has written nothing, but an earlier attempt at another broker may have succeeded.
-    switch result.outcome {
-    case .refused(.diskFull), .refused(.overloaded), .refused(.journalFailed):
-      if isUncertain { return PublishResult(ticket: result.ticket, outcome: .refused(.unknownOutcome)) }
-    default: break
-    }
+    // This attempt has written nothing, but another one may have succeeded, or may still succeed.
+    if case .refused = result.outcome, isUncertain { return PublishResult(ticket: result.ticket, outcome: .refused(.unknownOutcome)) }
     guard case .duplicate(let offset, let time) = result.outcome, isUncertain, hasOwnKey(entry) else { return result }
     // The first message is an earlier attempt of this router, because no one else knows the key.
     return PublishResult(ticket: result.ticket, outcome: .accepted(offset, time))
@@ -267,4 +263,15 @@ struct RoutedRequest {
   var requestedAt: Instant
   var sentTo: NodeID?
   var sentAt = Instant.zero
+  /// The attempts that no broker has refused with certainty.
+  var openAttempts = 0
+
+  /// The answer if the router gives up. A client must not believe that a change has failed if it may have been stored. The edge repeats its own
+  /// requests in any case.
+  var failure: ShardError {
+    switch request.operation {
+    case .consumer, .stream, .owned: openAttempts > 0 ? .unknownOutcome : .noQuorum
+    default: .noQuorum
+    }
+  }
 }

@@ -106,6 +106,7 @@ extension ShardRouter {
     if let refusal, isWorthRetrying(refusal) {
       guard routes[index].requests[position].sentTo == broker else { return }
       routes[index].requests[position].sentTo = nil
+      if refusal != .unknownOutcome { routes[index].requests[position].openAttempts -= 1 }
       return redirect(index, refusal, from: broker, at: now, into: &output)
     }
     routes[index].requests.remove(at: position)

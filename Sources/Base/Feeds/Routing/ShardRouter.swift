@@ -151,6 +151,7 @@ public struct ShardRouter: ~Copyable {
     for position in routes[index].requests.indices where routes[index].requests[position].sentTo == nil {
       routes[index].requests[position].sentTo = leader
       routes[index].requests[position].sentAt = now
+      routes[index].requests[position].openAttempts += 1
       output.sends.append(RoutedSend(to: leader, shard: shard, request: routes[index].requests[position].request))
     }
   }
@@ -173,7 +174,8 @@ public struct ShardRouter: ~Copyable {
   /// Handles timeouts. Call this every 20 to 100 ms.
   public mutating func tick(at now: Instant, into output: inout RouterOutput) {
     for index in routes.indices where routes[index].isBusy {
-      for refused in routes[index].refuseExpired(at: now, settings) {
+      // A link loses nothing, so the only broker is just slow.
+      for refused in routes[index].refuseExpired(at: now, resends: brokers.count > 1, settings) {
         counters.timedOut += 1
         output.replies.append(refused)
       }

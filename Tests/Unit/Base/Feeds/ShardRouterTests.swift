@@ -186,6 +186,45 @@ import Testing
     #expect(fixture.outcomes(of: 2) == [.refused(.diskFull)])
   }
 
+  @Test("A refusal is not certain while another attempt can succeed", arguments: [ShardError.headMoved(Offset(4)), .topicClosed(Offset(4))])
+  func slowLeader(refusal: ShardError) {
+    var fixture = RouterFixture(leader: Self.a, [Self.a, Self.b])
+    fixture.publish(1)
+    fixture.flush()
+    fixture.advance(.seconds(4))
+    #expect(fixture.sent(to: Self.a) == [[1], [1]])
+    fixture.answer(Self.a, 1, .refused(refusal))
+    #expect(fixture.outcomes(of: 1) == [.refused(.unknownOutcome)])
+  }
+
+  @Test("The only broker gets nothing twice, and its refusals are certain, also that of a failed journal")
+  func onlyBroker() {
+    var fixture = RouterFixture(leader: Self.a, [Self.a])
+    for (number, refusal) in [(1, ShardError.headMoved(Offset(4))), (2, .journalFailed("x"))] {
+      fixture.publish(number)
+      fixture.flush()
+      fixture.advance(.seconds(4))
+      fixture.answer(Self.a, number, .refused(refusal))
+      #expect(fixture.outcomes(of: number) == [.refused(refusal)])
+    }
+    #expect(fixture.sent(to: Self.a) == [[1], [2]])
+  }
+
+  @Test("A change that times out has an unknown outcome, unless the broker has refused it", arguments: [true, false])
+  func changeTimesOut(isRefused: Bool) {
+    var fixture = RouterFixture(leader: Self.a, [Self.a])
+    let request = ShardRequest(edge: EdgeReactorID(0), ticket: Ticket(5), .consumer(.delete(name: "c")))
+    fixture.submit(request)
+    fixture.flush()
+    if isRefused { fixture.receive(Self.a, request.refused(.electing, by: ShardID(0))) }
+    fixture.advance(.seconds(8))
+    let failures = fixture.takeReplies().map { reply -> ShardError? in
+      guard case .consumer(let answer) = reply, case .failure(let failure) = answer.result else { return nil }
+      return failure
+    }
+    #expect(failures == [isRefused ? .noQuorum : .unknownOutcome])
+  }
+
   @Test("Publishes beyond the limit of a shard are refused")
   func bounded() {
     var settings = RouterSettings()

@@ -81,7 +81,8 @@ extension Problem {
     case .noQuorum:
       self.init(.unavailable, "The shard has no majority of brokers, so it cannot store messages. Try again when more brokers are reachable.")
     case .unknownOutcome, .retryTooLate:
-      self.init(.unavailable, "A broker failed, so it is unknown whether the message was stored. Send it again with the same Idempotency-Key.")
+      self.init(
+        .unavailable, "A broker or its disk failed or is too slow, so the outcome is unknown. Try again; publish with the same Idempotency-Key.")
     case .noSuchConsumer:
       self.init(.notFound, "There is no consumer with this name.")
     case .consumerDiffers:
