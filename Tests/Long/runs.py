@@ -16,9 +16,9 @@ sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "System"))
 from harness.browser import Browser
 from harness.cluster import Cluster
 from harness.node import BINARY
-from support import proxies, thinking_model
-from support.python_client import tidings
-from support.upload import Upload, check_streamed_publish
+from harness import proxies, thinking_model
+from harness.python_client import tidings
+from harness.upload import Upload, check_streamed_publish
 
 LEASE = 20
 PAUSE = 80  # seconds; more than all timeouts of the proxies for ordinary requests

@@ -3,7 +3,7 @@
 from harness.browser import BrowserTestCase
 from harness.cluster import Cluster
 from harness.node import Node
-from support import thinking_model
+from harness import thinking_model
 
 # An empty page of the node, in which the tests run their scripts.
 EMPTY_PAGE = "/healthz"

@@ -5,8 +5,8 @@ import statistics
 import time
 import unittest
 
-from support.libraries import EVENT_LIBRARIES, LIBRARIES, Library
-from support.node import NodeTest
+from harness.libraries import EVENT_LIBRARIES, LIBRARIES, Library
+from harness.node_test import NodeTest
 
 EVENTS = 15
 IMMEDIATE = 0.05  # seconds from the publish to the client's program, on an otherwise idle topic

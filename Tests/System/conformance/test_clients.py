@@ -14,9 +14,9 @@ import time
 from harness import javascript
 from harness.access import create_token
 from harness.node import BINARY, Node, free_port, until
-from support import clients_cluster
-from support.clients import PATIENCE, website
-from support.clients_cluster import RULES, numbers, token
+from harness import clients_cluster
+from harness.clients import PATIENCE, website
+from harness.clients_cluster import RULES, numbers, token
 
 
 class ClientTests(clients_cluster.LibrariesTestCase):

@@ -5,7 +5,7 @@ import json
 import random
 import unittest
 
-from support.durable_streams import BYTES, JSON, START, TEXT, StreamTest
+from harness.durable_streams import BYTES, JSON, START, TEXT, StreamTest
 
 
 class BasicTests(StreamTest):

@@ -8,7 +8,7 @@ import time
 import unittest
 
 from harness.node import until
-from support.durable_streams import JSON, START, TEXT, Events, StreamTest
+from harness.durable_streams import JSON, START, TEXT, Events, StreamTest
 
 
 class ForkTests(StreamTest):

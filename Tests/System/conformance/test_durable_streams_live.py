@@ -8,8 +8,8 @@ import time
 import unittest
 import urllib.parse
 
-from support import tools
-from support.durable_streams import BYTES, JSON, START, TEXT, Events, StreamTest, names
+from harness import tools
+from harness.durable_streams import BYTES, JSON, START, TEXT, Events, StreamTest, names
 
 
 class LifeSpanTests(StreamTest):

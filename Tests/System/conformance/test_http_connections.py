@@ -4,8 +4,8 @@ import threading
 import time
 
 from harness.node import until
-from support.node import NodeTest
-from support.wire import ConnectionEnded, Wire, fetch, request, stays_silent
+from harness.node_test import NodeTest
+from harness.wire import ConnectionEnded, Wire, fetch, request, stays_silent
 
 
 class Connections(NodeTest):

@@ -6,8 +6,8 @@ If the case ends the connection, the second request must not be processed.
 
 import itertools
 
-from support.node import NodeTest
-from support.wire import Wire, fetch, request
+from harness.node_test import NodeTest
+from harness.wire import Wire, fetch, request
 
 SMUGGLED = b"POST /v1/topics/smuggled HTTP/1.1\r\nHost: a\r\nContent-Length: 4\r\n\r\nevil"
 TAIL = b"\r\nHost: a\r\n\r\n"

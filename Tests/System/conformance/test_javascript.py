@@ -74,7 +74,7 @@ class ClientTests(JavaScriptTestCase):
         for name in ("tidings", "react"):
             exported, declared = (set(re.findall(r"^export (?:class|function) (\w+)", (package / (name + end)).read_text(), re.M)) for end in (".js", ".d.ts"))
             self.assertEqual(exported, declared)
-        shutil.copy(pathlib.Path(__file__).parents[1] / "support/usage.ts", self.project)
+        shutil.copy(pathlib.Path(__file__).parents[1] / "harness/usage.ts", self.project)
         javascript.run("tsc", "--strict", "--skipDefaultLibCheck", "--target", "es2022", "--module", "node16", "--typeRoots", "none", "usage.ts", cwd=self.project)
         self.assertEqual(
             javascript.run("timeout", "30", "node", "usage.js", self.node.url, cwd=self.project),

@@ -14,9 +14,9 @@ import urllib.request
 
 from harness.documents import PYTHON_CLIENT, blocks
 from harness.node import ROOT
-from support import tools
-from support.node import NodeTest
-from support.python_client import PATIENCE, data, serve, tidings
+from harness import tools
+from harness.node_test import NodeTest
+from harness.python_client import PATIENCE, data, serve, tidings
 
 REQUIREMENTS = ("openai==3.74.1", "anthropic==2.24.0", "httpx==0.29.0", "fastapi==0.168.5", "uvicorn==0.58.0")
 WORDS = ["Six times ", "", "seven ", "is ", "42 – of course."]

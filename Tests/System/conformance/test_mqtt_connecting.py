@@ -6,10 +6,10 @@ Statements have the numbers of the 5.0 specification. Those of 3.1.1 are marked.
 import threading
 import time
 
-from support.mqtt import (
+from harness.mqtt_packets import (
     AUTH, CONNACK, RETAIN_IF_NEW, RawConnection, PING, PINGRESP, PONG, PUBACK, PUBCOMP, PUBLISH, PUBREC, PUBREL, SUBACK, SUBSCRIBE, UNSUBACK, V31, V311, V5, VERSIONS,
     ack, connack, connect, disconnect, packet, properties, publish, suback, subscribe, unsuback, unsubscribe)
-from support.mqtt_node import MALFORMED, PROTOCOL_ERROR, ANNOUNCED_LIMITS, MQTTTest
+from harness.mqtt_test import MALFORMED, PROTOCOL_ERROR, ANNOUNCED_LIMITS, MQTTTest
 
 
 class Connecting(MQTTTest):

@@ -3,10 +3,10 @@
 import json
 
 from harness.node import until
-from support.mqtt import (
+from harness.mqtt_packets import (
     AUTH, CONNACK, Client, NO_LOCAL, PINGREQ, PINGRESP, PONG, PUBACK, PUBLISH, SUBACK, SUBSCRIBE, UNSUBACK, UNSUBSCRIBE, V31, V311, V5, VERSIONS, ack,
     connect, data, disconnect, encode_properties, version_properties, packet, publish, subscribe, unsubscribe)
-from support.mqtt_node import MALFORMED, PROTOCOL_ERROR, MQTTTest
+from harness.mqtt_test import MALFORMED, PROTOCOL_ERROR, MQTTTest
 
 
 class Hostile(MQTTTest):

@@ -5,11 +5,11 @@ import struct
 import time
 
 from harness.node import until
-from support.frames import BINARY, Socket, TEXT, frame, handshake, key
-from support.mqtt import (
+from harness.frames import BINARY, Socket, TEXT, frame, handshake, key
+from harness.mqtt_packets import (
     CONNACK, PING, PONG, PUBACK, PUBCOMP, PUBREC, PUBREL, V31, V311, V5, VERSIONS, ack, connack, connect, disconnect, publish, suback, subscribe)
-from support.mqtt_node import ANNOUNCED_LIMITS, MQTTTest
-from support.wire import Wire
+from harness.mqtt_test import ANNOUNCED_LIMITS, MQTTTest
+from harness.wire import Wire
 
 
 class Limits(MQTTTest):

@@ -1,7 +1,7 @@
 """Publishing over MQTT with every QoS, compared byte by byte."""
 
-from support.mqtt import PUBACK, PUBCOMP, PUBREC, PUBREL, V311, VERSIONS, ack, publish, subscribe, unsubscribe
-from support.mqtt_node import PROTOCOL_ERROR, MQTTTest
+from harness.mqtt_packets import PUBACK, PUBCOMP, PUBREC, PUBREL, V311, VERSIONS, ack, publish, subscribe, unsubscribe
+from harness.mqtt_test import PROTOCOL_ERROR, MQTTTest
 
 
 class Publishing(MQTTTest):

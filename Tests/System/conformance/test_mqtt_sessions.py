@@ -4,8 +4,8 @@ import json
 import time
 
 from harness.node import until
-from support.mqtt import PUBACK, PUBCOMP, PUBLISH, PUBREC, PUBREL, V5, V31, V311, VERSIONS, ack, connack, connect, disconnect, publish, subscribe, unsubscribe
-from support.mqtt_node import MQTTTest
+from harness.mqtt_packets import PUBACK, PUBCOMP, PUBLISH, PUBREC, PUBREL, V5, V31, V311, VERSIONS, ack, connack, connect, disconnect, publish, subscribe, unsubscribe
+from harness.mqtt_test import MQTTTest
 
 # How a client requests a persistent session, by version.
 PERSISTENT = {V31: {"clean": False}, V311: {"clean": False}, V5: {"clean": False, "session_expiry": 300}}

@@ -2,8 +2,8 @@
 
 import unittest
 
-from support.mqtt import PUBACK, PUBCOMP, PUBREC, PUBREL, SUBACK, V5, V311, ack, subscribe
-from support.mqtt_node import MQTTTest
+from harness.mqtt_packets import PUBACK, PUBCOMP, PUBREC, PUBREL, SUBACK, V5, V311, ack, subscribe
+from harness.mqtt_test import MQTTTest
 
 RETAIN_OPTIONS = 0x08 | 0x20  # Retain as published, and no retained messages at the start.
 

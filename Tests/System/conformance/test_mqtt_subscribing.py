@@ -3,8 +3,8 @@
 import time
 
 from harness.node import until
-from support.mqtt import NO_LOCAL, PUBACK, PUBCOMP, PUBLISH, PUBREC, PUBREL, V31, V311, VERSIONS, ack, publish, subscribe, unsuback, unsubscribe
-from support.mqtt_node import PROTOCOL_ERROR, MQTTTest
+from harness.mqtt_packets import NO_LOCAL, PUBACK, PUBCOMP, PUBLISH, PUBREC, PUBREL, V31, V311, VERSIONS, ack, publish, subscribe, unsuback, unsubscribe
+from harness.mqtt_test import PROTOCOL_ERROR, MQTTTest
 
 
 class Subscribing(MQTTTest):

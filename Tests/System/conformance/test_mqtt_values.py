@@ -2,9 +2,9 @@
 
 import time
 
-from support.mqtt import (
+from harness.mqtt_packets import (
     RETAIN_AS_PUBLISHED, RETAIN_IF_NEW, RETAIN_NEVER, PING, PINGRESP, PUBACK, PUBLISH, PUBREC, SUBACK, V31, V311, V5, VERSIONS, ack, disconnect, publish, subscribe)
-from support.mqtt_node import MALFORMED, MQTTTest
+from harness.mqtt_test import MALFORMED, MQTTTest
 
 
 class Retained(MQTTTest):

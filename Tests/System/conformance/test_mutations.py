@@ -10,9 +10,9 @@ import socket
 import threading
 import time
 
-from support.frames import BINARY, CLOSE, CONTINUATION, PING, PONG, TEXT, Socket, deflated, fragments, frame, handshake, key
-from support.node import NodeTest
-from support.wire import ConnectionEnded, Malformed, Wire, request
+from harness.frames import BINARY, CLOSE, CONTINUATION, PING, PONG, TEXT, Socket, deflated, fragments, frame, handshake, key
+from harness.node_test import NodeTest
+from harness.wire import ConnectionEnded, Malformed, Wire, request
 
 SECONDS = float(os.environ.get("TIDINGS_MUTATION_SECONDS", "15"))
 SEED = int(os.environ.get("TIDINGS_MUTATION_SEED", "0")) or random.SystemRandom().randrange(1, 1 << 32)

@@ -14,9 +14,9 @@ import tempfile
 
 from harness.node import ROOT, free_port, until
 from harness.users import TestWithUsers, basic
-from support import openapi
-from support.node import NodeTest
-from support.wire import Wire, request
+from harness import openapi
+from harness.node_test import NodeTest
+from harness.wire import Wire, request
 
 SEED = int(os.environ.get("TIDINGS_OPENAPI_SEED", "1"))
 EXAMPLES = int(os.environ.get("TIDINGS_OPENAPI_EXAMPLES", "15"))

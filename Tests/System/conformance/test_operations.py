@@ -4,11 +4,11 @@ import json
 import re
 import time
 
-from support import prometheus
-from support.frames import Socket
-from support.node import NodeTest
-from support.streams import SSEClient
-from support.wire import Wire, fetch, request
+from harness import prometheus
+from harness.frames import Socket
+from harness.node_test import NodeTest
+from harness.sse import SSEStream
+from harness.wire import Wire, fetch, request
 from test_socket_protocol import Client
 
 
@@ -34,7 +34,7 @@ class Operations(NodeTest):
     def test_metrics(self):
         """The metrics are valid Prometheus text in base units, and count what happens"""
         before, _ = self.metrics()
-        with SSEClient(self.port, "topic=measured/%23") as sse, Client(self.port) as socket, Wire(self.port) as poll:
+        with SSEStream(self.port, "topic=measured/%23") as sse, Client(self.port) as socket, Wire(self.port) as poll:
             sse.wait_for_start()
             socket.subscribe("measured/#")
             cursor = fetch(self.port, "GET", "/v1/events?topic=measured/%23").json()["cursor"]
@@ -44,7 +44,7 @@ class Operations(NodeTest):
             for _ in range(10):
                 self.publish("measured/a", "x")
             for _ in range(10):
-                sse.event()
+                sse.kind_and_data()
                 socket.events(1)
             poll.response()
         after, kinds = self.metrics()

@@ -15,7 +15,7 @@ import urllib.request
 from harness.cluster import Cluster
 from harness.node import ROOT, free_port, until
 from harness.subscribers import LongPollSubscriber, SSESubscriber, WebSocketSubscriber
-from support.wire import Wire, request
+from harness.wire import Wire, request
 
 OBSERVABILITY = ROOT / "docker" / "observability"
 RULES = OBSERVABILITY / "alerts.yaml"

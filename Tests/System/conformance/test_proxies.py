@@ -11,8 +11,8 @@ from harness.node import free_port
 from harness.sse import HTTPStream
 from harness.websocket import WebSocket
 from harness.workload import Workload
-from support import mqtt, proxies
-from support.upload import check_streamed_publish
+from harness import mqtt_packets as mqtt, proxies
+from harness.upload import check_streamed_publish
 
 IMMEDIATE = 2.0  # seconds; much less than any buffering or timeout would cause
 EVENTS = {"Accept": "text/event-stream"}
@@ -49,7 +49,7 @@ class ProxyTests:
         stream = HTTPStream(self.proxy.port, path, headers, timeout=5)
         self.addCleanup(stream.close)
         self.assertEqual(stream.status, 200)
-        return iter(lambda: stream.file.readline().decode(), "")
+        return (line.decode() for line in stream.lines())
 
     def test_streams(self):
         """Events and heartbeats of Server-Sent Events, and lines of NDJSON, are forwarded one by one and immediately"""

@@ -5,7 +5,7 @@ import json
 import re
 import time
 
-from support.node import NodeTest
+from harness.node_test import NodeTest
 
 CURSOR = re.compile(r"v1~[0-9a-f]{12}(~\d+\.\d+)*")
 POSITION = re.compile(r"\d+\.\d+")

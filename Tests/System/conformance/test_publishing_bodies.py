@@ -5,8 +5,8 @@ import random
 import unittest
 
 from harness.sse import SSEStream
-from support.node import NodeTest
-from support.upload import Upload
+from harness.node_test import NodeTest
+from harness.upload import Upload
 
 
 class PublishingBodies(NodeTest):

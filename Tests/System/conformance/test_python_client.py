@@ -17,8 +17,8 @@ import unittest.mock
 
 from harness.documents import PYTHON_CLIENT
 from harness.node import BINARY, free_port, until
-from support.node import NodeTest
-from support.python_client import PATIENCE, Retries, data, lossy_proxy, serve, take, tidings
+from harness.node_test import NodeTest
+from harness.python_client import PATIENCE, Retries, data, lossy_proxy, serve, take, tidings
 
 
 class ClientTest(NodeTest):

@@ -12,7 +12,7 @@ import zipfile
 
 from harness.documents import PYTHON_CLIENT
 from harness.node import BINARY, ROOT
-from support.python_client import tidings
+from harness.python_client import tidings
 
 APPLICATION_TESTS = """
 import pytest, tidings

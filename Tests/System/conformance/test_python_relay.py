@@ -7,8 +7,8 @@ import unittest
 
 from harness.cluster import Cluster
 from harness.node import until
-from support.node import NodeTest
-from support.python_client import PATIENCE, Retries, data, lossy_proxy, tidings
+from harness.node_test import NodeTest
+from harness.python_client import PATIENCE, Retries, data, lossy_proxy, tidings
 
 
 class RelayTests(NodeTest):

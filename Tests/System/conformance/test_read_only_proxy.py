@@ -9,7 +9,7 @@ import urllib.parse
 from harness.documents import blocks
 from harness.node import ROOT, Node
 from harness.sse import SSEStream
-from support import proxies
+from harness import proxies
 
 UPGRADE = "Upgrade: websocket\r\nConnection: Upgrade\r\nSec-WebSocket-Version: 13\r\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n"
 

@@ -6,9 +6,9 @@ import threading
 import time
 
 from harness.node import until
-from support.node import NodeTest
-from support.streams import LINES, SSEClient, Stream
-from support.wire import Wire, request
+from harness.node_test import NodeTest
+from harness.sse import LINES, SSEStream, HTTPStream
+from harness.wire import Wire, request
 from test_publishing import CURSOR, JSON
 
 
@@ -139,8 +139,8 @@ class Reading(NodeTest):
             self.assertEqual(response.json()["events"][0]["data"], "1")
             many = self.fetch(method, "/v1/events", JSON, json.dumps({"topics": [f"query/{index}" for index in range(1000)], "since": "earliest"}))
             self.assertEqual(len(many.json()["events"]), 3)
-            with SSEClient(self.port, "", method=method, body=json.dumps({"topics": ["query/0"], "since": "earliest"}), headers=JSON) as stream:
-                self.assertEqual(stream.event(), ("message", "0"))
+            with SSEStream(self.port, "", method=method, body=json.dumps({"topics": ["query/0"], "since": "earliest"}), headers=JSON) as stream:
+                self.assertEqual(stream.kind_and_data(), ("message", "0"))
             bad = ["", "{", "[]", "5", '{"topics":[1]}', '{"topics":[]}', '{"topics":["a"],"cursor":5}', '{"topics":["a"],"nonsense":1}', '{"topics":["a/#/b"]}', '{"topics":"a","since":{}}', '{"topics":["a"]} x', json.dumps({"topics": [f"t{index}" for index in range(1025)]})]
             for body in bad:
                 with self.subTest(f"{method} {body[:60]}"):
@@ -201,26 +201,26 @@ class Reading(NodeTest):
         cursor = self.events("topic=begin")["cursor"]
         retries = set()
         for query in ("topic=begin", "topic=begin/%23", f"topic=begin&cursor={cursor}", "topic=begin&since=earliest", "topic=begin&last=3", "topic=begin&format=json") * 2:
-            with self.subTest(query), SSEClient(self.port, query) as stream:
+            with self.subTest(query), SSEStream(self.port, query) as stream:
                 head = stream.response_head
                 self.assertEqual((head.status, head["Content-Type"]), (200, "text/event-stream"))
                 self.assertIn("no-", head["Cache-Control"])
                 if "cursor=" in query:
                     self.publish("begin", "x")
-                    self.assertEqual((stream.event(), len(stream.ids)), (("message", "x"), 1))
+                    self.assertEqual((stream.kind_and_data(), len(stream.ids)), (("message", "x"), 1))
                 stream.wait_for_start()
-                self.assertRegex(stream.last_id, CURSOR)
+                self.assertRegex(stream.id, CURSOR)
                 retries.add(stream.retry)
         self.assertGreater(len(retries), 3, "the retry times must differ")
         self.assertTrue(all(100 <= each <= 60_000 for each in retries), retries)
 
     def test_a_stream_cut_before_its_first_event(self):
         """A client can resume from the first id, even if it received no event"""
-        with SSEClient(self.port, "topic=cut/%23") as stream:
+        with SSEStream(self.port, "topic=cut/%23") as stream:
             stream.wait_for_start()
         self.publish("cut/a", "meanwhile")
-        with SSEClient(self.port, "topic=cut/%23", {"Last-Event-ID": stream.last_id}) as again:
-            self.assertEqual(again.event(), ("message", "meanwhile"))
+        with SSEStream(self.port, "topic=cut/%23", {"Last-Event-ID": stream.id}) as again:
+            self.assertEqual(again.kind_and_data(), ("message", "meanwhile"))
 
     def test_stream_formats(self):
         """Events have one `data` field per line, a type, and binary data as base64. With format=json, `data` contains the whole event"""
@@ -228,16 +228,16 @@ class Reading(NodeTest):
             (b"one line", "one line"), (b"two\nlines", "two\nlines"), (b"ends\n", "ends\n"), (b"\n", "\n"), (b"", ""), (b"\n\nafter", "\n\nafter"), (b"dos\r\nlines", "dos\nlines"), (b"mac\rlines", "mac\nlines"), (b"mixed\n\r\r\nx", "mixed\n\n\nx"), (b" leading space", " leading space"), (b": colon", ": colon"),
             (b"data: fake\n\nevent: x", "data: fake\n\nevent: x"), ("\u2028\u0085€".encode(), "\u2028\u0085€"), (b"nul\x00", "nul\x00"), (bytes(range(256)), base64.b64encode(bytes(range(256))).decode()), (b"x" * 100_000, "x" * 100_000), (b"\n" * 1000, "\n" * 1000),
         ]
-        with SSEClient(self.port, "topic=formats/%23") as live, SSEClient(self.port, "topic=formats/%23&format=json") as whole:
+        with SSEStream(self.port, "topic=formats/%23") as live, SSEStream(self.port, "topic=formats/%23&format=json") as whole:
             live.wait_for_start()
             whole.wait_for_start()
             for index, (body, _) in enumerate(bodies):
                 self.publish(f"formats/{index}", body, {"Tidings-Event": f"type.{index}"} if index % 2 else {})
-            with SSEClient(self.port, "topic=formats/%23&since=earliest") as behind:
+            with SSEStream(self.port, "topic=formats/%23&since=earliest") as behind:
                 for stream in (live, behind):
                     got = dict()
                     for _ in bodies:
-                        kind, data = stream.event()
+                        kind, data = stream.kind_and_data()
                         got.setdefault((kind, data), 0)
                         got[kind, data] += 1
                     for index, (_, text) in enumerate(bodies):
@@ -245,7 +245,7 @@ class Reading(NodeTest):
                     self.assertEqual(sum(got.values()), len(bodies))
             seen = set()
             for _ in bodies:
-                kind, data = whole.event()
+                kind, data = whole.kind_and_data()
                 event = json.loads(data)
                 index = int(event["topic"].split("/")[1])
                 seen.add(index)
@@ -260,21 +260,21 @@ class Reading(NodeTest):
         base = self.events("topic=resume/%23")["cursor"]
         for index in range(12):
             self.publish(f"resume/{index % 5}", str(index))
-        with SSEClient(self.port, f"topic=resume/%23&cursor={base}") as stream:
+        with SSEStream(self.port, f"topic=resume/%23&cursor={base}") as stream:
             order, ids = [], []
             for _ in range(12):
-                order.append(stream.event()[1])
-                ids.append(stream.last_id)
+                order.append(stream.kind_and_data()[1])
+                ids.append(stream.id)
         self.assertEqual(sorted(map(int, order)), list(range(12)))
         for index, cursor in enumerate(ids):
             rest = sorted(order[index + 1:])
             self.assertEqual(sorted(self.data(f"topic=resume/%23&cursor={cursor}")), rest)
-            with SSEClient(self.port, "topic=resume/%23", {"Last-Event-ID": cursor}) as again:
-                self.assertEqual(sorted(again.event()[1] for _ in rest), rest)
+            with SSEStream(self.port, "topic=resume/%23", {"Last-Event-ID": cursor}) as again:
+                self.assertEqual(sorted(again.kind_and_data()[1] for _ in rest), rest)
 
     def test_heartbeat(self):
         """An idle stream sends a heartbeat at the configured interval"""
-        with SSEClient(self.port, "topic=idle/%23", timeout=3) as stream, Stream(self.port, "topic=idle/%23", LINES, timeout=3) as lines:
+        with SSEStream(self.port, "topic=idle/%23", timeout=3) as stream, HTTPStream(self.port, "topic=idle/%23", LINES, timeout=3) as lines:
             stream.wait_for_start()
             began = time.monotonic()
             while stream.comments < 2:
@@ -286,7 +286,7 @@ class Reading(NodeTest):
     def test_lines(self):
         """NDJSON has one complete event per line"""
         self.publish("lines/a", '{"n":\n1}', JSON)
-        with Stream(self.port, "topic=lines/%23&since=earliest", LINES) as stream:
+        with HTTPStream(self.port, "topic=lines/%23&since=earliest", LINES) as stream:
             self.assertEqual((stream.response_head.status, stream.response_head["Content-Type"]), (200, "application/x-ndjson"))
             event = json.loads(stream.read_line())
             self.assertEqual((event["topic"], event["data"]), ("lines/a", {"n": 1}))
@@ -307,11 +307,11 @@ class Reading(NodeTest):
         self.assertEqual(sorted(event["data"] for event in page["events"]), ["r/a now", "r/c now"])
         self.publish("r/a", "later")
         self.assertEqual(self.data(f"topic=r/%23&cursor={page['cursor']}"), ["later"])
-        with SSEClient(self.port, "topic=r/%23&retained=true") as stream:
-            self.assertEqual(sorted(stream.event()[1] for _ in range(2)), ["r/a now", "r/c now"])
+        with SSEStream(self.port, "topic=r/%23&retained=true") as stream:
+            self.assertEqual(sorted(stream.kind_and_data()[1] for _ in range(2)), ["r/a now", "r/c now"])
             self.publish("r/d", "live")
-            self.assertEqual(stream.event(), ("message", "live"))
-        with Stream(self.port, "topic=r/%23&retained=true", LINES) as stream:
+            self.assertEqual(stream.kind_and_data(), ("message", "live"))
+        with HTTPStream(self.port, "topic=r/%23&retained=true", LINES) as stream:
             found = [json.loads(stream.read_line()) for _ in range(2)]
             self.assertEqual(sorted(event["data"] for event in found), ["r/a now", "r/c now"])
         response = self.fetch("GET", "/v1/events?topic=r/%23&retained=true&wait=10")
@@ -332,8 +332,8 @@ class Reading(NodeTest):
         try:
             until(lambda: last[0] > 20, 5, "some published values")
             for _ in range(15):
-                with SSEClient(self.port, "topic=fast/%23&retained=true") as stream:
-                    found = [int(stream.event()[1]) for _ in range(20)]
+                with SSEStream(self.port, "topic=fast/%23&retained=true") as stream:
+                    found = [int(stream.kind_and_data()[1]) for _ in range(20)]
                     self.assertEqual(found, list(range(found[0], found[0] + 20)))
         finally:
             stop.set()

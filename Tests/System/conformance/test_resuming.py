@@ -4,9 +4,9 @@ import json
 import time
 
 from harness.node import until
-from support.node import NodeTest
-from support.streams import LINES, SSEClient, Stream, merge_cursors
-from support.wire import fetch
+from harness.node_test import NodeTest
+from harness.sse import LINES, SSEStream, HTTPStream, merge_cursors
+from harness.wire import fetch
 from test_publishing import CURSOR, JSON
 
 FOREIGN = "v1~0123456789ab~0.5"
@@ -41,16 +41,16 @@ class Resuming(NodeTest):
             with self.subTest(f"long-poll {name}"):
                 response = self.fetch("GET", f"/v1/events?topic=gap/a&cursor={cursor}&wait=5")
                 self.assertEqual((response.status, response.json()["gap"]["reason"]), (200, reason))
-            with self.subTest(f"stream {name}"), SSEClient(self.port, "topic=gap/a", {"Last-Event-ID": cursor}) as stream:
-                kind, text = stream.event()
+            with self.subTest(f"stream {name}"), SSEStream(self.port, "topic=gap/a", {"Last-Event-ID": cursor}) as stream:
+                kind, text = stream.kind_and_data()
                 self.assertEqual(kind, "tidings.gap")
                 gap = json.loads(text)
                 self.assertEqual((gap["reason"], gap["from"]), (reason, cursor))
-                self.assertEqual([stream.event()[1] for _ in data], data)
+                self.assertEqual([stream.kind_and_data()[1] for _ in data], data)
                 self.publish("gap/b", "not subscribed")
-                resumed = stream.last_id
+                resumed = stream.id
                 self.assertIn(cluster, resumed)
-            with self.subTest(f"lines {name}"), Stream(self.port, f"topic=gap/a&cursor={cursor}", LINES) as stream:
+            with self.subTest(f"lines {name}"), HTTPStream(self.port, f"topic=gap/a&cursor={cursor}", LINES) as stream:
                 self.assertEqual(json.loads(stream.read_line())["gap"]["reason"], reason)
 
     # -- Consumers
@@ -94,16 +94,16 @@ class Resuming(NodeTest):
 
     def test_consumer_streams(self):
         """A stream of a consumer starts where the previous one ended"""
-        with SSEClient(self.port, "consumer=streamer&topic=flow/%23") as stream:
+        with SSEStream(self.port, "consumer=streamer&topic=flow/%23") as stream:
             for index in range(5):
                 self.publish("flow/a", str(index))
-            self.assertEqual([stream.event()[1] for _ in range(5)], list("01234"))
+            self.assertEqual([stream.kind_and_data()[1] for _ in range(5)], list("01234"))
             until(lambda: self.place("streamer", "flow/a") == 5, 5, "the automatic acknowledgement")
         self.publish("flow/a", "5")
-        with SSEClient(self.port, "consumer=streamer") as stream:
-            self.assertEqual(stream.event()[1], "5")
-        with SSEClient(self.port, "consumer=careful&topic=flow/%23&since=earliest&ack=explicit") as stream:
-            self.assertEqual([stream.event()[1] for _ in range(6)], list("012345"))
+        with SSEStream(self.port, "consumer=streamer") as stream:
+            self.assertEqual(stream.kind_and_data()[1], "5")
+        with SSEStream(self.port, "consumer=careful&topic=flow/%23&since=earliest&ack=explicit") as stream:
+            self.assertEqual([stream.kind_and_data()[1] for _ in range(6)], list("012345"))
         time.sleep(1.2)
         self.assertEqual(self.data("consumer=careful&ack=explicit"), list("012345"))
 
@@ -119,15 +119,15 @@ class Resuming(NodeTest):
                 sent += 1
         for round in range(4):
             publish(3)
-            with SSEClient(self.port, "topic=move/%23", {"Last-Event-ID": cursor}) as stream:
-                seen += [stream.event()[1] for _ in range(3)]
-                cursor = stream.last_id
+            with SSEStream(self.port, "topic=move/%23", {"Last-Event-ID": cursor}) as stream:
+                seen += [stream.kind_and_data()[1] for _ in range(3)]
+                cursor = stream.id
             publish(3)
             response = self.fetch("GET", f"/v1/events?topic=move/%23&wait=5&cursor={cursor}").json()
             seen += [event["data"] for event in response["events"]]
             cursor = response["cursor"]
             publish(3)
-            with Stream(self.port, f"topic=move/%23&cursor={cursor}", LINES) as stream:
+            with HTTPStream(self.port, f"topic=move/%23&cursor={cursor}", LINES) as stream:
                 for _ in range(3):
                     event = json.loads(stream.read_line())
                     seen.append(event["data"])
@@ -166,10 +166,10 @@ class Retention(NodeTest):
         self.assertGreater(int(gap["to"].rsplit(".", 1)[1]), int(first.rsplit(".", 1)[1]))
         if "skipped" in gap:
             self.assertGreater(gap["skipped"], 0)
-        with SSEClient(self.port, f"topic=old&cursor={first}") as stream:
-            kind, text = stream.event()
+        with SSEStream(self.port, f"topic=old&cursor={first}") as stream:
+            kind, text = stream.kind_and_data()
             self.assertEqual((kind, json.loads(text)["reason"]), ("tidings.gap", "expired"))
             self.publish("old", "very last")
-            while stream.event()[1] != "very last":
+            while stream.kind_and_data()[1] != "very last":
                 pass
         self.assertNotIn("gap", fetch(self.port, "GET", "/v1/events?topic=old&since=earliest").json())

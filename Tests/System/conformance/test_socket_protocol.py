@@ -6,10 +6,10 @@ import threading
 import time
 
 from harness.node import until
-from support.frames import BINARY, CLOSE, PING, PONG, TEXT, Socket, closing, deflated, frame
-from support.node import NodeTest
-from support.streams import merge_cursors
-from support.wire import ConnectionEnded
+from harness.frames import BINARY, CLOSE, PING, PONG, TEXT, Socket, closing, deflated, frame
+from harness.node_test import NodeTest
+from harness.sse import merge_cursors
+from harness.wire import ConnectionEnded
 from test_publishing import CURSOR, POSITION, TIME
 from test_resuming import FOREIGN
 

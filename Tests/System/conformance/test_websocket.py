@@ -8,10 +8,10 @@ import itertools
 import random
 import time
 
-from support.frames import (
+from harness.frames import (
     BINARY, CLOSE, CONTINUATION, PING, PONG, TEXT, Socket, chopped, closing, fragments, frame, handshake, key, accept_of)
-from support.node import NodeTest
-from support.wire import Wire
+from harness.node_test import NodeTest
+from harness.wire import Wire
 
 NORMAL, PROTOCOL_ERROR, BAD_DATA, TOO_BIG = 1000, 1002, 1007, 1009
 SMALL = 700  # cases up to this size in bytes are also sent byte by byte

@@ -6,7 +6,7 @@ import random
 import time
 import zlib
 
-from support.frames import (
+from harness.frames import (
     BINARY, CLOSE, CONTINUATION, PING, PONG, TEXT, Socket, chopped, closing, deflated, fragments, frame)
 from test_websocket import BAD_DATA, NORMAL, PROTOCOL_ERROR, TOO_BIG, Echo
 

@@ -1,7 +1,6 @@
 """Test cases with MQTT: a paho client, and raw packets for what client libraries do not show."""
 
 import queue
-import sys
 import unittest
 
 import paho.mqtt.client as paho
@@ -9,10 +8,8 @@ from paho.mqtt.packettypes import PacketTypes
 from paho.mqtt.properties import Properties
 
 from .cluster import Cluster
-from .node import ROOT, Node, free_port
-
-sys.path.append(str(ROOT / "Tests" / "System"))
-from support import mqtt as wire  # noqa: E402, F401
+from .node import Node, free_port
+from . import mqtt_packets as wire  # noqa: F401
 
 V31, V311, V5 = paho.MQTTv31, paho.MQTTv311, paho.MQTTv5
 TIMEOUT = 10

@@ -1,13 +1,8 @@
 """An MQTT publisher with QoS 1 that resends each message with the same idempotency key until it is acknowledged."""
 
-import sys
-
-from .node import ROOT
 from .websocket import BINARY, WebSocket
 from .workload import RESPONSE_TIMEOUT, Publisher
-
-sys.path.append(str(ROOT / "Tests" / "System"))
-from support import mqtt as wire  # noqa: E402
+from . import mqtt_packets as wire
 
 
 class WebSocketStream:

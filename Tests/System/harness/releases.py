@@ -8,7 +8,7 @@ import tarfile
 import tempfile
 import time
 
-from support import mqtt
+from . import mqtt_packets as mqtt
 
 from .clock import Clock
 from .node import BINARY, ROOT, Node, free_port, until

@@ -1,111 +1,127 @@
-"""A strict client for Server-Sent Events, and streaming HTTP responses."""
+"""Strict parsers for streams of events: Server-Sent Events as in the HTML standard, and newline-delimited JSON."""
 
-import socket
 import urllib.parse
 
+from .wire import ConnectionEnded, Malformed, Wire, request
 
-class HTTPStream:
-    """A GET request whose response body is read as it arrives."""
+SSE = {"Accept": "text/event-stream"}
+LINES = {"Accept": "application/x-ndjson"}
 
-    def __init__(self, port, path, headers=None, timeout=30.0, receive_buffer=None, host="127.0.0.1"):
-        self.socket = socket.socket()
-        if receive_buffer:
-            self.socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, receive_buffer)
-        self.socket.settimeout(timeout)
-        self.socket.connect((host, port))
-        lines = [f"GET {path} HTTP/1.1", f"Host: {host}:{port}"] + [f"{name}: {value}" for name, value in (headers or {}).items()]
-        self.socket.sendall(("\r\n".join(lines) + "\r\n\r\n").encode())
-        self.file = self.socket.makefile("rb")
-        self.status = int(self.read_line().split()[1])
-        self.headers = {}
-        while True:
-            line = self.read_line().rstrip(b"\r\n")
-            if not line:
-                break
-            name, value = line.split(b":", 1)
-            self.headers[name.decode().lower()] = value.strip().decode()
-        if self.headers.get("transfer-encoding") == "chunked":
-            self.file = ChunkedReader(self.file)
 
-    def read_line(self):
-        line = self.file.readline()
-        if not line:
-            raise ConnectionError("the stream ended")
-        return line
+def merge_cursors(cursor, *others):
+    """Returns a cursor with the highest offset of each shard."""
+    places = {}
+    for each in (cursor, *others):
+        version, cluster, *rest = each.split("~")
+        for place in rest:
+            shard, offset = map(int, place.split("."))
+            places[shard] = max(places.get(shard, 0), offset)
+    return "~".join([version, cluster, *(f"{shard}.{places[shard]}" for shard in sorted(places))])
 
-    def close(self):
-        # shutdown() wakes a thread that is reading; close() alone does not.
+
+class HTTPStream(Wire):
+    """A request whose response is read as it arrives. `target` is a path, or the query of /v1/events as text or as a dictionary."""
+
+    chunked_input = None  # Received bytes that are not decoded yet.
+
+    def __init__(self, port, target, headers=(), method="GET", body=None, timeout=30.0, receive_buffer=None, host="127.0.0.1"):
+        super().__init__(port, timeout, receive_buffer, host)
+        target = target if isinstance(target, str) else urllib.parse.urlencode(target, doseq=True)
+        self.send(request(method, target if target.startswith("/") else f"/v1/events?{target}", headers or (), body, f"{host}:{port}"))
+        self.response_head = self.head()
+        self.status = self.response_head.status
+        if self.response_head["Transfer-Encoding"] == "chunked":
+            self.chunked_input, self.buffer = self.buffer, b""
+
+    close = Wire.interrupt
+
+    def lines(self):
+        """The remaining lines of the response."""
         try:
-            self.socket.shutdown(socket.SHUT_RDWR)
-        except OSError:
-            pass
-        self.socket.close()
+            while True:
+                yield self.read_line()
+        except ConnectionEnded:
+            return
 
-
-class ChunkedReader:
-    """Decodes a chunked response body."""
-
-    def __init__(self, file):
-        self.file = file
-        self.buffer = b""
-
-    def readline(self):
-        while b"\n" not in self.buffer:
-            size = self.file.readline()
-            if not size or int(size.split(b";")[0], 16) == 0:
-                return b""
-            self.buffer += self.file.read(int(size.split(b";")[0], 16))
-            self.file.readline()
-        line, _, self.buffer = self.buffer.partition(b"\n")
-        return line + b"\n"
+    def receive_more(self):
+        """Waits for a complete chunk. Returns False at the end of the body."""
+        if self.chunked_input is None:
+            return super().receive_more()
+        while True:
+            size, mark, rest = self.chunked_input.partition(b"\r\n")
+            if mark and len(rest) >= (count := int(size, 16)) + 2:
+                if rest[count:count + 2] != b"\r\n":
+                    raise Malformed("a chunk without a line end")
+                self.buffer += rest[:count]
+                self.chunked_input = rest[count + 2:]
+                return count > 0
+            body, self.buffer = self.buffer, self.chunked_input
+            try:
+                came = super().receive_more()
+            finally:
+                self.chunked_input, self.buffer = self.buffer, body
+            if not came:
+                return False
 
 
 class SSEStream(HTTPStream):
-    """Returns events as (id, type, data). An id without data is returned as (id, None, None)."""
+    """Server-Sent Events as in the HTML standard, including line ends."""
 
-    def __init__(self, port, query, headers=None, **options):
-        path = query if isinstance(query, str) else urllib.parse.urlencode(query, doseq=True)
-        if not path.startswith("/"):
-            path = "/v1/events?" + path
-        super().__init__(port, path, {"Accept": "text/event-stream", **(headers or {})}, **options)
-        self.id = None
-        self.comments = 0
-        self.retry = None
+    def __init__(self, port, target, headers=(), **more):
+        super().__init__(port, target, {**SSE, **dict(headers or ())}, **more)
+        self.id, self.retry, self.comments, self.ids = None, None, 0, []
 
-    def event(self):
-        kind, data, has_id = None, [], False
+    def dispatch(self):
+        """Returns the next block as (type, data). Either is None if the block lacks it."""
+        kind, data, fields = None, [], 0
         while True:
-            line = self.read_line().decode().rstrip("\r\n")
+            line = self.read_until(b"\n").decode()
+            assert "\r" not in line, "a carriage return ends a line"
             if line == "":
-                if data:
-                    return self.id, kind, "\n".join(data)
-                if has_id:
-                    return self.id, None, None
-                kind = None
-                continue
+                if not fields:
+                    continue
+                return kind, "\n".join(data) if data else None
             if line.startswith(":"):
                 self.comments += 1
                 continue
-            field, _, value = line.partition(":")
-            value = value[1:] if value.startswith(" ") else value
-            if field == "id":
-                self.id, has_id = value, True
-            elif field == "event":
+            fields += 1
+            name, _, value = line.partition(":")
+            value = value.removeprefix(" ")
+            if name == "id":
+                assert "\0" not in value
+                self.id = value
+                self.ids.append(value)
+            elif name == "event":
                 kind = value
-            elif field == "data":
+            elif name == "data":
                 data.append(value)
-            elif field == "retry":
+            elif name == "retry":
+                assert value.isdigit()
                 self.retry = int(value)
+            else:
+                raise AssertionError(f"unknown field {line!r}")
+
+    def event(self):
+        """Returns the next block with data or an id, as (id, type, data)."""
+        known = len(self.ids)
+        while True:
+            kind, data = self.dispatch()
+            if data is not None or len(self.ids) > known:
+                return self.id, None if data is None else kind, data
 
     def message(self):
         """Returns the next event that has data."""
-        while True:
-            event = self.event()
-            if event[2] is not None:
-                return event
+        while (event := self.event())[2] is None:
+            pass
+        return event
+
+    def kind_and_data(self):
+        """Returns the next message as a browser reports it."""
+        _, kind, data = self.message()
+        return kind or "message", data
 
     def wait_for_start(self):
         """Waits for the first id. Messages that are published afterwards are delivered."""
-        while self.id is None:
-            self.event()
+        while not self.ids:
+            self.dispatch()
         return self

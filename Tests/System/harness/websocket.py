@@ -1,12 +1,10 @@
-"""A small WebSocket client that can also send invalid frames: wrong masks, wrong lengths, invalid text."""
+"""A WebSocket client that speaks JSON."""
 
-import base64
 import json
-import os
-import socket
-import struct
 
-TEXT, BINARY, CLOSE, PING, PONG = 1, 2, 8, 9, 10
+from . import frames
+from .frames import BINARY, CLOSE, PING, PONG, TEXT  # noqa: F401
+from .wire import ConnectionEnded
 
 
 class WebSocketClosed(ConnectionError):
@@ -18,80 +16,31 @@ class WebSocketClosed(ConnectionError):
 
 class WebSocket:
     def __init__(self, port, path="/v1/ws", protocol="tidings.v1", timeout=20.0, headers=()):
-        self.socket = socket.create_connection(("127.0.0.1", port), timeout=timeout)
-        key = base64.b64encode(os.urandom(16)).decode()
-        lines = [
-            f"GET {path} HTTP/1.1", f"Host: 127.0.0.1:{port}", "Upgrade: websocket", "Connection: Upgrade",
-            f"Sec-WebSocket-Key: {key}", "Sec-WebSocket-Version: 13", *headers,
-        ]
-        if protocol:
-            lines.append(f"Sec-WebSocket-Protocol: {protocol}")
-        self.socket.sendall(("\r\n".join(lines) + "\r\n\r\n").encode())
-        self.buffer = b""
-        head = self._head()
-        self.status = int(head.split()[1])
-        if self.status != 101:
-            raise ConnectionError(f"refused: {head.splitlines()[0]}")
+        self.frames = frames.Socket(port, path, protocol=protocol, headers=headers, timeout=timeout)
+        self.socket = self.frames.socket
 
-    def _head(self):
-        while b"\r\n\r\n" not in self.buffer:
-            self._receive_more()
-        head, _, self.buffer = self.buffer.partition(b"\r\n\r\n")
-        return head.decode()
+    @property
+    def buffer(self):
+        return self.frames.buffer
 
-    def _receive_more(self):
-        data = self.socket.recv(65536)
-        if not data:
-            raise WebSocketClosed(1006, "without a close frame")
-        self.buffer += data
-
-    def _read_exactly(self, count):
-        while len(self.buffer) < count:
-            self._receive_more()
-        taken, self.buffer = self.buffer[:count], self.buffer[count:]
-        return taken
-
-    # -- Sending
-
-    def frame(self, opcode, payload=b"", final=True, masked=True, reserved=0, length=None):
-        first = (0x80 if final else 0) | reserved << 4 | opcode
-        size = len(payload) if length is None else length
-        mask_bit = 0x80 if masked else 0
-        if size < 126:
-            head = struct.pack("!BB", first, mask_bit | size)
-        elif size < 65536:
-            head = struct.pack("!BBH", first, mask_bit | 126, size)
-        else:
-            head = struct.pack("!BBQ", first, mask_bit | 127, size)
-        if masked:
-            mask = os.urandom(4)
-            payload = bytes(byte ^ mask[index % 4] for index, byte in enumerate(payload))
-            head += mask
-        self.socket.sendall(head + payload)
+    def frame(self, opcode, payload=b"", **form):
+        self.socket.sendall(frames.frame(opcode, payload, **form))
 
     def send(self, message):
         self.frame(TEXT, json.dumps(message).encode())
 
-    # -- Receiving
-
     def receive(self):
-        """Returns the next frame as (opcode, payload), and answers pings. Raises `WebSocketClosed` at the end of the connection."""
+        """Returns the next message as (opcode, payload), and answers pings. Raises `WebSocketClosed` at the end of the connection."""
         while True:
-            first, second = self._read_exactly(2)
-            size = second & 0x7F
-            if size == 126:
-                (size,) = struct.unpack("!H", self._read_exactly(2))
-            elif size == 127:
-                (size,) = struct.unpack("!Q", self._read_exactly(8))
-            payload = self._read_exactly(size)
-            opcode = first & 0x0F
-            if opcode == PING:
-                self.frame(PONG, payload)
-            elif opcode == CLOSE:
-                code = struct.unpack("!H", payload[:2])[0] if len(payload) >= 2 else 1005
-                raise WebSocketClosed(code, payload[2:].decode(errors="replace"))
-            else:
-                return opcode, payload
+            try:
+                opcode, *rest = self.frames.message()
+            except ConnectionEnded:
+                raise WebSocketClosed(1006, "without a close frame") from None
+            if opcode == CLOSE:
+                raise WebSocketClosed(rest[0] or 1005, rest[1])
+            if opcode != PING:
+                return opcode, rest[0]
+            self.frame(PONG, rest[0])
 
     def message(self, op=None):
         """Returns the next message, or the next one with this operation."""
@@ -105,8 +54,4 @@ class WebSocket:
         return self.message("subscribed")
 
     def close(self):
-        try:
-            self.socket.shutdown(socket.SHUT_RDWR)
-        except OSError:
-            pass
-        self.socket.close()
+        self.frames.interrupt()

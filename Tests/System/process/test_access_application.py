@@ -100,7 +100,7 @@ class AccessApplicationTests(unittest.TestCase):
 
         self.application.is_silent = False
         self.application.users.clear()
-        while stream.file.readline():
+        for _ in stream.lines():
             pass
         self.assertEqual(self.status(self.ann), 401)
         self.assertNotIn("correct horse", self.node.log_path.read_text())

@@ -28,8 +28,8 @@ def producer(sequence, name="p", epoch=0):
 
 def read_to_end(stream):
     """Returns the number of bytes of a response that arrive until the connection ends, and the last of them."""
-    count, last = 0, b""
-    while data := stream.file.file.read1(1 << 20):
+    count, last = len(stream.chunked_input), stream.chunked_input
+    while data := stream.socket.recv(1 << 20):
         count, last = count + len(data), (last + data)[-200:]
     return count, last
 

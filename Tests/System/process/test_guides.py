@@ -10,8 +10,8 @@ import pytest
 
 from harness.documents import ADDRESS, PYTHON_CLIENT, blocks
 from harness.node import BINARY, ROOT, Node, until
-from support.clients import PATIENCE, Balancer, running, website
-from support.python_client import tidings
+from harness.clients import PATIENCE, Balancer, running, website
+from harness.python_client import tidings
 
 
 def write_files(page, folder, address):

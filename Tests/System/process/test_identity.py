@@ -12,8 +12,8 @@ from harness.cluster import Cluster
 from harness.node import BINARY, Node, until
 from harness.sse import HTTPStream, SSEStream
 from harness.websocket import WebSocket
-from support import mqtt
-from support.python_client import PATIENCE, tidings
+from harness import mqtt_packets as mqtt
+from harness.python_client import PATIENCE, tidings
 
 RULES = """
 anyone publish #, subscribe #, status, stamp chat/#

@@ -13,8 +13,8 @@ from harness.access import create_token
 from harness.cluster import Cluster
 from harness.documents import PYTHON_CLIENT
 from harness.node import BINARY, Node
-from support.python_client import PATIENCE, tidings
-from support.upload import Upload
+from harness.python_client import PATIENCE, tidings
+from harness.upload import Upload
 
 SECONDS = 5  # long enough for a producer on a busy machine to renew it
 LEASE = {"Tidings-Lease": f"{SECONDS}s"}

@@ -198,7 +198,7 @@ class ReadingTests(unittest.TestCase):
     def test_server_sent_events(self):
         """An SSE stream starts immediately with a cursor, splits lines, names event types, encodes bytes, and sends heartbeats"""
         stream = SSEStream(self.node.port, "topic=sse/%23")
-        self.assertEqual(stream.headers["content-type"], "text/event-stream")
+        self.assertEqual(stream.response_head["Content-Type"], "text/event-stream")
         stream.wait_for_start()
         self.assertRegex(stream.id, "^v1~[0-9a-f]{12}")
         self.assertGreater(stream.retry, 0)

@@ -1,4 +1,4 @@
-// Runs the commands of support/clients.py with the JavaScript library, over the transport in the first argument.
+// Runs the commands of harness/clients.py with the JavaScript library, over the transport in the first argument.
 
 import { setMaxListeners } from "node:events";
 import { createInterface } from "node:readline";

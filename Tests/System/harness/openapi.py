@@ -5,7 +5,7 @@ import os
 import pathlib
 import subprocess
 
-from harness.node import ROOT
+from .node import ROOT
 
 from . import tools
 

@@ -1,5 +1,6 @@
 """HTTP/1.1 on a plain socket. Sends any bytes, and accepts only responses that the grammar allows."""
 
+import contextlib
 import json
 import re
 import socket
@@ -52,13 +53,13 @@ class Response:
 class Wire:
     """A TCP connection."""
 
-    def __init__(self, port, timeout=5.0, receive_buffer=None):
+    def __init__(self, port, timeout=5.0, receive_buffer=None, host="127.0.0.1"):
         self.socket = socket.socket()
         if receive_buffer:
             self.socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, receive_buffer)
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self.socket.settimeout(timeout)
-        self.socket.connect(("127.0.0.1", port))
+        self.socket.connect((host, port))
         self.buffer = b""
         self.ended = False
 
@@ -69,6 +70,12 @@ class Wire:
         self.close()
 
     def close(self):
+        self.socket.close()
+
+    def interrupt(self):
+        """Closes the connection, and wakes a thread that is reading from it."""
+        with contextlib.suppress(OSError):
+            self.socket.shutdown(socket.SHUT_RDWR)
         self.socket.close()
 
     # -- Sending

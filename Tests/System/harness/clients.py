@@ -1,6 +1,6 @@
 """Gives the JavaScript, Python and Swift libraries one interface, so that a case is written once.
 
-Each library runs in a driver: a small program in support/drivers that reads commands and writes replies, one JSON object per line. Commands run concurrently.
+Each library runs in a driver: a small program in harness/drivers that reads commands and writes replies, one JSON object per line. Commands run concurrently.
 """
 
 import concurrent.futures
@@ -19,9 +19,9 @@ import subprocess
 import sys
 import threading
 
-from harness import javascript
-from harness.documents import PYTHON_CLIENT, blocks
-from harness.node import ROOT
+from . import javascript
+from .documents import PYTHON_CLIENT, blocks
+from .node import ROOT
 
 DRIVERS = pathlib.Path(__file__).with_name("drivers")
 PATIENCE = 60  # seconds after which a test stops waiting for something that must happen

@@ -2,8 +2,8 @@
 
 import time
 
-from harness.sse import SSEStream
-from support.wire import Wire
+from .sse import SSEStream
+from .wire import Wire
 
 
 class Upload(Wire):

@@ -1,8 +1,8 @@
 """Starts a node that serves MQTT, for all tests of a class."""
 
-from harness.node import free_port
-from .mqtt import Client, DISCONNECT, RawConnection, V5
-from .node import NodeTest
+from .node import free_port
+from .mqtt_packets import Client, DISCONNECT, RawConnection, V5
+from .node_test import NodeTest
 
 MALFORMED, PROTOCOL_ERROR = 0x81, 0x82
 LARGEST = (1 << 20) + (64 << 10)

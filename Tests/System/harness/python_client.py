@@ -8,7 +8,7 @@ import socketserver
 import sys
 import threading
 
-from harness.documents import PYTHON_CLIENT
+from .documents import PYTHON_CLIENT
 
 sys.path.insert(0, str(PYTHON_CLIENT))
 import tidings

@@ -5,7 +5,7 @@ import Tidings
 import FoundationNetworking
 #endif
 
-/// Runs the commands of support/clients.py with the Swift library.
+/// Runs the commands of harness/clients.py with the Swift library.
 @main @MainActor
 enum Driver {
   struct Command: Decodable {

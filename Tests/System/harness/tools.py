@@ -4,7 +4,7 @@ import fcntl
 import shutil
 import subprocess
 
-from harness.node import ROOT
+from .node import ROOT
 
 INSTALL_WITHIN = 300  # seconds
 

@@ -6,9 +6,9 @@ import contextlib
 import threading
 import time
 
-from harness.cluster import Cluster
-from support.proxies import Nginx
-from support.python_client import tidings
+from .cluster import Cluster
+from .proxies import Nginx
+from .python_client import tidings
 
 TOPIC = "runs/thinking"
 WORDS = [f"{number} " for number in range(2_000)]

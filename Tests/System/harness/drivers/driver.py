@@ -1,4 +1,4 @@
-"""Runs the commands of support/clients.py with the Python library."""
+"""Runs the commands of harness/clients.py with the Python library."""
 
 import asyncio
 import json

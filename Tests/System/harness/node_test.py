@@ -2,7 +2,7 @@
 
 import unittest
 
-from harness.node import Node
+from .node import Node
 
 from .wire import fetch
 

@@ -7,10 +7,10 @@ import secrets
 import tempfile
 import unittest
 
-from harness.access import create_token
-from harness.cluster import Cluster
-from harness.node import Node, until
-from support.clients import PATIENCE, Balancer, Failure, Library, build_swift, driver_commands, running, website
+from .access import create_token
+from .cluster import Cluster
+from .node import Node, until
+from .clients import PATIENCE, Balancer, Failure, Library, build_swift, driver_commands, running, website
 
 SECRET = secrets.token_hex(32)
 RULES = "anyone status, publish open/#, subscribe open/#\nusers stamp open/test_sender/#\n"

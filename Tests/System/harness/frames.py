@@ -95,7 +95,7 @@ class Socket(Wire):
     def __init__(self, port, path="/v1/echo", offer=None, protocol=None, headers=(), timeout=10.0, early=b"", receive_buffer=None):
         super().__init__(port, timeout, receive_buffer)
         nonce = key()
-        self.send(handshake(path, nonce, offer, protocol, headers) + early)
+        self.send(handshake(path, nonce, offer, protocol, headers, f"127.0.0.1:{port}") + early)
         response = self.read_upgrade_response()
         if response.status != 101:
             raise ConnectionError(f"not upgraded: {response!r}")

@@ -8,7 +8,7 @@ import signal
 import subprocess
 import tempfile
 
-from harness.node import ROOT, Node, free_port, until
+from .node import ROOT, Node, free_port, until
 
 FILES = ROOT / "docs" / "proxies"
 

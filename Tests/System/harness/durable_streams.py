@@ -4,9 +4,9 @@ import itertools
 import json
 import urllib.parse
 
-from harness.sse import SSEStream
+from .sse import SSEStream
 
-from .node import NodeTest
+from .node_test import NodeTest
 
 TEXT = {"Content-Type": "text/plain"}
 JSON = {"Content-Type": "application/json"}

@@ -1,1 +1,0 @@
-"""Shared by the conformance tests: clients that can send anything, and accept only valid responses."""
