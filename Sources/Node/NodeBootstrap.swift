@@ -114,7 +114,7 @@ final class NodeBootstrap {
 
   private func logDirectoryState() {
     if let replay = store?.directory.replayResult { logReplay(replay) }
-    if identity.cluster != nil, identity.shards != configuration.shards, configuration.shards != NodeConfiguration.defaultShards {
+    if identity.cluster != nil, identity.shards != configuration.shards, configuration.areShardsExplicit {
       log.warning(
         "shards", "The data directory has \(identity.shards) shards, and this number cannot change. --shards \(configuration.shards) is ignored.",
         ["born-with": LogValue(identity.shards), "asked-for": LogValue(configuration.shards)])
@@ -183,7 +183,7 @@ final class NodeBootstrap {
     let cluster = identity.cluster
     let listeners = try bindListeners()
     let clusterPlan = ClusterPlan(
-      role: configuration.role, port: configuration.isClustered ? try bindClusterPort() : nil,
+      role: configuration.role, port: configuration.isClustered ? try bindClusterPort() : nil, awaitsBrokers: try awaitsBrokers(),
       formationSettings: ClusterFormationSettings(
         expectedBrokers: configuration.expectedBrokers, shards: configuration.shards, replicas: configuration.replicas), formationRecord: record)
     var broker = NodeBootstrap.brokerSettings(configuration)
@@ -199,6 +199,16 @@ final class NodeBootstrap {
       broker: broker, edge: edge, listeners: listeners, log: log, httpAddress: httpAddress, started: started,
       machine: machine, connections: connections, mailboxes: mailboxes, access: access,
       clusterPlan: clusterPlan, hasCluster: cluster != nil, replicas: replicas, holdings: heldShards)
+  }
+
+  private func awaitsBrokers() throws(NodeStartError) -> Bool {
+    guard let store, configuration.isClustered, configuration.expectedBrokers > 1 else { return false }
+    do throws(DataDirectoryError) {
+      let origin = try store.directory.read(.shardsCreated).flatMap(DataDirectory.ShardOrigin.init)
+      return origin == .standalone || origin == .growing
+    } catch {
+      throw NodeStartError(event: "data-directory", message: error.description)
+    }
   }
 
   private func formationRecord() throws(NodeStartError) -> ClusterFormationRecord {

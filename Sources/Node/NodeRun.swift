@@ -98,7 +98,7 @@ final class NodeRun {
     if plan.hasCluster, let store = plan.store {
       do throws(DataDirectoryError) {
         // The shards have stored their members when they were opened. From now on, these can change.
-        let origin: DataDirectory.ShardOrigin = plan.configuration.isClustered ? .cluster : .standalone
+        let origin: DataDirectory.ShardOrigin = plan.clusterPlan.awaitsBrokers ? .growing : plan.configuration.isClustered ? .cluster : .standalone
         if try store.directory.read(.shardsCreated) != origin.rawValue { try store.directory.write(.shardsCreated, origin.rawValue) }
       } catch { throw NodeStartError(event: "data-directory", message: error.description) }
     }
@@ -111,7 +111,7 @@ final class NodeRun {
   private func logStart() {
     let addresses = bootstrap.addresses
     let mqtt = LogValue(bootstrap.mqtt?.description ?? "off")
-    guard plan.hasCluster else {
+    guard plan.hasCluster, !plan.clusterPlan.awaitsBrokers else {
       log.info(
         "started", "The node is not in a cluster yet. It refuses clients until it has joined one.",
         [

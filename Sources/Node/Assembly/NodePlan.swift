@@ -196,6 +196,15 @@ final class NodePlan: Sendable {
   }
 }
 
+extension NodePlan {
+  /// Why a restored broker does not serve yet, or nil.
+  var missingBrokers: String? {
+    guard clusterPlan.awaitsBrokers, !sharedState.hasMetBrokers else { return nil }
+    return "\(configuration.name) has the only copy of the data, and waits until \(configuration.expectedBrokers) brokers run:"
+      + " start the others with empty directories, or change --bootstrap-expect"
+  }
+}
+
 /// A bound address for clients, and its protocol.
 struct ClientListener: Sendable {
   let listener: any Listener
@@ -213,6 +222,7 @@ final class NodeSharedState: Sendable {
     var joinedCluster: ClusterDescription?
     var peers = PeerView()
     var formationStatus = "This node is not in a cluster yet: it is searching for other nodes."
+    var hasMetBrokers = false
     var clockProblem: String?
     var isClockSettled = false
   }
@@ -241,6 +251,10 @@ final class NodeSharedState: Sendable {
   /// Why a node is not in a cluster yet, as a sentence.
   var formationStatus: String { state.withLock { $0.formationStatus } }
   func setFormationStatus(_ status: String) { state.withLock { $0.formationStatus = status } }
+
+  /// The brokers that `ClusterPlan.awaitsBrokers` stands for have come.
+  var hasMetBrokers: Bool { state.withLock { $0.hasMetBrokers } }
+  func metBrokers() { state.withLock { $0.hasMetBrokers = true } }
 
   /// What is wrong with this machine's clock, as a sentence.
   var clockProblem: String? { state.withLock { $0.clockProblem } }

@@ -136,8 +136,9 @@ extension NodeReactor: NodeServices {
   var notReadyReason: String? {
     if isClosing || isDraining { return "The node is draining. Use another node." }
     if !plan.hasCluster { return plan.sharedState.formationStatus }
+    if let missing = plan.missingBrokers { return missing + "." }
     if !routing.hasReachableBroker {
-      return "The node cannot reach any broker. Start a broker, or check the network between the nodes."
+      return "The node cannot reach any broker. Start a broker, or check the network. If the brokers were restored from a backup, restart this node."
     }
     return nil
   }

@@ -77,7 +77,7 @@ final class NodeReactor: EventLoopApplication {
     if let store = plan.store, plan.hasCluster { broker = makeBroker(store, mailbox) }
     edge = EdgeReactor(edge: EdgeReactorID(UInt32(index)), settings: plan.edge, host: clientHost, nodeServices: self, shards: self)
     routing = EdgeRouting(shards: plan.shardCount, seed: plan.seed &+ 77 &* UInt64(index)) { [unowned self] in send($0) }
-    if broker != nil { routing.brokerConnected(plan.node) }
+    if broker != nil, !plan.clusterPlan.awaitsBrokers { routing.brokerConnected(plan.node) }
     if index == 0 {
       clusterService = ClusterService(
         plan: plan, loop: loop, ask: { [unowned self] shard, request in send(request, to: shard) },

@@ -71,6 +71,7 @@ struct NodeReportBuilder {
       case .failed(let reason): "\(prefix)shard \(status.shard): \(reason)"
       }
     }
+    if let missing = plan.missingBrokers { explanation.append(missing) }
     if let trouble = plan.sharedState.clockProblem { explanation.append(trouble) }
     for certificate in plan.certificates?.summaries ?? [] {
       if let problem = certificate.problem(at: clock) { explanation.append(prefix + problem) }

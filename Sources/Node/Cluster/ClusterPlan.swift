@@ -8,6 +8,9 @@ struct ClusterPlan: Sendable {
   let role: NodeConfiguration.Role
   /// nil on a standalone node, which is a cluster of one that no other node can join.
   let port: ClusterPort.Plan?
+  /// The directory was standalone or restored, and `--bootstrap-expect` promises more brokers. Like a new cluster, it serves only when they are there:
+  /// alone, it could be a second cluster beside the one that it was meant to join.
+  let awaitsBrokers: Bool
   let formationSettings: ClusterFormationSettings
   /// The formation record in the data directory. An edge has none.
   let formationRecord: ClusterFormationRecord

@@ -20,6 +20,19 @@ extension ClusterService {
     reportWaiting("This node is not in a cluster yet: \(description).")
   }
 
+  /// Lets a restored broker serve when the brokers that it expects are there.
+  func awaitBrokers() {
+    guard let missing = plan.missingBrokers else { return }
+    guard candidates.count + 1 >= cluster.formationSettings.expectedBrokers else { return reportWaiting(missing + ".") }
+    do throws(DataDirectoryError) {
+      try plan.store?.directory.write(.shardsCreated, DataDirectory.ShardOrigin.cluster.rawValue)
+    } catch {
+      return plan.sharedState.failed("The node stops, because it cannot write to its data directory: \(error)")
+    }
+    plan.sharedState.metBrokers()
+    for reactor in 0..<plan.reactors { post(.brokerLink(plan.node, isUp: true), reactor) }
+  }
+
   private func reportWaiting(_ message: String, isProblem: Bool = false) {
     guard plan.sharedState.formationStatus != message else { return }
     plan.sharedState.setFormationStatus(message)

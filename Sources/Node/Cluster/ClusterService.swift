@@ -99,6 +99,7 @@ final class ClusterService: LinkHost, GossipHost {
   /// Runs every 50 ms.
   func tick() {
     tickFormation()
+    awaitBrokers()
     tickMembership()
   }
 
@@ -180,6 +181,10 @@ final class ClusterService: LinkHost, GossipHost {
     switch fact.kind {
     case .unreachable, .linkTimeout, .replaced, .disconnectedByPeer(.draining), .disconnectedByThisNode(.draining):
       plan.log.info("link", fact.text, ["peer": peer])
+    case .foreignGossip where plan.missingBrokers != nil:
+      plan.sharedState.failed(
+        "This data directory was restored or standalone, so it begins a new cluster, but a node of another cluster runs at \(fact.address?.description ?? "")."
+          + " Nothing was changed. Stop all nodes of that cluster first. To add this broker to it, start it with an empty directory.")
     default: plan.log.warning("link", fact.text, ["peer": peer])
     }
   }

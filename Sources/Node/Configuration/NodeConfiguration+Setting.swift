@@ -56,7 +56,7 @@ extension NodeConfiguration {
     case "data":
       guard !text.isEmpty else { throw UsageError("\(location) is empty", hint: "give the name of a directory") }
       dataDirectory = text
-    case "shards": shards = try OptionValue.number(text, in: ServeOption.Bounds.shards, of: location)
+    case "shards": (shards, areShardsExplicit) = (try OptionValue.number(text, in: ServeOption.Bounds.shards, of: location), true)
     case "retention": retention = try NodeConfiguration.retention(text, at: location)
     case "topic-retention": topicRetention = try NodeConfiguration.topicRetention(text, at: location)
     case "max-retained": maximumRetainedBytes = try OptionValue.size(text, in: ServeOption.Bounds.retainedBytes, of: location)

@@ -74,8 +74,8 @@ public struct NodeConfiguration: Sendable {
   public var clusterAuthorityFile: String?
   public var advertise: Endpoint?
   public var dataDirectory = "./tidings-data"
-  public static let defaultShards = 16
-  public var shards = defaultShards
+  public var shards = 16
+  public var areShardsExplicit = false
   public var retention = Retention(age: .seconds(24 * 3600), bytes: 1 << 30)
   var topicRetention: [TopicRetention] = []
   var maximumRetainedBytes = ReplicaSettings.largestRetainedBytes

@@ -163,7 +163,7 @@ class LiveTests(StreamTest):
         """Binary data is encoded, and the response says so"""
         path = self.create(BYTES, b"\0\xff\n")
         stream = self.events(path, offset="-1")
-        self.assertEqual(stream.headers["stream-sse-data-encoding"], "base64")
+        self.assertEqual(stream.response_head["stream-sse-data-encoding"], "base64")
         self.assertEqual(stream.next()[1], "AP8K")
         self.assertIsNone(self.events(self.create(), offset="-1").headers.get("stream-sse-data-encoding"))
 

@@ -220,6 +220,7 @@ def test_bad_backups_and_used_directories_change_nothing(original, tmp_path):
         before = files(original.backup)
         refuse("has a backup already", "backup", original.backup, "--url", node.url)
         assert files(original.backup) == before
+        refuse("is a data directory", "backup", node.data, "--url", node.url)
     before = files(tmp_path / "used")
     refuse("is not empty", "restore", "--data", tmp_path / "used", original.backup)
     assert files(tmp_path / "used") == before
@@ -346,3 +347,29 @@ def test_a_cluster_is_backed_up_while_a_broker_dies_and_restored_as_a_cluster(st
         until(lambda: all(edge.request("POST", f"/v1/topics/{topic}", "new", {"Idempotency-Key": "k"}, 30)[0] == 200 for topic in TOPICS), 60, "new leaders")
         assert {topic: events[:-1] for topic, events in by_topic(read(edge, "#"), "data", "position").items()} == saved
         assert consume(edge, "billing") == ["new"] * len(TOPICS) + unread
+
+
+def test_a_restored_broker_serves_neither_beside_the_old_cluster_nor_alone(tmp_path):
+    with Cluster(edges=0, broker_options=("--shards", "2")) as cluster:
+        first, *others = cluster.brokers
+        first.publish("a", "saved")
+        succeed("backup", tmp_path / "backup", "--url", first.url)
+        first.kill()
+        shutil.rmtree(first.data)
+        succeed("restore", "--data", first.data, tmp_path / "backup")
+        for _ in range(2):
+            assert first.start(wait=False).process.wait(30) == 1
+            assert "Stop all nodes of that cluster first" in first.log()
+
+        for other in others:
+            other.kill()
+            shutil.rmtree(other.data)
+        first.start(wait=False)
+        until(lambda: "waits until 3 brokers run" in first.whole_log().rsplit("Stop all nodes", 1)[1], 20, "the broker to wait")
+        assert [first.get("/readyz")[0], first.get("/readyz/cluster")[0], first.request("POST", "/v1/topics/a", "alone", timeout=20)[0]] == [503] * 3
+        for other in others:
+            other.start(wait=False)
+        succeed("status", "--wait", "90s", "--url", first.url)
+        assert is_balanced(first, [broker.name for broker in cluster.brokers], 6)
+        first.publish("a", "new")
+        assert [event["data"] for event in read(first, "a")] == ["saved", "new"]

@@ -26,6 +26,7 @@ enum BackupCommand {
       server: try NodeConnection.server(arguments), credentials: try NodeConnection.credentials(arguments),
       timeout: min(timeout, HTTPClient.defaultTimeout), maximumResponse: BackupOptions.maximumFileBytes)
     guard try store.read(BackupManifest.name) == nil else { throw BackupError("\(place) has a backup already; choose another place") }
+    guard try store.read(RestoreCommand.formatName) == nil else { throw BackupError("\(place) is a data directory; choose another place") }
     let backup = BackupWriter(from: client, to: store, timeout: timeout)
     do {
       let manifest = try backup.run()

@@ -11,7 +11,7 @@ enum RestoreCommand {
   /// The data directory is built in this folder within it. It can be a mount point, which cannot be replaced by renaming.
   private static let unfinishedName = "restoring"
   /// Without this file, no node starts with a directory that has other files.
-  private static let formatName = "format"
+  static let formatName = "format"
 
   private static let description = CommandDescription(
     name: "tidings restore", synopsis: "--data DIR [OPTION…] PLACE", summary: "Create a data directory from a backup.",
