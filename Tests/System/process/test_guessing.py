@@ -38,9 +38,9 @@ class GuessingTests(TestWithUsers):
         except TimeoutError:
             return None
 
-    def assert_signs_in(self, connection):
+    def assert_signs_in(self, connection, seconds=5):
         # The topic has no value.
-        self.assertIn(b" 404 ", self.answer(connection, 5) or b"no answer")
+        self.assertIn(b" 404 ", self.answer(connection, seconds) or b"no answer")
 
     def test_cache(self):
         """A right guess after many wrong ones is not answered sooner because the user has signed in before, over HTTP or MQTT"""
@@ -75,7 +75,8 @@ class GuessingTests(TestWithUsers):
         for number in range(100):
             self.send(basic("ann", number), GUESSER)
         for connection in [self.send(ann, ELSEWHERE) for _ in range(16)] + [self.send(ann, connection=earlier), self.send(basic("bob"), GUESSER)]:
-            self.assert_signs_in(connection)
+            # The hashes take over a second of processor time, which other tests share. To wait behind the guesses would take 95 s.
+            self.assert_signs_in(connection, 20)
 
     def test_proxy(self):
         """Behind a trusted proxy, guesses count for the address in X-Forwarded-For, which the client cannot forge, and for its IPv6 prefix"""
