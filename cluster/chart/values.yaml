@@ -1,5 +1,5 @@
 # The chart creates no Secret. Before it changes anything, it checks that the Secrets which nodes read exist, and that nodes
-# accept them. It does not check image.pullSecrets, ingress.tlsSecret and serviceMonitor.tokenSecret.
+# accept them. It does not check image.pullSecrets, restore.secret, ingress.tlsSecret and serviceMonitor.tokenSecret.
 
 image:
   repository: tidings
@@ -62,6 +62,12 @@ edges:
   tolerations: []
   podAnnotations: {}
   priorityClassName: ""
+
+# Starts a new installation from a backup. Upgrades ignore these values.
+restore:
+  from: "" # s3://BUCKET/PATH
+  # A Secret with the variables AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, and others that the store needs.
+  secret: ""
 
 # A node that stops asks its clients to reconnect elsewhere, spread over this time.
 drainSeconds: 30

@@ -7,6 +7,7 @@ Each step runs the commands of one section of the Kubernetes page and checks the
 import collections
 import http.client
 import json
+import os
 import select
 import socket
 import ssl
@@ -270,6 +271,18 @@ def lost_volume(follow_page, service):
     follow_page()
     service.await_balance(3)
     assert service.brokers()[name] != identity and pods("broker")[name]["status"]["podIP"] != address
+
+
+@step("Backup and restore", load=False)
+def restore(follow_page):
+    def cluster():
+        return Service().status()["cluster"]["id"]
+    before = cluster()
+    (FOLDER / "s3.env").write_text(f"AWS_ACCESS_KEY_ID=tidings\nAWS_SECRET_ACCESS_KEY=a-secret-key\nAWS_ENDPOINT_URL={os.environ['STORE']}\n")
+    follow_page()
+    Service().await_balance(3)
+    assert cluster() != before
+    assert shell("kubectl -n tidings exec deploy/tidings-edge -- tidings sub news/hello --since earliest -n 1 2>/dev/null") == "It works\n"
 
 
 @step("Prometheus", load=False)

@@ -43,6 +43,21 @@ spec:
           env:
             - {name: TIDINGS_DATA, value: /var/lib/tidings}
           resources: {{ toJson .Values.brokers.resources }}
+        {{- /* Only at the installation: a volume that is lost later must stay empty. */}}
+        {{- if and .Release.IsInstall .Values.restore.from }}
+        - name: restore
+          {{- include "tidings.container" $brokers | nindent 10 }}
+          command: [sh, -c, {{ .Files.Get "scripts/restore.sh" | toJson }}, restore, {{ quote .Values.restore.from }}]
+          {{- with (include "tidings.options" $brokers | fromYaml).shards }}
+          args: [--shards, {{ quote . }}]
+          {{- end }}
+          env:
+            - {name: DATA, value: /var/lib/tidings}
+            - {name: POD, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
+          envFrom:
+            - secretRef: {name: {{ quote .Values.restore.secret }}}
+          resources: {{ toJson .Values.brokers.resources }}
+        {{- end }}
   volumeClaimTemplates:
     - metadata: {name: data}
       spec:

@@ -12,6 +12,15 @@
 {{- if lt (int .Values.brokers.replicas) $perShard }}
 {{- fail (printf "brokers.replicas is %d, but each shard has %d replicas. Use more brokers, or set brokers.options.replicas when you create the cluster." (int .Values.brokers.replicas) $perShard) }}
 {{- end }}
+{{- if and .Release.IsInstall .Values.restore.from }}
+{{- if not .Values.restore.secret }}
+{{- fail "restore.from needs restore.secret, with the credentials for the store." }}
+{{- end }}
+{{- /* More empty brokers would be enough to form a cluster of their own. */}}
+{{- if ne (int .Values.brokers.replicas) $perShard }}
+{{- fail (printf "Restore with brokers.replicas=%d, and add more brokers afterwards." $perShard) }}
+{{- end }}
+{{- end }}
 {{- if and .Values.edges.autoscaling.enabled (gt (int .Values.edges.replicas) (int .Values.edges.autoscaling.maxReplicas)) }}
 {{- fail "edges.replicas is higher than edges.autoscaling.maxReplicas. Raise the maximum." }}
 {{- end }}
