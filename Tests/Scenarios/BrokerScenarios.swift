@@ -1,4 +1,5 @@
 import Core
+import Hosting
 import Raft
 import Replica
 import Testing

@@ -1,4 +1,6 @@
 import Core
+import Raft
+import Replica
 import Testing
 
 @testable import World
