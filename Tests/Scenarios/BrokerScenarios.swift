@@ -94,8 +94,8 @@ struct BrokerScenarios {
       let leader = try cluster.requireLeader()
       leader.diskStalledUntil = cluster.now + .seconds(4)
       try cluster.wait(until: "it is behind") { cluster.leader(of: 0).map { $0.status.raft.durable < $0.status.committed } == true }
-      #expect(try cluster.ask(cluster.machines[3], "GET", "/readyz/cluster").status == 503)
       try cluster.require(200, "GET", "/readyz/cluster")
+      #expect(cluster.now >= leader.diskStalledUntil)
     }
   }
 

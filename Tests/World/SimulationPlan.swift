@@ -214,8 +214,8 @@ public struct SimulationPlan: Sendable {
 
   func shard(ofTopic topic: Int) -> Int { Bytes("t\(topic)").withUnsafeBytes { Topic.shard(of: $0, among: shards) }.index }
 
-  /// The filter for all numbered topics. The names of durable streams have several levels, so `+` does not select them.
-  var wildcard: String { streamWriters > 0 || hasHostileClient || hasPipeliningProducer ? "+" : "#" }
+  /// The filter for all numbered topics. Those of durable streams and of scripts have several levels, so `+` does not select them.
+  var wildcard: String { duration == .zero || streamWriters > 0 || hasHostileClient || hasPipeliningProducer ? "+" : "#" }
 
   /// A topic filter as it is written in an address.
   static func encode(_ filter: String) -> String { filter == "#" ? "%23" : filter == "+" ? "%2B" : filter }

@@ -21,8 +21,9 @@ extension ShardReplica {
       }
       if case .append(let append) = message, !compare(append, from: node, incarnation: incarnation, into: &output) { break }
       if case .timeoutNow(let term) = message, term == group.term, group.membership.voters.isEmpty {
-        // Only a voter with the whole log is asked to lead. If no entry names the members, its first snapshot did.
-        beginRepair("the snapshot with the members of the shard is missing or damaged", into: &output)
+        // Only a voter with the whole log is asked to lead. If no entry names the members, its first snapshot did. This replica has lost that, or
+        // has never had it, because its broker was stopped while the cluster was formed.
+        startOver("the first members of the shard are unknown", into: &output)
         break
       }
       if message.isFromLeader { ownIncarnation = incarnation }

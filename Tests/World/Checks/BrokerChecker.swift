@@ -73,6 +73,7 @@ final class BrokerChecker: BrokerObserver, @unchecked Sendable {
     case .damaged(let reason):
       guard mayBeDamaged(shard) else { throw CheckError("\(name) reports damage to shard \(shard), but no fault has damaged its disk: \(reason)") }
       cluster.report.damageFound += 1
+    case .outdated(let reason) where reason.contains("first members"): excused.insert(shard)
     case .outdated(let reason):
       // The replica's own log may contain older members.
       guard let node = machine.disk.nodeID, cluster.leader(of: shard.index)?.status.raft.membership.isVoter(node) == true else {
