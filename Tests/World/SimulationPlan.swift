@@ -72,6 +72,8 @@ public struct SimulationPlan: Sendable {
   var faultDurationPercent = 100
   /// How often the process or the power stops soon after a start, at a random operation of the disk.
   var interruptedStartPercent = 0
+  /// How often a broker is stopped right after it has begun to copy a shard.
+  var ambushPercent = 0
   /// Brokers whose disks may be damaged: a minority, unless `damagesMajority`.
   var damageableBrokers: [Int] = []
   /// The disks of all brokers may be damaged, each once. Shards may then stop, but must not lose or change anything silently.
@@ -95,6 +97,7 @@ public struct SimulationPlan: Sendable {
     drawNodes(&draw)
     drawClients(&draw)
     drawFaults(&draw)
+    ambushPercent = draw(0, 10, 40)
     if duration >= .seconds(600) {
       // Long runs are like real clusters: quiet most of the time.
       thinkMilliseconds *= 6

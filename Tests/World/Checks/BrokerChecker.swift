@@ -69,6 +69,7 @@ final class BrokerChecker: BrokerObserver, @unchecked Sendable {
     case .becameLeader(let term): try cluster.ledger.recordLeader(name, shard: shard.index, term: term)
     case .opened(let verdict, _, _):
       committed[shard] = nil
+      if verdict == .fresh { cluster.ambush(machine, percent: cluster.plan.ambushPercent) }
       if verdict == .corrupt(.unfinishedReset), machine.disk.resetShards.contains(shard) { excused.insert(shard) }
     case .damaged(let reason):
       guard mayBeDamaged(shard) else { throw CheckError("\(name) reports damage to shard \(shard), but no fault has damaged its disk: \(reason)") }
@@ -91,6 +92,9 @@ final class BrokerChecker: BrokerObserver, @unchecked Sendable {
         throw CheckError("the journal of shard \(shard) on \(name) has failed: \(reason)")
       }
       hasFailed = true
+    case .rebuilding: cluster.ambush(machine, percent: cluster.plan.ambushPercent)
+    // Every replica reports several of these.
+    case .membershipChanged: cluster.ambush(machine, percent: cluster.plan.ambushPercent / 10)
     case .repaired: cluster.report.repaired += 1
     case .erased(let bytes): cluster.report.erasedBytes += bytes
     case .diverged(let divergence): throw CheckError("\(name) has committed offset \(divergence.offset) of shard \(shard), but its leader lacks it")

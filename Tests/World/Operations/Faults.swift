@@ -111,6 +111,14 @@ extension SimulatedCluster {
     return true
   }
 
+  /// Sometimes stops a broker in the next moment. Random faults rarely hit the short steps of joining, copying, repairing and leaving.
+  func ambush(_ broker: SimulatedMachine, percent: Int) {
+    guard !isHealing, percent > 0, random.below(100) < percent else { return }
+    after(.milliseconds(random.below([3, 30, 300][random.below(3)]))) { [self] in
+      if !isHealing, crash(broker, cuttingPower: random.below(2) == 0) { report.faults[.kill, default: 0] += 1 }
+    }
+  }
+
   /// Waits for a broker that has just become a leader and does not serve yet.
   private func crashNewLeader(until end: Instant) {
     guard !isHealing, now < end else { return }

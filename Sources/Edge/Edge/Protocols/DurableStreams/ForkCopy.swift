@@ -17,6 +17,8 @@ final class ForkMemory {
 
 /// Collects the messages with which a fork begins: those up to its position, and then the first bytes or messages of the next append.
 final class ForkCopy: StreamSink {
+  private static let pageBytes = 128 << 10
+
   let status: StreamStatus
   private(set) var origin: StreamOrigin
   private(set) var messages: [StreamMessage] = []
@@ -43,7 +45,7 @@ final class ForkCopy: StreamSink {
   deinit { memory.add(-bytes, for: owner) }
 
   var isTooLarge: Bool { messages.count > StreamLimits.messages || bytes > StreamLimits.requestBytes }
-  var wantedBytes: Int { isDone || isTooLarge || isOverLimit ? 0 : StreamWatcher.eventBytes }
+  var wantedBytes: Int { isDone || isTooLarge || isOverLimit ? 0 : Self.pageBytes }
 
   func add(_ record: RecordView) {
     guard !record.flags.contains(.noMessage) else { return }

@@ -1,6 +1,7 @@
 internal import Core
 internal import Feeds
 internal import HTTP
+internal import Reading
 
 /// Reading durable streams: what is available, or also what follows.
 extension StreamRequest {
@@ -61,7 +62,7 @@ extension StreamRequest {
     _ scanner: StreamScanner, _ status: StreamStatus, from position: StreamPosition, afterGap: Bool, _ query: StreamQuery, _ options: ResponseOptions
   ) {
     let isStreamed = query.mode == .events || query.mode == .content
-    let data = StreamData(status, from: position, limit: isStreamed ? StreamWatcher.eventBytes : StreamRequest.responseBytes)
+    let data = StreamData(status, from: position, limit: isStreamed ? edge.settings.reading.window : StreamRequest.responseBytes)
     scanner.run(into: data) { [unowned self] in
       if scanner.hasGap {
         // The beginning means the oldest data that still exists, unless the response stands for the whole stream.

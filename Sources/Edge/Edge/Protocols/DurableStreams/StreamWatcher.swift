@@ -16,8 +16,6 @@ final class StreamWatcher: ClientProtocol {
   static let lifetime = TimeSpan.seconds(55)
   /// How often a response with the data itself finds out whether the stream still exists.
   static let checkInterval = TimeSpan.seconds(20)
-  /// The size of the data in one event.
-  static let eventBytes = 128 << 10
 
   /// Waits for the shards. It returns to the session when the long-poll is answered.
   private let request: StreamRequest
