@@ -112,6 +112,21 @@ struct BrokerScenarios {
     }
   }
 
+  @Test("A broker that is killed in its first start keeps its directory in a later power cut", arguments: 0..<4)
+  func killedFirstStart(operations: Int) {
+    scenario { cluster in
+      let broker = cluster.brokers[2]
+      cluster.kill(broker)
+      cluster.replaceDisk(of: broker, atNewAddress: false)
+      broker.disk.scheduleStop(after: operations, seed: 1)
+      cluster.start(broker)
+      try cluster.waitUntilVoter(broker)
+      let identity = broker.disk.nodeID
+      for _ in 0..<3 { cluster.restart(broker, cuttingPower: true) }
+      #expect(broker.disk.nodeID == identity)
+    }
+  }
+
   @Test("A standalone node ignores a wrong clock for some seconds, and adopts one that stays changed after a minute")
   func standaloneClock() {
     scenario(with: { $0.makeStandalone() }) { cluster in

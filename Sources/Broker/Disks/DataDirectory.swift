@@ -130,6 +130,8 @@ public final class DataDirectory: Sendable {
     }
     guard !hasShards else { throw .damagedIdentity(root.path) }
     try mappingDiskErrors(root.path) { () throws(DiskError) in
+      // An earlier start may have been killed right after it had created the directory.
+      try root.syncParents()
       try root.replace(formatName, text: DataFormat.text)
       try root.replace(identityName, text: fresh.text)
     }

@@ -44,6 +44,23 @@ public final class DirectoryHandle: Sendable {
     try files.directory(at: parent(of: path) ?? ".").sync()
   }
 
+  /// Makes this directory durable in all parents that an earlier process may have changed.
+  func syncParents() throws(DiskError) {
+    var child = path
+    while child != "/", child != "." {
+      child = Self.parent(of: child) ?? "."
+      let parent: any Directory
+      do throws(DiskError) {
+        parent = try files.directory(at: child)
+        try parent.checkAccess()
+      } catch {
+        // No process of this user has created anything there.
+        return
+      }
+      try parent.sync()
+    }
+  }
+
   private static func parent(of path: String) -> String? {
     var trimmed = path[...]
     while trimmed.count > 1, trimmed.hasSuffix("/") { trimmed.removeLast() }
