@@ -22,7 +22,7 @@ final class BrokerChecker: BrokerObserver, @unchecked Sendable {
   private var excused: Set<ShardID> = []
   private var sessionRequests: [Request: SessionChange] = [:]
   /// The correct time at which a majority had confirmed the time of this node.
-  private var clockConfirmedAt: WallTime?
+  private(set) var clockConfirmedAt: WallTime?
   /// A journal has failed, so the node must be restarted.
   private(set) var hasFailed = false
 

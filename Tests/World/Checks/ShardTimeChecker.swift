@@ -61,3 +61,11 @@ extension LedgerRecord {
     return timeToLive > 0 && timeToLive < 60_000 ? now + .milliseconds(timeToLive / 9 * 10 + Int(ShardTimeChecker.tolerance)) : nil
   }
 }
+
+extension SimulatedCluster {
+  /// Until a majority of the clocks agrees, the earliest one counts. What is written meanwhile looks older afterwards.
+  func mayHaveUsedEarlyClock(since start: Instant) -> Bool {
+    let time = SimulatedMachine.correctTime(start)
+    return report.faults[.clockJump] != nil && brokers.contains { $0.process?.checker.clockConfirmedAt.map { $0 >= time } ?? true }
+  }
+}

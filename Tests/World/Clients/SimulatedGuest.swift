@@ -75,7 +75,11 @@ final class SimulatedGuest: SimulatedClient {
       ("/v1/events?topic=t0&since=latest&wait=20", "application/json"), ("/v1/streams/t0?live=stream", "*/*"),
       ("/v1/streams/t0?live=sse&offset=\(since == "latest" ? "now" : "-1")", "*/*"),
     ]
-    if cluster.clientRandom.below(2) == 0 { stalledUntil = cluster.now + .milliseconds(cluster.clientRandom.below(8000)) }
+    if isAdmitted, cluster.clientRandom.below(2) == 0 {
+      // The worst moment for a revocation: the node is still sending old messages.
+      stalledUntil = cluster.now + .seconds(3)
+      cluster.after(.milliseconds(300)) { if self.isAdmitted, !cluster.isHealing { self.changeRules(cluster) } }
+    }
     let choice = cluster.clientRandom.below(ways.count + 1)
     cluster.log("the guest connects to \(machine.name): \(choice < ways.count ? ways[choice].0 : "WebSocket")")
     guard choice == ways.count else {

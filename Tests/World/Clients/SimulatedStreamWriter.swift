@@ -212,7 +212,7 @@ final class SimulatedStreamWriter: SimulatedClient {
     default: return false
     }
     life.acknowledged = life.sent
-    life.writtenAt = request.startedAt
+    life.writtenAt = cluster.mayHaveUsedEarlyClock(since: request.startedAt) ? Instant(nanoseconds: .min / 2) : request.startedAt
     return true
   }
 }
