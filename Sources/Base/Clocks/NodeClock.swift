@@ -91,6 +91,8 @@ public struct NodeClock: Sendable {
     let own = NodeClock.offset(of: system, at: now)
     addSuspendedTime(slept)
     if isSettled {
+      // Brokers that were all restarted do not wait for a jump. An edge that stayed ahead of them would take their new messages for expired.
+      if !isBroker, let used = majority(of: peers.map { $0.time ?? $0.clock }, among: brokers), used < offset - NodeClock.tolerance { offset = used }
       adjust(toward: majority(of: peers.map(\.clock) + (isBroker ? [own] : []), among: brokers), at: now)
     } else {
       settle(own, peers, among: brokers, isBroker, at: now)

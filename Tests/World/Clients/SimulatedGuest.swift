@@ -30,6 +30,7 @@ final class SimulatedGuest: SimulatedClient {
   /// The last digits that have arrived. In every format, a message is eight digits and a letter.
   private var digits: [UInt8] = []
   private var isAdmitted = true
+  private var idleUntil = Instant.zero
   private var changeCount = 0
   /// The first message that each machine must not deliver. Only used for lookup.
   private var firstForbidden: [Int: UInt32] = [:]
@@ -37,6 +38,7 @@ final class SimulatedGuest: SimulatedClient {
   func performNextAction(_ cluster: SimulatedCluster) {
     guard !cluster.isHealing else { return disconnect() }
     cluster.after(.milliseconds(cluster.clientRandom.below(3000))) { self.performNextAction(cluster) }
+    guard cluster.now >= idleUntil else { return }
     switch cluster.clientRandom.below(8) {
     case 0, 1: changeRules(cluster)
     case 2: disconnect()
@@ -69,15 +71,16 @@ final class SimulatedGuest: SimulatedClient {
     guard let machine = cluster.randomEdge else { return }
     let socket = cluster.connect(self, to: machine)
     connection = (socket, machine)
-    let since = cluster.clientRandom.below(2) == 0 ? "earliest" : "latest"
+    let isAmbush = isAdmitted && cluster.clientRandom.below(3) == 0
+    let since = isAmbush || cluster.clientRandom.below(2) == 0 ? "earliest" : "latest"
     let ways = [
       ("/v1/events?topic=t0&since=\(since)", "text/event-stream"), ("/v1/events?topic=t0&since=\(since)", "application/x-ndjson"),
       ("/v1/events?topic=t0&since=latest&wait=20", "application/json"), ("/v1/streams/t0?live=stream", "*/*"),
       ("/v1/streams/t0?live=sse&offset=\(since == "latest" ? "now" : "-1")", "*/*"),
     ]
-    if isAdmitted, cluster.clientRandom.below(2) == 0 {
+    if isAmbush {
       // The worst moment for a revocation: the node is still sending old messages.
-      stalledUntil = cluster.now + .seconds(3)
+      (stalledUntil, idleUntil) = (cluster.now + .seconds(6), cluster.now + .seconds(7))
       cluster.after(.milliseconds(300)) { if self.isAdmitted, !cluster.isHealing { self.changeRules(cluster) } }
     }
     let choice = cluster.clientRandom.below(ways.count + 1)

@@ -147,7 +147,8 @@ final class Fanout {
   /// The current time by the clock of the record's shard. It decides whether the record has expired.
   func time(of record: RecordView, _ shard: ShardID, now: Instant, wallTime: WallTime) -> WallTime {
     clocks[shard.index].observe(record.time, at: now)
-    return clocks[shard.index].read(at: now, nodeTime: wallTime)
+    // The node's time is not remembered, because it can go back while the shard's has never been that far.
+    return max(clocks[shard.index].read(at: now, nodeTime: nil), wallTime)
   }
 
   /// Renders the messages of one shard into the streams of the matching audiences.
