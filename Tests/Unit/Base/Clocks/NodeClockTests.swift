@@ -232,6 +232,18 @@ private struct ClockScenario {
     #expect(world.clock.finding == .isOff(by: -hour))
   }
 
+  @Test("An edge goes back at once when most brokers use an earlier time, but not while they ignore their clocks")
+  func edgeFollowsBack() {
+    var world = ClockScenario(0, hour, hour, hour, isBroker: false)
+    world.run(2)
+    (world.others, world.settled) = ([0, 0, 0], [hour, hour, hour])
+    world.run(5)
+    #expect(world.error == hour)
+    world.settled = [0, nil, hour]
+    world.run(1)
+    #expect(world.error == 0)
+  }
+
   @Test("Invalid system times do no harm")
   func invalidTimes() {
     var clock = NodeClock(system: WallTime(milliseconds: .min), at: begin)
