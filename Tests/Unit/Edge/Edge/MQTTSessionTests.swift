@@ -298,6 +298,21 @@ import Testing
     #expect(scene.closings.count == 4)
   }
 
+  @Test("The close of the last session is repeated even if its refusal comes seconds later")
+  func lateRefusalOfClose() throws {
+    let scene = try Setup()
+    let client = try scene.connect("last", will: "w")
+    (scene.shard.sessions.refusal, scene.shard.delaysSessionReplies) = (.noQuorum, true)
+    client.close()
+    scene.harness.settle()
+    scene.harness.advance(by: .seconds(8))
+    (scene.shard.sessions.refusal, scene.shard.delaysSessionReplies) = (nil, false)
+    scene.shard.releaseDelayedReplies()
+    scene.harness.settle()
+    scene.harness.advance(by: .seconds(3))
+    #expect(scene.closings.map(\.will) == [.publish])
+  }
+
   @Test("A due will is published unchanged, and its shard is asked to forget it")
   func dueWill() throws {
     let scene = try Setup()

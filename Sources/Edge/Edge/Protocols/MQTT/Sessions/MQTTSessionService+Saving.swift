@@ -56,7 +56,10 @@ extension MQTTSessionService {
       switch reply.result {
       case .success: edge.mqtt.groups.handleTransferResult(closing, isKept: true)
       case .failure(.sessionLost): edge.mqtt.groups.handleTransferResult(closing, isKept: false)
-      case .failure: registry.retryClosing(shard, closing, at: now)
+      case .failure:
+        registry.retryClosing(shard, closing, at: now)
+        // The timer has stopped if this was the last session.
+        scheduleTimer()
       }
     case .heartbeat(let shard): handleHeartbeatReply(shard, reply.result)
     case .claim: if case .success(.lost(let claims)) = reply.result { for claim in claims { takeOver(claim.client, upTo: claim.epoch) } }
