@@ -165,7 +165,7 @@ class LiveTests(StreamTest):
         stream = self.events(path, offset="-1")
         self.assertEqual(stream.response_head["stream-sse-data-encoding"], "base64")
         self.assertEqual(stream.next()[1], "AP8K")
-        self.assertIsNone(self.events(self.create(), offset="-1").headers.get("stream-sse-data-encoding"))
+        self.assertIsNone(self.events(self.create(), offset="-1").response_head["stream-sse-data-encoding"])
 
     def test_long_stream_as_events(self):
         """A long stream arrives completely and in order while more is written"""
