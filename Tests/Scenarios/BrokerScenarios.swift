@@ -179,6 +179,20 @@ struct BrokerScenarios {
     }
   }
 
+  @Test("A node that starts with a clock that is a day ahead skips no message with a time to live")
+  func startsAhead() {
+    scenario(with: { ($0.edges, $0.brokersServeClients, $0.subscribers) = (0, true, 0) }) { cluster in
+      let node = cluster.brokers[2]
+      try cluster.require(200, "POST", "/v1/topics/h/timed", headers: ["Tidings-TTL: 1h"], body: "still valid")
+      try cluster.waitForAcknowledgements()
+      cluster.separate([node], from: cluster.machines, for: .seconds(10))
+      node.clockError = 86_400_000
+      cluster.restart(node)
+      try cluster.wait(.seconds(3))
+      #expect(try cluster.ask(node, "GET", "/v1/events?topic=h/timed&since=earliest").text.contains("still valid"))
+    }
+  }
+
   @Test("The others copy the shards of a broker that stays away, and it gets replicas again when it returns")
   func staysAway() {
     scenario(with: { ($0.brokers, $0.replaceAfterSeconds) = (4, 5) }) { cluster in

@@ -105,6 +105,9 @@ public final class EdgeReactor {
 
   var now: Instant { host.instant }
 
+  /// While the node's time may be ahead, only the times of the messages decide what has expired.
+  public func setTimeUsable(_ isUsable: Bool) { fanout.isNodeTimeUsable = isUsable }
+
   /// The current time by the clock of the record's shard.
   func time(of record: RecordView, _ shard: ShardID) -> WallTime { fanout.time(of: record, shard, now: now, wallTime: host.wallTime) }
 

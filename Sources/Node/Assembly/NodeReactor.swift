@@ -76,6 +76,7 @@ final class NodeReactor: EventLoopApplication {
     let mailbox = loop.mailbox
     if let store = plan.store, plan.hasCluster { broker = makeBroker(store, mailbox) }
     edge = EdgeReactor(edge: EdgeReactorID(UInt32(index)), settings: plan.edge, host: clientHost, nodeServices: self, shards: self)
+    edge.setTimeUsable(false)
     routing = EdgeRouting(shards: plan.shardCount, seed: plan.seed &+ 77 &* UInt64(index)) { [unowned self] in send($0) }
     if broker != nil, !plan.clusterPlan.awaitsBrokers { routing.brokerConnected(plan.node) }
     if index == 0 {
@@ -262,6 +263,7 @@ final class NodeReactor: EventLoopApplication {
     case .setTime(let offset, let isUsable):
       loop.setTime(offset: offset)
       broker?.isTimeUsable = isUsable
+      edge.setTimeUsable(isUsable)
     case .toPeer(let node, let messages): for message in messages { clusterService?.send(message, to: node) }
     case .toRemoteEdge(let edge, let replies): clusterService?.port?.answer(replies, to: edge)
     case .joinAddresses(let addresses, let problems): clusterService?.port?.joinGossip(addresses, problems)

@@ -58,7 +58,10 @@ extension LedgerRecord {
   /// slow.
   static func expiry(of record: RecordView, committed now: Instant) -> Instant? {
     let timeToLive = Int(record.timeToLiveMilliseconds)
-    return timeToLive > 0 && timeToLive < 60_000 ? now + .milliseconds(timeToLive / 9 * 10 + Int(ShardTimeChecker.tolerance)) : nil
+    // While no majority of the clocks agrees, the earliest one counts, so a message can look hours older than it is.
+    let age = SimulatedMachine.correctTime(now).milliseconds - record.time.milliseconds
+    return timeToLive > 0 && Int64(timeToLive) - max(age, 0) < 60_000
+      ? now + .milliseconds(timeToLive / 9 * 10 + Int(ShardTimeChecker.tolerance)) : nil
   }
 }
 

@@ -21,6 +21,7 @@ final class Fanout {
   let feedClients: FeedClients
   /// The clock of each shard.
   private var clocks: [ShardClock]
+  var isNodeTimeUsable = true
   var audiences: [Audience?] = []
   private var vacantAudiences: [Int] = []
   /// Finds an audience by its format and filters.
@@ -148,7 +149,8 @@ final class Fanout {
   func time(of record: RecordView, _ shard: ShardID, now: Instant, wallTime: WallTime) -> WallTime {
     clocks[shard.index].observe(record.time, at: now)
     // The node's time is not remembered, because it can go back while the shard's has never been that far.
-    return max(clocks[shard.index].read(at: now, nodeTime: nil), wallTime)
+    let shardTime = clocks[shard.index].read(at: now, nodeTime: nil)
+    return isNodeTimeUsable ? max(shardTime, wallTime) : shardTime
   }
 
   /// Renders the messages of one shard into the streams of the matching audiences.
