@@ -95,9 +95,28 @@ extension LogReader {
     return false
   }
 
-  /// Whether the start of a subscription can be announced: it is known, and no other cursor is behind it in any of its
-  /// shards.
-  public final func canAnnounce(_ cursorIndex: Int) -> Bool {
+  /// Marks the subscriptions whose start can be announced now, and returns their indices.
+  public final func announceStarts() -> [Int] {
+    guard cursors.contains(where: { !$0.isAnnounced }) else { return [] }
+    var ready = cursors.indices.filter { !cursors[$0].isAnnounced && canAnnounce($0) }
+    if ready.isEmpty, let first = firstOfCrossed() { ready = [first] }
+    for index in ready { cursors[index].isAnnounced = true }
+    return ready
+  }
+
+  /// New subscriptions wait for each other if each is behind another one in some shard. Returns the one that goes first, or nil if they do not.
+  private func firstOfCrossed() -> Int? {
+    guard isResolved else { return nil }
+    var first: Int?
+    for shard in Set(cursors.lazy.filter { !$0.isAnnounced }.flatMap { $0.shardCursors.map(\.shard) }) {
+      guard let blocker = leastAdvancedCursors(in: shard)?.first(where: { !cursors[$0.cursorIndex].isAnnounced }) else { return nil }
+      first = min(first ?? .max, blocker.cursorIndex)
+    }
+    return first
+  }
+
+  /// Whether the start of a subscription is known, and no other cursor is behind it in any of its shards.
+  private func canAnnounce(_ cursorIndex: Int) -> Bool {
     cursors[cursorIndex].shardCursors.allSatisfy { shardCursor in
       shardCursor.phase == .ready
         && shardCursors(in: shardCursor.shard).allSatisfy {

@@ -54,6 +54,23 @@ struct LogReaderTests {
     #expect(world.delivered == published)
   }
 
+  @Test("Subscriptions that are each behind another one in some shard all start", arguments: [[[1, 3], [3, 1]], [[1, 2, 3], [2, 3, 1], [3, 1, 2]]])
+  func crossedStarts(starts: [[UInt64]]) throws {
+    let world = ReadingWorld(shards: starts.count)
+    let filters = [try Filter("#")]
+    world.subscribe(filters)
+    for index in 0..<4 * starts.count { world.publish("a", in: index % starts.count) }
+    let cursors = starts.enumerated().map { number, offsets in
+      let cursor = Cursor(cluster: world.cluster, positions: offsets.enumerated().map { Position(ShardID($0), Offset($1)) })
+      return LogReader.SubscriptionCursor(
+        ReadQuery(filters: filters, start: .cursor(cursor)), subscriptionID: "\(number)", in: world.cluster, shardCount: starts.count)
+    }
+    let reader = LogReader(cursors: cursors)
+    reader.followsFeeds = true
+    #expect(world.run(reader))
+    for shard in starts.indices { #expect(world.delivered.filter { $0.shard.index == shard }.map(\.offset.value) == [2, 3, 4]) }
+  }
+
   @Test("A client that resumes in several shards does not receive a deleted topic from the recent messages")
   func deletedTopic() throws {
     let world = ReadingWorld(shards: 2)

@@ -21,6 +21,7 @@ final class ReadingWorld: ReaderClient {
   private(set) var gaps: [ReadGapInShard] = []
   private(set) var pendingReads: [(number: UInt32, read: LogReader.Read)] = []
   private(set) var readCount = 0
+  private var reader: LogReader?
 
   struct ReadGapInShard {
     let shard: ShardID
@@ -96,6 +97,7 @@ final class ReadingWorld: ReaderClient {
 
   /// Lets the reader continue until it has everything, or waits for the client. Returns whether it has everything.
   func run(_ reader: LogReader) -> Bool {
+    self.reader = reader
     reader.isFeedLive = true
     for _ in 0..<100_000 {
       if case .caughtUp = reader.advance(for: self) { return true }
@@ -125,6 +127,6 @@ final class ReadingWorld: ReaderClient {
   func deliverAll(_ records: UnsafeRawBufferPointer, _ cursors: LogReader.AlignedCursors) -> Bool { false }
   func deliverCurrent(_ record: RecordView, _ shard: ShardID) -> Bool { true }
   func report(_ gap: SubscriptionGap) { if let part = gap.shardGap { gaps.append(ReadGapInShard(shard: part.shard, gap: part.gap)) } }
-  func announceStart() -> Bool { false }
+  func announceStart() -> Bool { reader?.hasSubscriptions == true && reader?.announceStarts() != [] }
   func continueReading() {}
 }

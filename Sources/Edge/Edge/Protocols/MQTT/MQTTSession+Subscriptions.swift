@@ -221,12 +221,7 @@ extension MQTTSession {
 
   /// Sends the SUBACKs of the subscriptions whose start is now known in all shards. Returns false if there are none.
   func announceStart(_ reader: Reader, _ connection: Connection) -> Bool {
-    var hasNewStarts = false
-    for index in reader.cursors.indices where !reader.cursors[index].isAnnounced && reader.canAnnounce(index) {
-      reader.cursors[index].isAnnounced = true
-      hasNewStarts = true
-    }
-    guard hasNewStarts else { return false }
+    guard !reader.announceStarts().isEmpty else { return false }
     sendReadySubacks(reader.cursors, connection)
     return true
   }

@@ -145,10 +145,8 @@ extension WebSocketSession {
   /// Notifies the client of each subscription whose start is now known. The cursor covers all its subscriptions
   /// together.
   func announceStart(_ reader: Reader, _ connection: Connection) -> Bool {
-    var hasTold = false
-    for index in reader.cursors.indices where !reader.cursors[index].isAnnounced && reader.canAnnounce(index) {
-      reader.cursors[index].isAnnounced = true
-      hasTold = true
+    let started = reader.announceStarts()
+    for index in started {
       let subscriptionCursor = reader.cursors[index]
       let shards = reader.shards
       send(connection) { buffer in
@@ -159,7 +157,7 @@ extension WebSocketSession {
         buffer.append(subscriptionCursor.isResumed ? "\",\"resumed\":true}" : "\",\"resumed\":false}")
       }
     }
-    return hasTold
+    return !started.isEmpty
   }
 
   func caughtUp(_ reader: Reader, _ connection: Connection) {
