@@ -50,7 +50,7 @@ public struct MembershipStore: Sendable {
   private var headOffset = Offset.zero
   private var pending: [PendingCommand] = []
   private var stateBeingWritten: MembershipState?
-  private var hasRequestInFlight = false
+  public private(set) var hasRequestInFlight = false
   private var nextReadAt = Instant.zero
 
   public init() {}

@@ -39,8 +39,7 @@ extension NodeReactor: ShardTransport {
     replies.clear()
     routing.moveReplies(into: &replies)
     for reply in replies {
-      if let service = clusterService, service.consume(reply) { continue }
-      edge.receive(reply)
+      if let rest = clusterService == nil ? reply : clusterService?.consume(reply) { edge.receive(rest) }
     }
     replies.clear()
     if localReplies.isEmpty { localReplies = replies }

@@ -39,14 +39,19 @@ extension ClusterService {
     }
   }
 
-  /// Handles a reply if it belongs to a request of this service. Returns whether it did.
-  func consume(_ reply: ShardReply) -> Bool {
+  /// Handles the part of a reply that belongs to a request of this service, and returns the rest.
+  func consume(_ reply: ShardReply) -> ShardReply? {
+    guard membership.hasRequestInFlight else { return reply }
     switch reply {
-    case .read(let reply) where reply.ticket == Self.membershipTicket: handleRead(reply)
-    case .published(_, let results) where results.first?.ticket == Self.membershipTicket: handleWrite(results[0].outcome)
-    default: return false
+    case .read(let reply) where reply.ticket == Self.membershipTicket:
+      handleRead(reply)
+      return nil
+    case .published(let shard, var results):
+      // One reply contains the results of all publishers of this event loop.
+      if let index = results.firstIndex(where: { $0.ticket == Self.membershipTicket }) { handleWrite(results.remove(at: index).outcome) }
+      return .published(shard, results)
+    default: return reply
     }
-    return true
   }
 
   private func handleRead(_ reply: ReadReply) {
