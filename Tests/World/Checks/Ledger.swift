@@ -115,12 +115,12 @@ struct Ledger {
     if let problem = sessionChecker.checkPublished(message.number) { return problem }
     let topic = Int(message.topic)
     let record = LedgerRecord(
-      offset: offset, topic: message.topic, message: message.number, previous: shards[shard].heads[topic],
+      offset: offset, topic: message.topic, message: message.number, previous: entry.previous,
       expiresAt: LedgerRecord.expiry(of: entry, committed: currentTime), isRetained: entry.flags.contains(.retain))
-    guard entry.previous == record.previous || (removesExpiredTopics && entry.previous == .zero) else {
+    guard entry.previous == shards[shard].heads[topic] || (removesExpiredTopics && entry.previous == .zero) else {
       return CheckError(
         "the message at offset \(offset) of shard \(shard) refers to offset \(entry.previous) as the previous message of its topic, not to "
-          + "\(record.previous)")
+          + "\(shards[shard].heads[topic])")
     }
     shards[shard].heads[topic] = offset
     if entry.flags.contains(.retain) { shards[shard].currentValues[topic] = offset }
