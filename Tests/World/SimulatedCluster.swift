@@ -64,7 +64,8 @@ public final class SimulatedCluster {
     for index in 0..<plan.brokers + plan.edges {
       let isBroker = index < plan.brokers
       let machine = SimulatedMachine(
-        index: index, name: isBroker ? "broker-\(index + 1)" : "edge-\(index - plan.brokers + 1)", isBroker: isBroker, loops: 1 + random.below(3),
+        index: index, name: isBroker ? "broker-\(index + 1)" : "edge-\(index - plan.brokers + 1)", isBroker: isBroker,
+        loops: plan.eventLoops ?? 1 + random.below(3),
         address: nextAddress(), disk: SimulatedDisk(capacity: plan.diskBytes))
       machine.drift = Int64(random.below(2000)) - 1000
       if isBroker { machine.clockError = plan.clocksStartAhead }

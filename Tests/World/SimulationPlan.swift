@@ -62,6 +62,8 @@ public struct SimulationPlan: Sendable {
   var sizes = NodeSizes()
   var retentionAge: String?
   var network = NetworkConditions()
+  /// The event loops of each node; nil if each has its own random number.
+  var eventLoops: Int?
   /// How often a thread of a node has to wait some milliseconds for a processor.
   var lateThreadsPerThousand = 0
   /// Each fault is drawn from this list, in which a kind can occur several times.
