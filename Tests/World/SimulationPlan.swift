@@ -129,6 +129,7 @@ public struct SimulationPlan: Sendable {
     sizes.cache = draw(1 << 10, 8 << 10, 64 << 10)
     sizes.page = draw(500, 4 << 10, 32 << 10)
     sizes.readerBuffer = draw(500, 4 << 10, 64 << 10)
+    sizes.sharedFilters = [64, 0, 2][Int(seed % 3)]
     sizes.window = draw(500, 4 << 10, 64 << 10)
     sizes.snapshotEveryEntries = draw(50, 300, 2000)
     sizes.groupLog = draw(16 << 10, 40 << 10, 128 << 10)
@@ -259,6 +260,7 @@ struct NodeSizes {
   /// Bytes that may wait for one subscriber of a live stream, and for one that catches up.
   var readerBuffer = 8 << 10
   var window = 8 << 10
+  var sharedFilters = 2
   var tail = 16 << 10
   var append = 8 << 10
   var snapshotEveryEntries = 400
@@ -271,6 +273,7 @@ struct NodeSizes {
   func adjust(_ settings: inout EdgeSettings) {
     settings.fanout.recentCacheBytes = cache
     settings.fanout.readerBuffer = readerBuffer
+    settings.fanout.sharedFilters = sharedFilters
     settings.reading.pageBytes = page
     settings.reading.smallestPageBytes = min(page, settings.reading.smallestPageBytes)
     settings.reading.window = window

@@ -93,6 +93,20 @@ public struct FilterTrie {
     return true
   }
 
+  /// The values of exactly this filter.
+  public func values(of filter: Filter) -> [UInt32] {
+    filter.bytes.withUnsafeBytes { bytes in
+      if !filter.hasWildcard { return exactFilters[bytes].map { [$0.first] + (otherValues[bytes] ?? []) } ?? [] }
+      var node: UInt32? = 0
+      let endsInRest = FilterTrie.forEachLevel(bytes) { level in
+        if level.count == 1, level.first == UInt8(ascii: "#") { return true }
+        node = node.flatMap { existingChild(of: $0, level) }
+        return false
+      }
+      return node.map { endsInRest ? nodes[Int($0)].multiLevelValues : nodes[Int($0)].values } ?? []
+    }
+  }
+
   /// Removes `value` from every filter. O(filters).
   public mutating func removeAll(_ value: UInt32) {
     for index in stride(from: exactFilters.count - 1, through: 0, by: -1) {

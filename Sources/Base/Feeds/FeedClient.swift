@@ -56,6 +56,8 @@ public struct FeedClient {
   var wasInterrupted = false
   /// Whether the next change opens the feed again. The shard then discards the edge's earlier filters.
   private var restarts = false
+  /// While this stays the same, a filter that is live and held remains live, from the same offset.
+  public private(set) var reopenings = 0
 
   public init(shard: ShardID, cacheBytes: Int = RecentCache.defaultMaximumBytes) {
     self.shard = shard
@@ -151,9 +153,9 @@ public struct FeedClient {
       upTo = reply.liveFrom
       for filter in filterStates.keys { filterStates[filter]!.abandonResuming() }
     }
-    for filter in filters where filterStates[filter] != nil && filterStates[filter]!.liveFrom == nil {
-      // A filter that was released and held again in the meantime waits for the reply to its own, later change.
-      if additions.contains(filter) || pendingChanges.contains(where: { $0.filters.contains(filter) }) { continue }
+    // A filter that was released and held again in the meantime waits for the reply to its own, later change.
+    let later = Set(additions + pendingChanges.flatMap(\.filters))
+    for filter in filters where filterStates[filter] != nil && filterStates[filter]!.liveFrom == nil && !later.contains(filter) {
       makeLive(filter, from: reply.liveFrom)
     }
     if upTo < reply.liveFrom { upTo = reply.liveFrom }
@@ -227,6 +229,7 @@ public struct FeedClient {
     pendingChanges.removeAll()
     removals.removeAll()
     restarts = true
+    reopenings += 1
     wasInterrupted = true
     liveFilterCount = 0
     catchUp = nil

@@ -4,17 +4,24 @@ internal import Core
 /// What the edge does once a second.
 extension EdgeReactor {
   static let maintenanceInterval = TimeSpan.seconds(1)
-  /// The two timers of the kind `maintenanceTimer`.
+  /// The timers of the kind `maintenanceTimer`.
   private static let everySecond = SlotKey(index: 0, generation: 0)
   private static let nextSweepStep = SlotKey(index: 1, generation: 0)
+  static let nextRulesStep = SlotKey(index: 2, generation: 0)
 
   func scheduleMaintenance() { schedule(Self.everySecond, after: Self.maintenanceInterval) }
 
-  private func schedule(_ timer: SlotKey, after span: TimeSpan) {
+  func schedule(_ timer: SlotKey, after span: TimeSpan) {
     _ = host.schedule(TimerKey(PollToken(kind: Self.maintenanceTimer, timer).rawValue), at: now + span)
   }
 
-  func maintenanceTimerFired(_ timer: SlotKey) { if timer == Self.everySecond { runMaintenance() } else { continueSweep() } }
+  func maintenanceTimerFired(_ timer: SlotKey) {
+    switch timer {
+    case Self.everySecond: runMaintenance()
+    case Self.nextRulesStep: access.continueApplyingRules()
+    default: continueSweep()
+    }
+  }
 
   private func runMaintenance() {
     beginSweep()

@@ -113,7 +113,7 @@ public final class EdgeReactor {
 
   // MARK: Access
 
-  /// The operator has changed who may do what. Clients lose immediately what they no longer may.
+  /// The operator has changed who may do what. Clients lose what they no longer may, a few in each turn.
   public func setAccess(_ control: AccessControl) { access.setControl(control) }
 
   /// The result of `NodeServices.check`.

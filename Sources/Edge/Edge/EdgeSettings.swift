@@ -28,6 +28,8 @@ public struct EdgeSettings: Sendable {
   public var maximumConnections = 1_000_000
   /// The memory for the filters of one user's clients on this node, and again for their unsent output; see `MemoryBudgets`.
   public var userMemory = 128 << 20
+  /// The filters of all subscriptions of one connection.
+  public var maximumFilters = 100_000
   public var mqtt = MQTTChannelSettings()
   /// Whether the node serves MQTT, also over WebSocket.
   public var servesMQTT = true

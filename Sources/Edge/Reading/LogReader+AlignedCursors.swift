@@ -12,6 +12,8 @@ extension LogReader {
     var others: [(cursorIndex: Int, shardIndex: Int)] = []
     /// The offset of the next, more advanced cursor. The reader stops there.
     var ceiling: Offset?
+    /// Whether their page lacks the messages of the index.
+    var isReadWithoutIndex = false
 
     init(shard: ShardID, cursorIndex: Int, shardIndex: Int, ceiling: Offset? = nil) {
       self.shard = shard
@@ -76,19 +78,17 @@ extension LogReader {
     for (cursorIndex, shardIndex) in aligned.others { cursors[cursorIndex].shardCursors[shardIndex].isAtEnd = isRead }
   }
 
-  /// The filters of these cursors for their shard, without duplicates.
+  /// The filters of these cursors for their shard, without duplicates, and without those of the index.
   func filters(of aligned: AlignedCursors) -> [Filter] {
-    var filters = cursors[aligned.cursorIndex].shardCursors[aligned.shardIndex].filters
-    for (cursorIndex, shardIndex) in aligned.others {
-      for filter in cursors[cursorIndex].shardCursors[shardIndex].filters where !filters.contains(filter) { filters.append(filter) }
-    }
-    return filters
+    let first = cursors[aligned.cursorIndex].shardCursors[aligned.shardIndex].filters
+    return aligned.others.isEmpty ? first : (first + aligned.others.flatMap { cursors[$0.cursorIndex].shardCursors[$0.shardIndex].filters }).distinct
   }
 
   /// Whether another subscription has already delivered the record, or will deliver it when it gets there.
   func isDeliveredByOthers(_ record: RecordView, _ aligned: AlignedCursors) -> Bool {
     for (cursorIndex, shardIndex) in shardCursors(in: aligned.shard) where !aligned.contains(cursorIndex) {
       guard record.offset > cursors[cursorIndex].startOffsets[shardIndex], cursors[cursorIndex].isAnnounced else { continue }
+      if cursors[cursorIndex].index?.includes(record, aligned.shard) == true { return true }
       let topic = record.topic
       if cursors[cursorIndex].shardCursors[shardIndex].filters.contains(where: { $0.matches(topic) }) { return true }
     }
@@ -98,7 +98,10 @@ extension LogReader {
   /// Marks the subscriptions whose start can be announced now, and returns their indices.
   public final func announceStarts() -> [Int] {
     guard cursors.contains(where: { !$0.isAnnounced }) else { return [] }
-    var ready = cursors.indices.filter { !cursors[$0].isAnnounced && canAnnounce($0) }
+    // The start must be known, and no other cursor may be behind it in any of its shards.
+    var least = leastOffsets
+    for cursor in cursors { for part in cursor.shardCursors where part.phase != .ready { least[part.shard] = nil } }
+    var ready = cursors.indices.filter { !cursors[$0].isAnnounced && cursors[$0].shardCursors.allSatisfy { $0.offset == least[$0.shard] } }
     if ready.isEmpty, let first = firstOfCrossed() { ready = [first] }
     for index in ready { cursors[index].isAnnounced = true }
     return ready
@@ -113,16 +116,5 @@ extension LogReader {
       first = min(first ?? .max, blocker.cursorIndex)
     }
     return first
-  }
-
-  /// Whether the start of a subscription is known, and no other cursor is behind it in any of its shards.
-  private func canAnnounce(_ cursorIndex: Int) -> Bool {
-    cursors[cursorIndex].shardCursors.allSatisfy { shardCursor in
-      shardCursor.phase == .ready
-        && shardCursors(in: shardCursor.shard).allSatisfy {
-          cursors[$0.cursorIndex].shardCursors[$0.shardIndex].phase == .ready
-            && cursors[$0.cursorIndex].shardCursors[$0.shardIndex].offset >= shardCursor.offset
-        }
-    }
   }
 }

@@ -24,6 +24,7 @@ extension LogReader {
           readable.append(index)
           hasPages = true
         case .read(let start): missing.append((index, start))
+        case .readWithoutIndex: missing.append((index, .after(cursors[0].shardCursors[index].offset)))
         }
       }
       if !missing.isEmpty {
@@ -71,7 +72,7 @@ extension LogReader {
     let end = merge.forEach { shard, record in
       guard !client.isFull, let index = readable.first(where: { cursors[0].shardCursors[$0].shard == shard }) else { return false }
       let aligned = aligned(index)
-      if isWanted(record, shard, cursors[0].shardCursors[index].filters, client), !deliver(record, aligned, client) { return false }
+      if isWanted(record, shard, cursors[0].shardCursors[index].filters, cursors[0].index, client), !deliver(record, aligned, client) { return false }
       move(aligned, to: record.offset)
       return true
     }

@@ -32,6 +32,8 @@ extension LogReader {
       return client.continueReading()
     }
     _ = client.announceStart()
+    if isReplaced { return }
+    if aligned.isReadWithoutIndex { return deliverAmongPushes(page, aligned, client) }
     if mergesShards {
       cursors[cursorIndex].shardCursors[shardIndex].heldPage = page
       return client.continueReading()
@@ -135,14 +137,20 @@ extension LogReader {
   /// Moves the cursors past a gap, and reports the gap to each subscription. The number of skipped messages is only
   /// known for all their filters together.
   private func report(_ gap: ReadGap, _ aligned: AlignedCursors, _ client: any ReaderClient) {
-    let indices = [aligned.cursorIndex] + aligned.others.map(\.cursorIndex)
-    let starts = indices.map { text(of: $0, client) }
+    let subscriptions = ([aligned.cursorIndex] + aligned.others.map(\.cursorIndex)).flatMap { at in
+      let indexed = cursors[at].index?.subscriptions(in: aligned.shard) ?? []
+      let all = indexed.isEmpty ? [(name: cursors[at].subscriptionID, shards: cursors[at].shardCursors.map(\.shard))] : indexed
+      let position = cursor(of: at, in: client.cluster)
+      return all.map { (name: $0.name, positions: $0.shards.map { Position($0, position[$0]) }) }
+    }
     move(aligned, to: gap.to)
-    for (cursorIndex, from) in zip(indices, starts) {
+    for (name, positions) in subscriptions {
+      let from = Cursor(cluster: client.cluster, positions: positions)
+      let to = Cursor(cluster: client.cluster, positions: positions.map { $0.shard == aligned.shard ? Position($0.shard, gap.to) : $0 })
       client.report(
         SubscriptionGap(
-          reason: SubscriptionGap.Reason(gap.reason), from: from, to: text(of: cursorIndex, client), skipped: indices.count == 1 ? gap.skipped : nil,
-          subscription: cursors[cursorIndex].subscriptionID, shardGap: (gap, aligned.shard)))
+          reason: SubscriptionGap.Reason(gap.reason), from: from.description, to: to.description,
+          skipped: subscriptions.count == 1 ? gap.skipped : nil, subscription: name, shardGap: (gap, aligned.shard)))
     }
   }
 

@@ -45,13 +45,15 @@ open class LogReader {
   public final var cacheReads = 0
   /// Whether the response has reached its limit of messages or bytes. The client sets it.
   public final var limitReached = false
+  /// Whether another reader has taken over its cursors. A client may cause that when it is told a start.
+  public final var isReplaced = false
   final var pendingReads: [(number: UInt32, cursors: AlignedCursors, isProbe: Bool)] = []
 
   public init(cursors: [SubscriptionCursor]) { self.cursors = cursors }
 
   // MARK: State
 
-  public final var filters: [Filter] { cursors.flatMap(\.filters) }
+  public final var filters: [Filter] { cursors.flatMap(\.allFilters) }
 
   public final var isWaitingForPages: Bool { !pendingReads.isEmpty }
 
@@ -65,9 +67,12 @@ open class LogReader {
   /// nothing is skipped.
   public final func offsets(of shards: [ShardID]) -> [Offset] {
     if cursors.count == 1, cursors[0].shardCursors.count == shards.count { return cursors[0].shardCursors.map(\.offset) }
-    return shards.map { shard in
-      cursors.compactMap { cursor in cursor.shardCursors.first { $0.shard == shard }?.offset }.min() ?? .zero
-    }
+    let least = leastOffsets
+    return shards.map { least[$0] ?? .zero }
+  }
+
+  final var leastOffsets: [ShardID: Offset] {
+    Dictionary(cursors.lazy.flatMap(\.shardCursors).map { ($0.shard, $0.offset) }, uniquingKeysWith: min)
   }
 
   /// Whether the messages of all shards are merged into the order in which they were published. Clients with several subscriptions
@@ -115,6 +120,7 @@ open class LogReader {
       return limitReached ? .responseFull : .waiting
     }
     _ = client.announceStart()
+    if isReplaced { return .waiting }
     let outcome = advanceShards(client)
     if case .caughtUp = outcome { _ = client.announceStart() }
     return outcome
@@ -140,8 +146,10 @@ open class LogReader {
   final func request(
     _ aligned: AlignedCursors, _ start: ReadStart, isProbe: Bool = false, maximumBytes: Int? = nil, _ client: any ReaderClient
   ) {
+    var filters = filters(of: aligned)
+    if let index = cursors[aligned.cursorIndex].index, !aligned.isReadWithoutIndex { filters += index.filters(in: aligned.shard) }
     let read = Read(
-      shard: aligned.shard, start: start, filters: filters(of: aligned), maximumBytes: maximumBytes ?? client.readingLimits.pageBytes,
+      shard: aligned.shard, start: start, filters: filters, maximumBytes: maximumBytes ?? client.readingLimits.pageBytes,
       isProbe: isProbe)
     pendingReads.append((client.send(read), aligned, isProbe))
   }
@@ -221,9 +229,14 @@ open class LogReader {
       return .stopped
     case .deliverPushes:
       _ = client.announceStart()
-      return deliverPushes(aligned, client) ? .atEnd : .stopped
+      return !isReplaced && deliverPushes(aligned, client) ? .atEnd : .stopped
     case .read(let start):
       request(aligned, start, client)
+      return .stopped
+    case .readWithoutIndex:
+      var aligned = aligned
+      aligned.isReadWithoutIndex = true
+      request(aligned, .after(offset(of: aligned)), client)
       return .stopped
     }
   }
@@ -239,6 +252,8 @@ open class LogReader {
     /// Recently pushed messages.
     case deliverPushes
     case read(ReadStart)
+    /// The recent pushes lack messages of the new subscriptions only.
+    case readWithoutIndex
   }
 
   /// Decides what to do next, and moves the cursors past what contains no messages.
@@ -265,10 +280,14 @@ open class LogReader {
       return .atEnd
     case .ready:
       guard followsFeeds else { return current.isAtEnd ? .atEnd : .read(.after(current.offset)) }
-      guard isFeedLive else { return current.isAtEnd ? .waiting : .read(.after(current.offset)) }
       let feeds = client.feeds
       let end = feeds[aligned.shard].upTo
-      if current.offset <= end, feeds[aligned.shard].covers(filters(of: aligned), after: current.offset) {
+      if let index = cursors[aligned.cursorIndex].index {
+        guard let start = index.coverage(in: aligned.shard, feeds) else { return current.isAtEnd ? .waiting : .read(.after(current.offset)) }
+        if current.offset >= start, current.offset <= end { return nextStep(withIndex: aligned, feeds) }
+      } else if !isFeedLive {
+        return current.isAtEnd ? .waiting : .read(.after(current.offset))
+      } else if current.offset <= end, feeds[aligned.shard].covers(filters(of: aligned), after: current.offset) {
         if feeds[aligned.shard].cache.hasPushes(after: current.offset) { return .deliverPushes }
         move(aligned, to: min(end, aligned.ceiling ?? end))
         return .atEnd
@@ -284,7 +303,7 @@ open class LogReader {
     let feeds = client.feeds
     let upTo = feeds[aligned.shard].upTo
     let end = min(upTo, aligned.ceiling ?? upTo)
-    let filters = filters(of: aligned)
+    let (filters, index) = (filters(of: aligned), cursors[aligned.cursorIndex].index)
     var isAtEnd = true
     let cache = feeds[aligned.shard].cache
     cache.forEach(after: offset(of: aligned)) { record in
@@ -293,7 +312,7 @@ open class LogReader {
         isAtEnd = false
         return false
       }
-      if isWanted(record, aligned.shard, filters, client) {
+      if isWanted(record, aligned.shard, filters, index, client) {
         guard deliver(record, aligned, client) else {
           isAtEnd = false
           return false
@@ -307,8 +326,9 @@ open class LogReader {
   }
 
   /// Recent pushes also contain messages for other subscribers, and records that nobody may see.
-  final func isWanted(_ record: RecordView, _ shard: ShardID, _ filters: [Filter], _ client: any ReaderClient) -> Bool {
-    filters.contains { $0.matches(record.topic) } && !record.isSilent && !client.feeds[shard].isDeleted(record)
+  final func isWanted(_ record: RecordView, _ shard: ShardID, _ filters: [Filter], _ index: SubscriptionIndex?, _ client: any ReaderClient) -> Bool {
+    (index?.matches(record.topic) == true || filters.contains { $0.matches(record.topic) }) && !record.isSilent
+      && !client.feeds[shard].isDeleted(record)
       && !record.isExpired(at: client.time(of: record, shard))
   }
 

@@ -45,6 +45,11 @@ extension ShardID {
   }
 }
 
+extension Filter {
+  /// The numbers of the shards in which it can match.
+  public func shardNumbers(among count: Int) -> Range<Int> { shard(among: count).map { $0.index..<$0.index + 1 } ?? 0..<count }
+}
+
 extension [Filter] {
   /// The filters that can match in `shard`. The shard's feed holds no others, so only these may be requested from it.
   public func matching(_ shard: ShardID, among count: Int) -> [Filter] {

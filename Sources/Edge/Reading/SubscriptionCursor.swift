@@ -16,10 +16,25 @@ extension LogReader {
     public var isAnnounced = false
     /// Whether the subscription continues from a cursor of the client.
     public var isResumed = false
+    /// Further subscriptions at these offsets. Only the first cursor of a reader can have them.
+    public internal(set) var index: SubscriptionIndex?
+    /// One word for both, because they are rare.
+    @OnDemand private var rare: (foreignCursor: String?, consumer: ConsumerBinding?)?
+
     /// Set if the client's cursor belongs to another cluster. This gap is reported first.
-    @OnDemand public var foreignCursor: String?
+    public var foreignCursor: String? {
+      get { rare?.foreignCursor }
+      set { rare = newValue == nil && consumer == nil ? nil : (newValue, consumer) }
+    }
+
     /// The durable consumer whose cursor this subscription advances.
-    @OnDemand public var consumer: ConsumerBinding?
+    public var consumer: ConsumerBinding? {
+      get { rare?.consumer }
+      set { rare = newValue == nil && foreignCursor == nil ? nil : (foreignCursor, newValue) }
+    }
+
+    /// Includes those of the index. O(subscriptions).
+    public var allFilters: [Filter] { index.map { filters + $0.filters } ?? filters }
 
     /// A subscription whose offsets are known.
     public init(filters: [Filter], subscriptionID: String, shardCursors: [ShardCursor]) {
@@ -145,22 +160,50 @@ extension LogReader {
   }
 }
 
-extension LogReader.SubscriptionCursor {
-  /// Returns the cursor without these filters, or nil if none are left.
-  public func removing(_ removed: [Filter]) -> Self? {
-    var cursor = self
-    cursor.filters.removeAll { removed.contains($0) }
-    guard !cursor.filters.isEmpty else { return nil }
-    for index in cursor.shardCursors.indices { cursor.shardCursors[index].filters.removeAll { removed.contains($0) } }
-    cursor.removeEmptyShards()
-    return cursor
+extension [LogReader.SubscriptionCursor] {
+  /// Removes filters from all subscriptions, and the subscriptions that have no others.
+  public mutating func remove(_ filters: [Filter]) {
+    if let index = first?.index { for filter in filters { index.remove(filter) } }
+    let removed = Set(filters)
+    for at in indices where self[at].index != nil || self[at].filters.contains(where: removed.contains) { self[at].remove(removed) }
+    removeAll { $0.filters.isEmpty && $0.shardCursors.isEmpty }
   }
 
-  private mutating func removeEmptyShards() {
-    for index in shardCursors.indices.reversed() where shardCursors[index].filters.isEmpty {
-      shardCursors.remove(at: index)
-      startOffsets.remove(at: index)
+  public func contains(subscription name: String) -> Bool {
+    contains { $0.index?.contains(name) ?? ($0.subscriptionID == name) }
+  }
+
+  /// Removes a subscription, and returns its filters.
+  public mutating func remove(subscription name: String) -> [Filter] {
+    if let at = firstIndex(where: { $0.index == nil && $0.subscriptionID == name }) { return remove(at: at).filters }
+    guard let filters = first?.index?.remove(name) else { return [] }
+    remove([])
+    return filters
+  }
+}
+
+extension LogReader.SubscriptionCursor {
+  fileprivate mutating func remove(_ removed: Set<Filter>) {
+    filters.removeAll(where: removed.contains)
+    for at in shardCursors.indices.reversed() {
+      if shardCursors[at].filters.contains(where: removed.contains) {
+        shardCursors[at].filters.removeAll(where: removed.contains)
+        // The values at hand may belong to these filters.
+        shardCursors[at].values = shardCursors[at].values.map { LogReader.PendingValues(after: $0.after) }
+      }
+      guard shardCursors[at].filters.isEmpty, index?.hasFilters(in: shardCursors[at].shard) != true else { continue }
+      shardCursors.remove(at: at)
+      startOffsets.remove(at: at)
     }
+  }
+
+  /// The same cursor, with the filters of its index as its own. O(subscriptions).
+  public var withoutIndex: Self {
+    guard let index else { return self }
+    var cursor = self
+    (cursor.filters, cursor.index) = (allFilters, nil)
+    for at in shardCursors.indices { cursor.shardCursors[at].filters += index.filters(in: shardCursors[at].shard) }
+    return cursor
   }
 }
 

@@ -76,8 +76,9 @@ protocol ClientProtocol: AnyObject {
 
   // MARK: Subscriptions
 
-  /// The cursors of its subscriptions; nil if it can have only one.
-  var subscriptionCursors: [Reader.SubscriptionCursor]? { get set }
+  /// Nil if it has one subscription at most. A subscriber receives `SubscriptionEvent`s instead of the calls about starts, gaps, catching up, failed
+  /// reads and revoked topics.
+  var subscriber: (any Subscriber)? { get }
   /// Whether a reader may read for the client now.
   func canRead(_ connection: Connection) -> Bool
   /// Delivers a message for a reader. Returns false, and writes nothing, if the client accepts no more now.
@@ -95,9 +96,6 @@ protocol ClientProtocol: AnyObject {
   /// The response accepts no more messages.
   func responseFilled(_ reader: Reader, _ connection: Connection)
   func readFailed(_ error: ShardError, _ reader: Reader, _ connection: Connection)
-  /// The client now receives the live stream of its subscriptions.
-  func joinedStream(_ reader: Reader, _ connection: Connection)
-  func leftStream(_ connection: Connection)
   /// The live stream was interrupted, so messages may be missing in it.
   func streamInterrupted(_ connection: Connection)
 
@@ -155,10 +153,7 @@ extension ClientProtocol {
   func handleRead(_ reply: ReadReply, _ connection: Connection) -> Bool { false }
   func receive(_ reply: StreamReply, _ connection: Connection) {}
 
-  var subscriptionCursors: [Reader.SubscriptionCursor]? {
-    get { nil }
-    set {}
-  }
+  var subscriber: (any Subscriber)? { nil }
   func canRead(_ connection: Connection) -> Bool { true }
   func deliverCurrent(_ record: RecordView, _ shard: ShardID, for reader: Reader, _ connection: Connection) -> Bool { true }
   func deliver(_ record: RecordView, _ cursors: Reader.AlignedCursors, for reader: Reader, _ connection: Connection) -> Bool { true }
@@ -168,8 +163,6 @@ extension ClientProtocol {
   func caughtUp(_ reader: Reader, _ connection: Connection) { connection.edge.reading.park(reader, connection) }
   func responseFilled(_ reader: Reader, _ connection: Connection) {}
   func readFailed(_ error: ShardError, _ reader: Reader, _ connection: Connection) { connection.edge.closeWhenSent(connection) }
-  func joinedStream(_ reader: Reader, _ connection: Connection) {}
-  func leftStream(_ connection: Connection) {}
   func streamInterrupted(_ connection: Connection) {}
 
   func signedIn(_ result: SignInResult, _ connection: Connection) {}

@@ -12,8 +12,11 @@ final class ConnectionExtras {
   @OnDemand fileprivate var consumer: ConsumerBinding?
   fileprivate var pendingConsumerRequest: PendingConsumerRequest?
   fileprivate var presence: ConnectionPresence?
+  fileprivate var ownAudience: Audience?
 
-  fileprivate var isUnused: Bool { input.isEmpty && progress == nil && consumer == nil && pendingConsumerRequest == nil && presence == nil }
+  fileprivate var isUnused: Bool {
+    input.isEmpty && progress == nil && consumer == nil && pendingConsumerRequest == nil && presence == nil && ownAudience == nil
+  }
 }
 
 extension Connection {
@@ -41,6 +44,12 @@ extension Connection {
   var pendingConsumerRequest: PendingConsumerRequest? {
     get { extras?.pendingConsumerRequest }
     set { changeExtras { $0.pendingConsumerRequest = newValue } }
+  }
+
+  /// The audience of a client with many subscriptions, whether or not it is a member at the moment.
+  var ownAudience: Audience? {
+    get { extras?.ownAudience }
+    set { changeExtras { $0.ownAudience = newValue } }
   }
 
   /// The topics that the client has entered or watches.

@@ -250,6 +250,7 @@ extension EdgeReactor {
       reading.release(reader, of: connection)
       connection.reader = nil
     }
+    reading.abandonOwnAudience(of: connection)
   }
 
   func close(_ connection: Connection) {

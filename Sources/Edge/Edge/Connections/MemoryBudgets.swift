@@ -13,7 +13,7 @@ internal import Reading
 ///   output    counted for as long as the client holds it up    budget used up: the most stalled connections are closed
 /// ```
 final class MemoryBudgets: EdgeService {
-  /// The weight of all filters of one connection.
+  /// The weight of all filters of one connection, beyond `Filter.leastWeight` for each. It also keeps a read with all of them within one frame.
   static let connectionFilterBytes = 16 << 20
   private static let filterAllowance = 64 << 10
   /// This is enough for a subscriber that catches up.
@@ -64,17 +64,21 @@ final class MemoryBudgets: EdgeService {
   static var tooManyFilters: Problem {
     Problem(
       .badRequest,
-      "The filters of a connection may take \(ByteSize.text(connectionFilterBytes)) of memory. Use fewer filters with wildcards, or fewer levels.")
+      "The filters of a connection may take \(ByteSize.text(connectionFilterBytes)) of memory. Use shorter filters, fewer wildcards, or fewer levels."
+    )
   }
 
   private func excess(ofFilters weight: Int, _ connection: Connection) -> Int {
     max(0, weight - (connection.socket.isStream ? Self.streamFilterAllowance : Self.filterAllowance))
   }
 
-  /// Returns why a connection whose filters have the weight `current` may not add filters with the weight `added`, or nil.
-  func refusal(ofFilters added: Int, to current: Int = 0, _ connection: Connection) -> Problem? {
-    guard current + added <= Self.connectionFilterBytes else { return Self.tooManyFilters }
-    let more = excess(ofFilters: current + added, connection) - excess(ofFilters: current, connection)
+  /// Returns why a connection may not go from the `current` filters to the `wanted` ones, or nil.
+  func refusal(ofFilters wanted: FilterLoad, insteadOf current: FilterLoad = FilterLoad(), _ connection: Connection) -> Problem? {
+    guard wanted.count <= settings.maximumFilters else {
+      return Problem(.badRequest, "The subscriptions of a connection can have at most \(settings.maximumFilters) filters.")
+    }
+    guard wanted.weight - wanted.count * Filter.leastWeight <= Self.connectionFilterBytes else { return Self.tooManyFilters }
+    let more = excess(ofFilters: wanted.weight, connection) - excess(ofFilters: current.weight, connection)
     guard more > 0 else { return nil }
     let user = connection.access.usage
     var missing = change(.filters, of: user, by: 0) + more - settings.userMemory
@@ -92,7 +96,14 @@ final class MemoryBudgets: EdgeService {
     return bytes == 0 || change(.filters, of: connection.access.usage, by: 0) + bytes <= settings.userMemory
   }
 
+  /// Whether the user of an audience holds more filters than its budget covers.
+  func isOverdrawn(by audience: Audience) -> Bool {
+    filterCharges[audience.index].map { change(.filters, of: $0.user, by: 0) > settings.userMemory } ?? false
+  }
+
+  /// Replaces an earlier charge for the same audience.
   func charge(_ audience: Audience, weight: Int, to connection: Connection) {
+    release(audience)
     let bytes = excess(ofFilters: weight, connection)
     guard bytes > 0 else { return }
     filterCharges[audience.index] = makeCharge(bytes, for: connection)
@@ -141,12 +152,27 @@ final class MemoryBudgets: EdgeService {
   }
 }
 
+/// The number and the weight of some filters.
+struct FilterLoad {
+  var count = 0
+  var weight = 0
+
+  init(_ filters: some Sequence<Filter> = []) { for filter in filters { add(filter) } }
+
+  mutating func add(_ filter: Filter, times: Int = 1) {
+    count += times
+    weight += times * filter.weight
+  }
+}
+
 extension Filter {
+  static let leastWeight = 512
+
   /// About the memory that a cluster with 16 shards needs for a subscription to this filter.
   ///
   /// Every shard keeps a filter with wildcards, with a node for each level. Only one shard keeps any other filter, as a whole.
   var weight: Int {
-    guard hasWildcard else { return 512 + 2 * bytes.count }
+    guard hasWildcard else { return Self.leastWeight + 2 * bytes.count }
     let levels = 1 + bytes.withUnsafeBytes { $0.count(where: { $0 == UInt8(ascii: "/") }) }
     return 16 * (128 + bytes.count + 128 * levels)
   }

@@ -18,8 +18,6 @@ public struct MQTTChannelSettings: Equatable, Sendable {
   public var topicAliasMaximum = 64
   /// How long a new connection can wait before it sends CONNECT.
   public var connectTimeout = TimeSpan.seconds(10)
-  /// The maximum number of subscriptions in a session. The caller refuses further ones with 0x97.
-  public var maximumSubscriptions = 10_000
   /// The maximum time that a session is stored after its connection ends, in seconds. With 0, sessions end with their
   /// connections.
   public var sessionExpiryMaximum: UInt32 = 0
@@ -46,7 +44,7 @@ public struct MQTTChannelSettings: Equatable, Sendable {
     precondition((1...0xffff).contains(receiveMaximum), "receiveMaximum must be 1 to 65,535")
     precondition((1...0xffff).contains(maximumInFlight), "maximumInFlight must be 1 to 65,535")
     precondition((0...0xffff).contains(topicAliasMaximum), "topicAliasMaximum must be 0 to 65,535")
-    precondition(maximumPacketSize > 0 && maximumSubscriptions >= 0, "maximumPacketSize and maximumSubscriptions are out of range")
+    precondition(maximumPacketSize > 0, "maximumPacketSize is out of range")
     precondition(maximumUnansweredMessages > 0 && maximumUnansweredBytes > 0 && maximumUnansweredRequests > 0, "these limits must be positive")
   }
 }

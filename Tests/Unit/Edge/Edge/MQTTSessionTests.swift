@@ -126,7 +126,7 @@ import Testing
 
   @Test("Subscriptions above the maximum are refused with 0x97, and shared ones count")
   func maximumSubscriptions() throws {
-    let harness = try EdgeHarness(shards: 1) { $0.mqtt.maximumSubscriptions = 2 }
+    let harness = try EdgeHarness(shards: 1) { $0.maximumFilters = 2 }
     let client = try RawMQTTClient(harness)
     func codes(_ filters: String...) -> [UInt8] {
       client.subscribe(filters.map { ($0, options: 0) }).first { $0[0] == 0x90 }.map { Array($0[5...]) } ?? []

@@ -43,6 +43,10 @@ final class ModelShard {
     presence.begin(1, at: .zero)
   }
 
+  /// The filters of all reads together.
+  private(set) var filtersRead = 0
+  private var trie = FilterTrie()
+
   var committed: Offset { Offset(UInt64(log.count)) }
   var heldFilters: [Filter] { interests }
 
@@ -58,11 +62,13 @@ final class ModelShard {
     case .publish(let batch): publish(batch, at: wall)
     case .read(let read):
       reads += 1
+      filtersRead += read.filters.count
       let result = refusal.map { Result<ReadReply.Page, ShardError>.failure($0) } ?? .success(self.read(read))
       outbox.append(.read(ReadReply(shard: id, ticket: ticket, result: result)))
     case .history(let history): outbox.append(.history(HistoryReply(shard: id, ticket: ticket, result: .success(self.history(history)))))
     case .interest(let change):
-      for filter in change.remove { if let index = interests.firstIndex(of: filter) { interests.remove(at: index) } }
+      for filter in change.remove where trie.remove(filter, 0) { if let index = interests.lastIndex(of: filter) { interests.remove(at: index) } }
+      for filter in change.add { trie.insert(filter, 0) }
       interests += change.add
       pushedUpTo = committed
       outbox.append(.interest(InterestReply(shard: id, ticket: ticket, liveFrom: committed, closed: change.add.filter { areClosed([$0]) })))
@@ -163,7 +169,11 @@ final class ModelShard {
   }
 
   private func push(from index: Int) {
-    let matching = log[index...].filter { record in interests.contains { $0.matches(record) } }
+    let matching = log[index...].filter { record in
+      var found: [UInt32] = []
+      record.topic.withUnsafeBytes { trie.match($0, into: &found) }
+      return !found.isEmpty
+    }
     guard !matching.isEmpty else { return }
     pushedUpTo = committed
     outbox.append(.push(FeedPush(shard: id, pieces: Array(matching), upTo: committed)))

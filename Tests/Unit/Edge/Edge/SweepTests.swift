@@ -51,6 +51,23 @@ struct SweepTests {
     #expect(heartbeats(clients) == clients.count)
   }
 
+  @Test("Changed rules reach the connected clients in several turns, and clients that sign in at once")
+  func rulesInSteps() throws {
+    let fixture = try AccessFixture("anyone subscribe idle/#\nuser reader subscribe orders/#")
+    let harness = fixture.harness
+    let clients = try subscribers(4 * Sweep.stepSize - 2, harness)
+    let read = request("/v1/events?topic=orders/1&since=earliest&wait=0", try fixture.bearer("reader"))
+    #expect(try fixture.status(read) == 200)
+    var ended: Int { clients.count { $0.received.suffix(7) == Array("\r\n0\r\n\r\n".utf8) } }
+    try fixture.setRules("anyone subscribe other")
+    #expect(ended == Sweep.stepSize)
+    #expect(try fixture.status(read) == 403)
+    // A second change begins again, and leaves nobody out.
+    try fixture.setRules("anyone subscribe another")
+    for _ in 0..<5 { harness.advance(by: .milliseconds(20)) }
+    #expect(harness.edge.fanout.audiences.allSatisfy { $0?.members.isEmpty != false })
+  }
+
   @Test("All clients get their heartbeats even if each turn takes a second")
   func longTurns() throws {
     let harness = try EdgeHarness()
@@ -76,8 +93,9 @@ struct SweepTests {
   func manySubscriptions() throws {
     let harness = try EdgeHarness()
     let client = try RawMQTTClient(harness, "gateway")
-    for number in 0..<ReadingService.maximumLingeringFilters + 20 { _ = client.subscribe([("sensor/\(number)", 0)]) }
+    let shared = harness.edge.settings.fanout.sharedFilters
+    for number in 0..<shared + 20 { _ = client.subscribe([("sensor/\(number)", 0)]) }
     harness.advance(by: .seconds(10))
-    #expect(harness.edge.report().audiences == ReadingService.maximumLingeringFilters + 1)
+    #expect(harness.edge.report().audiences == shared + 1)
   }
 }

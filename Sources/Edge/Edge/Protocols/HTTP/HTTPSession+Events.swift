@@ -15,7 +15,9 @@ extension HTTPSession {
     {
       return respondWithProblem(connection, reserveResponse(options), problem)
     }
-    if let problem = edge.reading.refusal(of: parameters.filters, connection) ?? edge.memory.refusal(ofFilters: parameters.weight, connection) {
+    if let problem = edge.reading.refusal(of: parameters.filters, connection)
+      ?? edge.memory.refusal(ofFilters: FilterLoad(parameters.filters), connection)
+    {
       return respondWithProblem(connection, reserveResponse(options), problem)
     }
     let fields = head.fields

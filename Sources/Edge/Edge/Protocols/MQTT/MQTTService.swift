@@ -27,7 +27,7 @@ final class MQTTService: EdgeService {
 
   var hasRequests: Bool { groups.registry.hasScheduled || !sessions.registry.urgentSaves.isEmpty }
 
-  func subscriptionCount(of connection: Connection) -> Int { connection.mqttSession?.subscriptions.count ?? 0 }
+  func subscriptionCount(of connection: Connection) -> Int { connection.mqttSession?.subscriptions.totals.count ?? 0 }
 
   /// Adds up counters that are kept in several places.
   var totals: MQTTTraffic {

@@ -71,20 +71,19 @@ extension MQTTSession {
     }
   }
 
-  /// The filters that the client may no longer subscribe to, as it has sent them.
-  private func unallowedFilters(_ connection: Connection) -> [Bytes] {
-    let groups = sharedSubscriptions.groups.filter { !connection.allows(.subscribe, $0.name.filter.bytes) }
-    return subscriptions.map(\.filter.bytes).filter { !connection.allows(.subscribe, $0) } + groups.compactMap { sharedSubscriptions[$0]?.filter }
+  var otherFilters: [Filter] {
+    let sysFilters = subscriptions.totals.sysFilters > 0 ? subscriptions.all.map(\.filter).filter(\.isSysFilter) : []
+    return sysFilters + sharedSubscriptions.groups.map(\.name.filter)
   }
 
-  func mayContinue(_ connection: Connection) -> Bool { unallowedFilters(connection).isEmpty }
-
-  func continueWithAllowedTopics(_ connection: Connection) -> Bool {
-    let lost = unallowedFilters(connection)
-    guard lost.count < subscriptions.count + sharedSubscriptions.count, send(.revoked(lost), connection) else { return false }
+  func revoked(_ filters: [Filter], _ connection: Connection) {
+    let revoked = Set(filters)
+    // The client is told the filters as it has sent them.
+    let groups = sharedSubscriptions.groups.filter { revoked.contains($0.name.filter) }.compactMap { sharedSubscriptions[$0]?.filter }
+    let lost = filters.filter { subscriptions[$0] != nil }.map(\.bytes) + groups
+    guard send(.revoked(lost), connection) else { return accessEnded(.revoked, connection) }
     // Unlike after UNSUBSCRIBE, a group keeps its messages for other members.
     removeSubscriptions(lost, endsGroups: false, connection)
-    return true
   }
 
   func accessExpires(at time: WallTime, _ connection: Connection) {

@@ -46,6 +46,8 @@ extension Reader {
 
 extension MQTTSession {
   func wantsPosition(of record: RecordView) -> Bool {
-    subscriptions.withElements { $0.contains { $0.wantsPositions && $0.filter.matches(record.topic) } }
+    var isWanted = false
+    subscriptions.forEach(matching: record.topic) { if $0.wantsPositions { isWanted = true } }
+    return isWanted
   }
 }

@@ -20,9 +20,13 @@ extension MQTTService {
   }
 }
 
-extension MQTTSession {
-  /// How often a client can subscribe to the same filter before it has caught up. Each time, the node holds current values for it.
-  private static let maximumRepetitions = 32
+extension MQTTSession: Subscriber {
+  /// These two kinds are not read from the log for the client, so no memory budget counts them.
+  static let maximumSysFilters = 1024
+  static let maximumSharedSubscriptions = 10_000
+
+  var subscriber: (any Subscriber)? { self }
+  var namesSubscriptions: Bool { false }
 
   /// Adds the subscriptions. The SUBACK is sent when all of them are live, so that the client misses no message after it.
   func subscribe(_ request: MQTTSubscribeRequest, _ connection: Connection) {
@@ -36,15 +40,12 @@ extension MQTTSession {
       return withChannel(connection) { $0.subscribed(request.ticket, codes, text.description, at: edge.host.instant, into: &$1) }
     }
     var codes: [MQTTReasonCode] = []
-    // Subscriptions that start with the current values (retained messages), and subscriptions that start with new messages.
-    var withValues: [Filter] = []
-    var fromNow: [Filter] = []
+    let set = Subscriptions(of: self, connection)
+    var accepted = set.makeRequest()
     // Nil without a subscription to `$SYS` topics. These are not stored in a log, and their values always follow the SUBACK.
     var sysFilters: [Filter]?
     defer { if let sysFilters { subscribeToSysTopics(sysFilters, connection) } }
     var groups: [SharedGroup] = []
-    let before = subscriptions.reduce(0) { $0 + $1.filter.weight }
-    var added = 0
     for subscription in request.subscriptions {
       if let share = joinGroup(subscription, request.identifier, connection) {
         codes.append(share.code)
@@ -55,41 +56,27 @@ extension MQTTSession {
         codes.append(.topicFilterInvalid)
         continue
       }
-      guard connection.allows(.subscribe, filter.bytes) else {
-        edge.access.requestRefused("You may not subscribe to '\(filter)'.", connection)
-        codes.append(.notAuthorized)
-        continue
-      }
       // Subscriptions without a SUBACK yet count as well.
-      let known = subscriptions.firstIndex { $0.filter == filter }
-      if known == nil {
-        guard hasRoom(for: filter.bytes), edge.memory.refusal(ofFilters: added + filter.weight, to: before, connection) == nil else {
-          codes.append(.quotaExceeded)
-          continue
+      let known = subscriptions[filter]
+      let wantsValues = subscription.retainHandling == .always || (subscription.retainHandling == .ifNew && known == nil)
+      let refusal: MQTTReasonCode? =
+        if known == nil, !hasRoom(for: filter.bytes) {
+          .quotaExceeded
+        } else if filter.isSysFilter {
+          refusal(ofSysFilter: filter, connection)
+        } else {
+          set.add(filter, from: cursor.map { .cursor($0) } ?? (wantsValues ? .current : .latest), to: &accepted).map { MQTTReasonCode($0) }
         }
-        added += filter.weight
-      } else if connection.reader?.cursors.count(where: { $0.filters.contains(filter) }) ?? 0 >= Self.maximumRepetitions {
-        codes.append(.quotaExceeded)
-        continue
-      }
-      codes.append(MQTTReasonCode(granted: subscription.qos))
+      codes.append(refusal ?? MQTTReasonCode(granted: subscription.qos))
+      guard refusal == nil else { continue }
       // It replaces the one with the same filter ([MQTT-3.8.4-3]).
-      let isConfirmed = known.map { subscriptions.remove(at: $0).isConfirmed } ?? false
-      subscriptions.append(
-        MQTTSession.Subscription(
-          filter: filter, options: subscription, identifier: request.identifier, wantsPositions: wantsPositions, isConfirmed: isConfirmed))
-      if filter.isSysFilter {
-        let wantsValues = subscription.retainHandling == .always || (subscription.retainHandling == .ifNew && known == nil)
-        sysFilters = (sysFilters ?? []) + (wantsValues ? [filter] : [])
-        continue
-      }
-      switch subscription.retainHandling {
-      case .always: withValues.append(filter)
-      case .ifNew where known == nil: withValues.append(filter)
-      case .ifNew, .never: fromNow.append(filter)
-      }
+      if known != nil { subscriptions[filter] = nil }
+      subscriptions[filter] = MQTTSession.Subscription(
+        filter: filter, options: subscription, identifier: request.identifier, wantsPositions: wantsPositions,
+        isConfirmed: known?.isConfirmed ?? false)
+      if filter.isSysFilter { sysFilters = (sysFilters ?? []) + (wantsValues ? [filter] : []) }
     }
-    guard !withValues.isEmpty || !fromNow.isEmpty || !groups.isEmpty else {
+    guard !accepted.isEmpty || !groups.isEmpty else {
       confirm(request.subscriptions.map(\.filter))
       if sysFilters != nil { subscriptionsChanged(connection) }
       return withChannel(connection) { $0.subscribed(request.ticket, codes, at: edge.host.instant, into: &$1) }
@@ -100,15 +87,12 @@ extension MQTTSession {
     for group in waiting.groups { group.waitingMembers.insert(connection.key) }
     waiting.filters = request.subscriptions.map(\.filter)
     pending.subscribes.append(waiting)
-    if withValues.isEmpty, fromNow.isEmpty { return sendReadySubacks(connection.reader?.cursors ?? self.cursors, connection) }
-    var cursors = pauseSubscriptions(connection)
-    if let cursor {
-      cursors.append(edge.reading.makeCursor(for: ReadQuery(filters: withValues + fromNow, start: .cursor(cursor)), subscription: name))
-    } else {
-      if !withValues.isEmpty { cursors.append(edge.reading.makeCursor(for: ReadQuery(filters: withValues, start: .current), subscription: name)) }
-      if !fromNow.isEmpty { cursors.append(edge.reading.makeCursor(for: ReadQuery(filters: fromNow, start: .latest), subscription: name)) }
-    }
-    resumeSubscriptions(cursors, connection)
+    if accepted.isEmpty { sendReadySubacks(connection) } else { set.subscribe(accepted, as: name) }
+  }
+
+  private func refusal(ofSysFilter filter: Filter, _ connection: Connection) -> MQTTReasonCode? {
+    guard edge.reading.refusal(of: [filter], connection) == nil else { return .notAuthorized }
+    return subscriptions[filter] == nil && subscriptions.totals.sysFilters >= Self.maximumSysFilters ? .quotaExceeded : nil
   }
 
   func unsubscribe(_ request: MQTTUnsubscribeRequest, _ connection: Connection) {
@@ -125,66 +109,33 @@ extension MQTTSession {
         codes.append(unsubscribeFromGroup(bytes, isPermanent: endsGroups, connection) ? .success : .noSubscriptionExisted)
         continue
       }
-      guard let index = subscriptions.firstIndex(where: { $0.filter.bytes == bytes }) else {
+      guard let filter = edge.mqtt.filter(bytes), subscriptions[filter] != nil else {
         codes.append(.noSubscriptionExisted)
         continue
       }
-      removed.append(subscriptions.remove(at: index).filter)
+      subscriptions[filter] = nil
+      removed.append(filter)
       codes.append(.success)
     }
-    if !removed.isEmpty {
-      let cursors = pauseSubscriptions(connection).compactMap { cursor in cursor.removing(removed) }
-      resumeSubscriptions(cursors, connection)
+    if !removed.isEmpty, connection.isMQTT {
+      Subscriptions(of: self, connection).unsubscribe(from: removed)
       // A pending SUBACK may have waited for these filters only.
-      sendReadySubacks(cursors, connection)
+      sendReadySubacks(connection)
       if connection.isMQTT { subscriptionsChanged(connection) }
     }
     return codes
   }
 
-  /// Returns the current cursors of all subscriptions, without interrupting them.
-  func currentCursors(_ connection: Connection) -> [Reader.SubscriptionCursor] {
-    if connection.audience != nil { return edge.reading.cursorsInAudience(self.cursors, connection) }
-    guard let reader = connection.reader else { return self.cursors }
-    guard reader.isParked, let audience = reader.audience else { return reader.cursors }
-    var cursors = reader.cursors
-    cursors[0].advance(toAtLeast: edge.reading.parkedOffsets(of: audience), of: audience)
-    return cursors
-  }
-
-  /// Stops reading, and returns the cursors of all subscriptions.
-  func pauseSubscriptions(_ connection: Connection) -> [Reader.SubscriptionCursor] {
-    var cursors = currentCursors(connection)
-    // With another subscription, a page could contain messages that belong to both.
-    for index in cursors.indices { cursors[index].dropPages() }
-    self.cursors = cursors
-    if connection.audience != nil {
-      edge.reading.leaveAudience(connection)
-    } else if let reader = connection.reader {
-      edge.reading.release(reader, of: connection)
-      connection.reader = nil
-    }
-    return cursors
-  }
-
-  /// Starts to read again after `pauseSubscriptions`, from these cursors.
-  func resumeSubscriptions(_ cursors: [Reader.SubscriptionCursor], _ connection: Connection) {
-    self.cursors = []
-    guard !cursors.isEmpty else { return }
-    let format = self.format(largestMessage: edge.settings.mqtt.maximumPacketSize)
-    let reader = Reader(goal: .subscribe(format), cursors: cursors)
-    reader.hasAnnouncedStart = true
-    edge.reading.start(reader, on: connection, format: format)
-  }
-
-  /// Sends the SUBACKs that are ready. Call this when something other than a cursor has changed, such as a shared subscription.
+  /// Sends the SUBACKs whose subscriptions have started, and whose groups are ready.
   func sendReadySubacks(_ connection: Connection) {
-    sendReadySubacks(connection.reader?.cursors ?? cursors, connection)
-  }
-
-  func sendReadySubacks(_ cursors: [Reader.SubscriptionCursor], _ connection: Connection) {
+    var starting: Set<String> = []
+    var lastToken: UInt64?
     while let first = pending.subscribes.first {
-      guard first.groups.isEmpty, cursors.allSatisfy({ $0.subscriptionID != first.name || $0.isAnnounced }) else { return }
+      // A SUBACK lets the channel pass on further packets. Each SUBSCRIBE among them takes a token.
+      if exchange(&lastToken, with: edge.mqtt.lastToken) != edge.mqtt.lastToken {
+        starting = Set(Subscriptions(of: self, connection).cursors.lazy.filter { !$0.isAnnounced }.map(\.subscriptionID))
+      }
+      guard first.groups.isEmpty, !starting.contains(first.name) else { return }
       pending.subscribes.removeFirst()
       confirm(first.filters)
       subscriptionsChanged(connection)
@@ -214,36 +165,26 @@ extension MQTTSession {
     return true
   }
 
-  func report(_ gap: SubscriptionGap, _ reader: Reader, _ connection: Connection) {
-    if let shardGap = gap.shardGap { rememberGap(shardGap.gap, of: shardGap.shard, connection) }
-    sendMQTTGap(gap, connection)
-  }
-
-  /// Sends the SUBACKs of the subscriptions whose start is now known in all shards. Returns false if there are none.
-  func announceStart(_ reader: Reader, _ connection: Connection) -> Bool {
-    guard !reader.announceStarts().isEmpty else { return false }
-    sendReadySubacks(reader.cursors, connection)
-    return true
-  }
-
-  /// A client without a shared stream is served individually.
-  func caughtUp(_ reader: Reader, _ connection: Connection) {
-    if reader.format == .individual { edge.reading.park(reader, connection) } else { edge.reading.joinAudience(reader, connection) }
-  }
-
-  func joinedStream(_ reader: Reader, _ connection: Connection) {
-    cursors = [Reader.SubscriptionCursor(merging: reader.cursors).reduced(for: connection.audience)]
-    // Equal filters share their memory.
-    let filters = Set(connection.audience?.filters ?? [])
-    for index in subscriptions.indices {
-      if let equal = filters.firstIndex(of: subscriptions[index].filter) { subscriptions[index].filter = filters[equal] }
+  func handle(_ event: SubscriptionEvent, _ connection: Connection) {
+    switch event {
+    case .started: sendReadySubacks(connection)
+    case .gap(let gap, _):
+      if let shardGap = gap.shardGap { rememberGap(shardGap.gap, of: shardGap.shard, connection) }
+      sendMQTTGap(gap, connection)
+    case .caughtUp:
+      // Equal filters share their memory.
+      for filter in connection.audience?.filters ?? [] { subscriptions[filter]?.filter = filter }
+    case .leftStream, .closed: break
+    case .revoked(let filters): revoked(filters, connection)
+    case .failed(let error): retryRead(connection, error)
+    case .overBudget:
+      withChannel(connection) {
+        $0.end(.quotaExceeded, "The filters of your connections have used up --user-memory.", at: edge.host.instant, into: &$1)
+      }
     }
   }
+}
 
-  func readFailed(_ error: ShardError, _ reader: Reader, _ connection: Connection) {
-    guard reader.wantedFormat != nil else { return retryRead(connection, error) }
-    withChannel(connection) {
-      $0.end(.quotaExceeded, "The filters of your connections have used up --user-memory.", at: edge.host.instant, into: &$1)
-    }
-  }
+extension MQTTReasonCode {
+  fileprivate init(_ refusal: SubscriptionRefusal) { if case .forbidden = refusal { self = .notAuthorized } else { self = .quotaExceeded } }
 }

@@ -28,6 +28,9 @@ final class MQTTSession {
       self.isConfirmed = isConfirmed
     }
 
+    /// Whether its messages are the same for all clients.
+    var isPlain: Bool { qos == .atMostOnce && !noLocal && !retainAsPublished && identifier == nil && !wantsPositions }
+
     var options: MQTTSubscription {
       var options = MQTTSubscription(filter.bytes, qos)
       (options.noLocal, options.retainAsPublished, options.retainHandling) = (noLocal, retainAsPublished, retainHandling)
@@ -101,11 +104,10 @@ final class MQTTSession {
   var sessionName: CompactBytes?
   /// The stored state of the session; nil for a client without identifier, will and session.
   var persistence: MQTTSessionPersistence?
-  var subscriptions = CompactList<Subscription>()
+  var subscriptions = MQTTSubscriptionTable()
   /// Shared subscriptions. They are not in `subscriptions`.
   @OnDemand var sharedSubscriptions: MQTTSharedSubscriptions
-  /// The cursors of the subscriptions while no reader is active.
-  @CompactCursors var cursors: [Reader.SubscriptionCursor] = []
+  var storedCursors = CompactCursors()
   var publishes: Publishes?
   @OnDemand var pending: Pending
   unowned(unsafe) let edge: EdgeReactor
@@ -125,11 +127,6 @@ final class MQTTSession {
     self.framing = framing
   }
 
-  var subscriptionCursors: [Reader.SubscriptionCursor]? {
-    get { cursors }
-    set { cursors = newValue ?? [] }
-  }
-
   /// The session's name without the owner. Empty until CONNECT has been accepted.
   var clientIdentifier: Bytes { Owner.unqualify(sessionName?.bytes ?? Bytes()) }
 
@@ -144,13 +141,14 @@ final class MQTTSession {
 
   /// The client is about to receive a SUBACK for these filters.
   func confirm(_ filters: [Bytes]) {
-    for index in subscriptions.indices where filters.contains(subscriptions[index].filter.bytes) { subscriptions[index].isConfirmed = true }
+    for filter in filters.compactMap(edge.mqtt.filter) { subscriptions[filter]?.isConfirmed = true }
     sharedSubscriptions.confirm(filters)
   }
 
   /// What is stored with the session: all subscriptions that the client knows to have.
   var savedSubscriptions: [MQTTSessionState.Subscription] {
-    subscriptions.filter(\.isConfirmed).map { MQTTSessionState.Subscription($0.options, identifier: $0.identifier ?? 0) } + sharedSubscriptions.saved
+    subscriptions.all.filter(\.isConfirmed).map { MQTTSessionState.Subscription($0.options, identifier: $0.identifier ?? 0) }
+      + sharedSubscriptions.saved
   }
 
   func nextToken() -> UInt64 {
@@ -163,15 +161,10 @@ final class MQTTSession {
 
   /// The shared stream that the client can join. It contains only plain QoS 0 messages; a client that needs more is
   /// served individually.
-  func format(largestMessage: Int) -> EventFormat {
-    let isPlain = subscriptions.allSatisfy { subscription in
-      // `$SYS` messages are always sent individually.
-      if subscription.filter.isSysFilter { return true }
-      return subscription.qos == .atMostOnce && !subscription.noLocal && !subscription.retainAsPublished
-        && subscription.identifier == nil
-        && !subscription.wantsPositions
+  var format: EventFormat {
+    guard subscriptions.totals.individual == 0, !channel.usesTopicAliases, channel.maximumDeliverySize >= edge.settings.mqtt.maximumPacketSize else {
+      return .individual
     }
-    guard isPlain, !channel.usesTopicAliases, channel.maximumDeliverySize >= largestMessage else { return .individual }
     switch (channel.version == .v5, framing != nil) {
     case (false, false): return .mqtt3
     case (true, false): return .mqtt5
@@ -185,15 +178,13 @@ final class MQTTSession {
     let topic = record.topic
     let isOwn = record.publisher == publisher
     var found: MQTTDelivery?
-    subscriptions.withElements { subscriptions in
-      for subscription in subscriptions where subscription.filter.matches(topic) {
-        if isOwn, subscription.noLocal { continue }
-        var delivery = found ?? MQTTDelivery(.atMostOnce)
-        delivery.qos = max(delivery.qos, subscription.qos)
-        if subscription.retainAsPublished, record.flags.contains(.retain) || record.flags.contains(.clear) { delivery.isRetained = true }
-        if let identifier = subscription.identifier { delivery.subscriptionIdentifiers.append(identifier) }
-        found = delivery
-      }
+    subscriptions.forEach(matching: topic) { subscription in
+      if isOwn, subscription.noLocal { return }
+      var delivery = found ?? MQTTDelivery(.atMostOnce)
+      delivery.qos = max(delivery.qos, subscription.qos)
+      if subscription.retainAsPublished, record.flags.contains(.retain) || record.flags.contains(.clear) { delivery.isRetained = true }
+      if let identifier = subscription.identifier { delivery.subscriptionIdentifiers.append(identifier) }
+      found = delivery
     }
     guard var delivery = found else { return nil }
     delivery.qos = min(delivery.qos, MQTTRecordProperties.qos(of: record))

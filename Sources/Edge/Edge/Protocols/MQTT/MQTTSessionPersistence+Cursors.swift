@@ -9,8 +9,8 @@ extension MQTTSessionPersistence {
   /// the client.
   func savedCursors(_ cursors: [Reader.SubscriptionCursor], of session: MQTTSession) -> [MQTTSessionProgress.SubscriptionCursor] {
     var wanted = Set<Filter>()
-    for subscription in session.subscriptions where subscription.qos != .atMostOnce { wanted.insert(subscription.filter) }
-    return cursors.compactMap { $0.isAnnounced ? savedCursor($0, wanted) : nil }
+    for subscription in session.subscriptions.all where subscription.qos != .atMostOnce { wanted.insert(subscription.filter) }
+    return cursors.compactMap { $0.isAnnounced ? savedCursor($0.withoutIndex, wanted) : nil }
   }
 
   /// Returns nil if nothing needs to be stored.

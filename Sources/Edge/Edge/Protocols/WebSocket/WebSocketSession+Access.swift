@@ -66,11 +66,6 @@ extension WebSocketSession {
     }
   }
 
-  /// While a consumer is being opened, the other subscriptions have neither a reader nor an audience.
-  func mayContinue(_ connection: Connection) -> Bool {
-    connection.usesOnlyAllowedTopics && cursors.allSatisfy { $0.filters.allSatisfy { connection.allows(.subscribe, $0.bytes) } }
-  }
-
   func accessEnded(_ end: AccessEnd, _ connection: Connection) {
     sendError(connection, OperationError(code: "unauthorized", detail: end.explanation))
     connection.closeWebSocket(.policyViolation, "access has ended")

@@ -6,7 +6,6 @@ internal import WebSocket
 
 /// The limits of one WebSocket.
 enum WebSocketLimits {
-  static let subscriptions = 256
   static let pendingPublishes = 1024
   static let pendingAcknowledgements = 1024
   /// The subscription changes that wait for an earlier one. With this many, or this many bytes of them, no further one is accepted.

@@ -149,7 +149,7 @@ extension WebSocketSession {
       }
     }
     let parsedCursor = cursor.flatMap { try? Cursor(parsing: $0) }
-    let bindings = cursors.filter { name != nil || $0.subscriptionID == id?.text }.compactMap(\.consumer?.name)
+    let bindings = Subscriptions(of: self, connection).cursors.filter { name != nil || $0.subscriptionID == id?.text }.compactMap(\.consumer?.name)
     // The subscription keeps its consumer if the client continues with a token of another owner.
     let bound = bindings.first { name == nil || Owner.unqualify(Bytes($0)).text == name }
     func refuse(_ code: StaticString, _ detail: String) {

@@ -59,8 +59,7 @@ final class WebSocketSession {
   var isWaitingForResults = false
   /// Whether a consumer is being found or created for a subscription. Meanwhile nothing is delivered.
   var isOpeningConsumer = false
-  /// The subscriptions, with the start of each.
-  @CompactCursors var cursors: [Reader.SubscriptionCursor] = []
+  var storedCursors = CompactCursors()
   @OnDemand var pending: Pending
 
   unowned(unsafe) let edge: EdgeReactor
@@ -84,11 +83,6 @@ final class WebSocketSession {
     if let spare = edge.webSockets.spareInputs[inputKind].take() { return spare }
     let maximumMessage = isEcho ? WebSocketLimits.echoMessage : edge.settings.maximumMessage
     return Input(WebSocketReceiver(role: .server, allowsCompression: allowsCompression, maximumMessageSize: maximumMessage))
-  }
-
-  var subscriptionCursors: [Reader.SubscriptionCursor]? {
-    get { cursors }
-    set { cursors = newValue ?? [] }
   }
 
   var format: EventFormat { isCompressed ? .webSocketDeflated : .webSocket }

@@ -8,24 +8,39 @@ extension AccessService {
   /// How long before its credentials expire a client is told.
   static let warningTime = TimeSpan.seconds(60)
 
-  /// The operator has changed the rules. Connections lose immediately what they no longer may.
+  /// The operator has changed the rules. They apply at once to clients that sign in, and to the connected ones in the steps of a `Sweep`.
   func setControl(_ new: AccessControl?) {
     control = new
+    rulesVersion += 1
     everybody = ClientAccess(.anonymous, new?.policy.permissions(of: .anonymous) ?? .everything)
-    // Passwords that are still right need no new check, which takes long.
-    known = known.filter { update($0.value) }
-    var updated = Set(known.values.map(ObjectIdentifier.init))
-    for key in connections.keys {
-      guard let connection = connections[key], !connection.isClosed else { continue }
-      if !connection.access.identity.isSignedIn {
-        connection.access = everybody
-      } else if updated.insert(ObjectIdentifier(connection.access)).inserted {
-        _ = update(connection.access)
-      }
-    }
-    enforce(on: connections.keys)
+    // The timer of an unfinished sweep serves the new one.
+    let hasTimer = !exchange(&rulesSweep, with: Sweep(0..<connections.slotCount, used: connections.count)).isFinished
+    if !hasTimer { continueApplyingRules() }
     // Each event loop gets the new rules, but the node has changed only once.
     if id == EdgeReactorID(0) { record(.rulesChanged, "The node uses changed rules, passwords or keys.") }
+  }
+
+  func continueApplyingRules() {
+    for slot in rulesSweep.removeStep() {
+      guard let connection = connections[slot: slot], !connection.isClosed else { continue }
+      if connection.access.identity.isSignedIn { applyRules(to: connection.access) } else { connection.access = everybody }
+      let user = connection.access.identity.user
+      if enforce(on: connection) { revokedByRules.add(user) }
+    }
+    guard rulesSweep.isFinished else { return edge.schedule(EdgeReactor.nextRulesStep, after: Sweep.pause) }
+    record(exchange(&revokedByRules, with: Revocations()))
+  }
+
+  /// Returns the access of credentials that were accepted before, if the current rules still accept them. A password that is still right needs no new
+  /// check, which takes long.
+  func knownAccess(_ digest: CredentialDigest) -> ClientAccess? {
+    if let access = known[digest] { applyRules(to: access) }
+    return known[digest]
+  }
+
+  private func applyRules(to access: ClientAccess) {
+    guard exchange(&access.rulesVersion, with: rulesVersion) != rulesVersion, !update(access) else { return }
+    if let digest = access.digest, known[digest] === access { known[digest] = nil }
   }
 
   /// Determines the permissions by the current rules. Returns whether the credentials are still valid.
@@ -52,23 +67,26 @@ extension AccessService {
   /// Ends what a connection may no longer receive. Returns whether there was anything.
   @discardableResult func enforce(on connection: Connection) -> Bool {
     guard connection.access.isOver || !connection.client.mayContinue(connection) else { return false }
-    if connection.access.isOver || !connection.client.continueWithAllowedTopics(connection) { connection.client.accessEnded(.revoked, connection) }
+    let continues =
+      !connection.access.isOver && connection.subscriptions?.continueWithAllowedTopics() ?? connection.client.continueWithAllowedTopics(connection)
+    if !continues { connection.client.accessEnded(.revoked, connection) }
     return true
   }
 
   /// Does the same for several connections, and records it as one event.
   func enforce(on keys: some Sequence<SlotKey>) {
-    var count = 0
-    var user: String?
+    var revocations = Revocations()
     for key in keys {
       guard let connection = connections[key], !connection.isClosed else { continue }
-      let name = connection.access.identity.user
-      guard enforce(on: connection) else { continue }
-      count += 1
-      user = name ?? user
+      let user = connection.access.identity.user
+      if enforce(on: connection) { revocations.add(user) }
     }
-    guard count > 0 else { return }
-    record(.accessRevoked, count: count, user: user, "Connections have lost topics that they may no longer receive.")
+    record(revocations)
+  }
+
+  private func record(_ revocations: Revocations) {
+    guard revocations.count > 0 else { return }
+    record(.accessRevoked, count: revocations.count, user: revocations.user, "Connections have lost topics that they may no longer receive.")
   }
 
   /// Runs once a second for each slot; see `Sweep`.
@@ -87,6 +105,14 @@ extension AccessService {
       }
     }
   }
+}
+
+/// The connections that have lost something, and the user of one of them.
+struct Revocations {
+  fileprivate var count = 0
+  fileprivate var user: String?
+
+  fileprivate mutating func add(_ name: String?) { (count, user) = (count + 1, name ?? user) }
 }
 
 /// Why a connection has lost its access.

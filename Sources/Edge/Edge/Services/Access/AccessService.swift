@@ -17,6 +17,11 @@ final class AccessService: EdgeService {
   var everybody = ClientAccess(.anonymous, .everything)
   /// Credentials that were accepted before. Without this, each HTTP request would need another check.
   var known: [CredentialDigest: ClientAccess] = [:]
+  /// Counts the changes of the rules. An element of `known` can have an older number; see `knownAccess`.
+  var rulesVersion = 0
+  /// The connections to which the last change was not applied yet.
+  var rulesSweep = Sweep()
+  var revokedByRules = Revocations()
   private let digestKey: Bytes
   private var pendingChecks = PendingChecks()
   /// By the number of the attempt.
@@ -74,7 +79,7 @@ final class AccessService: EdgeService {
     guard let control else { return .accepted(everybody) }
     let digest = CredentialDigest(credentials, key: digestKey)
     if let outdatedAt = known[digest]?.renewal?.at, outdatedAt <= now, isUnused(digest) { known[digest] = nil }
-    if let access = known[digest], !access.isExpired(at: host.wallTime) { return .accepted(access) }
+    if let access = knownAccess(digest), !access.isExpired(at: host.wallTime) { return .accepted(access) }
     switch control.examine(credentials, at: host.wallTime) {
     case .identity(let identity): return .accepted(remember(makeAccess(identity, digest, by: control.policy), as: digest))
     case .refused(let reason):
@@ -91,7 +96,7 @@ final class AccessService: EdgeService {
   }
 
   /// Whether `signIn` would immediately give the same result for the same credentials.
-  func isCurrent(_ access: ClientAccess) -> Bool { access.digest.map { known[$0] === access } == true && !access.isExpired(at: host.wallTime) }
+  func isCurrent(_ access: ClientAccess) -> Bool { access.digest.map { knownAccess($0) === access } == true && !access.isExpired(at: host.wallTime) }
 
   private func startChecks() {
     askAgain()
@@ -115,7 +120,7 @@ final class AccessService: EdgeService {
       maximumKnown = max(Self.usualKnown, 2 * known.count)
     }
     known[digest] = access
-    access.digest = digest
+    (access.digest, access.rulesVersion) = (digest, rulesVersion)
     return access
   }
 
@@ -129,7 +134,7 @@ final class AccessService: EdgeService {
       if case .password(let check) = entry.check { password = check }
       // The files may have changed during the check.
       guard password.map(control.accepts) ?? true, control.policy.revocation(of: identity) == nil else { return refuse(entry, PasswordCheck.wrong) }
-      if let old = known[entry.digest], old.identity.user.map({ Bytes($0) }) != identity.user.map({ Bytes($0) }) {
+      if let old = knownAccess(entry.digest), old.identity.user.map({ Bytes($0) }) != identity.user.map({ Bytes($0) }) {
         // The credentials belong to somebody else now.
         known[entry.digest] = nil
         old.end()
@@ -250,7 +255,7 @@ final class AccessService: EdgeService {
   private func askAgain() {
     while pendingChecks.acceptsRenewal, let due = questionsToRepeat.first, due.at <= now {
       questionsToRepeat.removeFirst()
-      guard let renewal = known[due.digest]?.renewal, renewal.at == due.at else { continue }
+      guard let renewal = knownAccess(due.digest)?.renewal, renewal.at == due.at else { continue }
       if isUnused(due.digest) {
         known[due.digest] = nil
       } else {

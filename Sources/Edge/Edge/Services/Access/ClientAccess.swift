@@ -12,6 +12,8 @@ final class ClientAccess {
   /// They change with the rules.
   fileprivate(set) var permissions: Permissions
   fileprivate(set) var limits: UserLimits
+  /// `AccessService.rulesVersion` when they were determined.
+  var rulesVersion = 0
   private(set) var isOver = false
   /// The user of an identity never changes.
   private(set) lazy var owner = Owner(identity: identity)
@@ -83,7 +85,7 @@ extension Connection {
 
   /// Whether the client may still receive everything that it has subscribed to.
   var usesOnlyAllowedTopics: Bool {
-    let filters = audience?.filters ?? reader?.filters ?? []
+    let filters = subscriptions?.filters ?? audience?.filters ?? reader?.filters ?? []
     return filters.allSatisfy { allows(.subscribe, $0.bytes) } && forbiddenPresenceTopics.isEmpty
   }
 
@@ -92,6 +94,12 @@ extension Connection {
     guard let presence else { return [] }
     let entered = presence.memberships.filter { !allows(.subscribe, $0.topic.bytes) || !mayEnter($0.topic, as: $0.id) }
     return entered.map(\.topic) + presence.watches.map(\.topic).filter { !allows(.subscribe, $0.bytes) }
+  }
+
+  func leaveForbiddenPresenceTopics() -> [Topic] {
+    let topics = forbiddenPresenceTopics
+    for topic in topics { _ = (edge.presence.leave(topic, self), edge.presence.unwatch(topic, self)) }
+    return topics
   }
 
   func mayEnter(_ topic: Topic, as name: Bytes) -> Bool { name == access.publicName || allows(.enterAsAnyone, topic.bytes) }

@@ -193,7 +193,7 @@ final class ConsumerService: EdgeService {
   /// Acknowledges what was sent to a connection, for the consumers that it reads as. Returns false if there are none.
   @discardableResult func acknowledgeWritten(_ connection: Connection) -> Bool {
     guard let audience = connection.audience else { return false }
-    var subscriptions = connection.client.subscriptionCursors ?? []
+    var subscriptions = connection.subscriptions?.stored ?? []
     guard connection.consumer != nil || subscriptions.contains(where: { $0.consumer?.acknowledgesAutomatically == true }) else { return false }
     // Output that still waits for the socket has not been sent.
     guard connection.output.isEmpty else { return true }
@@ -205,7 +205,7 @@ final class ConsumerService: EdgeService {
       let shards = subscriptions[index].shardCursors.map(\.shard)
       acknowledge(&subscriptions[index].consumer, shards, shards.map { offsets[Int(audience.shardIndices[$0.index])] })
     }
-    if !subscriptions.isEmpty { connection.client.subscriptionCursors = subscriptions }
+    if !subscriptions.isEmpty { connection.subscriptions?.stored = subscriptions }
     return true
   }
 

@@ -39,14 +39,15 @@ final class Audience: Hashable {
     var parkedReaders: [SlotKey] = []
     var parkedOffsets: [Offset]?
     var emptySince: Instant?
+    var own: OwnFilters?
     var hasResponsesDue = false
 
-    var isEmpty: Bool { waiters.isEmpty && readers.isEmpty && parkedReaders.isEmpty }
+    var isEmpty: Bool { waiters.isEmpty && readers.isEmpty && parkedReaders.isEmpty && own == nil }
   }
 
-  /// Sorted and without duplicates.
+  /// Sorted and without duplicates. Empty if it has `own` filters.
   let filters: [Filter]
-  private let shardList: ShardList
+  var shardList: ShardList
   var members: [Member] = []
   private var others: Others?
   var stream = AudienceStream()
@@ -67,7 +68,8 @@ final class Audience: Hashable {
   var passRemaining: Int32 = 0
 
   private let number: Int32
-  let format: EventFormat
+  /// Changes only if the audience belongs to one client, like `shardList`.
+  var format: EventFormat
   var isDirty = false
   /// Whether the audience is in `audiencesWithReaders`.
   var isListedWithReaders = false
@@ -166,6 +168,14 @@ final class Audience: Hashable {
     get { others?.emptySince }
     _modify { yield &makeOthers().emptySince }
   }
+
+  /// Set while the audience belongs to one client. It then stays, also while the client is not reading.
+  var own: OwnFilters? {
+    get { others?.own }
+    set { makeOthers().own = newValue }
+  }
+
+  func has(_ filter: Filter) -> Bool { own?.contains(filter) ?? filters.contains(filter) }
 
   var hasWaiters: Bool { others?.waiters.isEmpty == false }
   var hasParkedReaders: Bool { others?.parkedReaders.isEmpty == false }

@@ -1,17 +1,13 @@
 internal import Core
 internal import Feeds
+internal import Reading
 
 /// The offsets of audiences.
 extension Fanout {
   /// Whether every shard pushes all messages that match the audience's filters.
   func isLive(_ audience: Audience) -> Bool {
     if audience.shards.allSatisfy({ feeds[$0.index].areAllFiltersLive }) { return true }
-    for filter in audience.filters {
-      var live = true
-      forEachShard(of: filter) { if feeds[$0].liveFrom(filter) == nil { live = false } }
-      if !live { return false }
-    }
-    return true
+    return audience.filters.allSatisfy { filter in filter.shardNumbers(among: shardCount).allSatisfy { feeds[$0].liveFrom(filter) != nil } }
   }
 
   /// The offsets of a member that has received everything in the stream.

@@ -83,13 +83,39 @@ final class Fanout {
     let list = shards.count == 1 ? singleShards[shards[0].index] : Audience.ShardList(shards, among: shardCount)
     let (isNew, audience) = distinctAudiences.insert(Audience(format, filters, index: index, shards: list, now: now))
     guard isNew else { return audience }
-    if vacantAudiences.popLast() == nil { audiences.append(audience) } else { audiences[index] = audience }
-    if shards.count > 1 { audiencesOfSeveralShards += 1 }
-    for filter in filters {
-      trie.insert(filter, UInt32(index))
-      forEachShard(of: filter) { feedClients.changeFilters(of: ShardID($0)) { $0.hold(filter) } }
-    }
+    insert(audience)
+    for filter in filters { register(filter, for: audience) }
     return audience
+  }
+
+  /// Returns a new audience for one client, without filters.
+  func makeOwnAudience(countsRepetitions: Bool, now: Instant) -> Audience {
+    let audience = Audience(.individual, [], index: vacantAudiences.last ?? audiences.count, shards: singleShards[0], now: now)
+    audience.own = OwnFilters(countsRepetitions: countsRepetitions, shardCount: shardCount)
+    insert(audience)
+    return audience
+  }
+
+  private func insert(_ audience: Audience) {
+    if vacantAudiences.popLast() == nil { audiences.append(audience) } else { audiences[audience.index] = audience }
+    if audience.shards.count > 1 { audiencesOfSeveralShards += 1 }
+  }
+
+  func setShards(of audience: Audience, to shards: [ShardID]) {
+    audiencesOfSeveralShards += (shards.count > 1 ? 1 : 0) - (audience.shards.count > 1 ? 1 : 0)
+    audience.shardList = Audience.ShardList(shards, among: shardCount)
+  }
+
+  func register(_ filter: Filter, for audience: Audience) {
+    counters.filterChanges += 1
+    trie.insert(filter, UInt32(audience.index))
+    for index in filter.shardNumbers(among: shardCount) { feedClients.changeFilters(of: ShardID(index)) { $0.hold(filter) } }
+  }
+
+  func unregister(_ filter: Filter, for audience: Audience) {
+    counters.filterChanges += 1
+    trie.remove(filter, UInt32(audience.index))
+    for index in filter.shardNumbers(among: shardCount) { feedClients.changeFilters(of: ShardID(index)) { $0.release(filter) } }
   }
 
   func hasAudience(_ format: EventFormat, _ filters: [Filter]) -> Bool {
@@ -119,19 +145,11 @@ final class Fanout {
     }
   }
 
-  func forEachShard(of filter: Filter, _ body: (Int) -> Void) {
-    if let shard = filter.shard(among: shardCount) { return body(shard.index) }
-    for index in 0..<shardCount { body(index) }
-  }
-
   /// Removes an audience without subscribers, and its filters.
   func removeAudience(_ audience: Audience) {
     precondition(audience.isEmpty, "the audience still has subscribers")
     audience.stream.trim(to: audience.stream.end, arena: &self[audience.format].arena)
-    for filter in audience.filters {
-      trie.remove(filter, UInt32(audience.index))
-      forEachShard(of: filter) { feedClients.changeFilters(of: ShardID($0)) { $0.release(filter) } }
-    }
+    for filter in audience.filters { unregister(filter, for: audience) }
     distinctAudiences.remove(audience)
     if audience.shards.count > 1 { audiencesOfSeveralShards -= 1 }
     audiences[audience.index] = nil
@@ -170,7 +188,12 @@ final class Fanout {
       return feeds[shard.index].advance(to: record.offset)
     }
     let closed = record.flags.contains(.close) ? Filter(Topic(trusting: Bytes(copying: record.topic))) : nil
-    if let closed { feeds[shard.index].close(closed) } else if record.previous == .zero { feeds[shard.index].topicBegins(record.topic) }
+    if let closed {
+      feeds[shard.index].close(closed)
+      noteClosed(closed)
+    } else if record.previous == .zero {
+      feeds[shard.index].topicBegins(record.topic)
+    }
     // The message expired on its way.
     if record.isExpired(at: wallTime) {
       if let closed { recheckMembers(of: closed) }
@@ -205,14 +228,23 @@ final class Fanout {
       audience.lastSent = now
       if rendered.carriesCursor { recordAnnouncedCursor(of: audience, now: now) }
       markDirty(audience)
-      if let closed, rendered.encoder.endsWithTopics, audience.filters.contains(closed) { audiencesToRecheck.append(audience) }
+      if let closed, rendered.encoder.endsWithTopics, audience.has(closed) { audiencesToRecheck.append(audience) }
+    }
+  }
+
+  /// Clients with an audience of their own look only at the topics that are noted here when they have caught up.
+  func noteClosed(_ topic: Filter) {
+    var found: [UInt32] = []
+    topic.bytes.withUnsafeBytes { trie.match($0, into: &found) }
+    for index in found {
+      if let own = audiences[Int(index)]?.own, own.countsRepetitions, own.contains(topic) { own.possiblyClosed.insert(topic) }
     }
   }
 
   /// The topic is closed, but its last message cannot be delivered, because it has expired.
   func recheckMembers(of topic: Filter) {
     for case let audience? in audiences
-    where !audience.members.isEmpty && self[audience.format].encoder.endsWithTopics && audience.filters.contains(topic) {
+    where !audience.members.isEmpty && self[audience.format].encoder.endsWithTopics && audience.has(topic) {
       audiencesToRecheck.append(audience)
     }
   }

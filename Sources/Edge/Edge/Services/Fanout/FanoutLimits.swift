@@ -18,6 +18,9 @@ public struct FanoutLimits: Sendable {
   /// anything.
   public var cursorRefresh = TimeSpan.seconds(60)
 
+  /// A client with more filters than this gets an audience of its own when it changes them. Up to here, each change finds a shared one.
+  public var sharedFilters = 64
+
   public init() {}
 }
 
@@ -25,6 +28,8 @@ struct FanoutCounters {
   /// Messages appended to streams, multiplied by the number of members, by transport.
   var deliveries = [Int](repeating: 0, count: Transport.allCases.count)
   var writes = 0
+  /// Filters that were added to audiences, or removed from them.
+  var filterChanges = 0
   var bytes = 0
   /// The part of `bytes` that several clients share, and the payloads in it, by transport.
   var sharedBytes = [Int](repeating: 0, count: Transport.allCases.count)

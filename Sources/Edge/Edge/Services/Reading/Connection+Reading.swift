@@ -29,12 +29,15 @@ extension Connection: ReaderClient {
   func report(_ gap: SubscriptionGap) {
     guard let reader, !reader.onlyFindsStart else { return }
     edge.counters.gaps += 1
-    client.report(gap, reader, self)
+    if let subscriptions { subscriptions.report(.gap(gap, reader)) } else { client.report(gap, reader, self) }
   }
 
   func announceStart() -> Bool {
     guard let reader, !reader.onlyFindsStart else { return false }
-    return client.announceStart(reader, self)
+    guard reader.hasSubscriptions else { return client.announceStart(reader, self) }
+    let started = reader.announceStarts()
+    if !started.isEmpty { subscriptions?.report(.started(started.map { reader.cursors[$0] }, reader)) }
+    return !started.isEmpty
   }
 
   func continueReading() { edge.reading.scheduleReader(of: self) }

@@ -8,12 +8,26 @@ extension ReadingService {
 
   /// Adds the reader to the audience of its filters. Returns false if that needs a new one, and the budget of the client's user is used up.
   func findAudience(_ format: EventFormat, for reader: Reader, _ connection: Connection) -> Bool {
+    guard let audience = connection.ownAudience ?? sharedAudience(format, for: reader, connection) else { return false }
+    if let own = audience.own {
+      if edge.memory.isOverdrawn(by: audience) { removeAbandonedAudiences() }
+      // Filters that are added later are checked one by one.
+      guard own.isCovered || !edge.memory.isOverdrawn(by: audience) else { return false }
+      own.isCovered = true
+    }
+    audience.emptySince = nil
+    fanout.addReader(to: audience, connection.key)
+    (reader.audience, reader.wantedFormat, reader.isInReaderList) = (audience, nil, true)
+    return true
+  }
+
+  private func sharedAudience(_ format: EventFormat, for reader: Reader, _ connection: Connection) -> Audience? {
     let filters = Set(reader.filters).sorted { $0.bytes.precedes($1.bytes) }
     let weight = filters.weight
     if !edge.memory.covers(filters: weight, of: connection), !fanout.hasAudience(format, filters) {
       // The client may have left an audience for this one.
       removeAbandonedAudiences()
-      guard edge.memory.covers(filters: weight, of: connection) else { return false }
+      guard edge.memory.covers(filters: weight, of: connection) else { return nil }
     }
     let count = fanout.audienceCount
     let audience = fanout.audience(format, filters, now: now)
@@ -21,10 +35,14 @@ extension ReadingService {
       audienceWeight += weight
       edge.memory.charge(audience, weight: weight, to: connection)
     }
-    audience.emptySince = nil
-    fanout.addReader(to: audience, connection.key)
-    (reader.audience, reader.wantedFormat, reader.isInReaderList) = (audience, nil, true)
-    return true
+    return audience
+  }
+
+  func abandonOwnAudience(of connection: Connection) {
+    guard let audience = connection.ownAudience else { return }
+    connection.ownAudience = nil
+    edge.memory.release(audience)
+    fanout.abandon(audience)
   }
 
   func remove(_ audience: Audience) {

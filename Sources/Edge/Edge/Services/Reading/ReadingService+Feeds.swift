@@ -17,6 +17,7 @@ extension ReadingService {
   /// A shard pushes the messages that match further filters.
   func receive(_ reply: InterestReply) {
     deliverPushes(before: reply.shard)
+    for topic in reply.closed { fanout.noteClosed(topic) }
     if fanout.feeds[reply.shard.index].handle(reply) { return wakeReadersWaiting(on: reply.shard) }
     for topic in reply.closed { fanout.recheckMembers(of: topic) }
     finishFeedCatchUp(reply.shard)

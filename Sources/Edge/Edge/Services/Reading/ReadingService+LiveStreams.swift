@@ -17,7 +17,6 @@ extension ReadingService {
     connection.memberIndex = audience.join(connection.key, socket: connection.socket, stalled: isHeld)
     if let consumer = reader.consumer { edge.consumers.bind(consumer, to: connection) }
     if isHeld { edge.scheduleWrite(connection) }
-    connection.client.joinedStream(reader, connection)
   }
 
   func leaveAudience(_ connection: Connection) {
@@ -25,7 +24,7 @@ extension ReadingService {
     connection.audience = nil
     audience.leave(at: connection.memberIndex) { key, index in connections[key]?.memberIndex = index }
     if audience.stream.byteCount > 0 { fanout.markDirty(audience) }
-    connection.client.leftStream(connection)
+    connection.subscriptions?.report(.leftStream)
   }
 
   /// The member's socket accepted only part of a message. The rest of that message becomes the connection's own output,
@@ -77,8 +76,8 @@ extension ReadingService {
     let hasAll = audience.stream.isEmpty || member.position == audience.stream.end
     let cursor = hasAll ? fanout.cursor(of: audience) : audience.stream.cursor(at: member.position)
     var cursors: [Reader.SubscriptionCursor]
-    if let subscriptions = connection.client.subscriptionCursors {
-      cursors = subscriptions
+    if let subscriptions = connection.subscriptions {
+      (cursors, subscriptions.stored) = (subscriptions.stored, [])
       for index in cursors.indices { cursors[index].move(to: cursor, of: audience) }
     } else {
       let shardCursors = audience.shards.indices.map { index in
@@ -108,9 +107,6 @@ extension ReadingService {
 
   // MARK: Maintenance
 
-  /// Larger audiences do not wait for returning subscribers. A client that adds many subscriptions one by one leaves an audience behind each time.
-  static let maximumLingeringFilters = 64
-
   /// Runs once a second for each audience. It sends heartbeats to idle audiences, and removes audiences without subscribers.
   func maintainAudiences(in slots: Range<Int>) {
     let (fanout, now) = (fanout, now)
@@ -118,7 +114,7 @@ extension ReadingService {
       guard let audience = fanout.audiences[slot] else { continue }
       if audience.isEmpty {
         if let since = audience.emptySince {
-          let isOver = now - since >= settings.audienceLinger || audience.filters.count > Self.maximumLingeringFilters
+          let isOver = now - since >= settings.audienceLinger || audience.filters.count > settings.fanout.sharedFilters
           if isOver || edge.memory.isCharged(audience) || fanout.areClosed(audience.filters) { remove(audience) }
         } else {
           audience.emptySince = now
@@ -142,7 +138,7 @@ extension ReadingService {
 extension LogReader.SubscriptionCursor {
   /// What a subscription must keep while its client is a member of an audience, which knows the offsets. `move` restores the rest.
   func reduced(for audience: Audience?) -> Self {
-    guard let audience, isAnnounced, consumer == nil else { return self }
+    guard let audience, isAnnounced, consumer == nil, index == nil else { return self }
     var cursor = self
     cursor.shardCursors = []
     // Equal filters share their memory.
@@ -153,7 +149,7 @@ extension LogReader.SubscriptionCursor {
   /// Moves the cursor to the offsets of the audience.
   mutating func move(to offsets: [Offset], of audience: Audience) {
     let count = audience.shardIndices.count
-    shardCursors = ShardID.shards(of: filters, among: count).map { shard in
+    shardCursors = (index == nil ? ShardID.shards(of: filters, among: count) : shardCursors.map(\.shard)).map { shard in
       LogReader.ShardCursor(shard: shard, filters: filters.matching(shard, among: count), offset: offsets[Int(audience.shardIndices[shard.index])])
     }
   }

@@ -52,10 +52,10 @@ extension LogReader.SubscriptionCursor {
     self = cursors[0]
     guard cursors.count > 1 else { return }
     for cursor in cursors.dropFirst() {
-      for filter in cursor.filters where !filters.contains(filter) { filters.append(filter) }
+      filters += cursor.filters
       for (index, shardCursor) in cursor.shardCursors.enumerated() {
         if let known = shardCursors.firstIndex(where: { $0.shard == shardCursor.shard }) {
-          for filter in shardCursor.filters where !shardCursors[known].filters.contains(filter) { shardCursors[known].filters.append(filter) }
+          shardCursors[known].filters = (shardCursors[known].filters + shardCursor.filters).distinct
           shardCursors[known].offset = max(shardCursors[known].offset, shardCursor.offset)
         } else {
           shardCursors.append(shardCursor)
@@ -63,6 +63,7 @@ extension LogReader.SubscriptionCursor {
         }
       }
     }
+    filters = filters.distinct
     let order = shardCursors.indices.sorted { shardCursors[$0].shard < shardCursors[$1].shard }
     shardCursors = order.map { shardCursors[$0] }
     // Earlier messages belong to none of the merged subscriptions. A subscription that is added later and starts

@@ -11,7 +11,7 @@ extension ReadingService {
     let number = edge.requestNumbers.next()
     let ticket = edge.ticket(number, of: connection)
     // A poll sends its own read, so that a client that has published reads its own message.
-    if case .subscribe? = connection.reader?.goal, case .after(let offset) = read.start, !read.isProbe {
+    if case .subscribe? = connection.reader?.goal, case .after(let offset) = read.start, !read.isProbe, read.filters.count <= RequestLimits.filters {
       switch sharedReads.lookUp(to: SharedReads.Key(shard: read.shard, after: offset, filters: read.filters), ticket, at: now) {
       case .mustRead: break
       case .pending:
@@ -80,6 +80,7 @@ extension ReadingService {
     switch reply.result {
     case .failure(let error):
       reader.abandonReads()
+      if reader.hasSubscriptions, let subscriptions = connection.subscriptions { return subscriptions.report(.failed(error)) }
       guard case .resolveStart(let then) = reader.goal else { return connection.client.readFailed(error, reader, connection) }
       connection.reader = nil
       then(edge, connection, .failure(error))

@@ -115,6 +115,7 @@ extension ReadingService {
   /// Advances the reader as far as possible without waiting.
   private func advance(_ reader: Reader, of connection: Connection) {
     if let format = reader.wantedFormat, !findAudience(format, for: reader, connection) {
+      if let subscriptions = connection.subscriptions { return subscriptions.report(.overBudget) }
       return connection.client.readFailed(.overloaded, reader, connection)
     }
     // Nothing is read for a connection with a full socket. The reader keeps its cursor and continues when the socket
@@ -122,14 +123,20 @@ extension ReadingService {
     guard !reader.isWaitingForPages, !reader.isParked, !connection.isBlocked, !connection.isFull, connection.client.canRead(connection) else {
       return
     }
-    reader.isFeedLive = reader.audience.map { fanout.isLive($0) } ?? false
+    let own = reader.audience?.own
+    reader.isFeedLive = own != nil ? reader.areFiltersLive(in: fanout.feedClients) : reader.audience.map { fanout.isLive($0) } ?? false
+    if let own { reader.indexLevelCursors(keepingNames: own.countsRepetitions, fanout.feedClients) }
     let outcome = reader.advance(for: connection)
     counters.cacheReads += reader.cacheReads
     reader.cacheReads = 0
+    // What was delivered may have ended the connection, or have changed its subscriptions.
+    if reader.hasSubscriptions, connection.reader !== reader { return }
+    if let own { reader.indexLevelCursors(keepingNames: own.countsRepetitions, fanout.feedClients) }
     switch outcome {
     case .waiting: if reader.isInParkedList { waitForFeed(reader, connection) }
     case .responseFull: connection.client.responseFilled(reader, connection)
     case .caughtUp:
+      if reader.hasSubscriptions, let subscriptions = connection.subscriptions { return subscriptions.caughtUp(reader) }
       guard case .resolveStart(let then) = reader.goal else { return connection.client.caughtUp(reader, connection) }
       connection.reader = nil
       then(edge, connection, .success(reader.cursor(of: 0, in: settings.cluster)))

@@ -194,10 +194,12 @@ extension MQTTSession {
 
   /// Whether the session can have another subscription, and still fits into its storage.
   func hasRoom(for filter: Bytes) -> Bool {
-    guard subscriptions.count + sharedSubscriptions.count < edge.settings.mqtt.maximumSubscriptions else { return false }
+    let totals = subscriptions.totals
+    let count = totals.count + sharedSubscriptions.count
+    guard count < edge.settings.maximumFilters else { return false }
+    if MQTTSharedFilter.isShared(filter), sharedSubscriptions.count >= Self.maximumSharedSubscriptions { return false }
     guard let persistence = self.persistence, persistence.isDurable else { return true }
-    let size = subscriptions.reduce(filter.count + sharedSubscriptions.filterBytes) { $0 + $1.filter.bytes.count }
-    return size + (subscriptions.count + sharedSubscriptions.count + 1) * 8 + 64 <= SessionChange.maximumPartLength
+    return filter.count + sharedSubscriptions.filterBytes + totals.filterBytes + (count + 1) * 8 + 64 <= SessionChange.maximumPartLength
   }
 
   func save(_ connection: Connection, _ persistence: MQTTSessionPersistence) {
@@ -212,7 +214,7 @@ extension MQTTSession {
   /// Fills in the current state of the session.
   func fill(_ save: inout SessionSave, _ connection: Connection, _ persistence: MQTTSessionPersistence) {
     persistence.fill(&save, of: channel, subscriptions: { savedSubscriptions }, backlog: pending.backlog.tokens(among: edge.settings.shardCount)) {
-      persistence.savedCursors(currentCursors(connection), of: self)
+      persistence.savedCursors(Subscriptions(of: self, connection).currentCursors, of: self)
     }
   }
 

@@ -178,25 +178,23 @@ extension MQTTSession {
       if joinGroup(held.subscription, identifier, connection) != nil { continue }
       // The operator may have changed the rules since the client was connected.
       guard let filter = edge.mqtt.filter(held.subscription.filter), connection.allows(.subscribe, filter.bytes) else { continue }
-      self.subscriptions.append(MQTTSession.Subscription(filter: filter, options: held.subscription, identifier: identifier))
+      self.subscriptions[filter] = MQTTSession.Subscription(filter: filter, options: held.subscription, identifier: identifier)
     }
     confirm(subscriptions.map(\.subscription.filter))
     acceptConnect(acceptance, connection) {
       for (shard, gap) in persistence.gaps(of: progress) { sendMQTTGap(gap, of: shard, connection) }
       persistence.redeliveries += progress.backlog.map { MQTTRedelivery(token: $0, wasSent: false) }
-      resumeSubscriptions(restoreCursors(progress, subscriptions, connection), connection)
-      if self.subscriptions.contains(where: \.filter.isSysFilter) { subscribeToSysTopics([], connection) }
+      if connection.isMQTT { Subscriptions(of: self, connection).restore(restoreCursors(progress, subscriptions)) }
+      if self.subscriptions.totals.sysFilters > 0 { subscribeToSysTopics([], connection) }
       continueRedelivery(connection)
     }
   }
 
-  func restoreCursors(
-    _ progress: MQTTSessionProgress, _ subscriptions: [MQTTSessionState.Subscription], _ connection: Connection
-  ) -> [Reader.SubscriptionCursor] {
+  func restoreCursors(_ progress: MQTTSessionProgress, _ subscriptions: [MQTTSessionState.Subscription]) -> [Reader.SubscriptionCursor] {
     // Shared subscriptions have no cursor in the session. Their position is stored in the shards.
     let filters = subscriptions.map { subscription -> Filter? in
       guard !MQTTSharedFilter.isShared(subscription.subscription.filter) else { return nil }
-      return edge.mqtt.filter(subscription.subscription.filter).flatMap { connection.allows(.subscribe, $0.bytes) ? $0 : nil }
+      return edge.mqtt.filter(subscription.subscription.filter)
     }
     var cursors: [Reader.SubscriptionCursor] = []
     var placed = Set<Int>()

@@ -32,7 +32,7 @@ final class SystemTopicService: EdgeService {
     var late: [SlotKey] = []
     for key in publisher.subscribers {
       guard let connection = connections[key], let session = connection.mqttSession,
-        session.subscriptions.contains(where: \.filter.isSysFilter)
+        session.subscriptions.totals.sysFilters > 0
       else { continue }
       remaining.append(key)
       // A subscriber with a full queue is skipped, and receives all values later. Changes in the meantime are not
@@ -94,11 +94,12 @@ extension MQTTSession {
   func deliver(_ topic: SysTopic, isCurrent: Bool, _ connection: Connection) {
     var delivery = MQTTDelivery(.atMostOnce)
     var isWanted = false
-    for subscription in subscriptions where subscription.filter.isSysFilter {
-      guard topic.name.withUnsafeBytes({ subscription.filter.matches($0) }) else { continue }
-      isWanted = true
-      if subscription.retainAsPublished { delivery.isRetained = true }
-      if let identifier = subscription.identifier { delivery.subscriptionIdentifiers.append(identifier) }
+    topic.name.withUnsafeBytes { name in
+      subscriptions.forEach(matching: name) { subscription in
+        isWanted = true
+        if subscription.retainAsPublished { delivery.isRetained = true }
+        if let identifier = subscription.identifier { delivery.subscriptionIdentifiers.append(identifier) }
+      }
     }
     guard isWanted, let version = self.channel.version else { return }
     if isCurrent { delivery.isRetained = true }

@@ -1,0 +1,77 @@
+internal import Core
+internal import Feeds
+internal import Reading
+
+/// The filters of an audience that belongs to one client. Unlike those of a shared audience, they change one by one.
+final class OwnFilters {
+  /// Whether subscriptions have names, so that several can have the same filter.
+  let countsRepetitions: Bool
+  fileprivate var holders: [Filter: Int32] = [:]
+  /// The number of distinct filters in each shard.
+  fileprivate var shardCounts: [Int]
+  fileprivate(set) var load = FilterLoad()
+  /// Filters whose subscriptions may have ended with their topics.
+  var possiblyClosed: Set<Filter> = []
+  /// Whether the budget of the user was found to cover the filters that the audience began with.
+  var isCovered = false
+
+  init(countsRepetitions: Bool, shardCount: Int) {
+    self.countsRepetitions = countsRepetitions
+    shardCounts = [Int](repeating: 0, count: shardCount)
+  }
+
+  func contains(_ filter: Filter) -> Bool { holders[filter] != nil }
+
+  /// In no particular order.
+  var all: some Collection<Filter> { holders.keys }
+}
+
+/// A client that changes many subscriptions has an audience of its own. Finding a shared one would take time for each filter, at each change.
+extension Fanout {
+  /// Adds the filters of one subscription.
+  func add(_ filters: [Filter], to audience: Audience) {
+    guard let own = audience.own else { return }
+    for filter in filters {
+      let before = own.holders[filter] ?? 0
+      guard before == 0 || own.countsRepetitions else { continue }
+      own.holders[filter] = before + 1
+      own.load.add(filter)
+      guard before == 0 else { continue }
+      register(filter, for: audience)
+      for index in filter.shardNumbers(among: shardCount) { own.shardCounts[index] += 1 }
+    }
+    if own.countsRepetitions, let first = filters.first { own.possiblyClosed.insert(first) }
+  }
+
+  /// Removes the filters of one subscription, or with `everywhere` those of all.
+  func remove(_ filters: [Filter], from audience: Audience, everywhere: Bool) {
+    guard let own = audience.own else { return }
+    for filter in filters {
+      guard let before = own.holders[filter] else { continue }
+      let left = everywhere ? 0 : before - 1
+      own.holders[filter] = left > 0 ? left : nil
+      own.load.add(filter, times: Int(left - before))
+      guard left == 0 else { continue }
+      own.possiblyClosed.remove(filter)
+      unregister(filter, for: audience)
+      for index in filter.shardNumbers(among: shardCount) { own.shardCounts[index] -= 1 }
+    }
+  }
+
+  /// Adapts the audience to its changed filters. Its client must not be a member or a reader.
+  func finishChange(of audience: Audience, _ format: EventFormat) {
+    guard let own = audience.own else { return }
+    audience.stream.trim(to: audience.stream.end, arena: &self[audience.format].arena)
+    (audience.format, audience.parkedOffsets) = (format, nil)
+    let shards = own.shardCounts.indices.filter { own.shardCounts[$0] > 0 }.map { ShardID($0) }
+    if shards != audience.shards { setShards(of: audience, to: shards) }
+  }
+
+  /// Removes all filters. What is left is removed like any other audience without subscribers.
+  func abandon(_ audience: Audience) {
+    guard let own = audience.own else { return }
+    // The order must be the same in each run of a simulation.
+    for filter in own.all.sorted(by: { $0.bytes.precedes($1.bytes) }) { unregister(filter, for: audience) }
+    audience.own = nil
+  }
+}

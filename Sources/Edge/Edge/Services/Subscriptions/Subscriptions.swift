@@ -1,0 +1,214 @@
+internal import Core
+internal import Feeds
+internal import HTTP
+internal import Reading
+internal import Security
+
+/// The subscriptions of one `Subscriber`. Its commands check grants, limits and budgets.
+///
+/// ```
+///   subscribe, unsubscribe ─▶ stop reading ─▶ change the cursors ─▶ new Reader ─ caught up ─▶ Audience, or parked
+/// ```
+///
+/// A client with few filters has a cursor for each subscription, and shares its audience. One with many has an audience of its own, and those of its
+/// subscriptions that have caught up are in a `SubscriptionIndex`. So no command takes longer because there are many.
+struct Subscriptions {
+  typealias Cursors = [Reader.SubscriptionCursor]
+
+  /// How often a client can subscribe to the same filter before it has caught up. Each time, the node holds current values for it.
+  private static let maximumRepetitions = 32
+  /// Each consumer keeps a cursor of its own.
+  static let maximumConsumers = 256
+
+  let connection: Connection
+  let subscriber: any Subscriber
+
+  init(of subscriber: any Subscriber, _ connection: Connection) { (self.subscriber, self.connection) = (subscriber, connection) }
+
+  var edge: EdgeReactor { connection.edge }
+
+  /// A client can also have a reader that finds the start of a new consumer.
+  var reader: Reader? { connection.reader?.format == nil ? nil : connection.reader }
+
+  /// The cursors while there is no reader.
+  var stored: Cursors {
+    get { subscriber.storedCursors.all }
+    nonmutating set { subscriber.storedCursors.all = newValue }
+  }
+
+  /// Their offsets may be old or missing; see `currentCursors`.
+  var cursors: Cursors { reader?.cursors ?? stored }
+
+  /// The cursors at what the client has been sent.
+  var currentCursors: Cursors {
+    guard let reader else { return edge.reading.cursorsInAudience(stored, connection) }
+    guard reader.isParked, let audience = reader.audience else { return reader.cursors }
+    var cursors = reader.cursors
+    cursors[0].advance(toAtLeast: edge.reading.parkedOffsets(of: audience), of: audience)
+    return cursors
+  }
+
+  // MARK: Subscribing
+
+  /// Filters that have passed the checks, each with its start. Only these can be subscribed to.
+  struct Request {
+    fileprivate var queries: [ReadQuery] = []
+    fileprivate let before: FilterLoad
+    fileprivate var after: FilterLoad
+    /// The filters that add nothing to the load, apart from those of an own audience.
+    fileprivate var known: Set<Filter>
+
+    var isEmpty: Bool { queries.isEmpty }
+  }
+
+  func makeRequest() -> Request {
+    if let own = connection.ownAudience?.own { return Request(before: own.load, after: own.load, known: []) }
+    let filters = cursors.flatMap(\.filters)
+    let known = subscriber.namesSubscriptions ? [] : Set(filters)
+    let load = subscriber.namesSubscriptions ? FilterLoad(filters) : FilterLoad(known)
+    return Request(before: load, after: load, known: known)
+  }
+
+  /// Adds a filter to the request, unless it is refused. Filters with the same start are read together.
+  func add(_ filter: Filter, from start: ReadQuery.Start, to request: inout Request) -> SubscriptionRefusal? {
+    if let problem = edge.reading.refusal(of: [filter], connection) { return .forbidden(problem) }
+    if !subscriber.namesSubscriptions, request.known.contains(filter) || connection.ownAudience?.has(filter) == true {
+      guard cursors.count < Self.maximumRepetitions || cursors.count(where: { $0.filters.contains(filter) }) < Self.maximumRepetitions else {
+        return .tooMany(Problem(.tooManyRequests, "Wait until your earlier subscriptions to this filter have caught up."))
+      }
+    } else {
+      var load = request.after
+      load.add(filter)
+      if let problem = edge.memory.refusal(ofFilters: load, insteadOf: request.before, connection) { return .tooMany(problem) }
+      request.after = load
+      request.known.insert(filter)
+    }
+    if let at = request.queries.firstIndex(where: { $0.start == start }) {
+      request.queries[at].filters.append(filter)
+    } else {
+      request.queries.append(ReadQuery(filters: [filter], start: start))
+    }
+    return nil
+  }
+
+  /// `started` follows for each start of the request.
+  func subscribe(_ request: Request, as name: String) { add(request.queries.map { edge.reading.makeCursor(for: $0, subscription: name) }) }
+
+  /// Returns why `subscribe` would refuse these filters now, or nil.
+  func refusal(of filters: [Filter], as name: String, isConsumer: Bool) -> SubscriptionRefusal? {
+    if let problem = edge.reading.refusal(of: filters, connection) { return .forbidden(problem) }
+    if cursors.contains(subscription: name) { return .nameInUse }
+    if isConsumer, cursors.count(where: { $0.consumer != nil }) >= Self.maximumConsumers {
+      return .tooMany(Problem(.badRequest, "A connection can read as at most \(Self.maximumConsumers) consumers."))
+    }
+    var request = makeRequest()
+    for filter in filters { request.after.add(filter) }
+    return edge.memory.refusal(ofFilters: request.after, insteadOf: request.before, connection).map { .tooMany($0) }
+  }
+
+  /// Subscribes to all filters of the query, or to none.
+  func subscribe(to query: ReadQuery, as name: String, consumer: (binding: ConsumerBinding, isNew: Bool)? = nil) -> SubscriptionRefusal? {
+    if let refusal = refusal(of: query.filters, as: name, isConsumer: consumer != nil) { return refusal }
+    var cursor = edge.reading.makeCursor(for: query, subscription: name)
+    if let consumer { (cursor.consumer, cursor.isResumed) = (consumer.binding, !consumer.isNew) }
+    add([cursor])
+    return nil
+  }
+
+  /// Continues the subscriptions of an earlier connection, as far as the client may still read them.
+  func restore(_ cursors: Cursors) {
+    var cursors = cursors
+    cursors.remove(cursors.flatMap(\.filters).filter { !connection.allows(.subscribe, $0.bytes) })
+    add(cursors)
+  }
+
+  private func add(_ added: Cursors) {
+    change { cursors in
+      cursors += added
+      if let audience = connection.ownAudience { for cursor in added { edge.fanout.add(cursor.filters, to: audience) } }
+    }
+  }
+
+  // MARK: Unsubscribing
+
+  /// Returns false if there is no subscription with this name.
+  func unsubscribe(_ name: String) -> Bool {
+    guard cursors.contains(subscription: name) else { return false }
+    edge.consumers.acknowledgeWritten(connection)
+    remove([name])
+    return true
+  }
+
+  /// Removes the filters from all subscriptions.
+  func unsubscribe(from filters: [Filter]) {
+    change { cursors in
+      cursors.remove(filters)
+      if let audience = connection.ownAudience { edge.fanout.remove(filters, from: audience, everywhere: true) }
+    }
+  }
+
+  func remove(_ names: [String]) {
+    change { cursors in
+      for name in names {
+        let filters = cursors.remove(subscription: name)
+        if let audience = connection.ownAudience { edge.fanout.remove(filters, from: audience, everywhere: false) }
+      }
+    }
+  }
+
+  // MARK: Changing
+
+  /// Delivers nothing until the next command.
+  func pause() { stored = stopReading() }
+
+  func resume() { change { _ in } }
+
+  private func change(_ body: (inout Cursors) -> Void) {
+    var cursors = stopReading()
+    let limit = edge.settings.fanout.sharedFilters
+    makeOwnAudience(for: cursors, ifMoreThan: limit)
+    body(&cursors)
+    guard !cursors.isEmpty else { return edge.reading.abandonOwnAudience(of: connection) }
+    let format = subscriber.format
+    // Clients that subscribe to the same filters in one step share them. Without a shared stream, each message would be compared with all of them.
+    makeOwnAudience(for: cursors, ifMoreThan: format == .individual ? limit : RequestLimits.filters)
+    if let audience = connection.ownAudience, let own = audience.own {
+      edge.fanout.finishChange(of: audience, format)
+      edge.memory.charge(audience, weight: own.load.weight, to: connection)
+    }
+    edge.reading.start(Reader(goal: .subscribe(format), cursors: cursors), on: connection, format: format)
+  }
+
+  private func makeOwnAudience(for cursors: Cursors, ifMoreThan limit: Int) {
+    guard connection.ownAudience == nil, cursors.reduce(0, { $0 + $1.filters.count }) > limit else { return }
+    let audience = edge.fanout.makeOwnAudience(countsRepetitions: subscriber.namesSubscriptions, now: edge.now)
+    connection.ownAudience = audience
+    for cursor in cursors { edge.fanout.add(cursor.filters, to: audience) }
+  }
+
+  /// Takes the cursors from the reader or the audience.
+  private func stopReading() -> Cursors {
+    let reader = reader
+    if let reader, reader.wantedFormat != nil {
+      // It has not begun. Many commands of one turn pass the same cursors on, without a copy.
+      connection.reader = nil
+      return exchange(&reader.cursors, with: [])
+    }
+    var cursors = currentCursors
+    // With another subscription, a page could contain messages that belong to both.
+    for index in cursors.indices { cursors[index].dropPages() }
+    stored = []
+    edge.reading.leaveAudience(connection)
+    if let reader {
+      edge.reading.release(reader, of: connection)
+      reader.isReplaced = true
+      connection.reader = nil
+    }
+    return cursors
+  }
+}
+
+extension Connection {
+  /// Nil if the client's protocol has one subscription at most.
+  var subscriptions: Subscriptions? { client.subscriber.map { Subscriptions(of: $0, self) } }
+}
