@@ -26,12 +26,10 @@ extension EdgeReactor {
   private func runMaintenance() {
     beginSweep()
     reading.runMaintenance()
-    http.sharedValues.removeUnused()
     closeStalled()
     consumers.acknowledgeAll()
     access.runMaintenance()
-    mqtt.systemTopics.refresh()
-    mqtt.groups.runMaintenance()
+    for run in registry.everySecond { run() }
     scheduleMaintenance()
   }
 

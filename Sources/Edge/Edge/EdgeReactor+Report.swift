@@ -1,9 +1,7 @@
 internal import Clocks
 public import Core
 internal import Feeds
-internal import HTTP
 public import MQTT
-internal import WebSocket
 internal import Reading
 
 /// The counters and gauges of one edge reactor.
@@ -88,7 +86,6 @@ extension EdgeReactor {
   public func report() -> EdgeReport {
     var report = EdgeReport()
     report.counters = counters
-    report.counters.protocolErrors += mqtt.output.counters.violations
     if usedSlotCount <= ClientGauges.maximumClientsPerReport {
       lastGauges = ClientGauges()
       measure(allSlots, into: &lastGauges)
@@ -96,9 +93,7 @@ extension EdgeReactor {
     report.clients = lastGauges
     report.delivered = fanout.counters.deliveries
     report.latencies = latencies
-    report.mqtt = mqtt.totals
-    report.mqttProtocol = mqtt.output.counters
-    report.mqttLoad = mqtt.systemTopics.publisher.load
+    for add in registry.reports { add(&report) }
     for transport in Transport.allCases { report.delivered[transport.rawValue] += counters.catchUpEvents[transport.rawValue] }
     report.bytesSent = fanout.counters.bytes
     report.writes = fanout.counters.writes
@@ -121,7 +116,7 @@ extension EdgeReactor {
         gauges.queuedBytes += reader.heldBytes
       }
       gauges.queuedBytes += connection.output.pendingBytes
-      if transport == .mqtt { gauges.mqttSubscriptions += mqtt.subscriptionCount(of: connection) }
+      for add in registry.gauges { add(connection, &gauges) }
     }
     for slot in slots.clamped(to: fanout.audiences.indices) { gauges.streamBytes += fanout.audiences[slot]?.stream.byteCount ?? 0 }
   }

@@ -20,7 +20,7 @@ public final class EdgeReactor {
   static let maintenanceTimer: UInt8 = 2
   static let drainTimer: UInt8 = 5
   static let presenceTimer: UInt8 = 8
-  static let sessionTimer: UInt8 = 9
+  static let protocolTimer: UInt8 = 9
   static let pushTimer: UInt8 = 10
   static let turnTimer: UInt8 = 11
 
@@ -33,16 +33,14 @@ public final class EdgeReactor {
 
   let publishing: PublishingService
   let fanout: Fanout
-  let webSockets = WebSocketService()
   // Set at the end of `init`. They are not `lazy`, which would cost a call for each use.
   private(set) var memory: MemoryBudgets!
   private(set) var access: AccessService!
   private(set) var reading: ReadingService!
   private(set) var consumers: ConsumerService!
   private(set) var presence: PresenceService!
-  private(set) var http: HTTPService!
-  private(set) var http2: HTTP2Service!
-  private(set) var mqtt: MQTTService!
+  private(set) var protocols: ProtocolServices!
+  private(set) var registry = ProtocolRegistry()
 
   let connectionBudget: ConnectionBudget
   var connections = SlotTable<Connection>()
@@ -93,11 +91,8 @@ public final class EdgeReactor {
     access = AccessService(self)
     reading = ReadingService(self)
     consumers = ConsumerService(self)
-    http = HTTPService(self)
-    http2 = HTTP2Service(self)
-    mqtt = MQTTService(self)
+    protocols = ProtocolServices(self, &registry)
     presence = PresenceService(self, source: generator.next())
-    sockets.http2 = http2
     scheduleMaintenance()
   }
 
@@ -136,9 +131,9 @@ public final class EdgeReactor {
     if events.contains(.peerFinished) || events.contains(.hangup) { connection.peerHasShutDown = true }
     if events.contains(.readable) || connection.peerHasShutDown {
       if !connection.isClosed { read(connection) }
-      if events.contains(.hangup), !connection.isClosed { connection.client.clientDisconnected(connection) }
+      if events.contains(.hangup), !connection.isClosed { connection.notify(.disconnected) }
     }
-    if events.contains(.error), !connection.isClosed { connection.client.socketFailed(connection) }
+    if events.contains(.error), !connection.isClosed { connection.notify(.socketFailed) }
   }
 
   public func timerFired(_ timer: TimerKey) {
@@ -147,11 +142,11 @@ public final class EdgeReactor {
     case Self.connectionTimer:
       guard let connection = connections[token.slot] else { return }
       connection.timer = nil
-      connection.client.timerFired(connection)
+      connection.notify(.timer)
     case Self.maintenanceTimer: maintenanceTimerFired(token.slot)
     case Self.drainTimer: disconnectDue()
     case Self.presenceTimer: presence.timerFired()
-    case Self.sessionTimer: mqtt.sessions.timerFired()
+    case Self.protocolTimer: registry.timerFired(token.slot)
     case Self.pushTimer: reading.pushTimerFired()
     default: break
     }
@@ -175,7 +170,7 @@ public final class EdgeReactor {
     case .session(let reply): mqtt.sessions.receive(reply)
     case .sessionNotice(let notice): mqtt.sessions.receive(notice)
     case .group(let reply): mqtt.groups.receive(reply)
-    case .stream(let reply): if let connection = connection(of: reply.ticket) { connection.client.receive(reply, connection) }
+    case .stream(let reply): if let connection = connection(of: reply.ticket) { _ = connection.client.answered(.stream(reply), connection) }
     }
   }
 
@@ -222,10 +217,7 @@ public final class EdgeReactor {
       reading.handleCachedReplies()
       reading.advanceReaders()
     }
-    if mqtt.hasRequests {
-      mqtt.groups.flush()
-      mqtt.sessions.saveUrgent()
-    }
+    registry.requests.flush()
     if publishing.hasMessages, publishWaitEnd == nil { publishing.flush(at: now) { shards.send(.publish($1, from: id), to: $0) } }
     reading.flushFeeds()
     presence.flush()
@@ -234,13 +226,13 @@ public final class EdgeReactor {
 
   /// Whether `flushRequests` has more to send, for example because replies allowed readers to continue.
   public var hasRequests: Bool {
-    reading.hasWork || mqtt.hasRequests || presence.registry.hasRequests || fanout.feedClients.needsCatchUpRead
+    reading.hasWork || registry.requests.isDue || presence.registry.hasRequests || fanout.feedClients.needsCatchUpRead
   }
 
   /// Writes the output of this turn. Responses go first, so that publishers can continue while subscribers are served.
   public func flushOutput() {
     flushWrites()
-    http.respondToLongPolls()
+    if !fanout.audiencesToAnswer.isEmpty { for respond in registry.responses { respond() } }
     flushAudiences()
     if !fanout.audiencesToRecheck.isEmpty { reading.recheckAudiences() }
     flushWrites()
@@ -248,7 +240,7 @@ public final class EdgeReactor {
       reading.deliverOldPages()
       flushWrites()
     }
-    if http2.flush() { flushWrites() }
+    if registry.carriedOutput.flush() { flushWrites() }
     reading.bytesThisTurn = 0
     memory.disconnectOverdrawn()
     if !connectionsToRead.isEmpty {
@@ -256,7 +248,7 @@ public final class EdgeReactor {
       connectionsToRead.removeAll(keepingCapacity: true)
       for key in again { if let connection = connections[key], !connection.isClosed { read(connection) } }
     }
-    let hasOutput = !connectionsToWrite.isEmpty || http2.hasOutput
+    let hasOutput = !connectionsToWrite.isEmpty || registry.carriedOutput.isDue
     if !connectionsToRead.isEmpty || hasOutput || hasRequests || hasLateRequests { host.requestImmediateTurn() }
     if publishing.hasMessages { requestTurnForPublishes() }
   }

@@ -25,7 +25,7 @@ public protocol ReaderClient: AnyObject {
   /// Delivers a current value to a new subscription. Returns false, and writes nothing, if the client accepts no more now.
   func deliverCurrent(_ record: RecordView, _ shard: ShardID) -> Bool
   func report(_ gap: SubscriptionGap)
-  /// Tells the client where its new subscriptions start, if that is known and the client must be told. Returns whether it was.
+  /// Tells the client where its new subscriptions start, if that is known and the client must be told. Returns whether one of several was.
   func announceStart() -> Bool
   /// Calls `LogReader.advance` again at the end of this turn.
   func continueReading()

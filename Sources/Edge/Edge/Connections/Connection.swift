@@ -78,7 +78,7 @@ final class Connection {
 }
 
 extension Connection {
-  var acceptsInput: Bool { !isClosed && client.acceptsInput }
+  var acceptsInput: Bool { !isClosed && !client.traits.contains(.discardsInput) }
   var isInputPaused: Bool { client.isInputPaused(self) }
 }
 

@@ -5,16 +5,16 @@ extension EdgeReactor {
   // MARK: Accepting
 
   /// Accepts the socket of a client that connected to a listener of this reactor.
-  public func accept(_ socket: ClientSocket, isFromLoopback: Bool, speaking client: ListenerProtocol) {
-    accept(socket, isFromLoopback: isFromLoopback, speaking: client.makeClient(self))
+  public func accept(_ socket: ClientSocket, isFromLoopback: Bool, speaking listener: ListenerProtocol) {
+    accept(socket, isFromLoopback: isFromLoopback, speaking: listener.makeClient(self), of: listener)
   }
 
   /// Accepts a client whose first bytes are in this protocol.
-  func accept(_ socket: ClientSocket, isFromLoopback: Bool, speaking client: any ClientProtocol) {
+  func accept(_ socket: ClientSocket, isFromLoopback: Bool, speaking client: any ClientProtocol, of listener: ListenerProtocol? = nil) {
     counters.accepted += 1
-    guard let pool = connectionBudget.acquire(mayUseReserve: client.servesHealthChecks) else {
+    guard let pool = connectionBudget.acquire(mayUseReserve: listener?.servesHealthChecks == true) else {
       counters.refused += 1
-      client.connectionRefused(socket)
+      listener?.refuse(socket, self)
       host.close(socket, discardsOutput: false)
       return
     }
@@ -29,7 +29,7 @@ extension EdgeReactor {
       connections.remove(key)
       return host.close(socket, discardsOutput: false)
     }
-    client.connectionStarted(connection)
+    connection.notify(.started)
     // Most clients send something immediately after connecting.
     read(connection)
   }
@@ -58,7 +58,7 @@ extension EdgeReactor {
         return
       case .closed:
         connection.peerHasShutDown = true
-        connection.client.inputEnded(connection)
+        connection.notify(.inputEnded)
         return
       case .failed:
         close(connection)
@@ -105,7 +105,7 @@ extension EdgeReactor {
     defer { publishing.endInput() }
     let client = connection.client
     consumeInput(bytes, of: connection) { client.receive($0, from: connection) }
-    if !connection.isClosed, connection.client === client { client.inputHandled(connection) }
+    if !connection.isClosed, connection.client === client { connection.notify(.inputHandled) }
   }
 
   // MARK: Writing
@@ -142,7 +142,7 @@ extension EdgeReactor {
     }
     if connection.audience != nil { reading.resumeMember(connection) }
     if connection.reader != nil { reading.scheduleReader(of: connection) }
-    connection.client.outputSent(connection)
+    connection.notify(.outputSent)
     resumeReading(connection)
   }
 
@@ -184,7 +184,7 @@ extension EdgeReactor {
         return false
       }
     }
-    connection.output.releaseSent(keepingMemory: connection.client.keepsOutputMemory, spare: &spareOutput)
+    connection.output.releaseSent(keepingMemory: connection.client.traits.contains(.keepsOutputMemory), spare: &spareOutput)
     return true
   }
 
@@ -206,7 +206,7 @@ extension EdgeReactor {
 
   /// Closes the connection after everything queued has been sent. No more input is read.
   func closeWhenSent(_ connection: Connection) {
-    connection.client.finishOutput(connection)
+    connection.notify(.closing)
     connection.closesWhenSent = true
     detach(connection)
     connection.client = closingProtocol
@@ -244,7 +244,7 @@ extension EdgeReactor {
   func detach(_ connection: Connection) {
     presence.end(connection)
     // The protocol may need the current cursors of its subscriptions.
-    connection.client.connectionEnded(connection)
+    connection.notify(.ended)
     if connection.audience != nil { reading.leaveAudience(connection) }
     if let reader = connection.reader {
       reading.release(reader, of: connection)

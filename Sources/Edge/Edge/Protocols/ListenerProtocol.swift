@@ -12,6 +12,12 @@ public enum ListenerProtocol: CaseIterable, Sendable {
     }
   }
 
+  /// Whether an orchestrator checks the node through it. Some connections are reserved for that.
+  var servesHealthChecks: Bool { self == .http }
+
+  /// The node has reached its connection limit, and closes the socket after this call.
+  func refuse(_ socket: ClientSocket, _ edge: EdgeReactor) { if self == .http { edge.sendNodeFull(socket) } }
+
   func makeClient(_ edge: EdgeReactor) -> any ClientProtocol {
     switch self {
     case .http: HTTPSession(edge)

@@ -46,6 +46,28 @@ final class StreamWatcher: ClientProtocol {
   private var isLongPoll: Bool { query.mode == .longPoll }
   var transport: Transport { isLongPoll ? .longPoll : .sse }
 
+  func handle(_ event: ClientEvent, _ connection: Connection) {
+    switch event {
+    case .outputSent: outputSent(connection)
+    case .timer: timerFired(connection)
+    case .drain, .accessEnded: drain(connection)
+    case .inputEnded: inputEnded(connection)
+    case .disconnected: connection.edge.close(connection)
+    case .closing: finishOutput(connection)
+    case .ended: session.connectionEnded(connection)
+    default: connection.handleByDefault(event)
+    }
+  }
+
+  func handle(_ event: ReadEvent, of reader: Reader, _ connection: Connection) {
+    switch event {
+    case .gap: endAtGap(connection)
+    case .caughtUp: caughtUp(reader, connection)
+    case .responseFull: respond(isAtEnd: false, connection)
+    default: connection.handleByDefault(event, of: reader)
+    }
+  }
+
   // MARK: Catching up
 
   /// Sends the data that exists already, as fast as the client reads it.
@@ -104,11 +126,7 @@ final class StreamWatcher: ClientProtocol {
     if data.isClosed { finish(connection) } else { connection.edge.reading.park(reader, connection) }
   }
 
-  func responseFilled(_ reader: Reader, _ connection: Connection) { respond(isAtEnd: false, connection) }
-
   // MARK: Ending
-
-  func report(_ gap: SubscriptionGap, _ reader: Reader, _ connection: Connection) { endAtGap(connection) }
 
   /// Retention has deleted messages that the client needs. Nothing after them is sent.
   private func endAtGap(_ connection: Connection) {
@@ -132,7 +150,6 @@ final class StreamWatcher: ClientProtocol {
 
   /// It has no reader while it catches up, so the topic of the request counts.
   func mayContinue(_ connection: Connection) -> Bool { connection.allows(.subscribe, request.topic) }
-  func accessEnded(_ end: AccessEnd, _ connection: Connection) { drain(connection) }
 
   /// Ends the response at the end of a closed stream, or if the stream was deleted. Its last data may then be missing, and nobody may take the rest for
   /// the whole.
@@ -224,9 +241,6 @@ final class StreamWatcher: ClientProtocol {
     if isLongPoll { session.inputHasEnded = true } else { connection.edge.close(connection) }
   }
 
-  func clientDisconnected(_ connection: Connection) { connection.edge.close(connection) }
-  func connectionEnded(_ connection: Connection) { session.connectionEnded(connection) }
-
   func finishOutput(_ connection: Connection) {
     // Without the last chunk, the client of the data itself knows that some is missing.
     if isChunked, query.mode == .events || isComplete { HTTPChunkEncoder.lastChunk(into: &connection.output.own) }
@@ -234,6 +248,13 @@ final class StreamWatcher: ClientProtocol {
 
   // MARK: Answers of the shards
 
-  func handleRead(_ reply: ReadReply, _ connection: Connection) -> Bool { request.receive(reply) }
-  func receive(_ reply: StreamReply, _ connection: Connection) { request.receive(reply) }
+  func answered(_ reply: ShardReply, _ connection: Connection) -> Bool {
+    switch reply {
+    case .read(let reply): return request.receive(reply)
+    case .stream(let reply):
+      request.receive(reply)
+      return true
+    default: return false
+    }
+  }
 }

@@ -12,7 +12,7 @@ internal import Security
 final class EventStreamProtocol: NotifyingProtocol {
   let format: EventFormat
   /// Anything that the client still sends is discarded.
-  let acceptsInput = false
+  let traits = ClientTraits.discardsInput
   let transport: Transport
 
   init(_ format: EventFormat, _ transport: Transport) {
@@ -22,6 +22,18 @@ final class EventStreamProtocol: NotifyingProtocol {
 
   func receive(_ input: UnsafeMutableRawBufferPointer, from connection: Connection) -> Int { input.count }
   func isInputPaused(_ connection: Connection) -> Bool { false }
+
+  func handle(_ event: ClientEvent, _ connection: Connection) {
+    switch event {
+    case .timer: timerFired(connection)
+    case .presence(let members): sendNotice("presence", members, connection)
+    case .signedIn(.refused): connection.edge.access.discardToken(of: connection)
+    case .accessExpires(let time): send(.expires(at: time, stream: connection.edge.access.expectToken(for: connection)), connection)
+    case .drain: drain(connection)
+    case .closing: if format.isChunked { HTTPChunkEncoder.lastChunk(into: &connection.output.own) }
+    default: connection.handleByDefault(event)
+    }
+  }
 
   /// Sends the response head and turns the connection into a stream. The connection is not reused afterwards.
   static func begin(_ format: EventFormat, _ options: ResponseOptions, _ connection: Connection) {
@@ -54,8 +66,6 @@ final class EventStreamProtocol: NotifyingProtocol {
     connection.edge.closeWhenSent(connection)
   }
 
-  func finishOutput(_ connection: Connection) { if format.isChunked { HTTPChunkEncoder.lastChunk(into: &connection.output.own) } }
-
   /// Status subscribers have no audience that sends heartbeats.
   func timerFired(_ connection: Connection) {
     let edge = connection.edge
@@ -64,6 +74,14 @@ final class EventStreamProtocol: NotifyingProtocol {
   }
 
   // MARK: Subscriptions
+
+  func handle(_ event: ReadEvent, of reader: Reader, _ connection: Connection) {
+    switch event {
+    case .mayStart: announceStart(reader, connection)
+    case .caughtUp: caughtUp(reader, connection)
+    default: handleInStream(event, of: reader, connection)
+    }
+  }
 
   /// The response ends with its topics. A client that reconnects is told that nothing follows: see `HTTPSession+Streams`.
   func caughtUp(_ reader: Reader, _ connection: Connection) {
@@ -78,16 +96,15 @@ final class EventStreamProtocol: NotifyingProtocol {
     edge.closeWhenSent(connection)
   }
 
-  func announceStart(_ reader: Reader, _ connection: Connection) -> Bool {
-    guard !reader.hasAnnouncedStart, reader.isResolved else { return false }
+  func announceStart(_ reader: Reader, _ connection: Connection) {
+    guard !reader.hasAnnouncedStart, reader.isResolved else { return }
     reader.hasAnnouncedStart = true
-    guard transport == .sse else { return true }
+    guard transport == .sse else { return }
     // With an event that contains only an ID, the client can resume before it has received a message.
     connection.write(as: format) { [renderer = connection.edge.fanout.renderer] buffer in
       ServerSentEventEncoder.appendID(renderer.cursor(reader.positions), into: &buffer)
       buffer.append(UInt8(ascii: "\n"))
     }
-    return true
   }
 
   func sendNotice(_ name: StaticString, _ members: Bytes, _ connection: Connection) {
@@ -101,18 +118,7 @@ final class EventStreamProtocol: NotifyingProtocol {
     }
   }
 
-  // MARK: Access
-
   func mayContinue(_ connection: Connection) -> Bool {
-    guard connection.access.permissions.allows(.status) || !connection.edge.http.statusSubscribers.contains(connection.key) else { return false }
-    return connection.usesOnlyAllowedTopics
-  }
-
-  func accessExpires(at time: WallTime, _ connection: Connection) {
-    send(.expires(at: time, stream: connection.edge.access.expectToken(for: connection)), connection)
-  }
-
-  func signedIn(_ result: SignInResult, _ connection: Connection) {
-    if case .refused = result { connection.edge.access.discardToken(of: connection) }
+    connection.access.permissions.allows(.status) || !connection.edge.http.statusSubscribers.contains(connection.key)
   }
 }

@@ -30,6 +30,11 @@ final class HTTPService: EdgeService {
     limits = HTTPLimits(body: edge.settings.maximumMessage)
   }
 
+  func install(in registry: inout ProtocolRegistry) {
+    registry.responses.append(respondToLongPolls)
+    registry.everySecond.append { [self] in sharedValues.removeUnused() }
+  }
+
   func body(of page: WebPage) -> SharedBody {
     let body = pages[page] ?? SharedBody(Bytes(page.bytes))
     pages[page] = body

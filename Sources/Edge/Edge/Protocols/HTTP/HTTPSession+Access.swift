@@ -187,12 +187,12 @@ extension HTTPSession {
   }
 
   func mayContinue(_ connection: Connection) -> Bool {
-    connection.usesOnlyAllowedTopics && waitingReader?.filters.allSatisfy { connection.allows(.subscribe, $0.bytes) } != false
+    waitingReader?.filters.allSatisfy { connection.allows(.subscribe, $0.bytes) } != false
   }
 
   /// Each request is checked, so only a long-poll ends. A request that is being answered was allowed when it was made.
   func accessEnded(_ end: AccessEnd, _ connection: Connection) {
-    if startingStream != nil { return startStream(connection).accessEnded(end, connection) }
+    if startingStream != nil { return startStream(connection).handle(.accessEnded(end), connection) }
     if isLongPolling { longPollTimedOut(connection) }
   }
 }

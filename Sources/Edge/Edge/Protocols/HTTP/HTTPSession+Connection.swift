@@ -6,9 +6,25 @@ internal import HTTP
 /// How HTTP reacts to what happens on its connection.
 extension HTTPSession: ClientProtocol {
   var transport: Transport { isLongPolling ? .longPoll : .http }
-  var servesHealthChecks: Bool { true }
+  var traits: ClientTraits { .keepsOutputMemory }
 
-  func connectionRefused(_ socket: ClientSocket) { edge.sendNodeFull(socket) }
+  func handle(_ event: ClientEvent, _ connection: Connection) {
+    switch event {
+    case .started: connectionStarted(connection)
+    case .inputHandled: inputHandled(connection)
+    case .timer: timerFired(connection)
+    case .waiting(let isWaiting): isPaused = isWaiting
+    case .streamInterrupted: longPollTimedOut(connection)
+    case .signedIn(let result): signedIn(result, connection)
+    case .accessEnded(let end): accessEnded(end, connection)
+    case .drain: drain(connection)
+    case .inputEnded: inputEnded(connection)
+    // No one waits for a long-poll any more. A client that only closed its sending side still does.
+    case .disconnected: if isLongPolling { edge.close(connection) }
+    case .ended: connectionEnded(connection)
+    default: connection.handleByDefault(event)
+    }
+  }
 
   // MARK: Input
 
@@ -30,7 +46,7 @@ extension HTTPSession: ClientProtocol {
     let client = HTTP2Session(edge)
     edge.clearTimer(connection)
     connection.client = client
-    client.connectionStarted(connection)
+    connection.notify(.started)
     return client.receive(input, from: connection)
   }
 
@@ -41,8 +57,6 @@ extension HTTPSession: ClientProtocol {
 
   /// The fields of an HTTP/2 request can be much larger than their compressed form.
   var heldBytes: Int { headBytes.count + renderedBytes }
-
-  func setWaiting(_ isWaiting: Bool) { isPaused = isWaiting }
 
   func inputHandled(_ connection: Connection) {
     if let bodyPublisher { return bodyPublisher.flush(connection) }
@@ -71,15 +85,17 @@ extension HTTPSession: ClientProtocol {
     return decoder.isInsideMessage(pending: count)
   }
 
-  func handleRead(_ reply: ReadReply, _ connection: Connection) -> Bool {
-    streamRequest?.receive(reply) ?? edge.consumers.handle(reply, connection)
+  func answered(_ reply: ShardReply, _ connection: Connection) -> Bool {
+    switch reply {
+    case .read(let reply): return streamRequest?.receive(reply) ?? edge.consumers.handle(reply, connection)
+    case .stream(let reply):
+      streamRequest?.receive(reply)
+      return true
+    default: return false
+    }
   }
-  func receive(_ reply: StreamReply, _ connection: Connection) { streamRequest?.receive(reply) }
 
   // MARK: Closing
-
-  /// No one waits for a long-poll any more. A client that only closed its sending side still does.
-  func clientDisconnected(_ connection: Connection) { if isLongPolling { edge.close(connection) } }
 
   /// Discards the pending requests of a connection that changes its protocol or closes.
   func connectionEnded(_ connection: Connection) {
@@ -95,7 +111,7 @@ extension HTTPSession: ClientProtocol {
   /// A client in the middle of a request receives its response first; the connection then closes.
   func drain(_ connection: Connection) {
     if startingStream != nil {
-      startStream(connection).drain(connection)
+      startStream(connection).handle(.drain, connection)
     } else if isLongPolling {
       longPollTimedOut(connection)
     } else if isIdle(connection) {
@@ -107,8 +123,6 @@ extension HTTPSession: ClientProtocol {
   func isIdle(_ connection: Connection) -> Bool {
     pendingResponses.isEmpty && connection.output.isEmpty && !decoder.isInsideMessage(pending: connection.undecodedBytes)
   }
-
-  var keepsOutputMemory: Bool { true }
 
   // MARK: Timeouts
 

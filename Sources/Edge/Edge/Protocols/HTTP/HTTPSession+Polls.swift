@@ -25,10 +25,20 @@ extension HTTPSession {
 
   // MARK: Reading
 
+  func handle(_ event: ReadEvent, of reader: Reader, _ connection: Connection) {
+    switch event {
+    case .mayStart: announceStart(reader, connection)
+    case .gap(let gap): report(gap, reader, connection)
+    case .caughtUp: caughtUp(reader, connection)
+    case .responseFull: respondToPoll(reader, connection)
+    case .failed(let error): readFailed(error, reader, connection)
+    }
+  }
+
   func deliver(_ record: RecordView, _ cursors: Reader.AlignedCursors, for reader: Reader, _ connection: Connection) -> Bool {
     guard case .poll(let limit, let waits) = reader.goal else {
       let stream = startStream(connection)
-      _ = stream.announceStart(reader, connection)
+      stream.handle(.mayStart, of: reader, connection)
       return stream.deliver(record, cursors, for: reader, connection)
     }
     if reader.eventCount >= limit || (reader.eventCount > 0 && reader.events.count + record.length > RequestLimits.bytesPerResponse) {
@@ -54,7 +64,7 @@ extension HTTPSession {
 
   /// A response reports one gap: from the start of the first one to the end of the last one.
   func report(_ gap: SubscriptionGap, _ reader: Reader, _ connection: Connection) {
-    if startingStream != nil { return startStream(connection).report(gap, reader, connection) }
+    if startingStream != nil { return startStream(connection).handle(.gap(gap), of: reader, connection) }
     var gap = gap
     if let earlier = reader.gap {
       gap.from = earlier.from
@@ -64,8 +74,6 @@ extension HTTPSession {
     reader.gap = gap
   }
 
-  func responseFilled(_ reader: Reader, _ connection: Connection) { respondToPoll(reader, connection) }
-
   func caughtUp(_ reader: Reader, _ connection: Connection) {
     guard case .poll(_, let waits) = reader.goal else { return startedStreamCaughtUp(reader, connection) }
     reader.hasEnded = waits ? edge.fanout.areClosed(reader.filters) : reader.cursors[0].shardCursors.allSatisfy(\.isLast)
@@ -74,7 +82,7 @@ extension HTTPSession {
   }
 
   func readFailed(_ error: ShardError, _ reader: Reader, _ connection: Connection) {
-    if startingStream != nil { return startStream(connection).readFailed(error, reader, connection) }
+    if startingStream != nil { return startStream(connection).handle(.failed(error), of: reader, connection) }
     reader.audience?.remove(reader: connection.key)
     connection.reader = nil
     edge.presence.pause(connection)
@@ -155,7 +163,7 @@ extension HTTPSession {
   private func startLongPoll(_ reader: Reader, _ connection: Connection) {
     guard let audience = reader.audience, let until = waitUntil else { return }
     // The rules may have changed since the request was checked.
-    if until <= edge.host.instant || edge.isDraining || !mayContinue(connection) { return respondToPoll(reader, connection) }
+    if until <= edge.host.instant || edge.isDraining || !connection.usesOnlyAllowedTopics { return respondToPoll(reader, connection) }
     audience.remove(reader: connection.key)
     audience.waiters.append((connection.key, audience.stream.end))
     connection.audience = nil
@@ -184,8 +192,6 @@ extension HTTPSession {
     for index in reader.cursors[0].shardCursors.indices { reader.cursors[0].shardCursors[index].offset = edge.fanout.feeds[shards[index].index].upTo }
     respondToPoll(reader, connection)
   }
-
-  func streamInterrupted(_ connection: Connection) { longPollTimedOut(connection) }
 
   // MARK: Shared responses
 

@@ -28,14 +28,16 @@ extension HTTPSession {
   }
 
   /// A client that starts at the newest message only learns where that is. So the response begins then, unless no message can follow.
-  func announceStart(_ reader: Reader, _ connection: Connection) -> Bool {
-    guard startingStream != nil, reader.isResolved, !reader.hasAnnouncedStart, !edge.fanout.areClosed(reader.filters) else { return false }
-    return startStream(connection).announceStart(reader, connection)
+  func announceStart(_ reader: Reader, _ connection: Connection) {
+    guard startingStream != nil, reader.isResolved, !reader.hasAnnouncedStart, !edge.fanout.areClosed(reader.filters) else { return }
+    startStream(connection).handle(.mayStart, of: reader, connection)
   }
 
   /// The reader has found nothing to send yet.
   func startedStreamCaughtUp(_ reader: Reader, _ connection: Connection) {
-    guard let stream = startingStream, edge.fanout.areClosed(reader.filters) else { return startStream(connection).caughtUp(reader, connection) }
+    guard let stream = startingStream, edge.fanout.areClosed(reader.filters) else {
+      return startStream(connection).handle(.caughtUp, of: reader, connection)
+    }
     startingStream = nil
     isPaused = false
     edge.reading.release(reader, of: connection)

@@ -25,13 +25,15 @@ final class HTTP2Service: EdgeService {
     stream.session.abandon(stream)
   }
 
-  var hasOutput: Bool { !sessionsWithOutput.isEmpty }
-
-  /// Moves the output of the streams to their connections. Returns whether there was any.
-  func flush() -> Bool {
-    guard hasOutput else { return false }
-    while let session = sessionsWithOutput.popLast() { session.flush() }
-    return true
+  func install(in registry: inout ProtocolRegistry) {
+    host.http2 = self
+    // The output of the streams moves to their connections.
+    registry.carriedOutput.append(
+      ProtocolRegistry.Batch { [self] in
+        !sessionsWithOutput.isEmpty
+      } flush: { [self] in
+        while let session = sessionsWithOutput.popLast() { session.flush() }
+      })
   }
 }
 

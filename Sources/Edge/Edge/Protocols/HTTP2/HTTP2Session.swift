@@ -39,7 +39,18 @@ final class HTTP2Session: ClientProtocol {
 
   var transport: Transport { .http }
 
-  func connectionStarted(_ connection: Connection) {
+  func handle(_ event: ClientEvent, _ connection: Connection) {
+    switch event {
+    case .started: connectionStarted(connection)
+    case .outputSent: schedule()
+    case .timer: timerFired(connection)
+    case .drain: drain(connection)
+    case .ended: connectionEnded(connection)
+    default: connection.handleByDefault(event)
+    }
+  }
+
+  private func connectionStarted(_ connection: Connection) {
     key = connection.key
     isFromLoopback = connection.isFromLoopback
     edge.setTimer(connection, after: edge.settings.idleTimeout)
@@ -55,8 +66,6 @@ final class HTTP2Session: ClientProtocol {
   }
 
   func isInputPaused(_ connection: Connection) -> Bool { connection.output.pendingBytes > HTTP2Session.maximumOutput }
-
-  func outputSent(_ connection: Connection) { schedule() }
 
   func timerFired(_ connection: Connection) {
     let now = edge.host.instant

@@ -1,3 +1,4 @@
+internal import Clocks
 internal import Core
 internal import MQTT
 internal import Sessions
@@ -25,9 +26,22 @@ final class MQTTService: EdgeService {
     systemTopics = SystemTopicService(edge)
   }
 
-  var hasRequests: Bool { groups.registry.hasScheduled || !sessions.registry.urgentSaves.isEmpty }
-
-  func subscriptionCount(of connection: Connection) -> Int { connection.mqttSession?.subscriptions.totals.count ?? 0 }
+  func install(in registry: inout ProtocolRegistry) {
+    sessions.timer = registry.addTimer(sessions.timerFired)
+    registry.requests.append(
+      ProtocolRegistry.Batch { [self] in
+        groups.registry.hasScheduled || !sessions.registry.urgentSaves.isEmpty
+      } flush: { [self] in
+        groups.flush()
+        sessions.saveUrgent()
+      })
+    registry.everySecond += [systemTopics.refresh, groups.runMaintenance]
+    registry.gauges.append { connection, gauges in gauges.mqttSubscriptions += connection.mqttSession?.subscriptions.totals.count ?? 0 }
+    registry.reports.append { [self] report in
+      report.counters.protocolErrors += output.counters.violations
+      (report.mqtt, report.mqttProtocol, report.mqttLoad) = (totals, output.counters, systemTopics.publisher.load)
+    }
+  }
 
   /// Adds up counters that are kept in several places.
   var totals: MQTTTraffic {

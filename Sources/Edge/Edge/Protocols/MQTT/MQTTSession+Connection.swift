@@ -17,7 +17,23 @@ internal import Reading
 extension MQTTSession: ClientProtocol {
   var transport: Transport { .mqtt }
 
-  func connectionStarted(_ connection: Connection) {
+  func handle(_ event: ClientEvent, _ connection: Connection) {
+    switch event {
+    case .started: connectionStarted(connection)
+    case .outputSent: resumeSharedDelivery()
+    case .timer: timerFired(connection)
+    case .signedIn(let result): signedIn(result, connection)
+    case .accessExpires(let time): accessExpires(at: time, connection)
+    case .accessEnded(let end): accessEnded(end, connection)
+    case .mayPublishAgain: mayPublishAgain(connection)
+    case .drain: drain(connection)
+    case .socketFailed: if !isClosing { edge.close(connection) }
+    case .ended: connectionEnded(connection)
+    default: connection.handleByDefault(event)
+    }
+  }
+
+  private func connectionStarted(_ connection: Connection) {
     edge.mqtt.traffic.sockets += 1
     scheduleMQTTTimer(connection)
   }
@@ -34,10 +50,6 @@ extension MQTTSession: ClientProtocol {
 
   /// Whether the client has sent DISCONNECT, and the connection only remains to complete its subscriptions.
   private var isClosing: Bool { channel.hasReceivedDisconnect && pending.closesAt != nil }
-
-  func socketFailed(_ connection: Connection) { if !isClosing { edge.close(connection) } }
-
-  func outputSent(_ connection: Connection) { resumeSharedDelivery() }
 
   func drain(_ connection: Connection) {
     withChannel(connection) { $0.end(.serverShuttingDown, "This node is draining. Connect to another node.", at: edge.host.instant, into: &$1) }

@@ -154,7 +154,9 @@ extension MQTTSession: Subscriber {
 
   func canRead(_ connection: Connection) -> Bool { pending.readRetryAt == nil && sendBacklog(connection) }
 
-  func handleRead(_ reply: ReadReply, _ connection: Connection) -> Bool { handleRedeliveryRead(reply, connection) }
+  func answered(_ reply: ShardReply, _ connection: Connection) -> Bool {
+    if case .read(let reply) = reply { handleRedeliveryRead(reply, connection) } else { false }
+  }
 
   func deliver(_ record: RecordView, _ cursors: Reader.AlignedCursors, for reader: Reader, _ connection: Connection) -> Bool {
     deliver(record, cursors.shard, isCurrent: false, connection)

@@ -63,7 +63,7 @@ extension HTTPSession {
       if edge.access.isEnforced { (client as? MQTTSession)?.pending.forwardedFor = forwardedFor }
       edge.clearTimer(connection)
       connection.client = client
-      client.connectionStarted(connection)
+      connection.notify(.started)
     } catch {
       let sequence = reserveResponse(ResponseOptions(connection: .close, isHead: false, origin: options.origin))
       sendResponse(connection, sequence) { options, buffer in

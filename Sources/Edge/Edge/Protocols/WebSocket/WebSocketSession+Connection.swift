@@ -18,10 +18,23 @@ enum WebSocketLimits {
 }
 
 /// How `tidings.v1` reacts to what happens on its connection.
-extension WebSocketSession: NotifyingProtocol {
+extension WebSocketSession: NotifyingProtocol, PresenceConfirming {
   var transport: Transport { .webSocket }
 
-  func connectionStarted(_ connection: Connection) {
+  func handle(_ event: ClientEvent, _ connection: Connection) {
+    switch event {
+    case .started: connectionStarted(connection)
+    case .timer: timerFired(connection)
+    case .presence(let members): sendNotice("presence", members, connection)
+    case .signedIn(let result): signedIn(result, connection)
+    case .accessExpires(let time): send(.expires(at: time), connection)
+    case .accessEnded(let end): accessEnded(end, connection)
+    case .drain: drain(connection)
+    default: connection.handleByDefault(event)
+    }
+  }
+
+  private func connectionStarted(_ connection: Connection) {
     guard !isEcho else { return }
     edge.setTimer(connection, after: edge.settings.heartbeat)
     send(connection) { buffer in

@@ -173,11 +173,14 @@ extension WebSocketSession {
     edge.consumers.acknowledge(stored, parsedCursor, edge.ticket(sequence, of: connection))
   }
 
-  func acknowledgeFinished(_ number: UInt32, _ result: Result<[Consumer], ShardError>, _ connection: Connection) {
-    guard let index = pending.acknowledgements.firstIndex(where: { $0.sequence == number }) else { return }
+  func answered(_ reply: ShardReply, _ connection: Connection) -> Bool {
+    guard case .consumer(let reply) = reply, let index = pending.acknowledgements.firstIndex(where: { $0.sequence == reply.ticket.number }) else {
+      return false
+    }
     let (_, id, reference) = pending.acknowledgements.remove(at: index)
-    if case .failure(let refusal) = result {
+    if case .failure(let refusal) = reply.result {
       sendError(connection, OperationError(code: refusal.code, detail: Problem(refusal).detail), id: id, reference: reference)
     }
+    return true
   }
 }

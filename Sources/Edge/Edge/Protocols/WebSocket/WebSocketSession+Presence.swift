@@ -57,8 +57,6 @@ extension WebSocketSession {
 
   // MARK: Notifications
 
-  var confirmsPresence: Bool { true }
-
   func presenceConfirmed(_ membership: ConnectionPresence.Membership, _ connection: Connection) {
     send(connection) { buffer in
       buffer.append("{\"op\":\"entered\"")

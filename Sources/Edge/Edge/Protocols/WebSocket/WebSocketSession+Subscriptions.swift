@@ -125,7 +125,7 @@ extension WebSocketSession: Subscriber {
   func handle(_ event: SubscriptionEvent, _ connection: Connection) {
     switch event {
     case .started(let cursors, let reader): for cursor in cursors { sendStart(of: cursor, reader, connection) }
-    case .gap(let gap, let reader): report(gap, reader, connection)
+    case .gap(let gap, let reader): handleInStream(.gap(gap), of: reader, connection)
     case .caughtUp:
       // The audience sends the heartbeats.
       if connection.audience != nil { edge.clearTimer(connection) }

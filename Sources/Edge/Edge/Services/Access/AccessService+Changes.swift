@@ -66,10 +66,13 @@ extension AccessService {
 
   /// Ends what a connection may no longer receive. Returns whether there was anything.
   @discardableResult func enforce(on connection: Connection) -> Bool {
-    guard connection.access.isOver || !connection.client.mayContinue(connection) else { return false }
+    let (client, isOver) = (connection.client, connection.access.isOver)
+    let mayContinue = !isOver && client.mayContinue(connection)
+    if mayContinue, connection.usesOnlyAllowedTopics { return false }
     let continues =
-      !connection.access.isOver && connection.subscriptions?.continueWithAllowedTopics() ?? connection.client.continueWithAllowedTopics(connection)
-    if !continues { connection.client.accessEnded(.revoked, connection) }
+      mayContinue
+      && connection.subscriptions?.continueWithAllowedTopics() ?? (client as? any NotifyingProtocol)?.continueWithAllowedTopics(connection) ?? false
+    if !continues { connection.notify(.accessEnded(.revoked)) }
     return true
   }
 
@@ -97,11 +100,11 @@ extension AccessService {
       guard let connection = connections[slot: slot], let end = connection.access.identity.expiresAt else { continue }
       if end <= time {
         // The client's will still needs the permission that it had.
-        connection.client.accessEnded(.expired, connection)
+        connection.notify(.accessEnded(.expired))
         connection.access = everybody
       } else if !connection.isExpiryAnnounced, end.milliseconds - time.milliseconds <= Int64(Self.warningTime.milliseconds) {
         connection.isExpiryAnnounced = true
-        connection.client.accessExpires(at: end, connection)
+        connection.notify(.accessExpires(at: end))
       }
     }
   }

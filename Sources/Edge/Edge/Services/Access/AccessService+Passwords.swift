@@ -33,7 +33,7 @@ extension AccessService {
   func beginTurn(_ turn: PasswordGate.Turn) {
     guard let waiting = waitingPasswords.removeValue(forKey: turn.number) else { return }
     guard let connection = connections[waiting.connection], !connection.isClosed else { return countUnanswered(waiting) }
-    if let result = use(turn, waiting, connection) { connection.client.signedIn(result, connection) }
+    if let result = use(turn, waiting, connection) { connection.notify(.signedIn(result)) }
   }
 
   private func use(_ turn: PasswordGate.Turn, _ waiting: WaitingPassword, _ connection: Connection) -> SignInResult? {
@@ -70,7 +70,7 @@ extension AccessService {
       guard let waiting = waitingPasswords.removeValue(forKey: number) else { continue }
       countUnanswered(waiting)
       guard let connection = connections[waiting.connection], !connection.isClosed else { continue }
-      connection.client.signedIn(.unavailable(Self.crowded), connection)
+      connection.notify(.signedIn(.unavailable(Self.crowded)))
     }
   }
 

@@ -8,7 +8,7 @@ internal import Security
 /// ```
 ///   signIn ─▶ a password waits for its turn ─▶ identify ─┬─ token, or seen before ─▶ ClientAccess ─▶ Connection.access
 ///                                                        └─ password, or only the application knows them
-///                                                              └─▶ a thread of the node ─▶ credentialsChecked ─▶ ClientProtocol.signedIn
+///                                                              └─▶ a thread of the node ─▶ credentialsChecked ─▶ ClientEvent.signedIn
 /// ```
 final class AccessService: EdgeService {
   unowned(unsafe) let edge: EdgeReactor
@@ -146,11 +146,11 @@ final class AccessService: EdgeService {
         scheduleQuestion(about: credentials, entry.digest, after: validFor)
       }
       for password in entry.passwords { passwordWasRight(password) }
-      for connection in waiting(entry) { connection.client.signedIn(.accepted(access), connection) }
+      for connection in waiting(entry) { connection.notify(.signedIn(.accepted(access))) }
     case .refused(let reason): refuse(entry, reason)
     case .unavailable(let reason):
       if let renewal = known[entry.digest]?.renewal { scheduleQuestion(about: renewal.credentials, entry.digest, after: Self.retryDelay) }
-      for connection in waiting(entry) { connection.client.signedIn(.unavailable(reason), connection) }
+      for connection in waiting(entry) { connection.notify(.signedIn(.unavailable(reason))) }
     }
   }
 
@@ -232,7 +232,7 @@ final class AccessService: EdgeService {
     refusals.removeAll { $0.at <= now }
     for refusal in due {
       guard let connection = connections[refusal.connection], !connection.isClosed else { continue }
-      connection.client.signedIn(.refused(refusal.reason), connection)
+      connection.notify(.signedIn(.refused(refusal.reason)))
     }
     advancePasswords()
     pendingChecks.removeUnneeded(isConnected: isConnected)
@@ -274,7 +274,7 @@ final class AccessService: EdgeService {
   private func resumeThrottled() {
     let clients = throttled
     throttled.removeAll()
-    for key in clients { if let connection = connections[key], !connection.isClosed { connection.client.mayPublishAgain(connection) } }
+    for key in clients { if let connection = connections[key], !connection.isClosed { connection.notify(.mayPublishAgain) } }
   }
 }
 

@@ -71,13 +71,13 @@ final class ConsumerService: EdgeService {
   private func beginWaiting(_ connection: Connection, _ handler: PendingConsumerRequest.Handler) -> Ticket {
     let sequence = edge.requestNumbers.next()
     connection.pendingConsumerRequest = PendingConsumerRequest(sequence: sequence, handler)
-    connection.client.setWaiting(true)
+    connection.notify(.waiting(true))
     return edge.ticket(sequence, of: connection)
   }
 
   private func endWaiting(_ connection: Connection, _ complete: () -> Void) {
     connection.pendingConsumerRequest = nil
-    connection.client.setWaiting(false)
+    connection.notify(.waiting(false))
     complete()
     if !connection.isClosed { edge.resumeReading(connection) }
   }
@@ -85,7 +85,8 @@ final class ConsumerService: EdgeService {
   func handle(_ reply: ConsumerReply) {
     guard let connection = edge.connection(of: reply.ticket) else { return }
     guard let call = connection.pendingConsumerRequest, call.sequence == reply.ticket.number, case .consumer(let then) = call.handler else {
-      return connection.client.acknowledgeFinished(reply.ticket.number, reply.result, connection)
+      _ = connection.client.answered(.consumer(reply), connection)
+      return
     }
     endWaiting(connection) { then(edge, connection, reply.result) }
   }
@@ -141,7 +142,7 @@ final class ConsumerService: EdgeService {
     _ name: String, _ parameters: ReadParameters, _ connection: Connection,
     then: @escaping (EdgeReactor, Connection, Result<(consumer: Consumer, isNew: Bool), ConsumerOpenError>) -> Void
   ) {
-    connection.client.setWaiting(true)
+    connection.notify(.waiting(true))
     let reader = Reader(
       goal: .resolveStart { edge, connection, located in
         let cursor: Cursor

@@ -10,14 +10,9 @@ protocol NotifyingProtocol: StreamingProtocol {
 }
 
 extension NotifyingProtocol {
-  func sendPresence(_ members: Bytes, _ connection: Connection) { sendNotice("presence", members, connection) }
-
-  // MARK: Access
-
   func send(_ notice: AccessNotice, _ connection: Connection) { sendNotice(notice.name, notice.members, connection) }
 
-  func accessExpires(at time: WallTime, _ connection: Connection) { send(.expires(at: time), connection) }
-
+  /// For a client with a single subscription. See `Subscriptions.continueWithAllowedTopics`.
   func continueWithAllowedTopics(_ connection: Connection) -> Bool {
     let edge = connection.edge
     edge.reading.readIndividually(connection)

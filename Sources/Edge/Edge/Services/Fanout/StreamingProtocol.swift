@@ -50,10 +50,15 @@ extension StreamingProtocol {
     return true
   }
 
-  func report(_ gap: SubscriptionGap, _ reader: Reader, _ connection: Connection) {
-    connection.edge.fanout[format].encoder.appendGap(gap, reader.positions, into: &connection.output.own)
-    connection.edge.scheduleWrite(connection)
-  }
+  func handle(_ event: ReadEvent, of reader: Reader, _ connection: Connection) { handleInStream(event, of: reader, connection) }
 
-  func caughtUp(_ reader: Reader, _ connection: Connection) { connection.edge.reading.joinAudience(reader, connection) }
+  func handleInStream(_ event: ReadEvent, of reader: Reader, _ connection: Connection) {
+    switch event {
+    case .gap(let gap):
+      connection.edge.fanout[format].encoder.appendGap(gap, reader.positions, into: &connection.output.own)
+      connection.edge.scheduleWrite(connection)
+    case .caughtUp: connection.edge.reading.joinAudience(reader, connection)
+    default: connection.handleByDefault(event, of: reader)
+    }
+  }
 }

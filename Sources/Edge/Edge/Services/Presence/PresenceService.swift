@@ -66,7 +66,7 @@ final class PresenceService: EdgeService {
     connection.presence = connectionPresence
     let key = PresenceMemberKey(topic: topic, id: id)
     var membership = ConnectionPresence.Membership(topic: topic, id: id, subscription: subscription, reference: reference)
-    membership.isConfirmed = !connection.client.confirmsPresence
+    membership.isConfirmed = !(connection.client is any PresenceConfirming)
     if let index = connectionPresence.memberships.firstIndex(where: { $0.topic == topic }) {
       let before = connectionPresence.memberships[index].id
       connectionPresence.memberships[index] = membership
@@ -162,7 +162,7 @@ final class PresenceService: EdgeService {
       else { continue }
       connectionPresence.memberships[index].isConfirmed = true
       let membership = connectionPresence.memberships[index]
-      connection.client.presenceConfirmed(membership, connection)
+      (connection.client as? any PresenceConfirming)?.presenceConfirmed(membership, connection)
     }
   }
 
@@ -177,7 +177,7 @@ final class PresenceService: EdgeService {
         let index = connectionPresence.memberships.firstIndex(where: { $0.topic == rejection.topic && $0.id == rejection.id })
       else { continue }
       let membership = connectionPresence.memberships.remove(at: index)
-      connection.client.presenceRejected(membership, detail, connection)
+      connection.rejectPresence(membership, detail)
     }
   }
 
@@ -210,7 +210,7 @@ final class PresenceService: EdgeService {
         connectionPresence.watches[index].needsFullList = true
         registry.connectionsToUpdate.append(slot)
       } else {
-        connection.client.sendPresence(told, connection)
+        connection.notify(.presence(told))
       }
     }
   }
@@ -231,7 +231,7 @@ final class PresenceService: EdgeService {
     body.append(",\"members\":[")
     body.append(members: state.members)
     body.append(state.count > state.members.count ? "],\"truncated\":true" : "]")
-    connection.client.sendPresence(body.freeze(), connection)
+    connection.notify(.presence(body.freeze()))
   }
 
   // MARK: Time

@@ -29,12 +29,15 @@ extension Connection: ReaderClient {
   func report(_ gap: SubscriptionGap) {
     guard let reader, !reader.onlyFindsStart else { return }
     edge.counters.gaps += 1
-    if let subscriptions { subscriptions.report(.gap(gap, reader)) } else { client.report(gap, reader, self) }
+    if let subscriptions { subscriptions.report(.gap(gap, reader)) } else { notify(.gap(gap), of: reader) }
   }
 
   func announceStart() -> Bool {
     guard let reader, !reader.onlyFindsStart else { return false }
-    guard reader.hasSubscriptions else { return client.announceStart(reader, self) }
+    guard reader.hasSubscriptions else {
+      notify(.mayStart, of: reader)
+      return false
+    }
     let started = reader.announceStarts()
     if !started.isEmpty { subscriptions?.report(.started(started.map { reader.cursors[$0] }, reader)) }
     return !started.isEmpty

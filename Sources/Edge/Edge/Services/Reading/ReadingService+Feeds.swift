@@ -98,7 +98,7 @@ extension ReadingService {
     unpark(audience)
     for key in audience.members.map(\.connection) { if let connection = connections[key] { fallBehind(connection) } }
     for key in audience.waiters.map(\.connection) {
-      if let connection = connections[key] { connection.client.streamInterrupted(connection) }
+      if let connection = connections[key] { connection.notify(.streamInterrupted) }
     }
   }
 }

@@ -74,14 +74,14 @@ extension ReadingService {
   }
 
   private func deliverReadReply(_ reply: ReadReply) {
-    guard let connection = edge.connection(of: reply.ticket), !connection.client.handleRead(reply, connection), let reader = connection.reader,
+    guard let connection = edge.connection(of: reply.ticket), !connection.client.answered(.read(reply), connection), let reader = connection.reader,
       reader.waits(forRead: reply.ticket.number)
     else { return }
     switch reply.result {
     case .failure(let error):
       reader.abandonReads()
       if reader.hasSubscriptions, let subscriptions = connection.subscriptions { return subscriptions.report(.failed(error)) }
-      guard case .resolveStart(let then) = reader.goal else { return connection.client.readFailed(error, reader, connection) }
+      guard case .resolveStart(let then) = reader.goal else { return connection.notify(.failed(error), of: reader) }
       connection.reader = nil
       then(edge, connection, .failure(error))
     case .success(let page):

@@ -116,13 +116,12 @@ extension ReadingService {
   private func advance(_ reader: Reader, of connection: Connection) {
     if let format = reader.wantedFormat, !findAudience(format, for: reader, connection) {
       if let subscriptions = connection.subscriptions { return subscriptions.report(.overBudget) }
-      return connection.client.readFailed(.overloaded, reader, connection)
+      return connection.notify(.failed(.overloaded), of: reader)
     }
     // Nothing is read for a connection with a full socket. The reader keeps its cursor and continues when the socket
     // drains.
-    guard !reader.isWaitingForPages, !reader.isParked, !connection.isBlocked, !connection.isFull, connection.client.canRead(connection) else {
-      return
-    }
+    guard !reader.isWaitingForPages, !reader.isParked, !connection.isBlocked, !connection.isFull else { return }
+    if reader.hasSubscriptions, connection.client.subscriber?.canRead(connection) == false { return }
     let own = reader.audience?.own
     reader.isFeedLive = own != nil ? reader.areFiltersLive(in: fanout.feedClients) : reader.audience.map { fanout.isLive($0) } ?? false
     if let own { reader.indexLevelCursors(keepingNames: own.countsRepetitions, fanout.feedClients) }
@@ -134,10 +133,10 @@ extension ReadingService {
     if let own { reader.indexLevelCursors(keepingNames: own.countsRepetitions, fanout.feedClients) }
     switch outcome {
     case .waiting: if reader.isInParkedList { waitForFeed(reader, connection) }
-    case .responseFull: connection.client.responseFilled(reader, connection)
+    case .responseFull: connection.notify(.responseFull, of: reader)
     case .caughtUp:
       if reader.hasSubscriptions, let subscriptions = connection.subscriptions { return subscriptions.caughtUp(reader) }
-      guard case .resolveStart(let then) = reader.goal else { return connection.client.caughtUp(reader, connection) }
+      guard case .resolveStart(let then) = reader.goal else { return connection.notify(.caughtUp, of: reader) }
       connection.reader = nil
       then(edge, connection, .success(reader.cursor(of: 0, in: settings.cluster)))
     }

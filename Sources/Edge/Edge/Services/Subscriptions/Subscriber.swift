@@ -14,11 +14,14 @@ protocol Subscriber: AnyObject {
   /// Filters that the protocol serves itself. They are revoked like the others.
   var otherFilters: [Filter] { get }
 
+  /// Whether messages may be read for the client now. When that changes, it calls `ReadingService.scheduleReader`.
+  func canRead(_ connection: Connection) -> Bool
   func handle(_ event: SubscriptionEvent, _ connection: Connection)
 }
 
 extension Subscriber {
   var otherFilters: [Filter] { [] }
+  func canRead(_ connection: Connection) -> Bool { true }
 }
 
 enum SubscriptionEvent {

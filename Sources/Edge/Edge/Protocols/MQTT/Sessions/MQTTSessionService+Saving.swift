@@ -122,7 +122,7 @@ extension MQTTSessionService {
     guard !registry.isTicking else { return }
     registry.isTicking = true
     if registry.nextIdleSave == .zero { registry.nextIdleSave = now + settings.mqttIdleSaveInterval }
-    _ = host.schedule(TimerKey(PollToken(kind: EdgeReactor.sessionTimer).rawValue), at: now + MQTTSessionRegistry<SlotKey>.tickInterval)
+    _ = host.schedule(timer, at: now + MQTTSessionRegistry<SlotKey>.tickInterval)
   }
 
   func timerFired() {

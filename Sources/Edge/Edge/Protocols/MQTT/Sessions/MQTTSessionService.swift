@@ -1,3 +1,4 @@
+internal import Clocks
 internal import Core
 internal import Security
 internal import Feeds
@@ -18,6 +19,8 @@ final class MQTTSessionService: EdgeService {
   var clients: [CompactBytes: SlotKey] = [:]
   /// Sessions without changes are also saved from time to time, a few in each tick.
   var idleSaves = Sweep()
+  /// Set by `MQTTService.install`.
+  var timer: TimerKey!
 
   init(_ edge: EdgeReactor) {
     self.edge = edge
