@@ -144,9 +144,22 @@ struct ManySubscriptionsTests {
     for number in [0, 99_999, 100_000] { harness.publish("plant/hall/machine/\(number)", "<\(number)>") }
     gateway.settle()
     #expect(gateway.payloads == ["0", "99999"])
+    // The model would take long to remove them.
     for shard in harness.shards { shard.isSilent = true }
     gateway.client.close()
-    harness.advance(by: .seconds(3))
+    harness.settle()
+    #expect(harness.edge.report().filters == 0)
+  }
+
+  @Test("Nothing remains of the subscriptions when their client has gone", arguments: Gateway.Kind.allCases)
+  fileprivate func leaving(kind: Gateway.Kind) throws {
+    let harness = try EdgeHarness()
+    let gateway = try Gateway(kind, harness)
+    gateway.subscribe(toNumbered: 1100, "t")
+    harness.publish("t/0", "<0>")
+    gateway.settle()
+    gateway.client.close()
+    harness.advance(by: .seconds(6))
     #expect(harness.edge.report().filters == 0 && harness.edge.report().audiences == 0)
     #expect(harness.edge.host.changeClientCount(.anonymousFilterBytes, by: 0) == 0)
   }

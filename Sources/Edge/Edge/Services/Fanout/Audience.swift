@@ -38,8 +38,8 @@ final class Audience: Hashable {
     var readers: [SlotKey] = []
     var parkedReaders: [SlotKey] = []
     var parkedOffsets: [Offset]?
-    var emptySince: Instant?
     var own: OwnFilters?
+    var emptySince: Instant?
     var hasResponsesDue = false
 
     var isEmpty: Bool { waiters.isEmpty && readers.isEmpty && parkedReaders.isEmpty && own == nil }
