@@ -68,6 +68,15 @@ struct SweepTests {
     #expect(harness.edge.fanout.audiences.allSatisfy { $0?.members.isEmpty != false })
   }
 
+  @Test("Changed rules reach all clients in time even if each turn takes a second")
+  func rulesInLongTurns() throws {
+    let fixture = try AccessFixture("anyone subscribe idle/#")
+    _ = try subscribers(4 * Sweep.stepSize, fixture.harness)
+    try fixture.setRules("anyone subscribe other")
+    fixture.harness.advance(by: .seconds(1))
+    #expect(fixture.harness.edge.fanout.audiences.allSatisfy { $0?.members.isEmpty != false })
+  }
+
   @Test("All clients get their heartbeats even if each turn takes a second")
   func longTurns() throws {
     let harness = try EdgeHarness()

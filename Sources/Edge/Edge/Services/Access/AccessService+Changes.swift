@@ -7,6 +7,8 @@ internal import Security
 extension AccessService {
   /// How long before its credentials expire a client is told.
   static let warningTime = TimeSpan.seconds(60)
+  /// If the turns are so long that changed rules have not reached all clients after this time, the next step takes the rest.
+  static let longestRulesSweep = TimeSpan.milliseconds(500)
 
   /// The operator has changed the rules. They apply at once to clients that sign in, and to the connected ones in the steps of a `Sweep`.
   func setControl(_ new: AccessControl?) {
@@ -15,13 +17,16 @@ extension AccessService {
     everybody = ClientAccess(.anonymous, new?.policy.permissions(of: .anonymous) ?? .everything)
     // The timer of an unfinished sweep serves the new one.
     let hasTimer = !exchange(&rulesSweep, with: Sweep(0..<connections.slotCount, used: connections.count)).isFinished
-    if !hasTimer { continueApplyingRules() }
+    if !hasTimer {
+      rulesSweepEnd = now + Self.longestRulesSweep
+      continueApplyingRules()
+    }
     // Each event loop gets the new rules, but the node has changed only once.
     if id == EdgeReactorID(0) { record(.rulesChanged, "The node uses changed rules, passwords or keys.") }
   }
 
   func continueApplyingRules() {
-    for slot in rulesSweep.removeStep() {
+    for slot in now < rulesSweepEnd ? rulesSweep.removeStep() : rulesSweep.removeAll() {
       guard let connection = connections[slot: slot], !connection.isClosed else { continue }
       if connection.access.identity.isSignedIn { applyRules(to: connection.access) } else { connection.access = everybody }
       let user = connection.access.identity.user

@@ -21,6 +21,7 @@ final class AccessService: EdgeService {
   var rulesVersion = 0
   /// The connections to which the last change was not applied yet.
   var rulesSweep = Sweep()
+  var rulesSweepEnd = Instant.zero
   var revokedByRules = Revocations()
   private let digestKey: Bytes
   private var pendingChecks = PendingChecks()
