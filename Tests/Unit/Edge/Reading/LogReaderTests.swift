@@ -54,7 +54,8 @@ struct LogReaderTests {
     #expect(world.delivered == published)
   }
 
-  @Test("Subscriptions that are each behind another one in some shard all start", arguments: [[[1, 3], [3, 1]], [[1, 2, 3], [2, 3, 1], [3, 1, 2]]])
+  @Test(
+    "Subscriptions that are each behind another one in some shard all start", arguments: [[[1, 3], [3, 1]], [[1, 2, 3], [2, 3, 1], [3, 1, 2]]])
   func crossedStarts(starts: [[UInt64]]) throws {
     let world = ReadingWorld(shards: starts.count)
     let filters = [try Filter("#")]
