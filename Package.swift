@@ -35,40 +35,45 @@ let modules: [Module] = [
   Module(path: "Sources/Edge/Access", kind: .pure, imports: ["Core", "JSON", "Security", "COpenSSL"]),
   Module(path: "Sources/Base/Feeds", kind: .pure, imports: ["Core"]),
   Module(path: "Sources/Edge/Reading", kind: .pure, imports: ["Core", "Feeds"]),
-  Module(path: "Sources/Features/Sessions", kind: .pure, imports: ["Core", "Feeds", "MQTT"]),
+  Module(path: "Sources/Features/FeatureKit", kind: .pure, imports: ["Core", "Feeds"]),
+  Module(path: "Sources/Features/Consumers", kind: .pure, imports: ["Core", "Feeds", "FeatureKit"]),
+  Module(path: "Sources/Features/Presence", kind: .pure, imports: ["Core", "Feeds", "FeatureKit"]),
+  Module(path: "Sources/Features/SharedSubscriptions", kind: .pure, imports: ["Core", "Feeds", "FeatureKit"]),
+  Module(path: "Sources/Features/Sessions", kind: .pure, imports: ["Core", "Feeds", "FeatureKit", "MQTT", "SharedSubscriptions"]),
   Module(path: "Sources/Cluster/Gossip", kind: .pure, imports: ["Core"]),
   Module(path: "Sources/Cluster/Sealing", kind: .pure, imports: ["Core", "Gossip", "COpenSSL"]),
   Module(path: "Sources/Cluster/Placement", kind: .pure, imports: ["Core"]),
   Module(path: "Sources/Broker/Journal", kind: .pure, imports: ["Core"]),
   Module(path: "Sources/Broker/GroupLogs", kind: .pure, imports: ["Core", "Journal"]),
   Module(path: "Sources/Cluster/Raft", kind: .pure, imports: ["Core"]),
-  Module(path: "Sources/Broker/Shard", kind: .pure, imports: ["Core", "Feeds", "COpenSSL"]),
-  Module(path: "Sources/Features/Presence", kind: .pure, imports: ["Core", "Feeds"]),
+  Module(path: "Sources/Broker/Shard", kind: .pure, imports: ["Core", "Feeds", "FeatureKit", "COpenSSL"]),
   Module(
     path: "Sources/Edge/Edge", kind: .pure,
     imports: [
       "Core", "Clocks", "JSON", "HTTP", "HTTP2", "SSE", "WebSocket", "MQTT", "Security", "Access", "Feeds", "Reading", "Presence", "Sessions",
-      "CWeb",
+      "Consumers", "SharedSubscriptions", "CWeb",
     ]),
-  Module(path: "Sources/Broker/Replica", kind: .pure, imports: ["Core", "Clocks", "Journal", "Shard", "Feeds", "Raft", "Presence", "Placement"]),
-  Module(path: "Sources/Broker/Restore", kind: .pure, imports: ["Core", "Feeds", "Journal", "Shard", "Replica", "MQTT", "Sessions"]),
+  Module(path: "Sources/Broker/Replica", kind: .pure, imports: ["Core", "Clocks", "Journal", "Shard", "Feeds", "Raft", "FeatureKit", "Placement"]),
+  Module(
+    path: "Sources/Broker/Restore", kind: .pure,
+    imports: ["Core", "Feeds", "Journal", "Shard", "Replica", "MQTT", "FeatureKit", "Consumers", "Sessions", "SharedSubscriptions"]),
   Module(path: "Sources/Cluster/Wire", kind: .pure, imports: ["Core", "Feeds", "Journal", "Raft", "Replica", "Gossip", "Placement"]),
   Module(path: "Sources/Cluster/Links", kind: .pure, imports: ["Core", "Clocks", "Hosting", "Gossip", "Sealing", "Wire"]),
   Module(path: "Sources/Broker/Disks", kind: .pure, imports: ["Core", "Hosting", "Journal", "GroupLogs"]),
   Module(
     path: "Sources/Broker/Broker", kind: .pure,
-    imports: ["Core", "Hosting", "Feeds", "Journal", "GroupLogs", "Raft", "Shard", "Replica", "Placement", "Disks"]),
+    imports: ["Core", "Hosting", "Feeds", "Journal", "GroupLogs", "Raft", "Shard", "Replica", "Placement", "Disks", "FeatureKit"]),
   Module(
     path: "Sources/Node", kind: .pure,
     imports: [
       "Core", "Clocks", "Hosting", "JSON", "HTTP", "MQTT", "Security", "Access", "Feeds", "Journal", "GroupLogs", "Raft", "Replica", "Gossip",
-      "Placement", "Sealing", "Wire", "Disks", "Links", "Broker", "Edge",
+      "Placement", "Sealing", "Wire", "Disks", "Links", "Broker", "Edge", "FeatureKit", "Consumers", "Presence", "Sessions", "SharedSubscriptions",
     ]),
   Module(
     path: "Tests/World", kind: .pure,
     imports: [
       "Core", "Clocks", "Hosting", "JSON", "HTTP", "SSE", "WebSocket", "MQTT", "Access", "Journal", "GroupLogs", "Disks", "Shard", "Feeds", "Reading",
-      "Raft", "Sealing", "Links", "Edge", "Replica", "Broker", "Node", "CNGHTTP2",
+      "Raft", "Sealing", "Links", "Edge", "Replica", "Broker", "Node", "Sessions", "CNGHTTP2",
     ]),
   Module(path: "Sources/System/Linux", kind: .shell, imports: ["Core", "Hosting", "Journal", "Disks", "CLinux"]),
   Module(path: "Sources/System/TLS", kind: .shell, imports: ["Core", "Gossip", "Sealing", "COpenSSL"]),
@@ -137,6 +142,8 @@ let moduleTargets: [Target] = modules.map { module in
 
 /// The modules that all tests can import.
 let testSupport = ["Core", "TestSupport"]
+/// The tests of shards, replicas and the wire run with all features.
+let features = ["FeatureKit", "Consumers", "Presence", "Sessions", "SharedSubscriptions"]
 
 /// Optimising the tests themselves only pays if they run long simulations.
 func tests(_ folder: String, _ imports: [String], exclude: [String] = [], isOptimised: Bool = false) -> Target {
@@ -163,7 +170,7 @@ let testTargets: [Target] =
     tests("Unit/Edge/Access", ["Access", "Security"]),
     tests("Unit/Base/Feeds", ["Feeds"]),
     tests("Unit/Edge/Reading", ["Reading", "Feeds"]),
-    tests("Unit/Features/Sessions", ["Sessions", "MQTT", "Feeds"]),
+    tests("Unit/Features/Sessions", ["Sessions", "SharedSubscriptions", "MQTT", "Feeds"]),
     tests("Unit/Cluster/Gossip", ["Gossip"], isOptimised: true),
     tests("Unit/Cluster/Sealing", ["Sealing", "Gossip"]),
     tests("Unit/System/TLS", ["TLS", "Sealing", "COpenSSL"]),
@@ -171,10 +178,10 @@ let testTargets: [Target] =
     tests("Unit/Broker/Journal", ["Journal"]),
     tests("Unit/Broker/GroupLogs", ["GroupLogs", "Journal"], isOptimised: true),
     tests("Unit/Cluster/Raft", ["Raft"], exclude: ["Scenarios"], isOptimised: true),
-    tests("Unit/Broker/Shard", ["Shard", "Feeds"]),
+    tests("Unit/Broker/Shard", ["Shard", "Feeds"] + features),
     tests("Unit/Features/Presence", ["Presence", "Feeds"]),
-    tests("Unit/Broker/Replica", ["Replica", "Journal", "Shard", "Feeds", "Placement"]),
-    tests("Unit/Cluster/Wire", ["Wire", "Feeds", "Journal", "Raft", "Replica", "Placement"]),
+    tests("Unit/Broker/Replica", ["Replica", "Journal", "Shard", "Feeds", "Placement"] + features),
+    tests("Unit/Cluster/Wire", ["Wire", "Feeds", "Journal", "Raft", "Replica", "Placement"] + features),
     tests("Scenarios", ["World"]),
     tests("Unit/System/Linux", ["Hosting", "Linux", "Clocks"]),
     tests("Unit/Cluster/Links", ["Links", "Clocks", "Wire", "Feeds", "Placement", "Gossip", "Sealing", "Hosting", "Linux", "TLS", "SecureLinks"]),
@@ -183,7 +190,7 @@ let testTargets: [Target] =
       "Unit/Edge/Edge",
       [
         "Edge", "Access", "Clocks", "HTTP", "JSON", "MQTT", "WebSocket", "SSE", "Feeds", "Reading", "Presence", "Security", "Sessions", "Hosting",
-        "Linux",
+        "Linux", "Consumers", "SharedSubscriptions",
       ]),
     tests("Unit/Node", ["Node", "Edge", "JSON", "MQTT", "Placement", "Hosting", "Linux", "Security", "Server"]),
     tests("Unit/System/Client", ["Client", "HTTP", "JSON"]),

@@ -365,6 +365,7 @@ final class NodeBootstrap {
     settings.retention = Retention(
       ageMilliseconds: configuration.retention.age.map { Int64($0.milliseconds) } ?? forever, bytes: configuration.retention.bytes ?? Int.max)
     settings.topicRetention = configuration.topicRetention
+    settings.features = shardFeatures
     settings.maximumRetainedBytes = configuration.maximumRetainedBytes
     settings.journal.claimsDurability = configuration.durability == .fsync
     settings.durability = configuration.durability == .fsync ? .fsync : .memory

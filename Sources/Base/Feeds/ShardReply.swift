@@ -9,16 +9,11 @@ public enum ShardReply: Sendable {
   indirect case read(ReadReply)
   indirect case history(HistoryReply)
   indirect case interest(InterestReply)
-  indirect case consumer(ConsumerReply)
   indirect case owned(OwnedReply)
-  indirect case presence(PresenceReply)
   case push(FeedPush)
-  indirect case presencePush(PresencePush)
-  indirect case session(SessionReply)
-  indirect case sessionNotice(SessionNotice)
   /// The feed and all its filters have ended. The edge must open it again, at the leader that the error names.
   indirect case feedEnded(ShardID, ShardError)
-  indirect case group(GroupReply)
+  indirect case feature(FeatureReply)
   indirect case stream(StreamReply)
   /// A new leader tells all edges about itself, so that they do not wait for an old one that hangs.
   indirect case newLeader(NodeID, of: ShardID)
@@ -33,14 +28,9 @@ public enum ShardReply: Sendable {
     case .read(let reply): reply.shard
     case .history(let reply): reply.shard
     case .interest(let reply): reply.shard
-    case .consumer(let reply): reply.shard
     case .owned(let reply): reply.shard
-    case .presence(let reply): reply.shard
     case .push(let push): push.shard
-    case .presencePush(let push): push.shard
-    case .session(let reply): reply.shard
-    case .sessionNotice(let notice): notice.shard
-    case .group(let reply): reply.shard
+    case .feature(let reply): reply.shard
     case .stream(let reply): reply.shard
     }
   }
@@ -92,11 +82,8 @@ public enum ShardError: Error, Sendable, Equatable {
   case noQuorum
   /// The outcome is unknown here. Repeat the request with the same key.
   case unknownOutcome
-  case noSuchConsumer
-  /// There is a consumer with this name, but it has other filters.
-  case consumerDiffers
-  /// The client has connected elsewhere, or its session has ended.
-  case sessionLost
+  /// A refusal that only this feature knows. Its module gives it a name.
+  case feature(FeatureTag, code: UInt8)
   /// The owner has used its share of a table, or the table is full. See `Quota`.
   case quotaExceeded
   /// An edge has sent a message again, so late that the shard no longer knows whether it has stored it.
@@ -152,7 +139,7 @@ public struct ReadReply: Sendable {
 
 /// A range of one shard that a subscriber has requested and cannot receive.
 public struct ReadGap: Sendable, Equatable {
-  public enum Reason: String, Sendable {
+  public enum Reason: String, Sendable, CaseIterable {
     /// Retention has deleted the messages.
     case expired
     /// The cursor belongs to another cluster.
@@ -174,6 +161,18 @@ public struct ReadGap: Sendable, Equatable {
     self.from = from
     self.to = to
     self.skipped = skipped
+  }
+}
+
+extension ReadGap: Coded {
+  public static let blanks = [ReadGap(reason: .expired, from: .zero, to: .zero)]
+
+  public func coded(by c: Coder) -> ReadGap {
+    let reasons = Reason.allCases
+    return ReadGap(
+      reason: reasons[c.number(reasons.prefix { $0 != reason }.count, atMost: reasons.count - 1)], from: Offset(c.number(from.value)),
+      to: c.value(to),
+      skipped: c.optional(skipped, blank: 0, c.number))
   }
 }
 
@@ -206,18 +205,6 @@ public struct InterestReply: Sendable {
     self.ticket = ticket
     self.liveFrom = liveFrom
     self.closed = closed
-  }
-}
-
-public struct ConsumerReply: Sendable {
-  public var shard: ShardID
-  public var ticket: Ticket
-  public var result: Result<[Consumer], ShardError>
-
-  public init(shard: ShardID, ticket: Ticket, result: Result<[Consumer], ShardError>) {
-    self.shard = shard
-    self.ticket = ticket
-    self.result = result
   }
 }
 

@@ -10,11 +10,8 @@ extension ShardRequest {
     case .read: return .read(ReadReply(shard: shard, ticket: ticket, result: .failure(refusal)))
     case .history: return .history(HistoryReply(shard: shard, ticket: ticket, result: .failure(refusal)))
     case .interest: return .feedEnded(shard, refusal)
-    case .consumer: return .consumer(ConsumerReply(shard: shard, ticket: ticket, result: .failure(refusal)))
     case .owned: return .owned(OwnedReply(shard: shard, ticket: ticket, result: .failure(refusal)))
-    case .presence: return .presence(PresenceReply(shard: shard, ticket: ticket, result: .failure(refusal)))
-    case .session: return .session(SessionReply(shard: shard, ticket: ticket, result: .failure(refusal)))
-    case .group: return .group(GroupReply(shard: shard, .answer(ticket, refusal)))
+    case .feature(let request): return .feature(FeatureReply(shard: shard, feature: request.feature, .answer(ticket, .failure(refusal))))
     case .stream: return .stream(StreamReply(shard: shard, ticket: ticket, result: .failure(refusal)))
     }
   }

@@ -21,13 +21,10 @@ public struct ShardRequest: Sendable {
     indirect case history(HistoryRequest)
     /// Also opens the feed.
     indirect case interest(InterestChange)
-    indirect case consumer(ConsumerOperation)
-    indirect case presence(PresenceOperation)
-    indirect case session(SessionOperation)
-    indirect case group(GroupName, GroupOperation)
     /// The status of a topic's durable stream.
     indirect case stream(Topic)
     indirect case owned(OwnedOperation)
+    indirect case feature(FeatureRequest)
   }
 
   public init(edge: EdgeReactorID, ticket: Ticket, _ operation: Operation) {
@@ -42,7 +39,7 @@ public struct ShardRequest: Sendable {
 }
 
 extension ShardID {
-  /// The shard that stores the consumer or the MQTT session with this stored name, whatever topics it reads.
+  /// The shard that stores what a client has created under this stored name, whatever topics it reads.
   public init(storing name: UnsafeRawBufferPointer, among count: Int) { self.init(Int(StableHash.of(name) % UInt64(count))) }
 }
 
@@ -163,41 +160,4 @@ public struct InterestChange: Sendable {
     self.add = add
     self.remove = remove
   }
-}
-
-/// Reads and changes durable consumers. A consumer is a named cursor with filters. The hash of its name selects the shard that stores it,
-/// regardless of its filters. All names begin with their `Owner`.
-public enum ConsumerOperation: Sendable {
-  case show(name: String)
-  /// Creates the consumer if it does not exist, and returns the consumer.
-  case open(name: String, filters: [Filter], cursor: Cursor)
-  /// Moves the cursor. It moves back only with `reset`.
-  case acknowledge(name: String, cursor: Cursor, reset: Bool)
-  case delete(name: String)
-}
-
-/// A durable consumer.
-public struct Consumer: Sendable, Hashable {
-  /// The maximum length of the name that a client chooses, and of the stored name, which begins with the owner.
-  public static let maximumChosenNameLength = 128
-  public static let maximumNameLength = Owner.prefixLength + maximumChosenNameLength
-  /// The maximum number of filters.
-  public static let maximumFilters = 256
-
-  public var name: String
-  public var filters: [Filter]
-  public var cursor: Cursor
-  public var created: WallTime
-  public var updated: WallTime
-
-  public init(name: String, filters: [Filter], cursor: Cursor, created: WallTime, updated: WallTime) {
-    self.name = name
-    self.filters = filters
-    self.cursor = cursor
-    self.created = created
-    self.updated = updated
-  }
-
-  /// The approximate memory that the consumer needs. It leaves out the cursor, so that an acknowledgement cannot exceed a quota.
-  public var byteCount: Int { filters.reduce(256 + name.utf8.count) { $0 + 64 + $1.bytes.count } }
 }

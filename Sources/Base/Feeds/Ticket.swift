@@ -19,12 +19,12 @@ public struct Ticket: Hashable, Sendable {
 
     public static let nobody = Owner(rawValue: 0)
     public static let feed = Owner(rawValue: 1)
-    public static let presence = Owner(rawValue: 2)
-    public static let sessions = Owner(rawValue: 3)
-    public static let groups = Owner(rawValue: 4)
     public static let membership = Owner(rawValue: 5)
     public static let router = Owner(rawValue: 6)
-    @usableFromInline static let firstConnection: UInt32 = 16
+    @usableFromInline static let firstConnection: UInt32 = 512
+
+    /// The service of a feature.
+    public static func feature(_ tag: FeatureTag) -> Owner { Owner(rawValue: firstConnection - 1 - UInt32(tag.value)) }
 
     /// The connection in this slot. Memory ends long before the slots do.
     @inlinable public static func connection(_ slot: UInt32) -> Owner { Owner(rawValue: firstConnection + slot) }

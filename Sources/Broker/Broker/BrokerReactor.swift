@@ -111,7 +111,8 @@ public final class BrokerReactor {
     replicaSettings.maximumRetainedBytes = settings.maximumRetainedBytes
     replicaSettings.members = Membership(voters: isNewHere ? [] : settings.firstVoters(id))
     replicaSettings.isClustered = settings.isClustered
-    if !settings.isClustered { replicaSettings.presenceSettling = .zero }
+    replicaSettings.features = settings.features
+    if !settings.isClustered { replicaSettings.settlingTime = .zero }
     replicaSettings.reportsCommits = settings.observer != nil
     settings.adjustReplica(&replicaSettings)
     var journal = settings.journal
@@ -276,7 +277,7 @@ public final class BrokerReactor {
     shard.batchesInProgress += output.disk.batches.count
     if !output.reads.isEmpty { shard.reads += output.reads }
     for addressed in output.replies { add(addressed.reply, for: addressed.edge) }
-    for notice in output.notices { add(.sessionNotice(notice), for: settings.ownEdge) }
+    for notice in output.notices { add(notice, for: settings.ownEdge) }
     for addressed in output.messages { postToPeer(addressed.to, shard.id, addressed.message) }
     for fact in output.facts {
       if fact == .closed { shard.hasClosed = true }

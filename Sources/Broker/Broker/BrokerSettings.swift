@@ -1,5 +1,6 @@
 public import Core
 public import Disks
+public import FeatureKit
 public import Feeds
 package import GroupLogs
 public import Journal
@@ -10,6 +11,7 @@ public struct BrokerSettings: Sendable {
   public var retention = Retention(ageMilliseconds: 24 * 3600 * 1000, bytes: 1 << 30)
   public var topicRetention: [TopicRetention] = []
   public var maximumRetainedBytes = ReplicaSettings.largestRetainedBytes
+  public var features: [any ShardFeature.Type] = []
   public var durability = Durability.fsync
   package var groupLog = GroupLogSettings()
   public var journal = JournalSettings()

@@ -10,7 +10,7 @@ public struct DeletedMessages {
 
   public init(_ snapshot: Snapshot?) {
     snapshotOffset = snapshot?.offset ?? .zero
-    if let snapshot, case .success(let known) = ReplicaSnapshot.decode(snapshot.body) { streams = known.state.streams }
+    if let snapshot, case .success(let known) = ReplicaSnapshot.decode(snapshot.body, tables: nil) { streams = known.state.streams }
   }
 
   /// Adds the deletions among the entries after the snapshot.

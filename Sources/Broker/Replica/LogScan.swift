@@ -1,4 +1,5 @@
 internal import Core
+internal import FeatureKit
 internal import Feeds
 internal import Journal
 internal import Shard
@@ -8,8 +9,8 @@ struct LogScan {
   /// If less than 1/8 of the bytes read match, the matches are copied, so that a few messages do not keep all these bytes in memory.
   private static let sparseDivisor = 8
 
-  /// Set if the messages are for a group (an MQTT shared subscription) instead of an edge. `number` identifies the read.
-  var group: (name: GroupName, number: UInt64)?
+  /// Set if the messages are for a feature instead of an edge.
+  var completion: ((Result<LogPage, ShardError>) -> Void)?
   let edge: EdgeReactorID
   let ticket: Ticket
   var filters: FilterSet

@@ -7,12 +7,12 @@ struct PendingAppend {
   enum PendingReplies {
     /// The results for the publishers, which are valid once this is committed.
     case results(EdgeReactorID, [PublishResult])
-    /// For each command of the entry, the requests that caused it.
-    case commands([[CommandRequester]])
+    /// For each command of the entry, those that wait for its outcome.
+    case commands([[CommandCompletion]])
     /// Nothing to answer: the entries come from the leader, or from consensus itself.
     case noReply
-    /// A request for a consumer that arrived while changes to consumers were uncommitted. The reply must include these changes.
-    case lookup(ConsumerLookup)
+    /// A request that arrived while commands were uncommitted. Its reply must include their changes.
+    case barrier((ShardError?) -> Void)
   }
 
   /// The offset of the first entry.
@@ -24,37 +24,4 @@ struct PendingAppend {
   /// The memory that the append uses.
   var cost: Int
   var pendingReplies: PendingReplies
-}
-
-struct ConsumerLookup {
-  var name: String
-  var requester: CommandRequester
-}
-
-/// The sender of a command, and the kind of reply that it expects.
-/// Who receives the reply to a request.
-struct Requester {
-  let edge: EdgeReactorID
-  let ticket: Ticket
-}
-
-struct CommandRequester {
-  enum Kind {
-    case consumer
-    case owned
-    case session
-    case group
-    /// Joins this group, which exists in the state once the command is committed.
-    case join(GroupName)
-  }
-
-  var edge: EdgeReactorID
-  var ticket: Ticket
-  var kind: Kind
-
-  init(_ requester: Requester, _ kind: Kind) {
-    edge = requester.edge
-    ticket = requester.ticket
-    self.kind = kind
-  }
 }

@@ -18,7 +18,7 @@ public struct ReplicaOutput: Sendable {
   public var messages: [AddressedReplicaMessage] = []
   public var facts: [ReplicaFact] = []
   /// For any edge reactor of the same node.
-  public var notices: [SessionNotice] = []
+  public var notices: [ShardReply] = []
   /// The committed entries in order, if the settings request them.
   package var commits: [Bytes] = []
 

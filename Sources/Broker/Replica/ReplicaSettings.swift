@@ -1,4 +1,5 @@
 public import Core
+public import FeatureKit
 public import Journal
 public import Raft
 
@@ -64,13 +65,10 @@ public struct ReplicaSettings: Sendable {
   /// How much of the log is examined in one tick to erase deleted messages.
   public var examinedBytesPerErasure = 1 << 20
 
-  /// After this time, a new leader has received the announcements of all edges. Zero if there are no other nodes.
-  public var presenceSettling = TimeSpan.seconds(5)
-
-  /// After this time, a new leader knows which edges have which messages of groups. An edge needs up to three seconds to notice that the previous
-  /// leader does not answer. If `presenceSettling` is shorter, it applies here too.
-  public var groupSettling = TimeSpan.seconds(4)
-
+  /// All replicas of a shard must have the same features.
+  public var features: [any ShardFeature.Type] = []
+  /// After this time, a new leader has heard from all edges. Zero if there are no other nodes.
+  public var settlingTime = TimeSpan.seconds(5)
   /// The time between two requests of a damaged replica to be repaired.
   public var repairRequestInterval = TimeSpan.seconds(1)
 
@@ -78,6 +76,7 @@ public struct ReplicaSettings: Sendable {
   package var reportsCommits = false
 
   public var node: NodeID { raft.node }
+  var emptyTables: FeatureTables { FeatureTables(of: features) }
 
   /// The settings of a shard that has its only replica on `node`.
   public init(shard: ShardID, node: NodeID) {

@@ -1,4 +1,5 @@
 internal import Core
+internal import FeatureKit
 internal import Raft
 internal import Shard
 
@@ -35,8 +36,8 @@ struct ReplicaSnapshot {
     return body.freeze()
   }
 
-  /// Fails if the bytes are not exactly one snapshot.
-  static func decode(_ body: Bytes) -> Result<ReplicaSnapshot, ShardStateError> {
+  /// Fails if the bytes are not exactly one snapshot. Without tables, the data of features is skipped.
+  static func decode(_ body: Bytes, tables: FeatureTables?) -> Result<ReplicaSnapshot, ShardStateError> {
     let found = body.withUnsafeBytes { all -> (LogMetadata, Int)? in
       guard all.count >= 8 else { return nil }
       let sealed = UnsafeRawBufferPointer(rebasing: all[..<(all.count - 4)])
@@ -49,7 +50,7 @@ struct ReplicaSnapshot {
     }
     guard let (outline, end) = found else { return .failure(.malformedSnapshot("its checksum or its header is wrong")) }
     do throws(ShardStateError) {
-      return .success(ReplicaSnapshot(outline: outline, state: try ShardState(snapshot: body.slice(end..<body.count - 4))))
+      return .success(ReplicaSnapshot(outline: outline, state: try ShardState(snapshot: body.slice(end..<body.count - 4), tables: tables)))
     } catch { return .failure(error) }
   }
 }

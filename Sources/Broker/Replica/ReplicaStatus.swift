@@ -1,4 +1,5 @@
 public import Core
+public import FeatureKit
 public import Journal
 public import Raft
 
@@ -41,16 +42,9 @@ public struct ReplicaStatus: Sendable, Equatable {
   public var newestTopics: [Topic]
   public var retainedValues: Int
   public var keys: Int
-  public var consumers: Int
-  /// The stored MQTT sessions, and those of them whose clients are connected.
-  public var sessions: Int
-  public var connectedSessions: Int
-  /// The groups in this shard, and their members, as the leader knows them.
-  public var groups: Int
-  public var groupMembers: Int
   public var feeds: Int
-  /// The present members, as the leader knows them. A member on two topics counts twice.
-  public var members: Int
+  /// What the features report.
+  public var gauges: [FeatureGauge: Int]
   public var waitingReads: Int
   public var counters: ReplicaCounters
 }

@@ -1,4 +1,5 @@
 internal import Core
+internal import FeatureKit
 internal import Feeds
 internal import Journal
 internal import Shard
@@ -7,20 +8,19 @@ internal import Shard
 extension ShardReplica {
   /// Commits everything up to `offset`: applies it to the state, answers the waiting requests, and pushes to the feeds.
   func commit(upTo offset: Offset, into output: inout ReplicaOutput) {
-    var moved = false
+    var (moved, hasCommands) = (false, false)
     while !queue.isEmpty, queue[0].last <= offset {
       moved = true
       let appended = queue.removeFirst()
       pendingBytes -= appended.cost
       guard appended.bytes.isEmpty || apply(appended, into: &output) else { return }
-      answer(appended.pendingReplies, into: &output)
+      if !outcomes.isEmpty { hasCommands = true }
+      answer(appended.pendingReplies)
     }
     guard moved else { return }
     gate.discardApplied(upTo: committed)
     flushAnswers(into: &output)
-    sendDueWills(into: &output)
-    openTakeovers(into: &output)
-    sendDelayedReplies(into: &output)
+    if hasCommands, isServing { featureHost.announce(.applied) }
     feeds.push(settings.shard, upTo: committed, counting: &counters, into: &output)
   }
 
@@ -77,40 +77,13 @@ extension ShardReplica {
     return problem
   }
 
-  private func answer(_ waiting: PendingAppend.PendingReplies, into output: inout ReplicaOutput) {
+  private func answer(_ waiting: PendingAppend.PendingReplies) {
     switch waiting {
     case .noReply: break
     case .results(let edge, let results): answer(edge, results)
-    case .lookup(let lookup): answer(lookup, into: &output)
-    case .commands(let requesters):
-      for (outcome, requesters) in zip(outcomes, requesters) {
-        let result: Result<CommandReply, ShardError> =
-          switch outcome {
-          case .consumer(let consumer): .success(.consumers([consumer]))
-          case .session(let opened, of: _, ended: _, heldBy: _): .success(.opened(opened))
-          case .removed(let removal): .success(.page(OwnedPage(removed: removal.count)))
-          case .done: .success(.done)
-          case .refused(let refusal): .failure(refusal)
-          }
-        for requester in requesters where !answerGroup(requester, outcome, into: &output) && !delayReplyIfNeeded(requester, outcome) {
-          answer(requester, result, into: &output)
-        }
-        if case .session(_, of: _, ended: let claim?, heldBy: let holder?) = outcome { notifyTakeover(holder, of: claim, into: &output) }
-        if case .removed(let removal) = outcome { notifyEdges(of: removal, into: &output) }
-      }
+    case .barrier(let barrier): barrier(nil)
+    case .commands(let completions): for (outcome, completions) in zip(outcomes, completions) { for complete in completions { complete(outcome) } }
     }
-  }
-
-  func answer(_ requester: CommandRequester, _ result: Result<CommandReply, ShardError>, into output: inout ReplicaOutput) {
-    let shard = settings.shard
-    let reply: ShardReply =
-      switch requester.kind {
-      case .consumer: .consumer(ConsumerReply(shard: shard, ticket: requester.ticket, result: result.map(\.consumers)))
-      case .owned: .owned(OwnedReply(shard: shard, ticket: requester.ticket, result: result.map(\.page)))
-      case .session: .session(SessionReply(shard: shard, ticket: requester.ticket, result: result.map(\.session)))
-      case .group, .join: preconditionFailure("group requests are answered by answerGroup")
-      }
-    output.replies.append(AddressedReply(edge: requester.edge, reply: reply))
   }
 
   func refuse(_ waiting: PendingAppend.PendingReplies, _ refusal: ShardError, into output: inout ReplicaOutput) {
@@ -119,12 +92,8 @@ extension ShardReplica {
     case .results(let edge, let results):
       counters.refused += UInt64(results.count)
       answer(edge, results.map { PublishResult(ticket: $0.ticket, outcome: .refused(refusal)) })
-    case .commands(let requesters):
-      for requester in requesters.joined() where !answerGroup(requester, .refused(refusal), into: &output) {
-        answer(requester, .failure(refusal), into: &output)
-      }
-    case .lookup(let lookup):
-      answer(lookup.requester, .failure(refusal), into: &output)
+    case .commands(let completions): for complete in completions.joined() { complete(.failure(refusal)) }
+    case .barrier(let barrier): barrier(refusal)
     }
   }
 

@@ -54,7 +54,7 @@ extension ShardReplica {
     let isLarge = waiting.bytes >= max(settings.smallestErasure, log.retainedBytes / 8, snapshots.lastSize)
     guard isSpaceNeeded || isLarge || wall.milliseconds - waiting.since.milliseconds >= settings.eraseAfter.milliseconds else { return }
     erasure.requestedAt = clock
-    commandBatch.add(.eraseDeleted(upTo: waiting.last, bytes: waiting.bytes), nil)
+    commandBatch.add(.eraseDeleted(upTo: waiting.last, bytes: waiting.bytes))
     appendCommands(wall: wall, into: &output)
   }
 

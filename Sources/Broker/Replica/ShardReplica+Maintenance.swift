@@ -1,4 +1,5 @@
 public import Core
+internal import FeatureKit
 internal import Feeds
 internal import Journal
 internal import Raft
@@ -35,7 +36,7 @@ extension ShardReplica {
         deleteExpiredTopics(wall: wall, into: &output)
         forgetTopics(wall: wall, into: &output)
         appendNothingIfIdle(wall: wall, into: &output)
-        maintainGroups(wall: wall)
+        featureHost.announce(.maintenance)
       }
     }
     if isClosing { continueClosing(at: now, into: &output) }
@@ -68,7 +69,7 @@ extension ShardReplica {
       }
       sweptAt = clock
     }
-    commandBatch.add(.forgetTopics(before: sweptBefore), nil)
+    commandBatch.add(.forgetTopics(before: sweptBefore))
     appendCommands(wall: wall, into: &output)
   }
 

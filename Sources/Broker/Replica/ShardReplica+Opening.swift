@@ -1,4 +1,5 @@
 public import Core
+internal import FeatureKit
 public import Journal
 internal import Raft
 internal import Shard
@@ -37,7 +38,8 @@ extension ShardReplica {
       guard !settings.isClustered || settings.members.voters != [settings.node] else { throw error }
       let group = RaftGroup(settings.raft, hardState: HardState(), log: LogSummary(membership: Membership(voters: [])), seed: seed, at: now)
       let replica = ShardReplica(
-        settings: settings, log: JournalLog.unavailable(cause, settings: journal), group: group, state: ShardState(), tail: RecentTail(limit: 0),
+        settings: settings, log: JournalLog.unavailable(cause, settings: journal), group: group, state: ShardState(tables: settings.emptyTables),
+        tail: RecentTail(limit: 0),
         seed: seed, at: now)
       replica.failure = "\(cause)"
       output.facts.append(.unreadable("\(cause)"))
@@ -120,7 +122,7 @@ extension ShardReplica {
 
 /// Replays the log when a shard is opened.
 private struct LogReplay {
-  var state = ShardState()
+  var state: ShardState
   var summary: LogSummary
   var tail: RecentTail
   /// Entries that are not known to be committed.
@@ -135,6 +137,7 @@ private struct LogReplay {
   private var outcomes: [CommandOutcome] = []
 
   init(_ settings: ReplicaSettings, _ opening: borrowing OpenedJournal) throws(ReplicaOpenError) {
+    state = ShardState(tables: settings.emptyTables)
     node = settings.node
     reportsCommits = settings.reportsCommits
     committed = opening.committed
@@ -142,7 +145,7 @@ private struct LogReplay {
     summary = LogSummary(membership: settings.members, time: WallTime(milliseconds: 0))
     defer { summary.provenCommitted = opening.log.provenCommitted }
     guard let snapshot = opening.snapshot else { return }
-    switch ReplicaSnapshot.decode(snapshot.body) {
+    switch ReplicaSnapshot.decode(snapshot.body, tables: settings.emptyTables) {
     case .success(let known):
       state = known.state
       summary = LogSummary(
@@ -156,7 +159,7 @@ private struct LogReplay {
   /// Data of a newer release is not damaged, and must not be replaced.
   private mutating func stop(at problem: ShardStateError) throws(ReplicaOpenError) {
     switch problem {
-    case .unknownCommandVersion, .unknownCommand, .unknownSnapshotVersion: throw .newerRelease("\(problem)")
+    case .unknownCommandVersion, .unknownCommand, .unknownFeature, .unknownSnapshotVersion: throw .newerRelease("\(problem)")
     default: damage = "\(problem)"
     }
   }

@@ -1,4 +1,5 @@
 public import Core
+internal import FeatureKit
 internal import Feeds
 public import Journal
 internal import Raft
@@ -177,7 +178,8 @@ extension ShardReplica {
       switch advance(&scan, wall: wall) {
       case .read(let plan): wait(.scan(scan), for: plan, into: &output)
       case .done:
-        if scan.group != nil { handleGroupPage(scan) } else { answer(scan, into: &output) }
+        guard let completion = scan.completion else { return answer(scan, into: &output) }
+        completion(.success(LogPage(pieces: scan.pieces, upTo: scan.position, skippedUpTo: scan.gap?.to, gap: gap(of: scan))))
       case .refused(let refusal): refuse(.scan(scan), refusal, into: &output)
       }
     case .time(var scan):
@@ -241,7 +243,7 @@ extension ShardReplica {
 
   private func refuse(_ waiting: PendingReads.Operation, _ refusal: ShardError, into output: inout ReplicaOutput) {
     switch waiting {
-    case .scan(let scan) where scan.group != nil: _ = groups.finishRead(scan)
+    case .scan(let scan) where scan.completion != nil: scan.completion?(.failure(refusal))
     case .scan(let scan), .time(let scan):
       let reply = ReadReply(shard: settings.shard, ticket: scan.ticket, result: .failure(refusal))
       output.replies.append(AddressedReply(edge: scan.edge, reply: .read(reply)))

@@ -1,11 +1,11 @@
 internal import Core
+internal import FeatureKit
 internal import Feeds
 internal import Journal
-internal import Presence
 internal import Raft
 internal import Shard
 
-/// Which replica answers which requests. Only the leader handles publishes, consumers and feeds. If no leader is known, any replica with the log
+/// Which replica answers which requests. Only the leader handles publishes, features and feeds. If no leader is known, any replica with the log
 /// answers single reads. Committed messages remain valid, but other replicas may have newer ones.
 extension ShardReplica {
   /// Whether this is the only replica. The memberships in a log that is being copied are history, and do not count.
@@ -33,10 +33,8 @@ extension ShardReplica {
     isServing = true
     gate.reset()
     stamped = max(stamped, group.lastTime)
-    presence.begin(group.term, at: clock)
-    sessionOwnership = SessionOwnership()
     leaseWatch = LeaseWatch()
-    groups.begin(at: clock)
+    featureHost.announce(.leads)
     output.facts.append(.becameLeader(term: group.term))
   }
 
@@ -44,21 +42,18 @@ extension ShardReplica {
   func stopServing(into output: inout ReplicaOutput) {
     guard isServing else { return }
     isServing = false
-    presence.end()
-    endGroups(into: &output)
+    featureHost.announce(.steppedDown(readRefusal))
     gate.reset()
     refuseWaiting(readRefusal, into: &output)
     endFeeds(into: &output)
     output.facts.append(.steppedDown(term: group.term))
   }
 
-  /// Refuses the requests that are not in the log. Requests that were completed, and whose replies were delayed, are answered.
+  /// Refuses the requests that are not in the log.
   func refuseWaiting(_ refusal: ShardError, into output: inout ReplicaOutput) {
     let waiting = commandBatch.removeAll()
-    refuse(.commands(waiting.requesters), refusal, into: &output)
-    for lookup in waiting.lookups { refuse(.lookup(lookup), refusal, into: &output) }
-    for held in sessionOwnership.removeReplies() { answer(held.requester, .success(.opened(held.opened)), into: &output) }
-    for waiting in sessionOwnership.removeTakeovers() { answer(waiting.requester, .failure(refusal), into: &output) }
+    refuse(.commands(waiting.completions), refusal, into: &output)
+    for barrier in waiting.barriers { barrier(refusal) }
   }
 
   func endFeeds(into output: inout ReplicaOutput) {

@@ -1,6 +1,5 @@
 internal import Core
 internal import Journal
-internal import Presence
 internal import Raft
 internal import Shard
 
@@ -10,9 +9,7 @@ extension ShardReplica {
       shard: settings.shard, condition: condition, isServing: isServing, raft: group.status, first: log.first, committed: committed,
       bytes: log.retainedBytes,
       pendingBytes: pendingBytes, topics: state.topics.count, newestTopics: newestTopics, retainedValues: state.topics.retainedCount,
-      keys: state.keys.count, consumers: state.consumers.count, sessions: state.sessions.count, connectedSessions: state.sessions.connectedCount,
-      groups: state.groups.count, groupMembers: groups.members,
-      feeds: feeds.count, members: presence.memberCount, waitingReads: pendingReads.waitingCount,
+      keys: state.keys.count, feeds: feeds.count, gauges: featureHost.gauges, waitingReads: pendingReads.waitingCount,
       counters: counters)
   }
 

@@ -1,4 +1,5 @@
 internal import Core
+internal import FeatureKit
 internal import Feeds
 internal import Shard
 

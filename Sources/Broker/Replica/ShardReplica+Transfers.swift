@@ -1,4 +1,5 @@
 internal import Core
+internal import FeatureKit
 internal import Feeds
 internal import Journal
 internal import Raft
@@ -87,7 +88,7 @@ extension ShardReplica {
   private func install(_ snapshot: consuming ReceivedSnapshot, into output: inout ReplicaOutput) {
     let mark = snapshot.mark
     let body = snapshot.bytes.freeze()
-    guard case .success(let known) = ReplicaSnapshot.decode(body), known.state.applied == mark.state else {
+    guard case .success(let known) = ReplicaSnapshot.decode(body, tables: settings.emptyTables), known.state.applied == mark.state else {
       return group.snapshotInstallFailed(mark)
     }
     installing = (mark, known.state)
@@ -109,7 +110,7 @@ extension ShardReplica {
       snapshots = SnapshotScheduler(lastOffset: mark.state, applied: mark.state, at: clock)
       group.snapshotInstalled(mark, time: state.time, at: clock, into: &consensus)
     } else {
-      state = ShardState()
+      state = ShardState(tables: settings.emptyTables)
       snapshots = SnapshotScheduler(lastOffset: .zero, applied: .zero, at: clock)
       rejoinAfterWipe(into: &output)
     }

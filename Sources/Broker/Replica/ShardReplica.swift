@@ -1,8 +1,8 @@
 internal import Clocks
 public import Core
+internal import FeatureKit
 public import Feeds
 public import Journal
-internal import Presence
 internal import Raft
 public import Shard
 
@@ -40,10 +40,8 @@ public final class ShardReplica {
   var pendingReads = PendingReads()
   var readAhead: ReadAhead?
   var commandBatch = CommandBatch()
-  var presence: PresenceTable
-  var sessionOwnership = SessionOwnership()
+  var features: FeatureSet
   var leaseWatch = LeaseWatch()
-  var groups = GroupCoordinator()
   var snapshots: SnapshotScheduler
   /// Each snapshot begins with a copy of the state, which takes time and memory. One at a time is enough for an event loop.
   public var mayBeginSnapshot = true
@@ -105,9 +103,7 @@ public final class ShardReplica {
     seed: UInt64, at now: Instant
   ) {
     self.settings = settings
-    var presenceSettings = PresenceSettings()
-    presenceSettings.settlingTime = settings.presenceSettling
-    presence = PresenceTable(shard: settings.shard, settings: presenceSettings)
+    features = FeatureSet(settings, time: state.time)
     self.group = group
     gate = PublishGate(maximumRetainedBytes: settings.maximumRetainedBytes)
     random = SeededGenerator(seed: seed)
@@ -142,13 +138,11 @@ public final class ShardReplica {
     case .read(let read): self.read(read, for: requester, wall: wall, into: &output)
     case .history(let history): self.history(history, for: requester, wall: wall, into: &output)
     case .interest(let change): changeInterest(change, for: requester, into: &output)
-    case .consumer(let operation): handleConsumer(operation, requester, wall: wall, into: &output)
-    case .owned(let operation): handleOwned(operation, requester, wall: wall, into: &output)
-    case .presence(let operation): handlePresence(operation, requester, into: &output)
-    case .session(let operation): handleSession(operation, requester, wall: wall, into: &output)
-    case .group(let group, let operation): handleGroup(group, operation, requester, wall: wall, into: &output)
+    case .feature(let feature): featureHost.handle(feature, from: requester)
+    case .owned(let operation): featureHost.handle(operation, from: requester)
     case .stream(let topic): answerStatus(of: topic, requester, wall: wall, into: &output)
     }
+    if commandBatch.isFull { appendCommands(wall: wall, into: &output) }
     processEvents(into: &output)
   }
 
@@ -162,7 +156,9 @@ public final class ShardReplica {
       group.persisted(upTo: lastAppended, generation: group.generation, at: now, into: &consensus)
       processEvents(into: &output)
     }
-    distributeToGroups(wall: wall, into: &output)
+    guard isServing, !features.turnObservers.isEmpty else { return }
+    featureHost.endTurn()
+    processEvents(into: &output)
   }
 
   /// The disk has completed a batch, including the syncs.
@@ -194,10 +190,11 @@ public final class ShardReplica {
     processEvents(into: &output)
     feeds.pushProgress(settings.shard, upTo: committed, into: &output)
     discardUnusedReadAhead()
-    tickPresence(into: &output)
-    tickSessions(wall: wall, into: &output)
+    if isServing {
+      featureHost.announce(.tick)
+      appendCommands(wall: wall, into: &output)
+    }
     tickLeases(wall: wall, into: &output)
-    tickGroups(into: &output)
     tickSpace(into: &output)
     discardUnusedStateExport()
     runMaintenance(at: now, wall: wall, into: &output)
@@ -208,14 +205,14 @@ public final class ShardReplica {
   /// entries.
   func shardTime(of wall: WallTime) -> WallTime {
     shardClock.observe(max(state.time, group.lastTime), at: clock)
-    return shardClock.read(at: clock, nodeTime: isTimeUsable || isOnlyReplica ? wall : nil)
+    features.time = shardClock.read(at: clock, nodeTime: isTimeUsable || isOnlyReplica ? wall : nil)
+    return features.time
   }
 
   /// Removes an edge that is gone or cannot be reached. Nothing more is sent to it.
   public func removeEdge(_ edge: EdgeReactorID) {
     feeds.remove(edge)
-    presence.edgeDisconnected(edge, at: clock)
-    groups.removeEdge(edge)
+    featureHost.announce(.edgeLost(edge))
   }
 
   private func changeInterest(_ change: InterestChange, for requester: Requester, into output: inout ReplicaOutput) {
@@ -232,12 +229,27 @@ public final class ShardReplica {
 
   var lastAppended: Offset { Offset(log.next.value - 1) }
 
-  /// Handles the events of the journal and of consensus, until there are no more.
+  var featureHost: ReplicaFeatureHost { ReplicaFeatureHost(replica: self) }
+
+  /// Handles the events of the journal, of consensus and of the features, until there are no more.
   func processEvents(into output: inout ReplicaOutput) {
     while !output.disk.facts.isEmpty || !consensus.isEmpty {
       if !output.disk.facts.isEmpty { processJournalFacts(into: &output) }
       processConsensus(into: &output)
     }
+    while !features.reads.isEmpty {
+      let scan = features.reads.removeFirst()
+      guard pendingReads.waitingCount < settings.maximumWaitingReads else {
+        scan.completion?(.failure(.overloaded))
+        continue
+      }
+      continueRead(.scan(scan), wall: features.time, into: &output)
+    }
+    guard !features.replies.isEmpty else { return }
+    for (edge, reply) in features.replies {
+      if let edge { output.replies.append(AddressedReply(edge: edge, reply: reply)) } else { output.notices.append(reply) }
+    }
+    features.replies.clear()
   }
 
   private func processJournalFacts(into output: inout ReplicaOutput) {

@@ -1,22 +1,30 @@
+internal import Consumers
 internal import Core
+internal import FeatureKit
 internal import Feeds
 internal import MQTT
 internal import Sessions
 internal import Shard
+internal import SharedSubscriptions
 
 /// The state beside the messages. Each entry moves to its new shard, with offsets of the new logs.
 extension Restoration {
   func copyTables() throws(RestoreError) {
     var groups: [GroupName: [ShardID: GroupProgress]] = [:]
     for source in sources {
-      for consumer in source.state.consumers.all { copy(consumer) }
-      for index in 0..<source.state.sessions.count {
-        let (client, session) = source.state.storedSession(at: index)
-        let progress = try progress(of: session, client)
-        targets[shard(storing: client)].add(session, of: client, progress: progress)
+      for consumer in source.state.tables[ConsumerTable.self].all { copy(consumer) }
+      let sessions = source.state.tables[SessionTable.self]
+      for index in 0..<sessions.count {
+        var (client, session) = sessions.session(at: index)
+        session.progress = try progress(of: session, client)
+        _ = targets[shard(storing: client)].add(.session(client: client, session), to: SessionTable.self)
       }
-      for will in source.state.sessions.dueWills { targets[shard(storing: will.client)].add(will) }
-      for group in source.state.groups.all { groups[group.group, default: [:]][source.id] = group }
+      for var will in sessions.dueWills {
+        let target = shard(storing: will.client)
+        will.number = targets[target].state.tables[SessionTable.self].newestWill &+ 1
+        _ = targets[target].add(.will(will), to: SessionTable.self)
+      }
+      for group in source.state.tables[GroupTable.self].all { groups[group.group, default: [:]][source.id] = group }
     }
     for (name, progress) in groups { try copy(name, progress) }
     // Last, because streams use up offsets.
@@ -63,12 +71,12 @@ extension Restoration {
       keepsPositions
       ? old.cursor.positions.map { Position($0.shard, limited($0.offset, to: $0.shard)) } : positions(of: old.filters) { old.cursor[$0] }
     consumer.cursor = Cursor(cluster: cluster, positions: positions)
-    targets[shard(storing: Bytes(old.name))].add(consumer)
+    _ = targets[shard(storing: Bytes(old.name))].add(consumer, to: ConsumerTable.self)
   }
 
   private func copy(_ name: GroupName, _ old: [ShardID: GroupProgress]) throws(RestoreError) {
     func add(_ progress: GroupProgress, to shard: ShardID, cursor: Offset?) throws(RestoreError) {
-      guard targets[shard.index].add(progress, cursor: cursor) else {
+      guard targets[shard.index].add(cursor.map(progress.moved) ?? progress, to: GroupTable.self) else {
         throw RestoreError("shard \(shard) would have more than \(GroupLimits.perShard) shared subscriptions; choose more shards")
       }
     }
@@ -126,6 +134,9 @@ extension Restoration {
     for index in progress.gaps.indices { progress.gaps[index].shard %= UInt16(targets.count) }
     var bytes = ByteBuffer()
     progress.encode(into: &bytes)
+    guard bytes.count <= SessionChange.maximumPartLength else {
+      throw RestoreError("the MQTT session of '\(Owner.unqualify(client).text)' would be too large; choose fewer shards")
+    }
     return bytes.freeze()
   }
 

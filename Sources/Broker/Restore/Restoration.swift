@@ -1,7 +1,9 @@
 public import Core
+internal import FeatureKit
 internal import Feeds
 public import Journal
 internal import Replica
+internal import Sessions
 internal import Shard
 
 /// Writes the shards of a new cluster, with one node as their only member, from the shards of a backup.
@@ -25,7 +27,10 @@ public final class Restoration {
     self.sources = sources
     self.cluster = cluster
     base = (sources.map(\.state.applied).max() ?? .zero).next
-    targets = Array(repeating: RestoredState(newestWill: sources.map(\.state.newestWill).max() ?? 0), count: shardCount)
+    var empty = RestoredState(tables: .restorable)
+    // Lower numbers are in the keys of published wills.
+    _ = empty.add(.newestWill(sources.map { $0.state.tables[SessionTable.self].newestWill }.max() ?? 0), to: SessionTable.self)
+    targets = Array(repeating: empty, count: shardCount)
     // The inherited messages of a fork are counted from its start, and must not reach into the log if that start has expired.
     ends = shardCount == sources.count ? sources.map(\.start) : Array(repeating: base.advanced(by: StreamLimits.messages), count: shardCount)
   }

@@ -1,5 +1,9 @@
+internal import Consumers
 public import Core
+internal import FeatureKit
+internal import Sessions
 internal import Shard
+internal import SharedSubscriptions
 
 /// Why a backup cannot be restored, as a sentence for the operator.
 public struct RestoreError: Error, CustomStringConvertible {
@@ -26,7 +30,9 @@ public final class ShardBackup {
 
   /// `nextPart` returns the records in order, in parts that end with a record, and then nil.
   public init(_ id: ShardID, snapshot: Bytes, start: Offset, nextPart: @escaping () throws -> Bytes?) throws(RestoreError) {
-    do throws(ShardStateError) { state = try ShardState(snapshot: snapshot) } catch { throw RestoreError("shard \(id): \(error)") }
+    do throws(ShardStateError) { state = try ShardState(snapshot: snapshot, tables: .restorable) } catch {
+      throw RestoreError("shard \(id): \(error)")
+    }
     self.id = id
     self.start = start
     self.nextPart = nextPart
@@ -78,4 +84,9 @@ extension Bytes {
     copy.withUnsafeMutableBytes { stamp.stamp($0.baseAddress.unsafelyUnwrapped) }
     return copy.freeze()
   }
+}
+
+extension FeatureTables {
+  /// The tables that a restore can move to other shards and offsets. A backup with any other one is refused.
+  static var restorable: FeatureTables { FeatureTables([ConsumerTable.self, SessionTable.self, GroupTable.self]) }
 }

@@ -1,15 +1,15 @@
 package import Core
-package import Feeds
+package import FeatureKit
+internal import Feeds
 
 /// Builds the state of a new shard from the messages and the states in a backup. The caller decides on shards and offsets.
 ///
 /// Topics and keys are built again from the messages that the backup has, so that nothing refers to a message that has expired or was deleted.
 package struct RestoredState {
-  package private(set) var state = ShardState()
+  package private(set) var state: ShardState
   private var keyName: [UInt8] = []
 
-  /// Sessions number their wills from `newestWill` on. Lower numbers are in the keys of published wills.
-  package init(newestWill: UInt64) { state.sessions.restore(newestWill: newestWill) }
+  package init(tables: FeatureTables) { state = ShardState(tables: tables) }
 
   /// Adds what is left of a topic from before the log: its newest offset there, and perhaps its current value.
   package mutating func add(_ topic: UnsafeRawBufferPointer, _ old: TopicHeads.Head, newest: Offset, value: Bytes?) {
@@ -31,24 +31,8 @@ package struct RestoredState {
     state.leases.set(topic, LeaseTable.Entry(lease: lease, renewed: WallTime(milliseconds: 0)))
   }
 
-  package mutating func add(_ consumer: Consumer) { _ = state.consumers.restore(consumer) }
-
-  package mutating func add(_ session: StoredSession, of client: Bytes, progress: Bytes) {
-    var session = session
-    session.progress = progress
-    _ = state.sessions.restore(client, session)
-  }
-
-  package mutating func add(_ will: SessionTable.DueWill) {
-    state.sessions.add(SessionTable.DueWill(number: state.sessions.newestWill &+ 1, client: will.client, record: will.record))
-  }
-
-  /// Adds a group. With a `cursor`, nothing else of its progress remains. Returns false if the shard has too many.
-  package mutating func add(_ group: GroupProgress, cursor: Offset?) -> Bool {
-    var group = group
-    if let cursor { (group.cursor, group.doneRanges, group.claims) = (cursor, [], []) }
-    return state.groups.restore(group)
-  }
+  /// Adds an item to the table of a feature. Returns false if the table refuses it.
+  package mutating func add<Table: FeatureTable>(_ item: Table.Item, to table: Table.Type) -> Bool { state.tables[table].restore(item) }
 
   package mutating func add(_ stream: StoredStream) {
     // All that remains of a deleted topic is its name, which can be personal data.
@@ -92,10 +76,7 @@ package struct StoredStream {
 }
 
 extension ShardState {
-  package var newestWill: UInt64 { sessions.newestWill }
   package var newestForgotten: Offset { forgottenUpTo }
-
-  package func storedSession(at index: Int) -> (client: Bytes, session: StoredSession) { sessions.session(at: index) }
 
   package func forEachLease(_ body: (UnsafeRawBufferPointer, Lease) -> Void) {
     for index in 0..<leases.table.count { leases.table.withKey(at: index) { body($0, leases.table[at: index].lease) } }

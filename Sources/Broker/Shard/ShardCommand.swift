@@ -2,27 +2,14 @@ public import Core
 public import Feeds
 
 /// A change to a shard's state that is not a message. The `command` entries of the log contain these.
-public enum ShardCommand: Sendable, Hashable {
-  /// Creates the consumer if it does not exist.
-  case openConsumer(name: String, filters: [Filter], cursor: Cursor)
-  /// Moves the consumer's cursor. It moves back only with `reset`.
-  case acknowledge(name: String, cursor: Cursor, reset: Bool)
-  case deleteConsumer(name: String)
+public enum ShardCommand: Sendable {
   /// Removes topics that have no current value and no message at or after this offset. Retention has deleted everything before it.
   /// It also removes expired current values. Each command examines only some of the topics.
   case forgetTopics(before: Offset)
   /// Allows all replicas to erase deleted messages up to this offset from their disks.
   case eraseDeleted(upTo: Offset, bytes: UInt64)
-  case session(SessionChange)
-  /// Creates the group, starting after this entry, if it does not exist.
-  case openGroup(GroupName)
-  /// Marks messages of the group as done. The ranges must be in order.
-  case acknowledgeGroup(GroupName, [OffsetRange])
-  /// Assigns messages to the session that will receive them with QoS 2. Refused if another session has received one of them.
-  case claimGroup(GroupName, session: UInt64, [Offset])
-  case closeGroup(GroupName)
-  /// Keeps the group without members for at least this many seconds, because one of its sessions lasts that long.
-  case extendGroupExpiry(GroupName, seconds: UInt32)
+  /// A command for the table of a feature.
+  case feature(FeatureTag, FeatureMessage)
   /// Removes things that clients have created, at the request of an administrator.
   case removeOwned(OwnedSelection)
 
@@ -33,20 +20,15 @@ public enum ShardCommand: Sendable, Hashable {
 }
 
 /// The result of one command. An entry has one for each of its commands, in order.
-public enum CommandOutcome: Sendable, Equatable {
-  case consumer(Consumer)
-  /// The opened session. If it replaced an earlier opening, `ended` identifies the earlier one and `heldBy` is its owner.
-  case session(SessionOpened, of: Bytes, ended: SessionClaim?, heldBy: SessionOwner?)
-  case removed(OwnedRemoval)
-  case done
-  case refused(ShardError)
-}
+/// A success contains the `Outcome` of a feature's table, an `OwnedRemoval`, or nothing.
+public typealias CommandOutcome = Result<Any, ShardError>
 
 /// Why an entry or a snapshot cannot be applied. After any of these errors, the process must stop serving the shard: its state would
 /// differ from that of the other replicas.
 public enum ShardStateError: Error, Equatable, Sendable, CustomStringConvertible {
   case unknownCommandVersion(UInt8)
   case unknownCommand(UInt8)
+  case unknownFeature(FeatureTag)
   case malformedCommand(String)
   case unknownSnapshotVersion(UInt16)
   case malformedSnapshot(String)
@@ -59,6 +41,7 @@ public enum ShardStateError: Error, Equatable, Sendable, CustomStringConvertible
     case .unknownCommandVersion(let version):
       "the log contains commands of version \(version), but this release supports only version \(ShardCommand.version): start a newer release"
     case .unknownCommand(let kind): "the log contains a command of the unknown kind \(kind): start a newer release"
+    case .unknownFeature(let tag): "the shard contains data of the unknown feature \(tag.value): start a newer release"
     case .malformedCommand(let what): "the log contains an invalid command: \(what)"
     case .unknownSnapshotVersion(let version):
       "the snapshot has version \(version), but this release supports only version \(SnapshotFormat.version): start a newer release"

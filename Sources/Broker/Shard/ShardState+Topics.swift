@@ -7,7 +7,7 @@ extension ShardState {
   /// How many current values `findsExpiredValue` examines.
   private static var examinedValues: Int { 10_000 }
 
-  /// About the size of a snapshot, without sessions, streams and consumers.
+  /// About the size of a snapshot, without streams and features.
   public var estimatedSnapshotBytes: Int { topics.retainedBytes + topics.nameBytes + 35 * topics.count + 64 * keys.count }
 
   /// Whether a `forgetTopics` would remove a current value. Each call examines another part of them.

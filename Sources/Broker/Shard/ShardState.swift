@@ -1,10 +1,11 @@
 public import Core
+public import FeatureKit
 public import Feeds
 
 /// The state machine of a shard. It is identical on all replicas that have applied the same log.
 ///
 /// ```
-/// log entry ──apply──▶ topic heads · current values · streams · leases · idempotency keys · consumers · sessions ──▶ snapshot
+/// log entry ──apply──▶ topic heads · current values · streams · leases · idempotency keys · tables of features ──▶ snapshot
 /// ```
 ///
 /// This is a value: the copy for a snapshot does not change when the original does.
@@ -13,9 +14,7 @@ public struct ShardState {
   public internal(set) var streams = StreamTable()
   public internal(set) var deletions = Deletions()
   public internal(set) var keys = IdempotencyKeys()
-  public internal(set) var consumers = ConsumerTable()
-  public internal(set) var sessions = SessionTable()
-  public internal(set) var groups = GroupTable()
+  public package(set) var tables: FeatureTables
   var leases = LeaseTable()
   /// The offset of the last applied entry.
   public internal(set) var applied = Offset.zero
@@ -33,7 +32,7 @@ public struct ShardState {
   private var searchIndex = 0
   private var keyName: [UInt8] = []
 
-  public init() {}
+  public init(tables: FeatureTables = FeatureTables()) { self.tables = tables }
 
   /// Applies one committed entry, and appends the results of its commands to `outcomes`.
   ///
@@ -46,7 +45,8 @@ public struct ShardState {
     case .record:
       applyRecord(entry, offset)
     case .command:
-      let commands = try ShardCommand.decode(entry.body)
+      var commands = try ShardCommand.decode(entry.body)
+      for index in commands.indices { commands[index] = try commands[index].decoded(for: tables) }
       for command in commands { outcomes.append(perform(command, at: entry.time)) }
       nonMessages.append(offset)
     case .noOp, .membership:
@@ -136,43 +136,21 @@ public struct ShardState {
 
   private mutating func perform(_ command: ShardCommand, at time: WallTime) -> CommandOutcome {
     switch command {
-    case .openConsumer(let name, let filters, let cursor):
-      return consumers.open(name, filters, cursor, at: time)
-    case .acknowledge(let name, let cursor, let reset):
-      return consumers.acknowledge(name, cursor, reset: reset, at: time)
-    case .deleteConsumer(let name):
-      return consumers.delete(name)
-    case .session(let change):
-      return sessions.perform(change, at: time, applied.next)
+    case .feature(let tag, let command):
+      guard let index = tables.index(of: tag) else { preconditionFailure("the command was decoded without its table") }
+      return tables[index].apply(decoded: command, at: applied.next, time: time)
     case .forgetTopics(let first):
       if sweepAt == 0, first > .zero { streams.forget(before: first) { [topics] in topics.newest($0) } }
       sweepAt = topics.forget(
         before: first, at: time, from: sweepAt, limit: ShardCommand.topicsPerSweep, newest: &forgottenUpTo)
-      return .done
+      return .success(())
     case .eraseDeleted(let offset, let bytes):
       deletions.allowErasing(upTo: offset, bytes: bytes, at: time)
       streams.hideNames(deletedUpTo: offset) { [topics] in topics.newest($0) > .zero }
-      return .done
-    case .openGroup(let group):
-      return groups.open(group, at: applied.next, time)
-    case .acknowledgeGroup(let group, let ranges):
-      return groups.acknowledge(group, ranges, time)
-    case .claimGroup(let group, let session, let offsets):
-      return groups.claim(group, by: session, offsets)
+      return .success(())
     case .removeOwned(let selection):
-      return .removed(remove(selection))
-    case .closeGroup(let group):
-      groups.close(group)
-      return .done
-    case .extendGroupExpiry(let group, let seconds):
-      groups.extendExpiry(group, to: seconds)
-      return .done
+      return .success(remove(selection))
     }
-  }
-
-  /// Sessions that must be processed at `time`.
-  public mutating func dueSessions(at time: WallTime, examining limit: Int, atMost most: Int) -> [SessionClaim] {
-    sessions.dueSessions(at: time, examining: limit, atMost: most)
   }
 
   /// Whether a topic that is unknown here may have had messages after `offset`, because topics were removed.

@@ -1,14 +1,21 @@
 public import Core
+public import FeatureKit
 internal import Feeds
 
 /// Decodes a snapshot from pieces of any size. Invalid data throws an error.
 public struct SnapshotDecoder: ~Copyable {
-  private var state = ShardState()
+  private var state: ShardState
+  private let skipsFeatures: Bool
+  private var featureItems = 0
   private var pending = ByteBuffer()
   private var hasHeader = false
   private var hasEnded = false
 
-  public init() {}
+  /// The tables must be empty. Without any, the data of features is skipped, and the state is only good for reading messages.
+  public init(tables: FeatureTables?) {
+    state = ShardState(tables: tables ?? FeatureTables())
+    skipsFeatures = tables == nil
+  }
 
   public mutating func feed(_ bytes: UnsafeRawBufferPointer) throws(ShardStateError) {
     if pending.isEmpty {
@@ -115,34 +122,21 @@ public struct SnapshotDecoder: ~Copyable {
       name.withUnsafeBytes { state.keys.restore($0, use) }
     case .forgotten:
       state.keys.edges.note(RetryKeys.Forgotten(edge: try reader.u64(), number: try reader.u64(), time: try reader.time()))
-    case .consumer:
-      let name = try reader.consumerName()
-      let consumer = Consumer(
-        name: name, filters: try reader.filters(), cursor: try reader.cursor(), created: try reader.time(),
-        updated: try reader.time())
-      guard state.consumers.restore(consumer) else { throw ShardStateError.malformedSnapshot("duplicate consumer") }
-    case .session:
-      let client = try reader.copiedField()
-      guard state.sessions.restore(client, try reader.session()) else { throw ShardStateError.malformedSnapshot("duplicate session") }
-    case .wills:
-      let newest = try reader.u64()
-      guard try reader.u64() == state.sessions.count else { throw ShardStateError.malformedSnapshot("wrong number of sessions") }
-      state.sessions.restore(newestWill: newest)
-    case .will:
-      state.sessions.add(SessionTable.DueWill(number: try reader.u64(), client: try reader.copiedField(), record: try reader.longField()))
-    case .group:
-      var progress = GroupProgress(
-        group: try reader.group(), cursor: try reader.groupOffset(), doneRanges: try reader.offsetRanges(), created: try reader.time(),
-        updated: try reader.time())
-      progress.expiry = try reader.u32()
-      while !reader.isAtEnd { progress.claims.append(GroupClaim(offset: try reader.groupOffset(), session: try reader.u64())) }
-      guard state.groups.restore(progress) else { throw ShardStateError.malformedSnapshot("duplicate group, or invalid progress of a group") }
+    case .feature:
+      let feature = FeatureTag(try reader.u8())
+      let item = try reader.skip(reader.remaining)
+      featureItems += 1
+      if skipsFeatures { return }
+      guard let index = state.tables.index(of: feature) else { throw ShardStateError.unknownFeature(feature) }
+      guard try reader.bytes.extracting(item).withUnsafeBytes({ try state.tables[index].restore(encoded: $0) }) else {
+        throw ShardStateError.malformedSnapshot("duplicate or invalid item of feature \(feature.value)")
+      }
     case .end:
       let topics = try reader.u64()
       let keys = try reader.u64()
-      let consumers = try reader.u64()
-      guard topics == state.topics.count, keys == state.keys.count, consumers == state.consumers.count else {
-        throw ShardStateError.malformedSnapshot("wrong number of topics, keys or consumers")
+      let items = try reader.u64()
+      guard topics == state.topics.count, keys == state.keys.count, items == featureItems else {
+        throw ShardStateError.malformedSnapshot("wrong number of topics, keys or items of features")
       }
       hasEnded = true
     }
@@ -170,9 +164,9 @@ public struct SnapshotDecoder: ~Copyable {
 }
 
 extension ShardState {
-  /// Decodes a complete snapshot.
-  public init(snapshot: Bytes) throws(ShardStateError) {
-    var decoder = SnapshotDecoder()
+  /// Decodes a complete snapshot. See `SnapshotDecoder.init`.
+  public init(snapshot: Bytes, tables: FeatureTables?) throws(ShardStateError) {
+    var decoder = SnapshotDecoder(tables: tables)
     let failure: ShardStateError? = snapshot.withUnsafeBytes { bytes in
       do throws(ShardStateError) {
         try decoder.feed(bytes)

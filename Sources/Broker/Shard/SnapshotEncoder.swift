@@ -1,4 +1,5 @@
 public import Core
+internal import FeatureKit
 internal import Feeds
 
 /// Encodes a state as a snapshot, a limited amount per turn. The encoder works on a copy, so the shard continues in the meantime.
@@ -10,23 +11,21 @@ public struct SnapshotEncoder {
     case hidden(Int)
     case leases(Int)
     case keys(Int?)
-    case consumers(Int)
-    case sessions(Int)
-    case wills(Int)
-    case groups(Int)
+    case features(table: Int, item: Int)
     case done
   }
 
   private let state: ShardState
-  private let groups: [GroupProgress]
-  private let consumers: [Consumer]
+  private let features: [(tag: FeatureTag, count: Int, item: (Int) -> any Coded)]
   private var section = Section.header
   private var keysWritten: UInt64 = 0
 
   public init(_ state: ShardState) {
     self.state = state
-    groups = state.groups.all
-    consumers = state.consumers.all
+    features = state.tables.all.map { table in
+      let (count, item) = table.snapshotItems()
+      return (type(of: table).feature, count, item)
+    }
   }
 
   /// The offset of the last entry that the snapshot contains.
@@ -91,55 +90,15 @@ public struct SnapshotEncoder {
           }
         }
         if next == nil { writeForgottenKeys(into: &buffer) }
-        section = next == nil ? .consumers(0) : .keys(next)
-      case .consumers(let index):
-        guard index < consumers.count else {
-          section = .sessions(0)
-          continue
-        }
-        let consumer = consumers[index]
-        SnapshotEncoder.writeItem(.consumer, into: &buffer) { buffer in
-          buffer.append(field: consumer.name)
-          buffer.append(littleEndian: UInt16(consumer.filters.count))
-          for filter in consumer.filters { buffer.append(field: filter.bytes) }
-          buffer.append(cursor: consumer.cursor)
-          buffer.append(littleEndian: consumer.created.milliseconds)
-          buffer.append(littleEndian: consumer.updated.milliseconds)
-        }
-        section = .consumers(index + 1)
-      case .sessions(let index):
-        guard index < state.sessions.count else {
-          section = .wills(0)
-          continue
-        }
-        SnapshotEncoder.writeItem(.session, into: &buffer) { buffer in
-          let (client, session) = state.sessions.session(at: index)
-          buffer.append(field: client)
-          buffer.append(session)
-        }
-        section = .sessions(index + 1)
-      case .wills(let index):
-        guard index < state.sessions.dueWills.count else {
-          writeWills(into: &buffer)
-          section = .groups(0)
-          continue
-        }
-        // One item each, because all together can be larger than an item may be.
-        let will = state.sessions.dueWills[index]
-        SnapshotEncoder.writeItem(.will, into: &buffer) { buffer in
-          buffer.append(littleEndian: will.number)
-          buffer.append(field: will.client)
-          buffer.append(longField: will.record)
-        }
-        section = .wills(index + 1)
-      case .groups(let index):
-        guard index < groups.count else {
+        section = next == nil ? .features(table: 0, item: 0) : .keys(next)
+      case .features(let table, let item):
+        guard table < features.count else {
           writeEnd(into: &buffer)
           section = .done
           continue
         }
-        writeGroup(groups[index], into: &buffer)
-        section = .groups(index + 1)
+        if item < features[table].count { write(features[table].item(item), of: features[table].tag, into: &buffer) }
+        section = item < features[table].count ? .features(table: table, item: item + 1) : .features(table: table + 1, item: 0)
       case .done:
         return true
       }
@@ -204,26 +163,14 @@ public struct SnapshotEncoder {
     }
   }
 
-  private func writeWills(into buffer: inout ByteBuffer) {
-    let sessions = state.sessions
-    guard sessions.count > 0 || sessions.newestWill > 0 else { return }
-    SnapshotEncoder.writeItem(.wills, into: &buffer) { buffer in
-      buffer.append(littleEndian: sessions.newestWill)
-      buffer.append(littleEndian: UInt64(sessions.count))
-    }
-  }
-
-  private func writeGroup(_ progress: GroupProgress, into buffer: inout ByteBuffer) {
-    SnapshotEncoder.writeItem(.group, into: &buffer) { buffer in
-      buffer.append(group: progress.group)
-      buffer.append(littleEndian: progress.cursor.value)
-      buffer.append(ranges: progress.doneRanges)
-      buffer.append(littleEndian: progress.created.milliseconds)
-      buffer.append(littleEndian: progress.updated.milliseconds)
-      buffer.append(littleEndian: progress.expiry)
-      for claim in progress.claims {
-        buffer.append(littleEndian: claim.offset.value)
-        buffer.append(littleEndian: claim.session)
+  private func write(_ item: any Coded, of feature: FeatureTag, into buffer: inout ByteBuffer) {
+    SnapshotEncoder.writeItem(.feature, into: &buffer) { buffer in
+      buffer.append(feature.value)
+      do throws(CodingError) {
+        try Coder.encode(item, into: &buffer)
+      } catch {
+        // Retention would delete the log behind a snapshot that cannot be read.
+        preconditionFailure("the table of feature \(feature.value) exceeds its own limits: \(error)")
       }
     }
   }
@@ -232,7 +179,7 @@ public struct SnapshotEncoder {
     SnapshotEncoder.writeItem(.end, into: &buffer) { buffer in
       buffer.append(littleEndian: UInt64(state.topics.count))
       buffer.append(littleEndian: keysWritten)
-      buffer.append(littleEndian: UInt64(state.consumers.count))
+      buffer.append(littleEndian: UInt64(features.reduce(0) { $0 + $1.count }))
     }
   }
 

@@ -12,15 +12,10 @@ internal import Core
 /// incomplete   see IncompleteRequests; only if there are any
 /// key          u32 length and name, u64 offset, i64 time; oldest first
 /// forgotten    u64 edge, u64 number, i64 time of the newest removed key of an edge; after the keys
-/// consumer     name, filters, cursor, i64 created, i64 updated
-/// session      client, u64 epoch, identity, nonce and number, u8 flags, u32 expiry, owner or i64 disconnect time, will, subscriptions, progress
-/// will         u64 number, client, record of a will that is due; oldest first
-/// wills        u64 newest, u64 sessions; after the due wills; only with a session or a will
+/// feature      u8 tag of the feature, and one item of its table
 /// nonMessages  u64 known after, u32 count, then u64 first and u64 last each
-/// group        name, filter, u64 cursor, u16 count, then u64 first and u64 last each; i64 created, i64 updated,
-///              u32 expiry, and u64 offset and u64 session of each claim
 /// deletions    u64 first, last and bytes, i64 since of the waiting ones; u64 first and last of the erasable ones; u64 commands; only if any
-/// end          u64 topics, u64 keys, u64 consumers
+/// end          u64 topics, u64 keys, u64 items of features
 /// ```
 enum SnapshotFormat {
   static let version: UInt16 = 1
@@ -31,19 +26,15 @@ enum SnapshotFormat {
   enum Tag: UInt8 {
     case header = 1
     case key = 3
-    case consumer = 4
+    case feature = 4
     case end = 5
     case nonMessages = 6
-    case session = 7
-    case wills = 8
     case closed = 9
     case stream = 10
     case hidden = 32
     case lease = 33
     case deletions = 11
     case topic = 12
-    case group = 16
-    case will = 17
     case forgotten = 18
     case incomplete = 24
   }

@@ -69,10 +69,10 @@ extension NodeMessage {
     case .heartbeats: self = .heartbeats(try reader.heartbeats(in: payload))
     case .request:
       guard let shard = frame.shard else { throw .contradiction }
-      self = .request(shard, try reader.request(in: payload))
+      self = .request(shard, try reader.request(in: payload, isBulk: frame.lane == .bulk))
     case .reply:
       guard let shard = frame.shard else { throw .contradiction }
-      self = .reply(edge: try reader.edge(), try reader.reply(of: shard, in: payload))
+      self = .reply(edge: try reader.edge(), try reader.reply(of: shard, in: payload, isBulk: frame.lane == .bulk))
     case .gossipRequest: self = .gossipRequest(ticket: try reader.u64(), try reader.blob(of: payload, atMost: WireLimits.gossip))
     case .gossipReply:
       let ticket = try reader.u64()

@@ -65,19 +65,15 @@ public enum NodeMessage: Sendable {
     case .replica(_, .repair): .urgent
     case .request(_, let request):
       switch request.operation {
-      case .publish, .interest, .consumer, .session, .group: .live
-      case .presence(.announce): .live
-      case .presence(.query), .owned: .bulk
-      case .read, .history, .stream: .bulk
+      case .publish, .interest: .live
+      case .feature(let request): request.isBulk ? .bulk : .live
+      case .read, .history, .stream, .owned: .bulk
       }
     case .reply(_, let reply):
       switch reply {
-      case .published, .interest, .consumer, .push, .feedEnded, .newLeader, .presencePush, .session, .sessionNotice, .group: .live
-      case .owned: .bulk
-      // The reply to a presence announcement must stay in order with the pushes that it counts.
-      case .presence(let reply):
-        if case .success(.list) = reply.result { .bulk } else { .live }
-      case .read, .history, .stream: .bulk
+      case .published, .interest, .push, .feedEnded, .newLeader: .live
+      case .feature(let reply): reply.isBulk ? .bulk : .live
+      case .read, .history, .stream, .owned: .bulk
       }
     case .statusRequest, .statusReply: .bulk
     }

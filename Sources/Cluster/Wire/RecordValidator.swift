@@ -5,7 +5,7 @@ internal import Raft
 /// Validates records that arrive from other nodes, so that malformed ones get no further.
 enum RecordValidator {
   /// Shards have no larger offsets, and a command with a larger one could not be applied.
-  static let largestOffset = RaftLimits.maximumNumber - 1
+  static let largestOffset = Offset.largestAssigned.value
 
   /// Validates the unstamped record at the start of `memory`, and returns its length.
   static func validateDraft(_ memory: UnsafeRawBufferPointer) throws(WireError) -> Int {

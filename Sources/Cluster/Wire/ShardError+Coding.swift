@@ -1,7 +1,7 @@
 internal import Core
 internal import Feeds
 
-// An error is u8 part and its fields. A gap is u8 reason, u64 from, u64 to, u8 has skipped, u64 skipped.
+// An error is u8 part and its fields.
 
 private enum Part: UInt8 {
   case headMoved = 1
@@ -15,19 +15,11 @@ private enum Part: UInt8 {
   case electing = 7
   case noQuorum = 8
   case unknownOutcome = 9
-  case noSuchConsumer = 10
-  case consumerDiffers = 11
-  case sessionLost = 12
+  case feature = 10
   case quotaExceeded = 32
   case retryTooLate = 33
   case topicClosed = 13
   case streamRefused = 14
-}
-
-private enum GapReason: UInt8 {
-  case expired = 1
-  case foreign = 2
-  case future = 3
 }
 
 extension ByteBuffer {
@@ -61,27 +53,15 @@ extension ByteBuffer {
     case .electing: append(Part.electing.rawValue)
     case .noQuorum: append(Part.noQuorum.rawValue)
     case .unknownOutcome: append(Part.unknownOutcome.rawValue)
-    case .noSuchConsumer: append(Part.noSuchConsumer.rawValue)
-    case .consumerDiffers: append(Part.consumerDiffers.rawValue)
-    case .sessionLost: append(Part.sessionLost.rawValue)
+    case .feature(let tag, let code):
+      append(Part.feature.rawValue)
+      append(tag.value)
+      append(code)
     case .quotaExceeded: append(Part.quotaExceeded.rawValue)
     case .retryTooLate: append(Part.retryTooLate.rawValue)
     }
   }
 
-  mutating func append(_ gap: ReadGap) {
-    let reason: GapReason =
-      switch gap.reason {
-      case .expired: .expired
-      case .foreign: .foreign
-      case .future: .future
-      }
-    append(reason.rawValue)
-    append(gap.from)
-    append(gap.to)
-    append(boolean: gap.skipped != nil)
-    if let skipped = gap.skipped { append(littleEndian: skipped) }
-  }
 }
 
 extension FieldReader<WireError> {
@@ -103,26 +83,10 @@ extension FieldReader<WireError> {
     case .electing: return .electing
     case .noQuorum: return .noQuorum
     case .unknownOutcome: return .unknownOutcome
-    case .noSuchConsumer: return .noSuchConsumer
-    case .consumerDiffers: return .consumerDiffers
-    case .sessionLost: return .sessionLost
+    case .feature: return .feature(FeatureTag(try u8()), code: try u8())
     case .quotaExceeded: return .quotaExceeded
     case .retryTooLate: return .retryTooLate
     }
   }
 
-  @_lifetime(self: copy self)
-  mutating func gap() throws(WireError) -> ReadGap {
-    let number = try u8()
-    guard let code = GapReason(rawValue: number) else { throw .unknownPart(number) }
-    let reason: ReadGap.Reason =
-      switch code {
-      case .expired: .expired
-      case .foreign: .foreign
-      case .future: .future
-      }
-    let from = try clientOffset()
-    let to = try offset()
-    return ReadGap(reason: reason, from: from, to: to, skipped: try boolean() ? try u64() : nil)
-  }
 }

@@ -7,17 +7,14 @@ internal import Feeds
 //                      u64 up to   u64 committed   u8 flags (1 current values, 2 not from the leader, 4 last, 8 more values)   u8 has gap, the gap   records
 //   3 history        u64 ticket   u8 is behind   u8 1 and an error, or u8 0, u32 count and the records
 //   4 interest       u64 ticket   u64 live from   the closed filters
-//   5 consumer       u64 ticket   u8 1 and an error, or u8 0, u32 count and the consumers
+//   5 answer         u64 ticket   u8 tag of the feature   u8 1 and an error, or u8 0, u32 length and the message
 //   6 push           u64 up to   records
 //   7 feedEnded      an error
-//   8 presence       u64 ticket   u8 1 and an error, or u8 0 and a reply: see Presence+Coding
-//   9 presencePush   see Presence+Coding
-//  10 session        u64 ticket   u8 1 and an error, or u8 0 and a reply: see Session+Coding
-//  11 sessionNotice  see Session+Coding
+//   8 featurePush    u8 tag   u32 length and the message   records
+//   9 featureEnded   u8 tag   an error
 //  12 stream         u64 ticket   u8 1 and an error, or u8 0 and a status: see Stream+Coding
 //  13 newLeader      u64 node
-//  48 group          see Group+Coding
-//  49 owned          u64 ticket   u8 1 and an error, or u8 0 and a page: see Owned+Coding
+//  49 owned          u64 ticket   u8 1 and an error, or u8 0 and an `OwnedPage`
 // The shard is in the header of the frame. Several pieces are written one after the other and decoded as one.
 
 private enum Part: UInt8 {
@@ -25,16 +22,13 @@ private enum Part: UInt8 {
   case read = 2
   case history = 3
   case interest = 4
-  case consumer = 5
+  case answer = 5
   case push = 6
   case feedEnded = 7
-  case presence = 8
-  case presencePush = 9
-  case session = 10
-  case sessionNotice = 11
+  case featurePush = 8
+  case featureEnded = 9
   case stream = 12
   case newLeader = 13
-  case group = 48
   case owned = 49
 }
 
@@ -59,7 +53,7 @@ extension ShardReply {
     case .read(let reply):
       buffer.append(Part.read, reply.ticket)
       guard let page = buffer.append(reply.result) else { return }
-      buffer.append(page)
+      try buffer.append(page)
     case .history(let reply):
       buffer.append(Part.history, reply.ticket)
       buffer.append(boolean: reply.isBehind)
@@ -70,15 +64,11 @@ extension ShardReply {
       buffer.append(Part.interest, reply.ticket)
       buffer.append(reply.liveFrom)
       try buffer.append(reply.closed, atMost: WireLimits.filters)
-    case .consumer(let reply):
-      buffer.append(Part.consumer, reply.ticket)
-      guard let consumers = buffer.append(reply.result) else { return }
-      try buffer.append(count: consumers.count, atMost: WireLimits.consumers)
-      for consumer in consumers { try buffer.append(consumer) }
+    case .feature(let reply): try buffer.append(reply)
     case .owned(let reply):
       buffer.append(Part.owned, reply.ticket)
       guard let page = buffer.append(reply.result) else { return }
-      try buffer.append(page)
+      try buffer.append(value: page)
     case .push(let push):
       buffer.append(Part.push.rawValue)
       buffer.append(push.upTo)
@@ -89,23 +79,6 @@ extension ShardReply {
     case .newLeader(let leader, _):
       buffer.append(Part.newLeader.rawValue)
       buffer.append(littleEndian: leader.value)
-    case .presence(let reply):
-      buffer.append(Part.presence, reply.ticket)
-      guard let answer = buffer.append(reply.result) else { return }
-      try buffer.append(answer)
-    case .presencePush(let push):
-      buffer.append(Part.presencePush.rawValue)
-      try buffer.append(push)
-    case .session(let reply):
-      buffer.append(Part.session, reply.ticket)
-      guard let answer = buffer.append(reply.result) else { return }
-      try buffer.append(answer)
-    case .sessionNotice(let notice):
-      buffer.append(Part.sessionNotice.rawValue)
-      buffer.append(notice)
-    case .group(let reply):
-      buffer.append(Part.group.rawValue)
-      try buffer.append(reply.content)
     case .stream(let reply):
       buffer.append(Part.stream, reply.ticket)
       guard let status = buffer.append(reply.result) else { return }
@@ -150,28 +123,38 @@ extension ByteBuffer {
     }
   }
 
-  fileprivate mutating func append(_ page: ReadReply.Page) {
+  fileprivate mutating func append(_ page: ReadReply.Page) throws(WireError) {
     append(page.upTo)
     append(page.committed)
     let values = (page.isCurrentValues ? isCurrentValues : 0) | (page.hasMoreValues ? hasMoreValues : 0)
     append(values | (page.isBehind ? isBehind : 0) | (page.isLast ? isLast : 0))
     append(boolean: page.gap != nil)
-    if let gap = page.gap { append(gap) }
+    if let gap = page.gap { try append(value: gap) }
     for piece in page.pieces { append(piece) }
   }
 
-  mutating func append(_ consumer: Consumer) throws(WireError) {
-    try append(text: consumer.name, atMost: WireLimits.consumerName)
-    try append(consumer.filters, atMost: WireLimits.consumerFilters)
-    try append(consumer.cursor)
-    append(consumer.created)
-    append(consumer.updated)
+  fileprivate mutating func append(_ reply: FeatureReply) throws(WireError) {
+    switch reply.content {
+    case .answer(let ticket, let result):
+      append(Part.answer, ticket)
+      append(reply.feature.value)
+      if let message = append(result) { try append(value: message) }
+    case .push(let message, let pieces):
+      append(Part.featurePush.rawValue)
+      append(reply.feature.value)
+      try append(value: message)
+      for piece in pieces { append(piece) }
+    case .ended(let refusal):
+      append(Part.featureEnded.rawValue)
+      append(reply.feature.value)
+      append(refusal)
+    }
   }
 }
 
 extension FieldReader<WireError> {
   @_lifetime(self: copy self)
-  mutating func reply(of shard: ShardID, in payload: Bytes) throws(WireError) -> ShardReply {
+  mutating func reply(of shard: ShardID, in payload: Bytes, isBulk: Bool) throws(WireError) -> ShardReply {
     let number = try u8()
     guard let part = Part(rawValue: number) else { throw .unknownPart(number) }
     switch part {
@@ -186,12 +169,19 @@ extension FieldReader<WireError> {
       return .history(HistoryReply(shard: shard, ticket: ticket, result: result, isBehind: mayBeBehind))
     case .interest:
       return .interest(InterestReply(shard: shard, ticket: try ticket(), liveFrom: try offset(), closed: try filters(atMost: WireLimits.filters)))
-    case .consumer:
-      let ticket = try ticket()
-      return .consumer(ConsumerReply(shard: shard, ticket: ticket, result: try boolean() ? .failure(try refusal()) : .success(try consumers())))
+    case .answer:
+      let (ticket, feature) = (try ticket(), FeatureTag(try u8()))
+      let result: Result<FeatureMessage, ShardError> = try boolean() ? .failure(try refusal()) : .success(try value())
+      return .feature(FeatureReply(shard: shard, feature: feature, .answer(ticket, result), isBulk: isBulk))
+    case .featurePush:
+      let (feature, message) = (FeatureTag(try u8()), try value(FeatureMessage.self))
+      let records = try rest(of: payload)
+      try RecordValidator.validateAll(records, isAscending: true)
+      return .feature(FeatureReply(shard: shard, feature: feature, .push(message, pieces: records.isEmpty ? [] : [records]), isBulk: isBulk))
+    case .featureEnded: return .feature(FeatureReply(shard: shard, feature: FeatureTag(try u8()), .ended(try refusal())))
     case .owned:
       let ticket = try ticket()
-      return .owned(OwnedReply(shard: shard, ticket: ticket, result: try boolean() ? .failure(try refusal()) : .success(try ownedPage())))
+      return .owned(OwnedReply(shard: shard, ticket: ticket, result: try boolean() ? .failure(try refusal()) : .success(try value())))
     case .push:
       let upTo = try offset()
       let records = try rest(of: payload)
@@ -199,15 +189,6 @@ extension FieldReader<WireError> {
       return .push(FeedPush(shard: shard, pieces: records.isEmpty ? [] : [records], upTo: upTo))
     case .feedEnded: return .feedEnded(shard, try refusal())
     case .newLeader: return .newLeader(NodeID(try u64()), of: shard)
-    case .presence:
-      let ticket = try ticket()
-      return .presence(PresenceReply(shard: shard, ticket: ticket, result: try boolean() ? .failure(try refusal()) : .success(try presenceAnswer())))
-    case .presencePush: return .presencePush(try presencePush(of: shard))
-    case .session:
-      let ticket = try ticket()
-      return .session(SessionReply(shard: shard, ticket: ticket, result: try boolean() ? .failure(try refusal()) : .success(try sessionAnswer())))
-    case .sessionNotice: return .sessionNotice(try sessionNotice(of: shard))
-    case .group: return .group(GroupReply(shard: shard, try groupContent(in: payload)))
     case .stream:
       let ticket = try ticket()
       return .stream(StreamReply(shard: shard, ticket: ticket, result: try boolean() ? .failure(try refusal()) : .success(try streamStatus())))
@@ -238,7 +219,7 @@ extension FieldReader<WireError> {
     let committed = try offset()
     let flags = try u8()
     guard flags <= isCurrentValues | isBehind | isLast | hasMoreValues else { throw .unknownPart(flags) }
-    let gap = try boolean() ? try gap() : nil
+    let gap = try boolean() ? try value(ReadGap.self) : nil
     let records = try rest(of: payload)
     try RecordValidator.validateAll(records, isAscending: false)
     var page = ReadReply.Page(
@@ -254,20 +235,4 @@ extension FieldReader<WireError> {
     return try RecordValidator.split(try rest(of: payload), count: count)
   }
 
-  @_lifetime(self: copy self)
-  private mutating func consumers() throws(WireError) -> [Consumer] {
-    let count = try count(atMost: WireLimits.consumers, size: 34)
-    var consumers: [Consumer] = []
-    consumers.reserveCapacity(count)
-    for _ in 0..<count { consumers.append(try consumer()) }
-    return consumers
-  }
-
-  @_lifetime(self: copy self)
-  mutating func consumer() throws(WireError) -> Consumer {
-    let name = try text(atMost: WireLimits.consumerName)
-    let filters = try filters(atMost: WireLimits.consumerFilters)
-    let cursor = try cursor()
-    return Consumer(name: name, filters: filters, cursor: cursor, created: try time(), updated: try time())
-  }
 }

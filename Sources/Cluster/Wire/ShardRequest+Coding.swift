@@ -6,24 +6,18 @@ internal import Feeds
 //   2 read      u64 ticket   u8 start, its value   u32 bytes   filters
 //   3 history   u64 ticket   topic   u8 has before, u64 before   u32 limit
 //   4 interest  u64 ticket   filters to add   filters to remove   u8 restarts   u64 seen
-//   5 consumer  u64 ticket   u8 operation, its fields
-//   6 presence  u64 ticket   see Presence+Coding
-//   7 session   u64 ticket   see Session+Coding
+//   5 feature   u64 ticket   u8 tag   u32 length and the message
 //   8 stream    u64 ticket   topic
-//  48 group     u64 ticket   see Group+Coding
-//  49 owned     u64 ticket   see Owned+Coding
-// Filters are u32 count, then u16 length and the text each. A cursor is u64 cluster, u32 count, then u16 shard and u64 offset each.
+//  49 owned     u64 ticket   an `OwnedOperation`
+// Filters are u32 count, then u16 length and the text each.
 
 private enum Part: UInt8 {
   case publish = 1
   case read = 2
   case history = 3
   case interest = 4
-  case consumer = 5
-  case presence = 6
-  case session = 7
+  case feature = 5
   case stream = 8
-  case group = 48
   case owned = 49
 }
 
@@ -37,13 +31,6 @@ private enum Start: UInt8 {
   case current = 6
   case values = 7
   case state = 33
-}
-
-private enum Operation: UInt8 {
-  case show = 2
-  case open = 3
-  case acknowledge = 4
-  case delete = 5
 }
 
 private let wantsAnswer: UInt8 = 1
@@ -72,11 +59,10 @@ extension ShardRequest {
       try buffer.append(change.remove, atMost: WireLimits.filters)
       buffer.append(boolean: change.restarts)
       buffer.append(change.seen)
-    case .consumer(let operation): try buffer.append(operation)
-    case .owned(let operation): try buffer.append(operation)
-    case .presence(let operation): try buffer.append(operation)
-    case .session(let operation): try buffer.append(operation)
-    case .group(let group, let operation): try buffer.append(group, operation)
+    case .feature(let request):
+      buffer.append(request.feature.value)
+      try buffer.append(value: request.message)
+    case .owned(let operation): try buffer.append(value: operation)
     case .stream(let topic): try buffer.append(name: topic.bytes)
     }
   }
@@ -87,11 +73,8 @@ extension ShardRequest {
     case .read: .read
     case .history: .history
     case .interest: .interest
-    case .consumer: .consumer
+    case .feature: .feature
     case .owned: .owned
-    case .presence: .presence
-    case .session: .session
-    case .group: .group
     case .stream: .stream
     }
   }
@@ -138,26 +121,6 @@ extension ByteBuffer {
     }
   }
 
-  fileprivate mutating func append(_ operation: ConsumerOperation) throws(WireError) {
-    switch operation {
-    case .show(let name):
-      append(Operation.show.rawValue)
-      try append(text: name, atMost: WireLimits.consumerName)
-    case .open(let name, let filters, let cursor):
-      append(Operation.open.rawValue)
-      try append(text: name, atMost: WireLimits.consumerName)
-      try append(filters, atMost: WireLimits.consumerFilters)
-      try append(cursor)
-    case .acknowledge(let name, let cursor, let reset):
-      append(Operation.acknowledge.rawValue)
-      try append(text: name, atMost: WireLimits.consumerName)
-      try append(cursor)
-      append(boolean: reset)
-    case .delete(let name):
-      append(Operation.delete.rawValue)
-      try append(text: name, atMost: WireLimits.consumerName)
-    }
-  }
 }
 
 extension FieldReader<WireError> {
@@ -168,16 +131,16 @@ extension FieldReader<WireError> {
   mutating func ticket() throws(WireError) -> Ticket { Ticket(try u64()) }
 
   @_lifetime(self: copy self)
-  mutating func request(in payload: Bytes) throws(WireError) -> ShardRequest {
+  mutating func request(in payload: Bytes, isBulk: Bool) throws(WireError) -> ShardRequest {
     let number = try u8()
     guard let part = Part(rawValue: number) else { throw .unknownPart(number) }
     let edge = try edge()
     if part == .publish { return .publish(try batch(in: payload), from: edge) }
-    return ShardRequest(edge: edge, ticket: try ticket(), try operation(part))
+    return ShardRequest(edge: edge, ticket: try ticket(), try operation(part, isBulk: isBulk))
   }
 
   @_lifetime(self: copy self)
-  private mutating func operation(_ part: Part) throws(WireError) -> ShardRequest.Operation {
+  private mutating func operation(_ part: Part, isBulk: Bool) throws(WireError) -> ShardRequest.Operation {
     switch part {
     case .publish: throw .unknownPart(part.rawValue)
     case .read:
@@ -194,11 +157,8 @@ extension FieldReader<WireError> {
       let remove = try filters(atMost: WireLimits.filters)
       let restarts = try boolean()
       return .interest(InterestChange(add: add, remove: remove, restarts: restarts, seen: try offset()))
-    case .consumer: return .consumer(try consumerOperation())
-    case .owned: return .owned(try ownedOperation())
-    case .presence: return .presence(try presenceOperation())
-    case .session: return .session(try sessionOperation())
-    case .group: return .group(try group(), try groupOperation())
+    case .feature: return .feature(FeatureRequest(feature: FeatureTag(try u8()), message: try value(), isBulk: isBulk))
+    case .owned: return .owned(try value())
     case .stream: return .stream(try topic())
     }
   }
@@ -251,19 +211,4 @@ extension FieldReader<WireError> {
     }
   }
 
-  @_lifetime(self: copy self)
-  private mutating func consumerOperation() throws(WireError) -> ConsumerOperation {
-    let number = try u8()
-    guard let operation = Operation(rawValue: number) else { throw .unknownPart(number) }
-    switch operation {
-    case .show: return .show(name: try text(atMost: WireLimits.consumerName))
-    case .open:
-      let name = try text(atMost: WireLimits.consumerName)
-      return .open(name: name, filters: try filters(atMost: WireLimits.consumerFilters), cursor: try cursor())
-    case .acknowledge:
-      let name = try text(atMost: WireLimits.consumerName)
-      return .acknowledge(name: name, cursor: try cursor(), reset: try boolean())
-    case .delete: return .delete(name: try text(atMost: WireLimits.consumerName))
-    }
-  }
 }

@@ -24,11 +24,27 @@ public enum WireError: FieldReaderError, Hashable, Sendable {
   case outOfBounds
   case malformedText
   case malformedTopic
-  case malformedCursor
+  /// A field is not valid. The text says why.
+  case invalid(String)
   /// The bytes are not a sequence of complete, undamaged records.
   case damagedRecords
   /// Parts of the message contradict each other.
   case contradiction
   case raft(RaftMessageError)
   case placement(PlacementDecodingError)
+}
+
+extension WireError {
+  init(_ error: CodingError) {
+    self =
+      switch error {
+      case .truncated: .truncated
+      case .trailingBytes: .trailingBytes
+      case .unknownKind(let kind): .unknownPart(kind)
+      case .tooLong: .tooLong
+      case .tooMany: .tooMany
+      case .outOfBounds: .outOfBounds
+      case .invalid(let reason): .invalid(reason)
+      }
+  }
 }

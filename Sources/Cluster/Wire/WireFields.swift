@@ -91,19 +91,15 @@ extension FieldReader<WireError> {
     do throws(TopicError) { return try Filter(name) } catch { throw .malformedTopic }
   }
 
+  /// A value that describes its own format.
   @_lifetime(self: copy self)
-  mutating func cursor() throws(WireError) -> Cursor {
-    let cluster = try cluster()
-    // A position has a shard of two bytes and an offset of eight.
-    let count = try count(atMost: Cursor.maximumPositions, size: 10)
-    var positions: [Position] = []
-    positions.reserveCapacity(count)
-    for _ in 0..<count {
-      let position = Position(try shard(), try clientOffset())
-      if let last = positions.last, last.shard >= position.shard { throw .malformedCursor }
-      positions.append(position)
-    }
-    return Cursor(cluster: cluster, positions: positions)
+  mutating func value<T: Coded>(_ type: T.Type = T.self) throws(WireError) -> T {
+    let found: (value: T, length: Int)
+    do throws(CodingError) {
+      found = try bytes.extracting(last: remaining).withUnsafeBytes { rest throws(CodingError) in try Coder.decodeFirst(type, from: rest) }
+    } catch { throw WireError(error) }
+    _ = try skip(found.length)
+    return found.value
   }
 
   /// All remaining bytes, as a slice of `message`, which must contain exactly the bytes of this reader.
@@ -157,12 +153,7 @@ extension ByteBuffer {
     for filter in filters { try append(name: filter.bytes) }
   }
 
-  mutating func append(_ cursor: Cursor) throws(WireError) {
-    append(littleEndian: cursor.cluster.value)
-    try append(count: cursor.positions.count, atMost: Cursor.maximumPositions)
-    for position in cursor.positions {
-      append(littleEndian: position.shard.value)
-      append(position.offset)
-    }
+  mutating func append(value: some Coded) throws(WireError) {
+    do throws(CodingError) { try Coder.encode(value, into: &self) } catch { throw WireError(error) }
   }
 }

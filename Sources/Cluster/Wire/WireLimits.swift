@@ -24,18 +24,8 @@ public enum WireLimits {
   public static let heartbeatBytes = 64
   /// Records in one batch of publishes.
   public static let publishes = PublishBatch.maximumRecords
-  /// Filters that one interest change adds or removes, and filters of one presence query.
+  /// Filters that one interest change adds or removes.
   public static let filters = 1024
-  /// Filters of one consumer.
-  public static let consumerFilters = Consumer.maximumFilters
-  /// Consumers in the reply to a request about a consumer. Lists are an `OwnedPage`.
-  public static let consumers = 1
-  public static let consumerName = Consumer.maximumNameLength
-  /// Members, names or topics in one message about presence, and the size of a member's id and data. A query can have more filters than an
-  /// announcement has topics.
-  public static let presence = max(PresenceLimits.listed, PresenceLimits.messageEntries) + 24
-  public static let presenceID = PresenceLimits.idBytes
-  public static let presenceData = PresenceLimits.dataBytes
   /// Records in one history, and the highest N of "the last N messages".
   public static let historyRecords = 65_536
   /// Texts for people: why a shard refuses a request, or why a link ends.

@@ -3,6 +3,7 @@ public import Clocks
 public import Core
 public import Feeds
 internal import Reading
+internal import Sessions
 
 /// The clients of one event loop. It passes on what happens to their sockets, the replies of the shards, and the timers, and ends each turn.
 ///
@@ -163,13 +164,8 @@ public final class EdgeReactor {
     // Only the router needs to know.
     case .newLeader: break
     case .history(let reply): http.handle(reply)
-    case .consumer(let reply): consumers.handle(reply)
     case .owned(let reply): consumers.handle(reply)
-    case .presence(let reply): if reply.ticket.owner == .presence { presence.receive(reply) } else { http.handle(reply) }
-    case .presencePush(let push): presence.receive(push)
-    case .session(let reply): mqtt.sessions.receive(reply)
-    case .sessionNotice(let notice): mqtt.sessions.receive(notice)
-    case .group(let reply): mqtt.groups.receive(reply)
+    case .feature: receiveFromFeature(reply)
     case .stream(let reply): if let connection = connection(of: reply.ticket) { _ = connection.client.answered(.stream(reply), connection) }
     }
   }

@@ -1,5 +1,4 @@
 public import Core
-public import Feeds
 
 /// An edge's copy of the member lists that its clients watch.
 ///

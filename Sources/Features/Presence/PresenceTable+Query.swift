@@ -1,5 +1,4 @@
 internal import Core
-public import Feeds
 
 extension PresenceTable {
   /// Lists members. The counts are maintained continuously, so counting a topic costs the same for any number of

@@ -1,5 +1,5 @@
 internal import Core
-public import Feeds
+internal import Feeds
 public import MQTT
 
 /// Encoding and decoding of the stored state.

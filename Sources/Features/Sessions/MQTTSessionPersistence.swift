@@ -1,5 +1,5 @@
 public import Core
-public import Feeds
+internal import Feeds
 public import MQTT
 
 /// The state of one client's session that its shard stores, at the edge that currently owns the session.

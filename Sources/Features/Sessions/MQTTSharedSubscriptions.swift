@@ -1,6 +1,7 @@
 public import Core
 internal import Feeds
 public import MQTT
+internal import SharedSubscriptions
 
 /// One shared subscription of a session.
 public struct MQTTSharedMembership<Member: Hashable & Sendable> {

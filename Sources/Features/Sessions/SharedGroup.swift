@@ -1,5 +1,6 @@
 public import Core
 public import Feeds
+public import SharedSubscriptions
 
 /// The members of one group at one edge, and the messages that the shards have assigned to them. `Member` identifies the edge's connections.
 ///
@@ -195,7 +196,7 @@ public final class SharedGroup<Member: Hashable & Sendable> {
     switch refusal {
     // The result is in the log. The shard may have assigned the messages to this edge before it received the claim.
     case nil: queue.removeAll { $0.shardIndex == shardIndex && offsets.contains($0.offset) }
-    case .sessionLost: break
+    case .claimedByOther: break
     // There was no leader. The session has the messages, and repeats the claim when it resumes.
     case .some: memberships[shardIndex].released += offsets
     }

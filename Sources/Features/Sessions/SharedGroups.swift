@@ -1,5 +1,6 @@
 public import Core
 public import Feeds
+public import SharedSubscriptions
 
 /// All groups that have members at one edge, and the unanswered requests to their shards.
 public final class SharedGroups<Member: Hashable & Sendable> {

@@ -1,5 +1,6 @@
 internal import Core
 internal import Edge
+internal import FeatureKit
 internal import Feeds
 internal import Gossip
 internal import Links
@@ -154,12 +155,7 @@ struct MetricsPage {
     each(.gauge("tidings_journal_pending_bytes", "Bytes appended but not committed yet.")) { $0.pendingBytes }
     each(.gauge("tidings_shard_topics", "Topics in the shard.")) { $0.topics }
     each(.gauge("tidings_shard_retained_values", "Topics with a current value.")) { $0.retainedValues }
-    each(.gauge("tidings_shard_consumers", "Durable consumers stored in the shard.")) { $0.consumers }
-    each(.gauge("tidings_shard_sessions", "MQTT sessions stored in the shard.")) { $0.sessions }
-    each(.gauge("tidings_shard_sessions_connected", "Stored MQTT sessions with a connected client.")) { $0.connectedSessions }
-    each(.gauge("tidings_shard_groups", "Groups of shared subscriptions that have a cursor in the shard.")) { $0.groups }
-    each(.gauge("tidings_group_members", "Members of groups of shared subscriptions; only on the leader.")) { $0.groupMembers }
-    each(.gauge("tidings_presence_members", "Members present on the shard's topics; only on the leader.")) { $0.members }
+    for gauge in shardFeatures.flatMap({ $0.gauges }) { each(.gauge(gauge.name, gauge.help)) { $0.gauges[gauge] ?? 0 } }
     each(
       .gauge("tidings_shard_healthy", "On the leader: 1 while the shard accepts publishes. On other brokers: 1 while the replica is undamaged.")
     ) { $0.condition == .ok ? 1 : 0 }

@@ -101,6 +101,13 @@ struct FileTests {
     #expect((8...15).contains(stops.count), "the walkthrough links to \(stops.count) source files")
   }
 
+  @Test("The example feature in the documentation is the one that the tests run")
+  func exampleFeature() throws {
+    let document = try #require(SourceTree.here.file("docs/internals/adding-a-feature.md"))
+    let example = try #require(SourceTree.here.file("Tests/Unit/Broker/Replica/CounterFeature.swift"))
+    #expect(document.text.contains("```swift\n\(example.text)```"), "copy \(example.path) into \(document.path)")
+  }
+
   @Test("The example protocol in the documentation is the one that the tests run, and has less than 150 lines")
   func exampleProtocol() throws {
     let document = try #require(SourceTree.here.file("docs/internals/adding-a-protocol.md"))

@@ -31,6 +31,17 @@ struct ModuleTests {
     }
   }
 
+  @Test("The layers that carry features import none of them, and no feature imports those layers")
+  func features() {
+    let rows = ModuleTable.here.rows
+    let features = rows.filter { $0.path.hasPrefix("Sources/Features/") && $0.name != "FeatureKit" }
+    // A restore moves the entries of features between shards. It is a tool, and no node runs it.
+    let carriers = rows.filter { row in ["Base", "Broker", "Cluster"].contains { row.path.hasPrefix("Sources/\($0)/") } && row.name != "Restore" }
+    for row in carriers { #expect(Set(row.imports).isDisjoint(with: features.map(\.name)), "\(row.name) imports a feature") }
+    let inner = carriers.filter { !$0.path.hasPrefix("Sources/Base/") }.map(\.name)
+    for row in features { #expect(Set(row.imports).isDisjoint(with: inner), "\(row.name) imports a module of the broker or the cluster") }
+  }
+
   @Test("Pure modules only import pure modules")
   func pureImportsOnlyPure() {
     let shells = Set(ModuleTable.here.rows.filter { !$0.isPure }.map(\.name))

@@ -5,6 +5,7 @@ internal import Journal
 internal import Node
 internal import Raft
 internal import Replica
+internal import Sessions
 
 /// Watches the replicas of one process, and compares what they commit and answer with the ledger.
 final class BrokerChecker: BrokerObserver, @unchecked Sendable {
@@ -38,7 +39,7 @@ final class BrokerChecker: BrokerObserver, @unchecked Sendable {
   func started(_ broker: BrokerReactor) { brokers.append { [weak broker] in broker } }
 
   func received(_ request: ShardRequest, for shard: ShardID) {
-    if case .session(.change(let change)) = request.operation {
+    if case .change(let change) = request.operation(as: SessionOperation.self) {
       sessionRequests[Request(shard: shard, edge: request.edge, ticket: request.ticket)] = change
     }
   }
@@ -51,7 +52,7 @@ final class BrokerChecker: BrokerObserver, @unchecked Sendable {
       for bytes in output.commits { try cluster.ledger.checkCommit(bytes, shard: shard.index, by: machine.name, knows: clockConfirmedAt) }
       for fact in output.facts { try check(fact, of: shard) }
       for addressed in output.replies {
-        guard case .session(let reply) = addressed.reply else { continue }
+        guard let reply = SessionReply(addressed.reply) else { continue }
         try check(reply, to: sessionRequests.removeValue(forKey: Request(shard: shard, edge: addressed.edge, ticket: reply.ticket)))
       }
       if let before = committed.updateValue(offset, forKey: shard), offset < before, !mayBeDamaged(shard) {

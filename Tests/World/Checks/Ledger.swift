@@ -2,6 +2,7 @@ internal import Core
 internal import Feeds
 internal import MQTT
 internal import Replica
+internal import Sessions
 internal import Shard
 
 /// A committed message, as reported by the first replica that committed it.
@@ -137,8 +138,10 @@ struct Ledger {
   }
 
   private mutating func applyCommands(of entry: RecordView, _ shard: Int) -> CheckError? {
-    do throws(ShardStateError) {
-      for case .session(let change) in try ShardCommand.decode(entry.body) { sessionChecker.apply(change, of: shard, at: entry.offset, entry.time) }
+    do {
+      for case .feature(.sessions, let command) in try ShardCommand.decode(entry.body) {
+        sessionChecker.apply(try command.decode(as: SessionChange.self), of: shard, at: entry.offset, entry.time)
+      }
       return nil
     } catch { return CheckError("a committed command of shard \(shard) cannot be decoded: \(error)") }
   }

@@ -17,19 +17,20 @@ public struct OwnedItem: Sendable {
   /// The longest key that a record can have, a zero byte, and a topic.
   public static let maximumIDLength = 0xffff + 1 + Topic.maximumLength
 
-  /// The stored name, a zero byte, and the topic of a key or the filter of a shared subscription. Lists are sorted by it.
+  /// The stored name, a zero byte, and the topic or filter that belongs to the name. Lists are sorted by it.
   public let id: Bytes
-  public let consumer: Consumer?
+  /// What its feature tells about it, encoded. It can be empty.
+  public let detail: Bytes
 
-  public init(id: Bytes, consumer: Consumer? = nil) {
+  public init(id: Bytes, detail: Bytes = Bytes()) {
     self.id = id
-    self.consumer = consumer
+    self.detail = detail
   }
 
   public var storedName: Bytes { id.slice(0..<id.withUnsafeBytes { $0.lastIndex(of: 0) ?? $0.count }) }
   public var topic: Bytes { id.slice(min(id.count, storedName.count + 1)..<id.count) }
 
-  var byteCount: Int { id.count + (consumer.map { $0.byteCount + $0.cursor.positions.count * 10 } ?? 0) }
+  var byteCount: Int { id.count + detail.count }
 }
 
 /// The result of an `OwnedOperation`, from one shard or from several.
@@ -62,7 +63,7 @@ public struct OwnedPage: Sendable {
   public mutating func add(_ item: OwnedItem, limit: Int) {
     guard item.id.withUnsafeBytes({ accepts($0) }) else { return }
     let index = items.lowerBound { $0.id.precedes(item.id) }
-    // A shared subscription is stored in each shard that its filter can match.
+    // A feature can store the same item in several shards.
     guard index == items.count || items[index].id != item.id else { return }
     items.insert(item, at: index)
     byteCount += item.byteCount
@@ -82,5 +83,41 @@ public struct OwnedPage: Sendable {
   private mutating func removeLast() {
     byteCount -= items.removeLast().byteCount
     hasMore = true
+  }
+}
+
+extension OwnedPage: Coded {
+  public static let blanks = [OwnedPage()]
+
+  public func coded(by c: Coder) -> Self {
+    let items = c.list(items, atMost: Self.maximumItems, blank: OwnedItem(id: Bytes())) {
+      OwnedItem(id: c.bytes($0.id, atMost: OwnedItem.maximumIDLength), detail: c.bytes($0.detail, atMost: FeatureMessage.maximumLength))
+    }
+    return Self(items: items, hasMore: c.flag(hasMore), removed: c.number(removed, atMost: Int(UInt32.max)))
+  }
+}
+
+/// Collects one page from a table that offers all its entries.
+public struct OwnedListing {
+  public private(set) var page = OwnedPage()
+  private let selection: OwnedSelection
+  private let after: Bytes
+  private let limit: Int
+  private var id: [UInt8] = []
+
+  public init(_ selection: OwnedSelection, after: Bytes, limit: Int) {
+    self.selection = selection
+    self.after = after
+    self.limit = limit
+  }
+
+  public mutating func offer(_ name: UnsafeRawBufferPointer, topic: Bytes = Bytes(), detail: () -> Bytes = { Bytes() }) {
+    guard selection.contains(name) else { return }
+    id.clear()
+    id.append(contentsOf: name)
+    id.append(0)
+    topic.withUnsafeBytes { id.append(contentsOf: $0) }
+    guard after.withUnsafeBytes({ $0.lexicographicallyPrecedes(id) }), id.withUnsafeBytes({ page.accepts($0) }) else { return }
+    page.add(OwnedItem(id: Bytes(id), detail: detail()), limit: limit)
   }
 }

@@ -9,15 +9,10 @@ public enum OwnedOperation: Sendable {
 
 /// Some of the things that clients have created.
 public struct OwnedSelection: Hashable, Sendable {
-  public enum Kind: UInt8, Sendable, CaseIterable {
-    case consumers = 1
-    case sessions = 2
-    case sharedSubscriptions = 3
-    case keys = 4
-  }
+  /// The feature that stores them, or `keys`.
+  public typealias Kind = FeatureTag
 
-  /// Client identifiers are the longest names.
-  public static let maximumNameLength = SessionChange.maximumClientLength
+  public static let maximumNameLength = Owner.maximumStoredNameLength
 
   public var kind: Kind
   /// Nil selects all owners.
@@ -39,37 +34,29 @@ public struct OwnedSelection: Hashable, Sendable {
   }
 }
 
-// A selection is u8 kind and u8 flags (1 owner, 2 name), then a long field for each flag. The log and the links use the same format.
+extension FeatureTag {
+  /// Selects idempotency keys, which the shard stores itself. No feature has this tag.
+  public static let keys = FeatureTag(255)
+}
 
-extension ByteBuffer {
-  public mutating func append(selection: OwnedSelection) {
-    append(selection.kind.rawValue)
-    append(UInt8(selection.owner == nil ? 0 : 1) | UInt8(selection.name == nil ? 0 : 2))
-    if let owner = selection.owner { append(longField: owner.bytes) }
-    if let name = selection.name { append(longField: name) }
+extension OwnedSelection: Coded {
+  public static let blanks = [OwnedSelection(.keys)]
+
+  public func coded(by c: Coder) -> Self {
+    Self(c.value(kind), owner: c.optional(owner), name: c.optional(name, blank: Bytes()) { c.bytes($0, atMost: Self.maximumNameLength) })
   }
 }
 
-extension FieldReader {
-  /// Nil if the bytes are not a valid selection. Throws if they end too early.
-  @_lifetime(self: copy self)
-  public mutating func ownedSelection() throws(Failure) -> OwnedSelection? {
-    guard let kind = OwnedSelection.Kind(rawValue: try u8()) else { return nil }
-    var selection = OwnedSelection(kind)
-    let flags = try u8()
-    guard flags <= 3 else { return nil }
-    if flags & 1 != 0 {
-      guard let owner = try itemOwner() else { return nil }
-      selection.owner = owner
-    }
-    if flags & 2 != 0 {
-      guard let name = try longField(atMost: OwnedSelection.maximumNameLength) else { return nil }
-      selection.name = name
-    }
-    return selection
-  }
+extension OwnedOperation: Coded {
+  public static let blanks: [Self] = [.list(.blank, after: Bytes(), limit: 0), .remove(.blank)]
 
-  /// An owner in a long field; nil if it is not valid.
-  @_lifetime(self: copy self)
-  public mutating func itemOwner() throws(Failure) -> Owner? { try longField(atMost: Owner.maximumLength).flatMap { Owner($0.text) } }
+  public func coded(by c: Coder) -> Self {
+    switch self {
+    case .list(let selection, let after, let limit):
+      c.kind(
+        0, .list(c.value(selection), after: c.bytes(after, atMost: OwnedItem.maximumIDLength), limit: c.number(limit, atMost: OwnedPage.maximumItems))
+      )
+    case .remove(let selection): c.kind(1, .remove(c.value(selection)))
+    }
+  }
 }

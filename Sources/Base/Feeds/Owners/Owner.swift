@@ -10,6 +10,8 @@ public struct Owner: Hashable, Sendable, CustomStringConvertible {
   /// The most bytes that an owner adds to a name.
   public static let prefixLength = maximumLength + 1
 
+  /// No feature stores a longer name.
+  public static let maximumStoredNameLength = prefixLength + 1024
   /// The only owner of a node without access control. It adds nothing to names.
   public static let implicit = Owner(bytes: Bytes())
 
@@ -50,4 +52,14 @@ public struct Owner: Hashable, Sendable, CustomStringConvertible {
 
   /// A stored name as the client has chosen it.
   public static func unqualify(_ name: Bytes) -> Bytes { name.slice(name.count - name.withUnsafeBytes { split($0).name.count }..<name.count) }
+}
+
+extension Owner: Coded {
+  public static let blanks = [Owner.implicit]
+
+  public func coded(by c: Coder) -> Owner {
+    let owner = Owner(c.bytes(bytes, atMost: Owner.maximumLength).text)
+    c.require(owner != nil, .invalid("an owner is not printable ASCII"))
+    return owner ?? self
+  }
 }

@@ -11,8 +11,8 @@ struct ShardRoute {
   var refusedBy: [NodeID] = []
   /// The broker at which the feed is open. Feed replies and pushes of other brokers are ignored.
   var feedBroker: NodeID?
-  /// The broker that knows the members of groups.
-  var groupBroker: NodeID?
+  /// The brokers at which features remember this edge.
+  var attachments: [(feature: FeatureTag, broker: NodeID)] = []
   /// Since when no leader is known.
   var leaderlessSince: Instant?
   /// Changes of filters that have not been sent.
@@ -29,6 +29,8 @@ struct ShardRoute {
   var hasUnsent: Bool {
     !changes.isEmpty || publishes.indices.contains { publishes[$0].sentTo == nil } || requests.contains { $0.sentTo == nil }
   }
+
+  func broker(attachedTo feature: FeatureTag) -> NodeID? { attachments.first { $0.feature == feature }?.broker }
 
   mutating func markLeaderless(at now: Instant) {
     if leaderlessSince == nil { leaderlessSince = now }
@@ -270,7 +272,8 @@ struct RoutedRequest {
   /// requests in any case.
   var failure: ShardError {
     switch request.operation {
-    case .consumer, .stream, .owned: openAttempts > 0 ? .unknownOutcome : .noQuorum
+    case .feature(let request) where request.routing != .forClient: .noQuorum
+    case .feature, .stream, .owned: openAttempts > 0 ? .unknownOutcome : .noQuorum
     default: .noQuorum
     }
   }

@@ -21,31 +21,29 @@ extension ShardRouter {
       handleReply(reply, answer.shard.index, answer.ticket, refusal(of: answer.result), from: broker, at: now, into: &output)
     case .history(let answer):
       handleReply(reply, answer.shard.index, answer.ticket, refusal(of: answer.result), from: broker, at: now, into: &output)
-    case .consumer(let answer):
-      handleReply(reply, answer.shard.index, answer.ticket, refusal(of: answer.result), from: broker, at: now, into: &output)
     case .owned(let answer):
-      handleReply(reply, answer.shard.index, answer.ticket, refusal(of: answer.result), from: broker, at: now, into: &output)
-    case .presence(let answer):
-      handleReply(reply, answer.shard.index, answer.ticket, refusal(of: answer.result), from: broker, at: now, into: &output)
-    case .session(let answer):
       handleReply(reply, answer.shard.index, answer.ticket, refusal(of: answer.result), from: broker, at: now, into: &output)
     case .stream(let answer):
       handleReply(reply, answer.shard.index, answer.ticket, refusal(of: answer.result), from: broker, at: now, into: &output)
-    // The edge recognises outdated ones by their table and number, or by their epoch.
-    case .presencePush, .sessionNotice: output.replies.append(reply)
-    case .group(let group):
-      switch group.content {
-      case .answer(let ticket, let refusal):
-        let isExpected = routes[group.shard.index].requests.contains { $0.request.ticket == ticket }
-        handleReply(reply, group.shard.index, ticket, refusal, from: broker, at: now, into: &output)
-        if isExpected, refusal == nil { groupRequestAccepted(group.shard.index, by: broker, into: &output) }
-      // The edge recognises an outdated one by its opening.
-      case .push: output.replies.append(reply)
-      case .ended(let refusal):
-        guard routes[group.shard.index].groupBroker == broker else { return }
-        endGroups(group.shard.index, refusal, into: &output)
-        redirect(group.shard.index, refusal, from: broker, at: now, into: &output)
+    case .feature(let feature): handle(feature, reply, from: broker, at: now, into: &output)
+    }
+  }
+
+  private mutating func handle(_ feature: FeatureReply, _ reply: ShardReply, from broker: NodeID, at now: Instant, into output: inout RouterOutput) {
+    let index = feature.shard.index
+    switch feature.content {
+    case .answer(let ticket, let result):
+      let waiting = routes[index].requests.first { $0.request.ticket == ticket }?.request.operation
+      handleReply(reply, index, ticket, refusal(of: result), from: broker, at: now, into: &output)
+      if case .feature(let request) = waiting, request.routing == .attaching, case .success = result {
+        attach(request.feature, index, to: broker, into: &output)
       }
+    // The feature recognises outdated ones.
+    case .push: output.replies.append(reply)
+    case .ended(let refusal):
+      guard routes[index].broker(attachedTo: feature.feature) == broker else { return }
+      detach(feature.feature, index, refusal, into: &output)
+      redirect(index, refusal, from: broker, at: now, into: &output)
     }
   }
 
@@ -148,8 +146,7 @@ extension ShardRouter {
     case .notLeader:
       routes[index].markLeaderless(at: now)
       changeLeader(index, to: other(than: broker), into: &output)
-    case .journalFailed, .damaged, .unknownOutcome, .diskFull, .headMoved, .topicClosed, .streamRefused, .noSuchConsumer, .consumerDiffers,
-      .sessionLost, .quotaExceeded, .retryTooLate:
+    case .journalFailed, .damaged, .unknownOutcome, .diskFull, .headMoved, .topicClosed, .streamRefused, .feature, .quotaExceeded, .retryTooLate:
       changeLeader(index, to: other(than: broker), into: &output)
     }
   }
@@ -173,7 +170,7 @@ extension ShardRouter {
     counters.leaderChanges += 1
     counters.resent += UInt64(routes[index].requeueAll(except: leader))
     if let feedOn = routes[index].feedBroker, feedOn != leader { endFeed(index, .notLeader(leader), into: &output) }
-    if let groupsOn = routes[index].groupBroker, groupsOn != leader { endGroups(index, .notLeader(leader), into: &output) }
+    for (feature, broker) in routes[index].attachments where broker != leader { detach(feature, index, .notLeader(leader), into: &output) }
     schedule(index)
   }
 
@@ -184,18 +181,19 @@ extension ShardRouter {
     output.replies.append(.feedEnded(ShardID(index), refusal))
   }
 
-  /// Only the leader knows the members of groups. If the broker that has accepted the request may not lead any more, the edge joins again.
-  private mutating func groupRequestAccepted(_ index: Int, by broker: NodeID, into output: inout RouterOutput) {
-    guard routes[index].leader == broker, routes[index].groupBroker == nil || routes[index].groupBroker == broker else {
-      return endGroups(index, .notLeader(routes[index].leader), into: &output)
+  /// Only the leader remembers the edge. If the broker that has accepted the request may not lead any more, the edge starts again.
+  private mutating func attach(_ feature: FeatureTag, _ index: Int, to broker: NodeID, into output: inout RouterOutput) {
+    let known = routes[index].broker(attachedTo: feature)
+    guard routes[index].leader == broker, known == nil || known == broker else {
+      return detach(feature, index, .notLeader(routes[index].leader), into: &output)
     }
-    routes[index].groupBroker = broker
+    if known == nil { routes[index].attachments.append((feature, broker)) }
   }
 
-  /// Ends the membership in all groups. The edge joins again. Its earlier requests are sent to the new leader before that.
-  mutating func endGroups(_ index: Int, _ refusal: ShardError, into output: inout RouterOutput) {
-    routes[index].groupBroker = nil
-    output.replies.append(.group(GroupReply(shard: ShardID(index), .ended(refusal))))
+  /// Tells the feature's service at the edge to start again. Its earlier requests are sent to the new leader before that.
+  mutating func detach(_ feature: FeatureTag, _ index: Int, _ refusal: ShardError, into output: inout RouterOutput) {
+    routes[index].attachments.removeAll { $0.feature == feature }
+    output.replies.append(.feature(FeatureReply(shard: ShardID(index), feature: feature, .ended(refusal))))
   }
 }
 
@@ -214,7 +212,7 @@ extension ShardError {
     switch self {
     case .notLeader, .electing, .noQuorum, .unknownOutcome, .journalFailed: true
     case .invalid, .retainedFull: false
-    case .headMoved, .topicClosed, .streamRefused, .diskFull, .damaged, .overloaded, .noSuchConsumer, .consumerDiffers, .sessionLost: false
+    case .headMoved, .topicClosed, .streamRefused, .diskFull, .damaged, .overloaded, .feature: false
     case .quotaExceeded, .retryTooLate: false
     }
   }

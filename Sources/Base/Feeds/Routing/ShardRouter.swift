@@ -58,7 +58,7 @@ public struct ShardRouter: ~Copyable {
     for index in routes.indices {
       routes[index].requeueAll(from: broker)
       if routes[index].feedBroker == broker { endFeed(index, .notLeader(nil), into: &output) }
-      if routes[index].groupBroker == broker { endGroups(index, .notLeader(nil), into: &output) }
+      for (feature, known) in routes[index].attachments where known == broker { detach(feature, index, .notLeader(nil), into: &output) }
       if routes[index].leader == broker { routes[index].leader = nil }
       schedule(index)
     }
@@ -81,7 +81,7 @@ public struct ShardRouter: ~Copyable {
     case .interest(let change):
       if change.restarts { routes[index].changes.removeAll() }
       routes[index].changes.append(request)
-    case .read, .history, .consumer, .owned, .presence, .session, .group, .stream: enqueue(request, index, at: now, into: &output)
+    case .read, .history, .owned, .stream, .feature: enqueue(request, index, at: now, into: &output)
     }
   }
 

@@ -1,11 +1,16 @@
 import Access
 import Clocks
+import Consumers
 import Core
 import Edge
+import FeatureKit
 import Feeds
 import Journal
 import MQTT
+import Presence
 import Reading
+import Sessions
+import SharedSubscriptions
 import Wire
 
 @testable import Replica
@@ -61,7 +66,8 @@ final class FuzzedNode: EdgeHost, NodeServices, ShardTransport {
     (journal.segmentBytes, journal.firstReserveBytes, journal.largestReserveBytes) = (64 << 10, 4 << 10, 16 << 10)
     for (number, shard) in shards.enumerated() {
       var settings = ReplicaSettings(shard: ShardID(number), node: NodeID(1))
-      settings.presenceSettling = .zero
+      settings.settlingTime = .zero
+      settings.features = [ConsumerFeature.self, SessionFeature.self, GroupFeature.self, PresenceFeature.self]
       settings.retention = Retention(ageMilliseconds: 120_000, bytes: 1 << 20)
       settings.recentTailBytes = 2 << 10
       settings.eraseAfter = .seconds(10)
@@ -159,7 +165,7 @@ final class FuzzedNode: EdgeHost, NodeServices, ShardTransport {
     shard.replica!.endTurn(at: instant, wall: wallTime, into: &shard.output)
     while !shard.output.isEmpty {
       let output = exchange(&shard.output, with: ReplicaOutput())
-      for reply in output.replies.map(\.reply) + output.notices.map(ShardReply.sessionNotice) {
+      for reply in output.replies.map(\.reply) + output.notices {
         guard usesLinks, case .reply(_, let arrived) = passLink(.reply(edge: EdgeReactorID(0), reply)) else {
           replies.append(reply)
           continue

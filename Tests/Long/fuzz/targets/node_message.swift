@@ -1,7 +1,12 @@
-// modules: Wire
+// modules: Wire Consumers Presence Sessions SharedSubscriptions
 // with: Tests/Unit/Cluster/Wire/MessageSource.swift Tests/Unit/Cluster/Wire/MessageSource+Groups.swift Tests/Unit/Cluster/Wire/MessageSource+Sessions.swift
 // max_len: 2048
+import Consumers
 import Core
+import Feeds
+import Presence
+import Sessions
+import SharedSubscriptions
 import Wire
 
 @_cdecl("LLVMFuzzerInitialize")
@@ -48,4 +53,21 @@ public func test(_ start: UnsafePointer<UInt8>?, _ count: Int) -> CInt {
 private func read(_ bytes: [UInt8]) {
   guard let message = try? NodeMessage(decoding: Bytes(bytes)) else { return }
   insist((try? encoded(message)) == bytes, "\(message) is encoded differently")
+  switch message {
+  case .request(_, let request): if case .feature(let request) = request.operation { read(request.message) }
+  case .reply(_, .feature(let reply)):
+    if case .answer(_, .success(let message)) = reply.content { read(message) }
+    if case .push(let message, _) = reply.content { read(message) }
+  default: break
+  }
+}
+
+/// Links pass the messages of features on as bytes.
+private func read(_ message: FeatureMessage) {
+  guard case .encoded(let bytes) = message else { return }
+  let types: [any Coded.Type] = [
+    ConsumerOperation.self, Consumer.self, PresenceOperation.self, PresenceAnswer.self, PresencePush.self, SessionOperation.self, SessionAnswer.self,
+    SessionNotice.self, GroupRequest.self, GroupPush.self,
+  ]
+  for value in types.compactMap({ try? $0.init(decoding: bytes) }) { insist((try? value.encoded()) == bytes, "\(value) is encoded differently") }
 }

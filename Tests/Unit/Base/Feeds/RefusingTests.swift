@@ -45,20 +45,10 @@ import Testing
     #expect(throws: Self.refusal) { try answer.result.get() }
   }
 
-  @Test("The refusal of a consumer request has the ticket of the request")
-  func consumer() {
-    let request = ShardRequest(edge: Self.edge, ticket: Self.ticket, .consumer(.show(name: "c")))
-    let reply = request.refused(Self.refusal, by: Self.shard)
-    guard case .consumer(let answer) = reply else { return unexpected(reply) }
-    #expect(answer.shard == Self.shard && answer.ticket == Self.ticket)
-    #expect(throws: Self.refusal) { try answer.result.get() }
-  }
-
-  @Test("The refusal of a presence request has the ticket of the request")
-  func presence() {
-    let request = ShardRequest(edge: Self.edge, ticket: Self.ticket, .presence(.query(PresenceListRequest(filters: [], limit: 1))))
-    let reply = request.refused(Self.refusal, by: Self.shard)
-    guard case .presence(let answer) = reply else { return unexpected(reply) }
+  @Test("The refusal of a request to a feature has the ticket of the request")
+  func feature() throws {
+    let request = ShardRequest(edge: Self.edge, ticket: Self.ticket, .feature(FeatureRequest(Ping(), .forClient)))
+    let answer = try #require(FeatureAnswer<Ping>(request.refused(Self.refusal, by: Self.shard)))
     #expect(answer.shard == Self.shard && answer.ticket == Self.ticket)
     #expect(throws: Self.refusal) { try answer.result.get() }
   }

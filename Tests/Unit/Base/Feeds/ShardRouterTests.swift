@@ -213,13 +213,13 @@ import Testing
   @Test("A change that times out has an unknown outcome, unless the broker has refused it", arguments: [true, false])
   func changeTimesOut(isRefused: Bool) {
     var fixture = RouterFixture(leader: Self.a, [Self.a])
-    let request = ShardRequest(edge: EdgeReactorID(0), ticket: Ticket(5), .consumer(.delete(name: "c")))
+    let request = ShardRequest(edge: EdgeReactorID(0), ticket: Ticket(5), .feature(FeatureRequest(Ping(), .forClient)))
     fixture.submit(request)
     fixture.flush()
     if isRefused { fixture.receive(Self.a, request.refused(.electing, by: ShardID(0))) }
     fixture.advance(.seconds(8))
     let failures = fixture.takeReplies().map { reply -> ShardError? in
-      guard case .consumer(let answer) = reply, case .failure(let failure) = answer.result else { return nil }
+      guard let answer = FeatureAnswer<Ping>(reply), case .failure(let failure) = answer.result else { return nil }
       return failure
     }
     #expect(failures == [isRefused ? .noQuorum : .unknownOutcome])

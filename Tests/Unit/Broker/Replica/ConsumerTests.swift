@@ -1,3 +1,4 @@
+import Consumers
 import Core
 import Feeds
 import Journal
@@ -25,8 +26,8 @@ import Testing
     #expect(harness.removeConsumerReplies().isEmpty)
     harness.settle()
     let opened = try #require(harness.removeConsumerReplies().first).result.get()
-    #expect(opened.map(\.name) == ["n"])
-    #expect(opened[0].created == harness.wall)
+    #expect(opened.name == "n")
+    #expect(opened.created == harness.wall)
 
     send(harness, .acknowledge(name: "n", cursor: cursor(9), reset: false))
     send(harness, .acknowledge(name: "n", cursor: cursor(7), reset: false), edge: 2)
@@ -34,23 +35,23 @@ import Testing
     harness.settle()
     let replies = harness.removeConsumerReplies()
     #expect(replies.count == 3)
-    #expect(try replies[0].result.get()[0].cursor == cursor(9))
-    #expect(try replies[1].result.get()[0].cursor == cursor(9))
+    #expect(try replies[0].result.get().cursor == cursor(9))
+    #expect(try replies[1].result.get().cursor == cursor(9))
     #expect(throws: ShardError.noSuchConsumer) { try replies[2].result.get() }
 
     send(harness, .acknowledge(name: "n", cursor: cursor(2), reset: true))
     harness.settle()
-    #expect(try harness.removeConsumerReplies()[0].result.get()[0].cursor == cursor(2))
+    #expect(try harness.removeConsumerReplies()[0].result.get().cursor == cursor(2))
     try harness.reopen()
     send(harness, .show(name: "n"))
-    #expect(try harness.removeConsumerReplies()[0].result.get()[0].cursor == cursor(2))
+    #expect(try harness.removeConsumerReplies()[0].result.get().cursor == cursor(2))
     send(harness, .open(name: "n", filters: [try Filter("b")], cursor: cursor(0)))
     send(harness, .delete(name: "n"))
     harness.settle()
     let last = harness.removeConsumerReplies()
     #expect(throws: ShardError.consumerDiffers) { try last[0].result.get() }
-    #expect(try last[1].result.get().map(\.name) == ["n"])
-    #expect(harness.replica.status.consumers == 0)
+    #expect(try last[1].result.get().name == "n")
+    #expect(harness.replica.status.gauges[ConsumerFeature.stored] == 0)
     send(harness, .show(name: "n"))
     #expect(throws: ShardError.noSuchConsumer) { try harness.removeConsumerReplies()[0].result.get() }
   }
@@ -67,7 +68,20 @@ import Testing
     #expect(harness.replica.committed == before.advanced(by: 2))
     #expect(harness.removeConsumerReplies().count == 101)
     send(harness, .show(name: "n"))
-    #expect(try harness.removeConsumerReplies()[0].result.get()[0].cursor == cursor(100))
+    #expect(try harness.removeConsumerReplies()[0].result.get().cursor == cursor(100))
     #expect(Seen.all(try harness.page(.earliest, ["#"]).pieces).count == 1)
+  }
+}
+
+extension ConsumerTests {
+  @Test("An acknowledgement is not merged into one that a removal has followed")
+  func removalInBetween() throws {
+    let harness = try Harness()
+    send(harness, .open(name: "n", filters: [try Filter("a")], cursor: cursor(0)))
+    send(harness, .acknowledge(name: "n", cursor: cursor(1), reset: false))
+    harness.receive(ShardRequest(edge: EdgeReactorID(1), ticket: harness.ticket(), .owned(.remove(OwnedSelection(.consumers)))))
+    send(harness, .acknowledge(name: "n", cursor: cursor(2), reset: false))
+    harness.settle()
+    #expect(harness.removeConsumerReplies().map { $0.result.map(\.cursor) } == [.success(cursor(0)), .success(cursor(1)), .failure(.noSuchConsumer)])
   }
 }

@@ -2,7 +2,7 @@ import Core
 import Feeds
 import Testing
 
-@testable import Replica
+@testable import SharedSubscriptions
 @testable import Shard
 
 @Suite("Assignment of a group's messages") struct GroupAssignmentsTests {
@@ -361,9 +361,9 @@ private final class GroupStorm {
         #expect(done.contains(offset), "seed \(seed): \(offset) is not done")
       }
     }
-    #expect(table.acknowledge(group, ranges, WallTime(milliseconds: 0)) == .done)
+    #expect(table.acknowledge(group, ranges, WallTime(milliseconds: 0)).refusal == nil)
     if let idle = assignments.idleRange(cursor: table[group]!.cursor) {
-      #expect(table.acknowledge(group, [idle], WallTime(milliseconds: 0)) == .done)
+      #expect(table.acknowledge(group, [idle], WallTime(milliseconds: 0)).refusal == nil)
     }
   }
 

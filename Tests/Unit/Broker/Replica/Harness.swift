@@ -1,6 +1,11 @@
+import Consumers
 import Core
+import FeatureKit
 import Feeds
 import Journal
+import Presence
+import Sessions
+import SharedSubscriptions
 import Testing
 
 @testable import Replica
@@ -9,6 +14,7 @@ import Testing
 /// Runs one replica. Its disk operations wait until the test performs them.
 final class Harness {
   static let shard = ShardID(3 as UInt16)
+  static let features: [any ShardFeature.Type] = [ConsumerFeature.self, SessionFeature.self, GroupFeature.self, PresenceFeature.self]
 
   var replica: ShardReplica
   var disk: FaultyDisk
@@ -36,6 +42,7 @@ final class Harness {
 
   init(disk: FaultyDisk = FaultyDisk(), _ change: (inout ReplicaSettings) -> Void = { _ in }) throws {
     var settings = ReplicaSettings(shard: Harness.shard, node: NodeID(1))
+    settings.features = Harness.features
     change(&settings)
     self.settings = settings
     self.disk = disk
@@ -65,7 +72,7 @@ final class Harness {
     reads += output.reads
     replies += output.replies
     facts += output.facts
-    notices += output.notices
+    notices += output.notices.compactMap { SessionNotice($0) }
     output.removeAll()
   }
 
@@ -244,15 +251,15 @@ extension Harness {
 
   func removeSessionReplies() -> [SessionReply] {
     var found: [SessionReply] = []
-    for reply in replies { if case .session(let session) = reply.reply { found.append(session) } }
-    replies.removeAll { if case .session = $0.reply { true } else { false } }
+    for reply in replies { if let session = SessionReply(reply.reply) { found.append(session) } }
+    replies.removeAll { SessionReply($0.reply) != nil }
     return found
   }
 
   func removeConsumerReplies() -> [ConsumerReply] {
     var found: [ConsumerReply] = []
-    for reply in replies { if case .consumer(let consumer) = reply.reply { found.append(consumer) } }
-    replies.removeAll { if case .consumer = $0.reply { true } else { false } }
+    for reply in replies { if let consumer = ConsumerReply(reply.reply) { found.append(consumer) } }
+    replies.removeAll { ConsumerReply($0.reply) != nil }
     return found
   }
 }
@@ -278,4 +285,9 @@ struct Seen: Hashable, CustomStringConvertible {
       }
     }
   }
+}
+
+extension ShardState {
+  var sessions: SessionTable { tables[SessionTable.self] }
+  var groups: GroupTable { tables[GroupTable.self] }
 }

@@ -1,5 +1,7 @@
+import Consumers
 import Core
 import Feeds
+import Presence
 import Testing
 
 @testable import Replica
@@ -23,7 +25,7 @@ import Testing
 
   private func pushes(_ member: ReplicaGroupHarness.Member, to edge: EdgeReactorID) -> [PresenceChange] {
     member.replies.filter { $0.edge == edge }.flatMap { addressed -> [PresenceChange] in
-      if case .presencePush(let push) = addressed.reply { return push.changes }
+      if let push = PresencePush(addressed.reply) { return push.changes }
       return []
     }
   }
@@ -66,7 +68,7 @@ import Testing
 
   @Test("The members of a lost edge are removed after the grace period, and edges that watch receive the change with a tick")
   func forgotten() throws {
-    let harness = try ReplicaGroupHarness(1) { $0.presenceSettling = .zero }
+    let harness = try ReplicaGroupHarness(1) { $0.settlingTime = .zero }
     let leader = try harness.elect()
     _ = harness.ask(whole(1, ["ann"]), from: EdgeReactorID(1), at: leader)
     _ = harness.ask(whole(2, ["bob"], watch: true), from: EdgeReactorID(2), at: leader)

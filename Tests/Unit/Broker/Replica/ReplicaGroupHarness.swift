@@ -1,6 +1,7 @@
 import Core
 import Feeds
 import Journal
+import Presence
 import Raft
 import Testing
 
@@ -29,7 +30,7 @@ final class ReplicaGroupHarness {
     var first: Offset { query { $0.first } ?? .zero }
     var voters: [NodeID] { query { $0.status.raft.membership.voters } ?? [] }
 
-    var present: Int { query { $0.status.members } ?? 0 }
+    var present: Int { query { $0.status.gauges[PresenceFeature.members, default: 0] } ?? 0 }
 
     private func query<Value>(_ body: (ShardReplica) -> Value) -> Value? {
       guard let replica = replica.take() else { return nil }
@@ -65,6 +66,7 @@ final class ReplicaGroupHarness {
   func start(_ member: Member) throws {
     var settings = ReplicaSettings(shard: Harness.shard, node: member.node)
     settings.isClustered = true
+    settings.features = Harness.features
     // As on a node, only the first start knows the founders.
     settings.members = founders.contains(member.node) && !member.hasStarted ? founders : Membership(voters: [])
     member.hasStarted = true
@@ -188,7 +190,7 @@ final class ReplicaGroupHarness {
     let request = ShardRequest(edge: edge, ticket: Ticket(lastTicket), .presence(operation))
     member.replica!.receive(request, at: now, wall: wall, into: &member.output)
     collect(member)
-    for case .presence(let reply) in member.replies.map(\.reply) where reply.ticket == request.ticket { return reply.result }
+    for reply in member.replies.compactMap({ PresenceReply($0.reply) }) where reply.ticket == request.ticket { return reply.result }
     return nil
   }
 

@@ -1,5 +1,6 @@
 import Core
 import Feeds
+import Sessions
 import Shard
 import Testing
 
@@ -45,7 +46,7 @@ import Testing
     wait(harness, seconds: 1)
     #expect(try harness.removeSessionReplies().map { try $0.result.get() }.count == 1)
     let notices = harness.replies.compactMap { addressed in
-      if case .sessionNotice(let notice) = addressed.reply { (addressed.edge, notice) } else { nil }
+      if let notice = SessionNotice(addressed.reply) { (addressed.edge, notice) } else { nil }
     }
     #expect(notices.allSatisfy { $0.0 == EdgeReactorID(1) && $0.1 == .takenOver(Harness.shard, claim("c", 1)) } && !notices.isEmpty)
     try harness.reopen()

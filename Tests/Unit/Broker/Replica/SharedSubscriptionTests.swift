@@ -1,6 +1,7 @@
 import Core
 import Feeds
 import Journal
+import SharedSubscriptions
 import Testing
 
 @testable import Replica
@@ -26,15 +27,15 @@ extension Harness {
   /// The reply to a request: nil if there is none, otherwise the error or a nested nil.
   func answer(_ ticket: Ticket) -> ShardError?? {
     for reply in replies {
-      if case .group(let group) = reply.reply, case .answer(ticket, let refusal) = group.content { return refusal }
+      if let group = GroupReply(reply.reply), case .answer(ticket, let refusal) = group.content { return refusal }
     }
     return nil
   }
 
   func removeAssigned(edge: UInt32 = 1) -> [Seen] {
-    defer { replies.removeAll { if case .group(let reply) = $0.reply { $0.edge == EdgeReactorID(edge) && reply.push != nil } else { false } } }
+    defer { replies.removeAll { if let reply = GroupReply($0.reply) { $0.edge == EdgeReactorID(edge) && reply.push != nil } else { false } } }
     return replies.flatMap { reply -> [Seen] in
-      guard reply.edge == EdgeReactorID(edge), case .group(let group) = reply.reply, let push = group.push else { return [] }
+      guard reply.edge == EdgeReactorID(edge), let group = GroupReply(reply.reply), let push = group.push else { return [] }
       return Seen.all(push.pieces)
     }
   }
@@ -48,7 +49,7 @@ extension Harness {
 @Suite("Shared subscriptions in replicas") struct SharedSubscriptionTests {
   @Test("A group starts when its first member joins, and each committed message goes to one of its edges")
   func gives() throws {
-    let harness = try Harness { $0.presenceSettling = .zero }
+    let harness = try Harness { $0.settlingTime = .zero }
     harness.publish([Draft("a/1", "before")])
     harness.settleTurns()
     let first = harness.join(1)
@@ -67,12 +68,12 @@ extension Harness {
     _ = harness.join(1)
     harness.settleTurns()
     #expect(harness.removeAssigned().isEmpty)
-    #expect(harness.replica.status.groups == 1 && harness.replica.status.groupMembers == 2)
+    #expect(harness.replica.status.gauges[GroupFeature.stored] == 1 && harness.replica.status.gauges[GroupFeature.members] == 2)
   }
 
   @Test("Acknowledgements are written as one entry, confirmed when it is committed, and remain valid after a restart")
   func acknowledges() throws {
-    let harness = try Harness { $0.presenceSettling = .zero }
+    let harness = try Harness { $0.settlingTime = .zero }
     _ = harness.join(1)
     harness.settleTurns()
     harness.publish((1...8).map { Draft("a/x", "\($0)") })
@@ -98,7 +99,7 @@ extension Harness {
 
   @Test("A session's claim is confirmed when it is committed, so a new leader assigns its messages to no one else")
   func claims() throws {
-    let harness = try Harness { $0.presenceSettling = .zero }
+    let harness = try Harness { $0.settlingTime = .zero }
     _ = harness.join(1)
     harness.settleTurns()
     harness.publish((1...3).map { Draft("a/x", "\($0)") })
@@ -121,7 +122,7 @@ extension Harness {
   @Test("A group with a stored session keeps its progress without members, and then receives its backlog from the disk in pages")
   func catchesUp() throws {
     let harness = try Harness { settings in
-      settings.presenceSettling = .zero
+      settings.settlingTime = .zero
       settings.recentTailBytes = 2 << 10
       settings.readChunkBytes = 4 << 10
     }
@@ -157,7 +158,7 @@ extension Harness {
 
   @Test("The messages of a lost edge go to another one, and so do released messages")
   func reassigns() throws {
-    let harness = try Harness { $0.presenceSettling = .zero }
+    let harness = try Harness { $0.settlingTime = .zero }
     _ = harness.join(1)
     harness.settleTurns()
     harness.publish((1...6).map { Draft("a/x", "\($0)") })
@@ -179,7 +180,7 @@ extension Harness {
 
   @Test("A group ends when its last member leaves permanently, and not before")
   func ends() throws {
-    let harness = try Harness { $0.presenceSettling = .zero }
+    let harness = try Harness { $0.settlingTime = .zero }
     _ = harness.join(1)
     _ = harness.join(2, edge: 2)
     harness.settleTurns()
@@ -208,7 +209,7 @@ extension Harness {
 
   @Test("A group ends when its last session leaves, a minute after its last edge is lost, or when all stored sessions have expired")
   func endsWithItsSessions() throws {
-    let harness = try Harness { $0.presenceSettling = .zero }
+    let harness = try Harness { $0.settlingTime = .zero }
     var groups: Int { harness.replica.state.groups.count }
     func pass(seconds: Int) {
       for _ in 0..<seconds {
@@ -241,7 +242,7 @@ extension Harness {
 
   @Test("A group beyond the limit is refused, and nothing is stored about it")
   func noRoom() throws {
-    let harness = try Harness { $0.presenceSettling = .zero }
+    let harness = try Harness { $0.settlingTime = .zero }
     for number in 0..<GroupLimits.perShard + 3 {
       let name = GroupName(name: Bytes("\(number)"), filter: Harness.group.filter)
       let membership = GroupMembership(opening: 1, members: 1, credit: 1)
@@ -252,14 +253,16 @@ extension Harness {
     for number in 0..<GroupLimits.perShard + 3 {
       #expect(harness.answer(Ticket(UInt64(number + 1))) == .some(number < GroupLimits.perShard ? nil : .quotaExceeded))
     }
-    #expect(harness.replica.status.groups == GroupLimits.perShard && harness.replica.status.groupMembers == GroupLimits.perShard)
+    #expect(
+      harness.replica.status.gauges[GroupFeature.stored] == GroupLimits.perShard
+        && harness.replica.status.gauges[GroupFeature.members] == GroupLimits.perShard)
   }
 
   @Test("A group without members is removed after some time, and one with members is not")
   func idles() throws {
     for isMember in [true, false] {
       let harness = try Harness { settings in
-        settings.presenceSettling = .zero
+        settings.settlingTime = .zero
         settings.retention.ageMilliseconds = 1 << 50
       }
       _ = harness.join(1)
@@ -278,7 +281,7 @@ extension Harness {
   @Test("If retention deletes messages of a group without members, one of the members that return receives a gap notice")
   func gap() throws {
     let harness = try Harness { settings in
-      settings.presenceSettling = .zero
+      settings.settlingTime = .zero
       settings.retention = Retention(ageMilliseconds: 60_000, bytes: 20 << 10)
       settings.smallestSnapshotEveryBytes = 1 << 10
     }
@@ -302,7 +305,7 @@ extension Harness {
     _ = harness.join(3, edge: 2)
     harness.settleTurns()
     let gaps = harness.replies.compactMap { reply -> ReadGap? in
-      if case .group(let group) = reply.reply { group.push?.gap } else { nil }
+      if let group = GroupReply(reply.reply) { group.push?.gap } else { nil }
     }
     #expect(gaps.map(\.to) == [Offset(first.value - 1)] && gaps.map(\.reason) == [.expired])
     let given = harness.removeAssigned() + harness.removeAssigned(edge: 2)
@@ -312,7 +315,7 @@ extension Harness {
   @Test("A quiet group stays within the retention, and receives no gap notice if no matching message was deleted")
   func quiet() throws {
     let harness = try Harness { settings in
-      settings.presenceSettling = .zero
+      settings.settlingTime = .zero
       settings.retention = Retention(ageMilliseconds: 60_000, bytes: 20 << 10)
       settings.smallestSnapshotEveryBytes = 1 << 10
     }
@@ -331,7 +334,7 @@ extension Harness {
     _ = harness.join(2)
     harness.publish([Draft("a/x", "its own")])
     harness.settleTurns()
-    let pushes = harness.replies.compactMap { reply -> GroupPush? in if case .group(let group) = reply.reply { group.push } else { nil } }
+    let pushes = harness.replies.compactMap { reply -> GroupPush? in if let group = GroupReply(reply.reply) { group.push } else { nil } }
     #expect(pushes.compactMap(\.gap) == [])
     #expect(pushes.flatMap { Seen.all($0.pieces) }.map(\.payload) == ["its own"])
   }
@@ -359,7 +362,7 @@ extension Harness {
     harness.cut = [old.node]
     harness.run { harness.leader != nil && !old.isServing }
     #expect(
-      old.replies.filter { if case .group(let reply) = $0.reply, case .ended = reply.content { true } else { false } }.map(\.edge) == [
+      old.replies.filter { if let reply = GroupReply($0.reply), case .ended = reply.content { true } else { false } }.map(\.edge) == [
         EdgeReactorID(1), EdgeReactorID(2),
       ])
     let new = try #require(harness.leader)
@@ -383,13 +386,13 @@ extension ReplicaGroupHarness {
     let ticket = Ticket(random.next())
     let request = ShardRequest(edge: edge, ticket: ticket, .group(ReplicaGroupHarness.group, operation))
     receive(request, at: member)
-    for case .group(let reply) in member.replies.map(\.reply) { if case .answer(ticket, let refusal) = reply.content { return refusal } }
+    for reply in member.replies.compactMap({ GroupReply($0.reply) }) { if case .answer(ticket, let refusal) = reply.content { return refusal } }
     return nil
   }
 
   func given(_ edge: EdgeReactorID, by member: Member) -> [Seen] {
     member.replies.filter { $0.edge == edge }.flatMap { reply -> [Seen] in
-      if case .group(let group) = reply.reply, case .push(let push) = group.content { return Seen.all(push.pieces) }
+      if let group = GroupReply(reply.reply), case .push(let push) = group.content { return Seen.all(push.pieces) }
       return []
     }
   }

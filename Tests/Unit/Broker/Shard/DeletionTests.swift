@@ -16,7 +16,7 @@ import Testing
   @Test("The disk needs all messages that were not deleted, and none of a deleted stream that has forks")
   func needed() throws {
     var log = LogWriter()
-    var state = ShardState()
+    var state = ShardState(tables: .ofFeatures)
     let old = log.record("a")
     let other = log.record("b")
     let command = log.command([.forgetTopics(before: Offset(1))])
@@ -43,7 +43,7 @@ import Testing
   @Test("Once its messages can be erased, a snapshot has no name of a deleted topic, and the messages stay deleted")
   func names() throws {
     var log = LogWriter()
-    var state = ShardState()
+    var state = ShardState(tables: .ofFeatures)
     let topic = "users/ann"
     let old = log.record(topic, key: "k")
     try state.apply(old)
@@ -51,7 +51,7 @@ import Testing
     try state.apply(log.command([.eraseDeleted(upTo: Offset(2), bytes: 0)]))
     #expect(state.snapshot().array.firstRange(of: Array(topic.utf8)) == nil)
 
-    state = try ShardState(snapshot: state.snapshot())
+    state = try ShardState(snapshot: state.snapshot(), tables: .ofFeatures)
     #expect(!isNeeded(old, state) && Bytes(topic).withUnsafeBytes { state.streams.start(of: $0) } == Offset(2))
     let new = log.record(topic)
     try state.apply(new)
@@ -62,11 +62,11 @@ import Testing
   @Test("Deletions are counted until their messages can be erased, also after a restart")
   func counting() throws {
     var log = LogWriter()
-    var state = ShardState()
+    var state = ShardState(tables: .ofFeatures)
     for topic in ["a", "a", "b"] { try state.apply(log.record(topic)) }
     #expect(state.deletions.waiting == nil)
     let size = UInt64(log.entries[0].count)
-    state = try ShardState(snapshot: state.snapshot())
+    state = try ShardState(snapshot: state.snapshot(), tables: .ofFeatures)
     try state.apply(change(&log, "a", .delete))
     #expect(state.deletions.waiting == Deletions.Waiting(first: Offset(1), last: Offset(4), bytes: 2 * size, since: log.time))
     try state.apply(change(&log, "b", .delete))
@@ -74,7 +74,7 @@ import Testing
     try state.apply(log.command([.eraseDeleted(upTo: Offset(4), bytes: 2 * size)]))
     #expect(state.deletions.erasable == Offset(1)...Offset(4))
     #expect(state.deletions.waiting?.last == Offset(5) && state.deletions.waiting?.bytes == size)
-    let restored = try ShardState(snapshot: state.snapshot())
+    let restored = try ShardState(snapshot: state.snapshot(), tables: .ofFeatures)
     #expect(restored.deletions == state.deletions && restored.snapshot() == state.snapshot())
     try state.apply(log.command([.eraseDeleted(upTo: Offset(5), bytes: size)]))
     #expect(state.deletions.erasable == Offset(1)...Offset(5) && state.deletions.waiting == nil && state.deletions.commands == 2)

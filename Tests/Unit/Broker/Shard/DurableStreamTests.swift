@@ -8,7 +8,7 @@ import Testing
   /// A gate and the state behind it. The last records may not be applied yet.
   private struct Pipeline {
     var gate = PublishGate()
-    var state = ShardState()
+    var state = ShardState(tables: .ofFeatures)
     var waiting: [Bytes] = []
 
     /// Decides about a record, and appends it if it is accepted.
@@ -77,7 +77,7 @@ import Testing
       }
       if random.below(3) == 0 { try late.commit(random.below(late.waiting.count + 1)) }
       if random.below(40) == 0 {
-        immediate.state = try ShardState(snapshot: immediate.state.snapshot())
+        immediate.state = try ShardState(snapshot: immediate.state.snapshot(), tables: .ofFeatures)
         immediate.gate = PublishGate()
       }
     }
@@ -111,7 +111,7 @@ import Testing
   @Test("A stream without messages is forgotten with the log that created it")
   func forgotten() throws {
     var log = LogWriter()
-    var state = ShardState()
+    var state = ShardState(tables: .ofFeatures)
     try state.apply(log.record("a", flags: .noMessage, change: StreamChange(.create(StreamProperties(contentType: Bytes("text/plain"))))))
     try state.apply(log.record("b"))
     try state.apply(log.command([.forgetTopics(before: Offset(1))]))
@@ -123,7 +123,7 @@ import Testing
   @Test("A stream that is still read is forgotten with its messages, so that it never looks like an empty one")
   func forgottenWithMessages() throws {
     var log = LogWriter()
-    var state = ShardState()
+    var state = ShardState(tables: .ofFeatures)
     try state.apply(log.record("a", change: StreamChange(.create(StreamProperties(contentType: Bytes("text/plain"), timeToLive: 60)))))
     try state.apply(log.record("a", flags: .noMessage, change: StreamChange(.renew)))
     try state.apply(log.command([.forgetTopics(before: Offset(2))]))
@@ -159,7 +159,7 @@ import Testing
       return nil
     }
     for producer in 0..<StreamLimits.producersPerOwner { try pipeline.state.apply(log.record("a", change: append("x", producer))) }
-    pipeline.state = try ShardState(snapshot: pipeline.state.snapshot())
+    pipeline.state = try ShardState(snapshot: pipeline.state.snapshot(), tables: .ofFeatures)
     let refusals = [try refusal("x", -1), try refusal("x", 0), try refusal("y", 0)]
     #expect(refusals == [.tooManyProducers, .alreadyAppended(0), nil])
     log.time.milliseconds += StreamLimits.producerSeconds * 1000
@@ -183,14 +183,14 @@ import Testing
   @Test("The parts of a request count only with its last record, also if a snapshot is taken between them", arguments: [true, false])
   func parts(isCompleted: Bool) throws {
     var log = LogWriter()
-    var state = ShardState()
+    var state = ShardState(tables: .ofFeatures)
     let parts = [0, 1].map { log.record("a", change: StreamChange(.part, index: $0, isLast: false)) }
     for part in parts { try state.apply(part) }
-    state = try ShardState(snapshot: state.snapshot())
+    state = try ShardState(snapshot: state.snapshot(), tables: .ofFeatures)
     #expect(state.newest("a") == 0 && state.streams.endsWithinRequest && state.streams.isIncomplete(Offset(2)))
     let creation = StreamChange(.create(StreamProperties(contentType: Bytes("text/plain"))), index: isCompleted ? 2 : 0)
     try state.apply(log.record("a", change: creation))
-    state = try ShardState(snapshot: state.snapshot())
+    state = try ShardState(snapshot: state.snapshot(), tables: .ofFeatures)
     #expect(state.newest("a") == 3 && !state.streams.endsWithinRequest)
     #expect(state.messages == (isCompleted ? 3 : 1))
     #expect(state.streams.isIncomplete(Offset(2)) == !isCompleted)

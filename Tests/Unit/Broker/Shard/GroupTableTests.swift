@@ -3,6 +3,7 @@ import Feeds
 import Testing
 
 @testable import Shard
+@testable import SharedSubscriptions
 
 @Suite("Progress of groups in a shard") struct GroupTableTests {
   private let group = GroupName(name: Bytes("workers"), filter: try! Filter("jobs/#"))
@@ -12,7 +13,7 @@ import Testing
   /// A state with a group that starts after the first entry.
   private func stateWithGroup() throws -> (ShardState, LogWriter) {
     var log = LogWriter()
-    var state = ShardState()
+    var state = ShardState(tables: .ofFeatures)
     try state.apply(log.command([.openGroup(group)]))
     return (state, log)
   }
@@ -98,16 +99,18 @@ import Testing
     try state.apply(log.command([.acknowledgeGroup(group, [range(4, 5), range(9, 9)]), .claimGroup(group, session: 7, [Offset(9), Offset(4)])]))
     #expect(state.groups[group]?.claims.map(\.offset) == [Offset(4), Offset(9)])
     let snapshot = state.snapshot()
-    let restored = try ShardState(snapshot: snapshot)
+    let restored = try ShardState(snapshot: snapshot, tables: .ofFeatures)
     #expect(restored.groups.all == state.groups.all && restored.groups.count == 5)
     #expect(restored.snapshot() == snapshot)
     let bytes = snapshot.array
     for index in bytes.indices {
       var wrong = bytes
       wrong[index] ^= 1 << UInt8(index % 8)
-      _ = try? ShardState(snapshot: Bytes(wrong))
+      _ = try? ShardState(snapshot: Bytes(wrong), tables: .ofFeatures)
     }
-    for length in bytes.indices { #expect(throws: ShardStateError.self) { _ = try ShardState(snapshot: snapshot.slice(0..<length)) } }
+    for length in bytes.indices {
+      #expect(throws: ShardStateError.self) { _ = try ShardState(snapshot: snapshot.slice(0..<length), tables: .ofFeatures) }
+    }
   }
 
   @Test("Invalid progress is refused: ranges that touch the cursor, or a duplicate group")
@@ -127,15 +130,15 @@ import Testing
     var table = GroupTable()
     _ = table.open(group, at: .zero, WallTime(milliseconds: 1))
     let offsets = (1...GroupLimits.claims).map { Offset(UInt64($0)) }
-    #expect(table.claim(group, by: 7, offsets) == .done)
-    #expect(table.claim(group, by: 7, [Offset(5)]) == .done)
-    #expect(table.claim(group, by: 8, [Offset(9999), Offset(5)]) == .refused(.sessionLost))
+    #expect(Outcome(table.claim(group, by: 7, offsets)) == .done)
+    #expect(Outcome(table.claim(group, by: 7, [Offset(5)])) == .done)
+    #expect(Outcome(table.claim(group, by: 8, [Offset(9999), Offset(5)])) == .refused(.claimedByOther))
     // A refused claim changes nothing.
-    #expect(table.claim(group, by: 9, [Offset(9999)]) == .done)
+    #expect(Outcome(table.claim(group, by: 9, [Offset(9999)])) == .done)
     // The oldest messages are forgotten first.
     #expect(table[group]?.claims.count == GroupLimits.claims * 3 / 4)
-    #expect(table.claim(group, by: 8, [Offset(5)]) == .done)
-    #expect(table.claim(group, by: 8, [offsets[4000]]) == .refused(.sessionLost))
+    #expect(Outcome(table.claim(group, by: 8, [Offset(5)])) == .done)
+    #expect(Outcome(table.claim(group, by: 8, [offsets[4000]])) == .refused(.claimedByOther))
   }
 
   @Test("Group commands survive encoding; truncated, unordered or too large ones are refused")
@@ -144,29 +147,25 @@ import Testing
       .openGroup(group), .acknowledgeGroup(group, [range(1, 2), range(9, 9)]), .acknowledgeGroup(group, []), .closeGroup(group),
       .extendGroupExpiry(group, seconds: 600), .claimGroup(group, session: 7, [Offset(9), Offset(3)]),
     ]
-    let bytes = encoded(commands)
-    #expect(try decoded(bytes) == commands)
+    let bytes = try encoded(commands)
+    let values = try [commands, decoded(bytes)].map { list in
+      try list.map { if case .feature(_, let message) = $0 { try message.decode(as: GroupCommand.self) } else { GroupCommand?.none } }
+    }
+    #expect(values[0] == values[1])
     for length in bytes.indices { #expect(throws: ShardStateError.self) { try decoded(Array(bytes[..<length])) } }
     for index in bytes.indices {
       var wrong = bytes
       wrong[index] ^= 0x80
       _ = try? decoded(wrong)
     }
-    #expect(throws: ShardStateError.malformedCommand("offset ranges out of order")) {
+    #expect(throws: ShardError.invalid("offset ranges out of order")) {
       try decoded(encoded([.acknowledgeGroup(group, [range(9, 9), range(1, 2)])]))
     }
-    #expect(throws: ShardStateError.malformedCommand("offset out of range")) {
+    #expect(throws: ShardError.invalid("a number is out of range")) {
       try decoded(encoded([.acknowledgeGroup(group, [range(.max, .max)])]))
     }
     let long = GroupName(name: Bytes([UInt8](repeating: 97, count: GroupLimits.nameBytes + 1)), filter: group.filter)
-    #expect(throws: ShardStateError.self) { try decoded(encoded([.openGroup(long)])) }
+    #expect(throws: ShardError.self) { try encoded([.openGroup(long)]) }
   }
 
-  private func encoded(_ commands: [ShardCommand]) -> [UInt8] {
-    var buffer = ByteBuffer()
-    ShardCommand.encode(commands, into: &buffer)
-    return buffer.freeze().array
-  }
-
-  private func decoded(_ bytes: [UInt8]) throws -> [ShardCommand] { try bytes.withUnsafeBytes { try ShardCommand.decode($0) } }
 }

@@ -29,11 +29,7 @@ struct LogWriter {
     return append(buffer)
   }
 
-  mutating func command(_ commands: [ShardCommand]) -> Bytes {
-    var body = ByteBuffer()
-    ShardCommand.encode(commands, into: &body)
-    return nonMessage(.command, body.freeze().array)
-  }
+  mutating func command(_ commands: [ShardCommand]) -> Bytes { nonMessage(.command, try! encoded(commands)) }
 
   mutating func nonMessage(_ kind: EntryKind, _ body: [UInt8]) -> Bytes {
     var buffer = ByteBuffer()
@@ -51,7 +47,7 @@ struct LogWriter {
 }
 
 extension ShardState {
-  @discardableResult mutating func apply(_ entry: Bytes) throws -> [CommandOutcome] {
+  @discardableResult mutating func apply(_ entry: Bytes) throws -> [Outcome] {
     var outcomes: [CommandOutcome] = []
     let failure: ShardStateError? = entry.withUnsafeBytes {
       do throws(ShardStateError) {
@@ -60,7 +56,7 @@ extension ShardState {
       } catch { return error }
     }
     if let failure { throw failure }
-    return outcomes
+    return outcomes.map(Outcome.init)
   }
 
   func newest(_ topic: String) -> UInt64 { Bytes(topic).withUnsafeBytes { topics.newest($0).value } }

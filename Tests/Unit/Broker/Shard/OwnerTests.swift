@@ -1,7 +1,10 @@
+import Consumers
 import Core
 import Feeds
+import SharedSubscriptions
 import Testing
 
+@testable import Sessions
 @testable import Shard
 
 /// What one owner creates does not use up or displace what another one needs.
@@ -10,13 +13,13 @@ import Testing
   private static let bob = Owner("user:bob")!
 
   private struct Fixture {
-    var state = ShardState()
+    var state = ShardState(tables: .ofFeatures)
     var log = LogWriter()
     let holder = SessionOwner(high: 1, low: 1)
 
-    mutating func perform(_ command: ShardCommand) throws -> CommandOutcome { try state.apply(log.command([command]))[0] }
+    mutating func perform(_ command: ShardCommand) throws -> Outcome { try state.apply(log.command([command]))[0] }
 
-    mutating func open(_ client: String, of owner: Owner, will: Bytes? = nil) throws -> CommandOutcome {
+    mutating func open(_ client: String, of owner: Owner, will: Bytes? = nil) throws -> Outcome {
       let opening = SessionOpening(
         client: owner.qualify(Bytes(client)), owner: holder, nonce: state.applied.value, isClean: false, expiry: 100,
         will: will.map { SessionWill(record: $0, delay: 0) })
@@ -26,7 +29,7 @@ import Testing
     /// Continues as a replica that starts from a snapshot.
     mutating func restart() throws {
       let snapshot = state.snapshot()
-      state = try ShardState(snapshot: snapshot)
+      state = try ShardState(snapshot: snapshot, tables: .ofFeatures)
       #expect(state.snapshot() == snapshot)
     }
 
@@ -92,8 +95,8 @@ import Testing
   func manyWills() throws {
     var scene = Fixture()
     let record = Bytes([UInt8](repeating: 1, count: SnapshotFormat.maximumItemLength / 4))
-    for number: UInt64 in 1...5 { scene.state.sessions.add(SessionTable.DueWill(number: number, client: Bytes("c"), record: record)) }
-    #expect(try ShardState(snapshot: scene.state.snapshot()).sessions.dueWills.count == 5)
+    for number: UInt64 in 1...5 { _ = scene.state.sessions.restore(.will(SessionTable.DueWill(number: number, client: Bytes("c"), record: record))) }
+    #expect(try ShardState(snapshot: scene.state.snapshot(), tables: .ofFeatures).sessions.dueWills.count == 5)
   }
 
   @Test("An owner with too many keys loses its own oldest ones, and a replica from a snapshot loses the same")
@@ -101,9 +104,9 @@ import Testing
     var scene = Fixture()
     let share = IdempotencyKeys.publisherLimits.count / 10
     try scene.state.apply(scene.log.record("a", key: Self.bob.qualify("mine")))
-    var restored = ShardState()
+    var restored = ShardState(tables: .ofFeatures)
     for number in 0..<3 * share {
-      if number == 2 * share { restored = try ShardState(snapshot: scene.state.snapshot()) }
+      if number == 2 * share { restored = try ShardState(snapshot: scene.state.snapshot(), tables: .ofFeatures) }
       let record = scene.log.record("a", key: Self.ann.qualify("\(100_000 + number)"))
       try scene.state.apply(record)
       if number >= 2 * share { try restored.apply(record) }

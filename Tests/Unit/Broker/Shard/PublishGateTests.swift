@@ -22,7 +22,7 @@ import Testing
     let plain = drafts.record("a")
     let keyed = drafts.record("a", key: "k")
     var gate = PublishGate()
-    let state = ShardState()
+    let state = ShardState(tables: .ofFeatures)
     #expect(admit(&gate, state, plain, at: 1, time: time) == .accept(previous: .zero))
     #expect(admit(&gate, state, keyed, at: 2, time: time) == .accept(previous: Offset(1)))
     #expect(admit(&gate, state, keyed, at: 3, time: time) == .duplicate(.init(offset: Offset(2), time: time)))
@@ -44,7 +44,7 @@ import Testing
     var drafts = LogWriter()
     let late = drafts.record("a")
     var gate = PublishGate()
-    var state = ShardState()
+    var state = ShardState(tables: .ofFeatures)
     #expect(admit(&gate, state, closing, at: 1, time: time) == .accept(previous: .zero))
     #expect(admit(&gate, state, other, at: 2, time: time) == .accept(previous: .zero))
     #expect(admit(&gate, state, late, at: 3, head: 7, time: time) == .closed(Offset(1)))
@@ -54,7 +54,7 @@ import Testing
     try state.apply(other)
     gate.discardApplied(upTo: Offset(2))
     gate.discardApplied(upTo: Offset(2))
-    let restored = try ShardState(snapshot: state.snapshot())
+    let restored = try ShardState(snapshot: state.snapshot(), tables: .ofFeatures)
     for state in [state, restored] {
       var gate = gate
       #expect(admit(&gate, state, late, at: 3, time: time) == .closed(Offset(1)))
@@ -76,7 +76,7 @@ import Testing
     let time = drafts.time
     let record = drafts.record("new")
     var gate = PublishGate()
-    let state = ShardState()
+    let state = ShardState(tables: .ofFeatures)
     #expect(admit(&gate, state, record, at: 1, head: 5, time: time) == .headMoved(.zero))
     #expect(admit(&gate, state, record, at: 1, head: 0, time: time) == .accept(previous: .zero))
   }
@@ -85,7 +85,7 @@ import Testing
   func lag(seed: UInt64) throws {
     var random = SeededGenerator(seed: seed)
     var gate = PublishGate()
-    var state = ShardState()
+    var state = ShardState(tables: .ofFeatures)
     var log = LogWriter()
     var heads: [String: UInt64] = [:]
     var uses: [String: UInt64] = [:]

@@ -2,12 +2,13 @@ import Core
 import Feeds
 import Testing
 
+@testable import Sessions
 @testable import Shard
 
 /// MQTT sessions in the state of their shard, changed through the log.
 @Suite struct SessionTableTests {
   private struct Fixture {
-    var state = ShardState()
+    var state = ShardState(tables: .ofFeatures)
     var log = LogWriter()
     var nonce: UInt64 = 0
     /// The first epoch of each client's session. The tests count epochs from 1.
@@ -15,7 +16,7 @@ import Testing
     let one = SessionOwner(high: 1, low: 1)
     let two = SessionOwner(high: 2, low: 2)
 
-    mutating func change(_ change: SessionChange) throws -> CommandOutcome { try state.apply(log.command([.session(change)]))[0] }
+    mutating func change(_ change: SessionChange) throws -> Outcome { try state.apply(log.command([.session(change)]))[0] }
 
     mutating func wait(seconds: Int) { log.time = WallTime(milliseconds: log.time.milliseconds + Int64(seconds) * 1000) }
 
@@ -32,7 +33,7 @@ import Testing
       return opened
     }
 
-    mutating func save(_ client: String, _ epoch: UInt64, _ number: UInt64, _ progress: String) throws -> CommandOutcome {
+    mutating func save(_ client: String, _ epoch: UInt64, _ number: UInt64, _ progress: String) throws -> Outcome {
       try change(.save(makeSave(client, epoch, number, progress)))
     }
 
@@ -42,8 +43,7 @@ import Testing
         progress: Bytes(progress))
     }
 
-    mutating func close(_ client: String, _ epoch: UInt64, expiry: UInt32 = 100, will: SessionClosing.WillAction = .discard) throws -> CommandOutcome
-    {
+    mutating func close(_ client: String, _ epoch: UInt64, expiry: UInt32 = 100, will: SessionClosing.WillAction = .discard) throws -> Outcome {
       try change(.close(SessionClosing(makeSave(client, epoch, .max, "closed"), expiry: expiry, will: will)))
     }
 
@@ -242,7 +242,7 @@ import Testing
     }
     _ = try scene.change(.removeWill(1))
     var restored = scene
-    restored.state = try ShardState(snapshot: scene.state.snapshot())
+    restored.state = try ShardState(snapshot: scene.state.snapshot(), tables: .ofFeatures)
     #expect(restored.state.snapshot() == scene.state.snapshot())
     #expect(restored.state.sessions.owners == scene.state.sessions.owners)
     for each in [0, 1] {
@@ -271,18 +271,12 @@ import Testing
       .close(SessionClosing(save, expiry: 8, will: .delay(seconds: 4))), .ownerLost(owner), .expire(claim), .removeWill(99),
     ]
     for change in changes {
-      var buffer = ByteBuffer()
-      ShardCommand.encode([.session(change)], into: &buffer)
-      let bytes = buffer.freeze().array
-      #expect(try bytes.withUnsafeBytes { try ShardCommand.decode($0) } == [.session(change)])
-      for cut in 0..<bytes.count {
-        #expect(throws: ShardStateError.self) { try Array(bytes[..<cut]).withUnsafeBytes { try ShardCommand.decode($0) } }
-      }
+      let bytes = try change.encoded()
+      #expect(try SessionChange(decoding: bytes) == change)
+      for cut in 0..<bytes.count { #expect(throws: CodingError.truncated) { try SessionChange(decoding: bytes.slice(0..<cut)) } }
     }
-    // Version 1, one command of kind 5, with a change of the unknown kind 9.
-    #expect(throws: ShardStateError.malformedCommand("invalid session change")) {
-      try ([1, 1, 0, 5, 1, 0, 0, 0, 9] as [UInt8]).withUnsafeBytes { try ShardCommand.decode($0) }
-    }
+    // Version 1, one command for sessions, with a change of the unknown kind 9.
+    #expect(throws: ShardStateError.unknownCommand(9)) { try decoded([1, 1, 0, 3, 2, 1, 0, 0, 0, 9]) }
   }
 }
 

@@ -1,3 +1,4 @@
+import Consumers
 import Core
 import Feeds
 import Testing
@@ -5,19 +6,6 @@ import Testing
 @testable import Shard
 
 @Suite struct ShardCommandTests {
-  private func encoded(_ commands: [ShardCommand]) -> [UInt8] {
-    var buffer = ByteBuffer()
-    ShardCommand.encode(commands, into: &buffer)
-    return buffer.freeze().array
-  }
-
-  private func decoded(_ bytes: [UInt8]) throws(ShardStateError) -> [ShardCommand] {
-    let result: Result<[ShardCommand], ShardStateError> = bytes.withUnsafeBytes { bytes in
-      do throws(ShardStateError) { return .success(try ShardCommand.decode(bytes)) } catch { return .failure(error) }
-    }
-    return try result.get()
-  }
-
   private func all() throws -> [ShardCommand] {
     let cursor = Cursor(cluster: ClusterID(1), positions: [Position(ShardID(2 as UInt16), Offset(.max))])
     return [
@@ -30,16 +18,20 @@ import Testing
   @Test("Commands survive encoding")
   func roundTrip() throws {
     let commands = try all()
-    #expect(try decoded(encoded(commands)) == commands)
+    let found = try decoded(encoded(commands))
+    #expect(try encoded(found) == encoded(commands))
+    guard case .feature(.consumers, let last) = found[3], case .delete(name: "n") = try last.decode(as: ConsumerOperation.self) else {
+      throw ShardError.invalid("\(found[3])")
+    }
   }
 
   @Test("Truncated commands, and commands with extra data, are refused")
   func cut() throws {
-    let bytes = encoded(try all())
+    let bytes = try encoded(all())
     for length in 0..<bytes.count {
       #expect(throws: ShardStateError.self) { try decoded(Array(bytes[..<length])) }
     }
-    #expect(throws: ShardStateError.malformedCommand("unexpected data after the last command")) { try decoded(bytes + [0]) }
+    #expect(throws: ShardStateError.malformedCommand("unexpected data after the end")) { try decoded(bytes + [0]) }
   }
 
   @Test("Unknown versions, unknown kinds and excessive sizes are refused with a clear error")
@@ -48,9 +40,10 @@ import Testing
     #expect(throws: ShardStateError.unknownCommand(99)) { try decoded([1, 1, 0, 99]) }
     #expect(throws: ShardStateError.malformedCommand("too many commands in one entry: 65535")) { try decoded([1, 0xff, 0xff]) }
     let long = String(repeating: "n", count: Consumer.maximumNameLength + 1)
-    #expect(throws: ShardStateError.self) { try decoded(encoded([.deleteConsumer(name: long)])) }
+    #expect(throws: ShardError.self) { try encoded([.deleteConsumer(name: long)]) }
+    #expect(throws: ShardStateError.unknownFeature(FeatureTag(9))) { try decoded([1, 1, 0, 3, 9, 0, 0, 0, 0]) }
     var log = LogWriter()
-    var state = ShardState()
+    var state = ShardState(tables: .ofFeatures)
     let newer = log.nonMessage(.command, [7])
     #expect(throws: ShardStateError.unknownCommandVersion(7)) { try state.apply(newer) }
     #expect(ShardStateError.unknownCommandVersion(7).description.contains("version 7"))
@@ -59,7 +52,7 @@ import Testing
   @Test("Opening an existing consumer with other filters is refused; the order of the filters does not matter")
   func consumerDiffers() throws {
     var log = LogWriter()
-    var state = ShardState()
+    var state = ShardState(tables: .ofFeatures)
     let cursor = Cursor(cluster: ClusterID(1))
     let (a, b) = (try Filter("a"), try Filter("b"))
     try state.apply(log.command([.openConsumer(name: "n", filters: [a, b], cursor: cursor)]))

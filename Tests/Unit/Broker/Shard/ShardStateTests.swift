@@ -1,3 +1,4 @@
+import Consumers
 import Core
 import Feeds
 import Testing
@@ -9,7 +10,7 @@ import Testing
   func model(seed: UInt64) throws {
     var random = SeededGenerator(seed: seed)
     var log = LogWriter()
-    var state = ShardState()
+    var state = ShardState(tables: .ofFeatures)
     var newest: [String: UInt64] = [:]
     var counts: [String: UInt32] = [:]
     var retained: [String: Bytes] = [:]
@@ -56,7 +57,7 @@ import Testing
         if flags.contains(.retain) { retained[topic] = entry }
         if flags.contains(.clear) { retained[topic] = nil }
       }
-      if step == 1000 { state = try ShardState(snapshot: state.snapshot()) }
+      if step == 1000 { state = try ShardState(snapshot: state.snapshot(), tables: .ofFeatures) }
     }
     #expect(state.topics.count == newest.count)
     for (topic, offset) in newest {
@@ -69,7 +70,7 @@ import Testing
     #expect(state.consumers.all.map(\.name) == cursors.keys.sorted())
     for (name, place) in cursors { #expect(state.consumers[name]?.cursor[ShardID(3 as UInt16)].value == place) }
 
-    var replayed = ShardState()
+    var replayed = ShardState(tables: .ofFeatures)
     for entry in log.entries { try replayed.apply(entry) }
     #expect(replayed.snapshot() == state.snapshot(), "seed \(seed)")
   }
@@ -77,7 +78,7 @@ import Testing
   @Test("An entry that does not follow the last applied entry is refused and changes nothing")
   func order() throws {
     var log = LogWriter()
-    var state = ShardState()
+    var state = ShardState(tables: .ofFeatures)
     _ = log.record("a")
     let second = log.record("a")
     #expect(throws: ShardStateError.outOfOrder(expected: Offset(1), found: Offset(2))) { try state.apply(second) }
@@ -88,7 +89,7 @@ import Testing
   @Test("A current value is not returned after its time to live")
   func expiredRetained() throws {
     var log = LogWriter()
-    var state = ShardState()
+    var state = ShardState(tables: .ofFeatures)
     try state.apply(log.record("a/b", "old", flags: .retain, timeToLive: 1000))
     try state.apply(log.record("a/c", "kept", flags: .retain))
     let filters = [try Filter("a/+")]
@@ -104,7 +105,7 @@ import Testing
   @Test("A topic that matches several filters is returned once")
   func matching() throws {
     var log = LogWriter()
-    var state = ShardState()
+    var state = ShardState(tables: .ofFeatures)
     for topic in ["a/1", "a/2", "b/1", "c"] { try state.apply(log.record(topic)) }
     let found = state.topics.indices(matching: [try Filter("a/1"), try Filter("a/#"), try Filter("+/1"), try Filter("none")])
     let names = found.map { index in state.topics.withTopic(at: index) { String(decoding: $0, as: UTF8.self) } }
@@ -114,7 +115,7 @@ import Testing
   @Test("Topics without remaining messages are removed, unless they have a current value")
   func forgetting() throws {
     var log = LogWriter()
-    var state = ShardState()
+    var state = ShardState(tables: .ofFeatures)
     try state.apply(log.record("old"))
     try state.apply(log.record("kept", flags: .retain))
     try state.apply(log.record("both"))
@@ -132,12 +133,12 @@ import Testing
   @Test("Removing many topics takes several commands and has the same result")
   func forgettingInParts() throws {
     var log = LogWriter()
-    var state = ShardState()
+    var state = ShardState(tables: .ofFeatures)
     let count = ShardCommand.topicsPerSweep + 10
     for number in 0..<count { try state.apply(log.record("t/\(number)", flags: number % 2 == 0 ? .retain : [])) }
     try state.apply(log.command([.forgetTopics(before: log.nextOffset)]))
     #expect(state.isForgetting)
-    state = try ShardState(snapshot: state.snapshot())
+    state = try ShardState(snapshot: state.snapshot(), tables: .ofFeatures)
     #expect(state.isForgetting)
     var commands = 1
     while state.isForgetting {
@@ -151,7 +152,7 @@ import Testing
   @Test("Topics with new messages are returned once, and the search stops when there are more than requested")
   func newestMatching() throws {
     var log = LogWriter()
-    var state = ShardState()
+    var state = ShardState(tables: .ofFeatures)
     for number in 0..<50 { try state.apply(log.record("t/\(number)")) }
     func found(_ filters: [String], after: UInt64, atMost: Int = 100) throws -> [UInt64]? {
       state.topics.newest(matching: try filters.map { try Filter($0) }, after: Offset(after), atMost: atMost)?.map(\.value)
@@ -171,12 +172,12 @@ import Testing
     var random = SeededGenerator(seed: UInt64(topicsPerValue))
     func name(_ words: [String]) -> String { "t/" + (0...random.below(8)).map { _ in words[random.below(words.count)] }.joined(separator: "/") }
     var log = LogWriter()
-    var state = ShardState()
+    var state = ShardState(tables: .ofFeatures)
     for round in 0..<4 {
       let first = log.nextOffset
       for number in 0..<400 { try state.apply(log.record(name(["a", "b", ""]), flags: number % topicsPerValue == 0 ? .retain : [])) }
       try state.apply(log.command([.forgetTopics(before: first)]))
-      if round == 2 { state = try ShardState(snapshot: state.snapshot()) }
+      if round == 2 { state = try ShardState(snapshot: state.snapshot(), tables: .ofFeatures) }
       let topics = state.topics
       for _ in 0..<30 {
         let filters = try (0...random.below(2)).map { _ in try Filter(name(["a", "b", "", "+", "+"]) + ["", "/#"][random.below(2)]) }

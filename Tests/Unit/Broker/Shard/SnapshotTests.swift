@@ -1,3 +1,4 @@
+import Consumers
 import Core
 import Feeds
 import Testing
@@ -7,7 +8,7 @@ import Testing
 @Suite struct SnapshotTests {
   private func someState() throws -> (ShardState, LogWriter) {
     var log = LogWriter()
-    var state = ShardState()
+    var state = ShardState(tables: .ofFeatures)
     for number in 0..<30 {
       try state.apply(
         log.record("room/\(number % 7)", "value \(number)", key: number % 3 == 0 ? "k\(number)" : "", flags: number % 5 == 0 ? .retain : []))
@@ -22,7 +23,7 @@ import Testing
     var (state, log) = try someState()
     let snapshot = state.snapshot()
     for size in [1, 2, 7, 64, 1000, snapshot.count] {
-      var decoder = SnapshotDecoder()
+      var decoder = SnapshotDecoder(tables: .ofFeatures)
       var at = 0
       while at < snapshot.count {
         let piece = snapshot.slice(at..<min(snapshot.count, at + size)).array
@@ -61,7 +62,7 @@ import Testing
   func cut() throws {
     let snapshot = try someState().0.snapshot()
     for length in 0..<snapshot.count {
-      #expect(throws: ShardStateError.self) { _ = try ShardState(snapshot: snapshot.slice(0..<length)) }
+      #expect(throws: ShardStateError.self) { _ = try ShardState(snapshot: snapshot.slice(0..<length), tables: .ofFeatures) }
     }
   }
 
@@ -71,12 +72,12 @@ import Testing
     for index in snapshot.indices {
       var wrong = snapshot
       wrong[index] ^= 1 << UInt8(index % 8)
-      _ = try? ShardState(snapshot: Bytes(wrong))
+      _ = try? ShardState(snapshot: Bytes(wrong), tables: .ofFeatures)
     }
     var newer = snapshot
     newer[SnapshotFormat.itemHeaderSize] = 9
-    #expect(throws: ShardStateError.unknownSnapshotVersion(9)) { _ = try ShardState(snapshot: Bytes(newer)) }
-    #expect(throws: ShardStateError.self) { _ = try ShardState(snapshot: Bytes(snapshot + snapshot)) }
+    #expect(throws: ShardStateError.unknownSnapshotVersion(9)) { _ = try ShardState(snapshot: Bytes(newer), tables: .ofFeatures) }
+    #expect(throws: ShardStateError.self) { _ = try ShardState(snapshot: Bytes(snapshot + snapshot), tables: .ofFeatures) }
   }
 }
 
@@ -84,7 +85,7 @@ import Testing
   @Test("Messages between two offsets can be counted if the filters match every topic, also after a snapshot")
   func counting() throws {
     var log = LogWriter()
-    var state = ShardState()
+    var state = ShardState(tables: .ofFeatures)
     let cursor = Cursor(cluster: ClusterID(9))
     for number in 1...30 {
       if number % 10 == 0 {
@@ -93,7 +94,7 @@ import Testing
         try state.apply(log.record("room/\(number % 3)", "\(number)"))
       }
     }
-    for state in [state, try ShardState(snapshot: state.snapshot())] {
+    for state in [state, try ShardState(snapshot: state.snapshot(), tables: .ofFeatures)] {
       for from in 0..<30 {
         for to in from...30 {
           let expected = from == to ? 0 : (from + 1...to).count { $0 % 10 != 0 }

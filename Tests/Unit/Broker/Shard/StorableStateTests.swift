@@ -1,5 +1,8 @@
+import Consumers
 import Core
 import Feeds
+import Sessions
+import SharedSubscriptions
 import Testing
 
 @testable import Shard
@@ -74,10 +77,10 @@ private struct CommandSource {
   func reachableStates() throws {
     let seed = UInt64.random(in: 0...UInt64.max)
     var source = CommandSource(random: SeededGenerator(seed: seed))
-    var (log, state, refused) = (LogWriter(), ShardState(), 0)
+    var (log, state, refused) = (LogWriter(), ShardState(tables: .ofFeatures), 0)
     for step in 0..<600 {
       var entry = CommandEntry()
-      for _ in 0..<3 where entry.add(try source.command()) != nil { refused += 1 }
+      for _ in 0..<3 where entry.add(try source.command(), for: state.tables) != nil { refused += 1 }
       for outcome in try state.apply(log.nonMessage(.command, entry.body.withUnsafeBytes { Array($0) })) {
         if case .session(let opened, let client, _, _) = outcome { source.epochs[client] = opened.epoch }
       }
@@ -87,7 +90,7 @@ private struct CommandSource {
       source.applied = state.applied.value
       guard step % 20 == 0 else { continue }
       let snapshot = state.snapshot()
-      #expect(throws: Never.self, "seed \(seed)") { state = try ShardState(snapshot: snapshot) }
+      #expect(throws: Never.self, "seed \(seed)") { state = try ShardState(snapshot: snapshot, tables: .ofFeatures) }
       try #require(state.snapshot() == snapshot, "seed \(seed)")
     }
     #expect(refused > 100 && refused < 1200, "seed \(seed)")
@@ -98,7 +101,7 @@ private struct CommandSource {
     let filters = try (0..<Consumer.maximumFilters).map { try Filter("\($0)/" + String(repeating: "x", count: 1000)) }
     var entry = CommandEntry()
     while !entry.isFull {
-      let refusal = entry.add(.openConsumer(name: "c", filters: filters, cursor: Cursor(cluster: ClusterID(1))))
+      let refusal = entry.add(.openConsumer(name: "c", filters: filters, cursor: Cursor(cluster: ClusterID(1))), for: .ofFeatures)
       try #require(refusal == nil)
     }
     let size = entry.body.count

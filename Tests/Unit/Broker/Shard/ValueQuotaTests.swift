@@ -8,7 +8,7 @@ import Testing
   /// A leader with room for 1,000 values of the usual size. An owner can have 100 of them, and one in the last quarter.
   private struct Leader {
     var log = LogWriter()
-    var state = ShardState()
+    var state = ShardState(tables: .ofFeatures)
     var gate = PublishGate(maximumRetainedBytes: 200_000)
     var appended: [Bytes] = []
     var number: UInt64 = 0
@@ -49,7 +49,7 @@ import Testing
 
     mutating func restart() throws {
       try commit()
-      state = try ShardState(snapshot: state.snapshot())
+      state = try ShardState(snapshot: state.snapshot(), tables: .ofFeatures)
       gate.reset()
     }
   }

@@ -2,6 +2,7 @@ import Core
 import Feeds
 import Raft
 import Replica
+import SharedSubscriptions
 import Testing
 
 @testable import Wire
@@ -56,6 +57,7 @@ struct ExtremeValueTests {
   func groupOffsets() throws {
     let group = GroupName(name: Bytes("g"), filter: try Filter("#"))
     let request = ShardRequest(edge: edge, ticket: Ticket(1), .group(group, .acknowledge([Offset(1 << 62)])))
-    #expect(try refusal(of: .request(shard, request)) == .outOfBounds)
+    #expect(throws: WireError.outOfBounds) { try encoded(.request(shard, request)) }
+    #expect(throws: CodingError.outOfBounds) { try GroupOperation(decoding: Bytes([2, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0x40] as [UInt8])) }
   }
 }

@@ -1,5 +1,6 @@
 import Core
 import Feeds
+import SharedSubscriptions
 
 extension MessageSource {
   mutating func group() -> GroupName { GroupName(name: Bytes(text()), filter: filters(atLeast: 1)[0]) }
@@ -24,5 +25,16 @@ extension MessageSource {
       .push(GroupPush(group: group(), opening: 1, pieces: [], gap: gap)),
     ]
     return contents.map { .group(GroupReply(shard: shard(), $0)) }
+  }
+}
+
+extension ShardReply {
+  static func group(_ reply: GroupReply) -> ShardReply {
+    switch reply.content {
+    case .answer(let ticket, let refusal):
+      .answer(FeatureAnswer(shard: reply.shard, ticket: ticket, result: refusal.map { .failure($0) } ?? .success(GroupAnswer.blank)))
+    case .push(let push): .push(push, pieces: push.pieces, from: reply.shard)
+    case .ended(let reason): .feature(FeatureReply(shard: reply.shard, feature: .sharedSubscriptions, .ended(reason)))
+    }
   }
 }

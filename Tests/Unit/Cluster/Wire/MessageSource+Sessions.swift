@@ -1,5 +1,6 @@
 import Core
 import Feeds
+import Sessions
 import Wire
 
 extension MessageSource {
@@ -26,8 +27,9 @@ extension MessageSource {
       .success(.opened(SessionOpened(epoch: random.next(), identity: random.next(), kept: kept))), .success(.done),
       .success(.heartbeat(term: random.next())), .success(.lost([])), .success(.lost([claim()])), .failure(.sessionLost),
     ]
-    return answers.map { .session(SessionReply(shard: shard(), ticket: ticket(), result: $0)) } + [
-      .sessionNotice(.takenOver(shard(), claim())), .sessionNotice(.willDue(shard(), number: random.next(), record: blob())),
+    return answers.map { .answer(SessionReply(shard: shard(), ticket: ticket(), result: $0)) } + [
+      .push(SessionNotice.takenOver(ShardID(7), claim()), from: ShardID(7)),
+      .push(SessionNotice.willDue(ShardID(7), number: random.next(), record: blob()), from: ShardID(7)),
     ]
   }
 }

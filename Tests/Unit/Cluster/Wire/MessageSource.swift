@@ -1,9 +1,13 @@
+import Consumers
 import Core
 import Feeds
 import Journal
 import Placement
+import Presence
 import Raft
 import Replica
+import Sessions
+import SharedSubscriptions
 import Wire
 
 /// Generates messages of every kind from a seed.
@@ -196,9 +200,9 @@ struct MessageSource {
     let changes = topics.map { entry in
       PresenceChange(topic: entry.topic, begins: true, completes: random.below(2) == 0, isPartial: true, joined: entry.members, left: [id()])
     }
-    return answers.map { .presence(PresenceReply(shard: shard(), ticket: ticket(), result: $0)) } + [
-      .presencePush(PresencePush(shard: shard(), table: random.next(), number: random.next(), changes: changes)),
-      .presencePush(PresencePush(shard: shard(), table: 1, number: 1, changes: [PresenceChange(topic: Topic(trusting: Bytes("a")))])),
+    return answers.map { .answer(PresenceReply(shard: shard(), ticket: ticket(), result: $0)) } + [
+      .push(PresencePush(shard: ShardID(7), table: random.next(), number: random.next(), changes: changes), from: ShardID(7)),
+      .push(PresencePush(shard: ShardID(7), table: 1, number: 1, changes: [PresenceChange(topic: Topic(trusting: Bytes("a")))]), from: ShardID(7)),
     ]
   }
 
@@ -260,17 +264,18 @@ struct MessageSource {
       replies.append(.read(ReadReply(shard: shard(), ticket: ticket(), result: .success(page))))
     }
     let consumer = Consumer(name: "c", filters: filters(), cursor: cursor(), created: time(), updated: time())
-    let page = OwnedPage(items: [OwnedItem(id: Bytes("c\0"), consumer: consumer), OwnedItem(id: Bytes("k\0a"))], hasMore: true, removed: 3)
+    let page = OwnedPage(
+      items: [OwnedItem(id: Bytes("c\0"), detail: try! consumer.encoded()), OwnedItem(id: Bytes("k\0a"))], hasMore: true, removed: 3)
     replies += [
       .read(ReadReply(shard: shard(), ticket: ticket(), result: .failure(.electing))),
       .history(HistoryReply(shard: shard(), ticket: ticket(), result: .success([records(1, from: 9), records(1, from: 4)]))),
       .history(HistoryReply(shard: shard(), ticket: ticket(), result: .failure(.overloaded))),
       .interest(InterestReply(shard: shard(), ticket: ticket(), liveFrom: offset())),
       .interest(InterestReply(shard: shard(), ticket: ticket(), liveFrom: offset(), closed: filters())),
-      .consumer(ConsumerReply(shard: shard(), ticket: ticket(), result: .success([consumer]))),
+      .answer(ConsumerReply(shard: shard(), ticket: ticket(), result: .success(consumer))),
       .owned(OwnedReply(shard: shard(), ticket: ticket(), result: .success(page))),
       .owned(OwnedReply(shard: shard(), ticket: ticket(), result: .failure(.electing))),
-      .consumer(ConsumerReply(shard: shard(), ticket: ticket(), result: .failure(.noSuchConsumer))),
+      .answer(ConsumerReply(shard: shard(), ticket: ticket(), result: .failure(.noSuchConsumer))),
       .push(FeedPush(shard: shard(), pieces: [], upTo: offset())),
       .push(FeedPush(shard: shard(), pieces: [records(2, from: 5), records(1, from: 12)], upTo: Offset(20))),
     ]

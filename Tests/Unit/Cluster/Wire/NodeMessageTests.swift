@@ -1,8 +1,12 @@
+import Consumers
 import Core
 import Feeds
 import Placement
+import Presence
 import Raft
 import Replica
+import Sessions
+import SharedSubscriptions
 import Testing
 
 @testable import Wire
@@ -32,9 +36,6 @@ struct NodeMessageTests {
     case .gossipReply(let ticket, let bytes): return "\(ticket) \(String(describing: bytes?.array))"
     case .replica(let shard, .raft(.snapshotChunk(let chunk), _)):
       return "\(shard) \(chunk.mark) \(chunk.position) \(chunk.isLast) \(chunk.bytes.array)"
-    case .reply(_, .consumer(let reply)):
-      guard case .success(let consumers) = reply.result else { return "\(message)" }
-      return "\(consumers.map { "\($0.name) \($0.filters.map(\.description)) \($0.cursor) \($0.created) \($0.updated)" })"
     case .reply(_, .owned(let reply)):
       guard case .success(let page) = reply.result else { return "\(message)" }
       return "\(page.removed) \(page.hasMore) \(page.items.map { "\($0.id.array) \($0.consumer.hashValue)" })"
@@ -46,9 +47,14 @@ struct NodeMessageTests {
       }
       return "\(edge) \(status.isClosed) \(status.isRenewalDue) \(status.forks.map(\.array)) \(status.start) "
         + "\(status.newest) \(properties ?? "") \(origin ?? "")"
-    case .reply(let edge, .group(let reply)):
-      guard case .push(let push) = reply.content else { return "\(message)" }
-      return "\(edge) \(push.group.name.array) \(push.group.filter) \(push.opening) \(push.pieces.flatMap(\.array)) \(String(describing: push.gap))"
+    case .reply(let edge, let reply) where GroupReply(reply) != nil:
+      guard case .push(let push) = GroupReply(reply)!.content else { return "\(edge) \(GroupReply(reply)!)" }
+      return "\(edge) \(fields(push.group)) \(push.opening) \(push.pieces.flatMap(\.array)) \(String(describing: push.gap))"
+    case .reply(let edge, let reply):
+      guard case .feature = reply else { return "\(message)" }
+      let forms: [Any?] = [ConsumerReply(reply), SessionReply(reply), PresenceReply(reply), PresencePush(reply), SessionNotice(reply)]
+      #expect(forms.count { $0 != nil } == 1)
+      return "\(edge) \(fields(forms))"
     default: return "\(message)"
     }
   }
@@ -59,13 +65,25 @@ struct NodeMessageTests {
     case .interest(let change): "\(change.add.map(\.description)) \(change.remove.map(\.description)) \(change.seen)"
     case .read(let read): "\(read.filters.map(\.description)) \(read.start) \(read.maximumBytes)"
     case .history(let history): "\(history.topic) \(String(describing: history.before)) \(history.limit)"
-    case .consumer(.open(let name, let filters, let cursor)): "\(name) \(filters.map(\.description)) \(cursor)"
-    case .group(let group, let operation): "\(group.name.array) \(group.filter) \(operation)"
     case .stream(let topic): "\(topic)"
     case .owned(.list(let selection, let after, let limit)): "\(selection.hashValue) \(after.array) \(limit)"
     case .owned(.remove(let selection)): "\(selection.hashValue)"
-    case .consumer, .presence, .session: "\(operation)"
+    case .feature(let request):
+      switch request.feature {
+      case .consumers: fields(try! request.message.decode(as: ConsumerOperation.self))
+      case .sessions: fields(try! request.message.decode(as: SessionOperation.self))
+      case .presence: fields(try! request.message.decode(as: PresenceOperation.self))
+      default: fields(try! request.message.decode(as: GroupRequest.self))
+      }
     }
+  }
+
+  /// All fields of a value, with the contents of its bytes.
+  private static func fields(_ value: Any) -> String {
+    let children = Mirror(reflecting: value).children
+    if type(of: value) == Bytes.self { return "\((value as! Bytes).array)" }
+    if children.isEmpty || type(of: value) == Topic.self || type(of: value) == Filter.self { return "\(value)" }
+    return "\(children.map { "\($0.label ?? ""): " + fields($0.value) }.joined(separator: ", "));"
   }
 
   @Test("Messages of every kind survive encoding", arguments: seeds)

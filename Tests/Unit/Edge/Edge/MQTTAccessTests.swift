@@ -2,6 +2,7 @@ import Access
 import Core
 import Feeds
 import MQTT
+import Sessions
 import Testing
 
 @testable import Edge

@@ -1,6 +1,7 @@
 import Core
 import Feeds
 import MQTT
+import Sessions
 import Testing
 
 @testable import Edge
@@ -323,12 +324,12 @@ import Testing
     }
     client.close()
     scene.harness.settle()
-    for _ in 0..<2 { scene.harness.edge.receive(.sessionNotice(.willDue(ShardID(0), number: 4, record: will.record))) }
+    for _ in 0..<2 { scene.harness.edge.receive(.push(SessionNotice.willDue(ShardID(0), number: 4, record: will.record), from: ShardID(0))) }
     scene.harness.settle()
     #expect(scene.payloads == ["gone"])
     #expect(scene.shard.sessions.changes.filter { $0 == .removeWill(4) }.count == 2)
     // Invalid records are not published.
-    scene.harness.edge.receive(.sessionNotice(.willDue(ShardID(0), number: 5, record: Bytes("nonsense"))))
+    scene.harness.edge.receive(.push(SessionNotice.willDue(ShardID(0), number: 5, record: Bytes("nonsense")), from: ShardID(0)))
     scene.harness.settle()
     #expect(scene.payloads == ["gone"])
   }

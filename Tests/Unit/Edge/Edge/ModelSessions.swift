@@ -1,5 +1,6 @@
 import Core
 import Feeds
+import Sessions
 
 /// The sessions that a shard stores, as an edge sees them.
 struct ModelSessions {

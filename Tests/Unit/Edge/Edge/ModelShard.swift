@@ -1,6 +1,9 @@
+import Consumers
 import Core
 import Feeds
 import Presence
+import Sessions
+import SharedSubscriptions
 
 /// A simple in-memory model of a shard: a log, the registered filters, and consumers.
 final class ModelShard {
@@ -72,18 +75,21 @@ final class ModelShard {
       interests += change.add
       pushedUpTo = committed
       outbox.append(.interest(InterestReply(shard: id, ticket: ticket, liveFrom: committed, closed: change.add.filter { areClosed([$0]) })))
-    case .consumer(let operation): consumer(operation, ticket, at: wall)
     // The model lists all consumers, and removes nothing.
     case .owned:
-      let items = consumers.values.sorted { $0.name < $1.name }.map { OwnedItem(id: Bytes($0.name + "\0"), consumer: $0) }
+      let items = consumers.values.sorted { $0.name < $1.name }.map { OwnedItem(id: Bytes($0.name + "\0"), detail: try! $0.encoded()) }
       outbox.append(.owned(OwnedReply(shard: id, ticket: ticket, result: .success(OwnedPage(items: items)))))
-    case .presence(let operation): handlePresence(operation, request, at: wall)
-    case .session(let operation):
-      let reply = ShardReply.session(SessionReply(shard: id, ticket: ticket, result: sessions.handle(operation)))
-      if delaysSessionReplies { delayedReplies.append(reply) } else { outbox.append(reply) }
-    case .group(let group, let operation):
-      groupRequests.append(GroupRequest(ticket: ticket, group: group, operation: operation))
-      if repliesToGroups { outbox.append(.group(GroupReply(shard: id, .answer(ticket, refusal)))) }
+    case .feature:
+      if let operation = request.operation(as: ConsumerOperation.self) { consumer(operation, ticket, at: wall) }
+      if let operation = request.operation(as: PresenceOperation.self) { handlePresence(operation, request, at: wall) }
+      if let operation = request.operation(as: SessionOperation.self) {
+        let reply = ShardReply.answer(SessionReply(shard: id, ticket: ticket, result: sessions.handle(operation)))
+        if delaysSessionReplies { delayedReplies.append(reply) } else { outbox.append(reply) }
+      }
+      if let shared = request.operation(as: SharedSubscriptions.GroupRequest.self) {
+        groupRequests.append(GroupRequest(ticket: ticket, group: shared.group, operation: shared.operation))
+        if repliesToGroups { sendGroupReply(.answer(ticket, refusal)) }
+      }
     // The model has no durable streams.
     case .stream: outbox.append(.stream(StreamReply(shard: id, ticket: ticket, result: .success(nil))))
     }
@@ -115,8 +121,8 @@ final class ModelShard {
     case .query(let question): answer = .list(presence.query(question))
     }
     let result: Result<PresenceReply.Answer, ShardError> = refusal.map { .failure($0) } ?? .success(answer)
-    outbox.append(.presence(PresenceReply(shard: id, ticket: request.ticket, result: result)))
-    outbox += presence.drainPushes(changes: true).map { .presencePush($0.push) }
+    outbox.append(.answer(PresenceReply(shard: id, ticket: request.ticket, result: result)))
+    outbox += presence.drainPushes(changes: true).map { .push($0.push, from: id) }
   }
 
   /// Reports the current offset to the edge if no recent message matched its filters, like a real shard does
@@ -250,23 +256,23 @@ final class ModelShard {
   // MARK: Consumers
 
   private func consumer(_ operation: ConsumerOperation, _ ticket: Ticket, at wall: WallTime) {
-    func answer(_ result: Result<[Consumer], ShardError>) {
-      let reply = ShardReply.consumer(ConsumerReply(shard: id, ticket: ticket, result: result))
+    func answer(_ result: Result<Consumer, ShardError>) {
+      let reply = ShardReply.answer(ConsumerReply(shard: id, ticket: ticket, result: result))
       if delaysConsumerReplies { delayedReplies.append(reply) } else { outbox.append(reply) }
     }
     switch operation {
-    case .show(let name): answer(consumers[name].map { .success([$0]) } ?? .failure(.noSuchConsumer))
+    case .show(let name): answer(consumers[name].map { .success($0) } ?? .failure(.noSuchConsumer))
     case .open(let name, let filters, let cursor):
       let consumer = consumers[name] ?? Consumer(name: name, filters: filters, cursor: cursor, created: wall, updated: wall)
       consumers[name] = consumer
-      answer(.success([consumer]))
+      answer(.success(consumer))
     case .acknowledge(let name, let cursor, let reset):
       guard var consumer = consumers[name] else { return answer(.failure(.noSuchConsumer)) }
       if reset { consumer.cursor = cursor } else { for position in cursor.positions { consumer.cursor.advance(to: position) } }
       consumers[name] = consumer
-      answer(.success([consumer]))
+      answer(.success(consumer))
     case .delete(let name):
-      answer(consumers.removeValue(forKey: name).map { .success([$0]) } ?? .failure(.noSuchConsumer))
+      answer(consumers.removeValue(forKey: name).map { .success($0) } ?? .failure(.noSuchConsumer))
     }
   }
 
@@ -281,4 +287,15 @@ extension Bytes {
 
 extension Filter {
   func matches(_ record: Bytes) -> Bool { record.withUnsafeBytes { matches(RecordView(trusting: $0.baseAddress.unsafelyUnwrapped).topic) } }
+}
+
+extension ShardReply {
+  static func group(_ reply: GroupReply) -> ShardReply {
+    switch reply.content {
+    case .answer(let ticket, let refusal):
+      .answer(FeatureAnswer(shard: reply.shard, ticket: ticket, result: refusal.map { .failure($0) } ?? .success(GroupAnswer.blank)))
+    case .push(let push): .push(push, pieces: push.pieces, from: reply.shard)
+    case .ended(let reason): .feature(FeatureReply(shard: reply.shard, feature: .sharedSubscriptions, .ended(reason)))
+    }
+  }
 }

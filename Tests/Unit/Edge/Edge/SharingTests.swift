@@ -1,6 +1,8 @@
 import Core
 import Feeds
 import MQTT
+import Sessions
+import SharedSubscriptions
 import Testing
 
 @testable import Edge
@@ -279,7 +281,7 @@ private struct Device {
     let again = try Device(harness, "one", isKept: true, comesBack: true)
     let claims = shard.drainGroupRequests().filter { if case .claim(_, [offsets[0]]) = $0.operation { true } else { false } }
     #expect(claims.count == 1 && again.messages() == [])
-    shard.sendGroupReply(.answer(try #require(claims.first).ticket, isOthers ? .sessionLost : nil))
+    shard.sendGroupReply(.answer(try #require(claims.first).ticket, isOthers ? .claimedByOther : nil))
     harness.settle()
     #expect(again.messages().map(\.payload) == (isOthers ? [] : ["1"]))
   }

@@ -1,5 +1,7 @@
 import Core
 import Feeds
+import Sessions
+import SharedSubscriptions
 import Testing
 
 @testable import Edge

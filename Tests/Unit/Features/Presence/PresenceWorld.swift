@@ -75,7 +75,7 @@ struct PresenceWorld {
     wallTime.milliseconds += Int64(milliseconds)
     for index in edges.indices where !edges[index].isDown {
       guard let request = edges[index].announcer.nextRequest(at: now, from: edges[index].address) else { continue }
-      guard case .presence(.announce(let announcement)) = request.operation else { continue }
+      guard case .announce(let announcement)? = request.operation(as: PresenceOperation.self) else { continue }
       // The edge receives an error for a lost request, as it would after a timeout.
       if loses() {
         handleReply(PresenceReply(shard: Self.shard, ticket: request.ticket, result: .failure(.noQuorum)), index)

@@ -42,7 +42,8 @@ import Testing
     for millisecond in 0..<3000 {
       let now = Instant(nanoseconds: Int64(millisecond) * 1_000_000)
       if millisecond < 500 { announcer.enter(room, Bytes("m\(millisecond)"), data: Bytes(), since: WallTime(milliseconds: 0)) }
-      guard let request = announcer.nextRequest(at: now, from: EdgeReactorID(1)), case .presence(.announce(let announcement)) = request.operation
+      guard let request = announcer.nextRequest(at: now, from: EdgeReactorID(1)),
+        case .announce(let announcement)? = request.operation(as: PresenceOperation.self)
       else {
         continue
       }

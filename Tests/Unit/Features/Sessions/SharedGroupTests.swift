@@ -1,5 +1,6 @@
 import Core
 import Feeds
+import SharedSubscriptions
 import Testing
 
 @testable import Sessions

@@ -1,4 +1,5 @@
 internal import Access
+internal import Consumers
 internal import Core
 internal import HTTP
 internal import Reading

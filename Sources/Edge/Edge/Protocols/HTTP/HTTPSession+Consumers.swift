@@ -1,3 +1,4 @@
+internal import Consumers
 internal import Core
 internal import Feeds
 internal import HTTP

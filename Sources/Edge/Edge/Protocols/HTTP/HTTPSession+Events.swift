@@ -1,4 +1,5 @@
 internal import Clocks
+internal import Consumers
 internal import Core
 internal import Feeds
 internal import HTTP

@@ -1,7 +1,10 @@
+internal import Consumers
 internal import Core
 internal import Feeds
 internal import HTTP
 internal import JSON
+internal import Sessions
+internal import SharedSubscriptions
 
 /// `/v1/owned` and `/v1/consumers`: administrators list and remove what clients have created.
 extension HTTPSession {
@@ -69,7 +72,7 @@ struct OwnedQuery {
   var limit = OwnedPage.maximumItems
 
   static var missingKind: Problem {
-    Problem(.badRequest, "'kind' must be one of \(OwnedSelection.Kind.allCases.map(\.name).joined(separator: ", ")).")
+    Problem(.badRequest, "'kind' must be one of \(OwnedSelection.Kind.listed.map(\.name).joined(separator: ", ")).")
   }
 
   var selection: OwnedSelection? { kind.map { OwnedSelection($0, owner: owner, name: name) } }
@@ -77,7 +80,7 @@ struct OwnedQuery {
   fileprivate mutating func apply(_ parameter: String, _ value: String) -> Problem? {
     switch parameter {
     case "kind":
-      kind = OwnedSelection.Kind.allCases.first { $0.name == value }
+      kind = OwnedSelection.Kind.listed.first { $0.name == value }
     case "owner":
       owner = Owner(value)
       if owner == nil { return Problem(.badRequest, "'owner' must be written as in the lists, for example user:ann or anonymous.") }
@@ -106,12 +109,14 @@ struct OwnedQuery {
 }
 
 extension OwnedSelection.Kind {
+  fileprivate static let listed: [Self] = [.consumers, .sessions, .sharedSubscriptions, .keys]
+
   fileprivate var name: String {
     switch self {
     case .consumers: "consumers"
     case .sessions: "sessions"
     case .sharedSubscriptions: "shared-subscriptions"
-    case .keys: "keys"
+    default: "keys"
     }
   }
 }

@@ -2,6 +2,7 @@ internal import Core
 internal import Feeds
 internal import HTTP
 internal import JSON
+internal import Presence
 internal import Security
 internal import Reading
 

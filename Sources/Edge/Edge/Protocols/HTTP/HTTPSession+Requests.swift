@@ -1,3 +1,4 @@
+internal import Consumers
 internal import Core
 internal import HTTP
 internal import Security

@@ -1,3 +1,4 @@
+internal import Consumers
 internal import Core
 internal import Feeds
 internal import HTTP
@@ -89,8 +90,8 @@ extension Problem {
       self.init(.conflict, "A consumer with this name reads other topics. Delete it first, or use another name.")
     case .quotaExceeded:
       self.init(.forbidden, "You have as many consumers as you may, or the shard has no room for more. Delete consumers that you no longer need.")
-    case .sessionLost:
-      self.init(.conflict, "The session belongs to another connection.")
+    case .feature:
+      self.init(.conflict, "The shard has refused the request.")
     }
   }
 }

@@ -13,8 +13,7 @@ extension ShardError {
   /// `refused` only if the message has certainly not been stored.
   var outcome: PublishOutcome {
     switch self {
-    case .headMoved, .topicClosed, .streamRefused, .diskFull, .overloaded, .notLeader, .electing, .noQuorum, .noSuchConsumer, .consumerDiffers,
-      .sessionLost, .quotaExceeded:
+    case .headMoved, .topicClosed, .streamRefused, .diskFull, .overloaded, .notLeader, .electing, .noQuorum, .feature, .quotaExceeded:
       .refused
     case .invalid, .retainedFull: .refused
     // A failed write may have reached the disk.

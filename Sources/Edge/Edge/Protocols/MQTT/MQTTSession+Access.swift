@@ -4,6 +4,7 @@ internal import Feeds
 internal import Sessions
 internal import Security
 internal import MQTT
+internal import SharedSubscriptions
 
 /// User names, passwords and tokens: in CONNECT, and while the client is connected.
 extension MQTTSession {

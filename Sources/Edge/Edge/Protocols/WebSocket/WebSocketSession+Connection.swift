@@ -1,3 +1,4 @@
+internal import Consumers
 internal import Core
 internal import Feeds
 internal import HTTP
@@ -189,13 +190,14 @@ extension ShardError {
     case .streamRefused: "conflict"
     case .diskFull: "disk-full"
     case .retainedFull: "retained-full"
-    case .journalFailed, .notLeader, .electing, .noQuorum, .unknownOutcome, .retryTooLate, .sessionLost: "unavailable"
+    case .journalFailed, .notLeader, .electing, .noQuorum, .unknownOutcome, .retryTooLate: "unavailable"
     case .damaged: "damaged"
     case .invalid: "bad-request"
     case .overloaded: "overloaded"
     case .quotaExceeded: "quota-exceeded"
     case .noSuchConsumer: "no-such-consumer"
     case .consumerDiffers: "consumer-differs"
+    case .feature: "unavailable"
     }
   }
 }

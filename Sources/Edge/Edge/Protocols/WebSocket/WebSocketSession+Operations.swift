@@ -1,3 +1,4 @@
+internal import Consumers
 internal import Core
 internal import Feeds
 internal import HTTP
@@ -174,7 +175,7 @@ extension WebSocketSession {
   }
 
   func answered(_ reply: ShardReply, _ connection: Connection) -> Bool {
-    guard case .consumer(let reply) = reply, let index = pending.acknowledgements.firstIndex(where: { $0.sequence == reply.ticket.number }) else {
+    guard let reply = ConsumerReply(reply), let index = pending.acknowledgements.firstIndex(where: { $0.sequence == reply.ticket.number }) else {
       return false
     }
     let (_, id, reference) = pending.acknowledgements.remove(at: index)

@@ -2,6 +2,7 @@ internal import Core
 internal import Feeds
 internal import HTTP
 internal import JSON
+internal import Presence
 internal import Security
 
 /// The operation `{"op":"presence","topic":…}`: `member` enters, `leave` leaves, and `events` turns notifications on or

@@ -1,3 +1,4 @@
+internal import Consumers
 internal import Core
 internal import Feeds
 internal import HTTP
@@ -85,10 +86,10 @@ final class ConsumerService: EdgeService {
   func handle(_ reply: ConsumerReply) {
     guard let connection = edge.connection(of: reply.ticket) else { return }
     guard let call = connection.pendingConsumerRequest, call.sequence == reply.ticket.number, case .consumer(let then) = call.handler else {
-      _ = connection.client.answered(.consumer(reply), connection)
+      _ = connection.client.answered(.answer(reply), connection)
       return
     }
-    endWaiting(connection) { then(edge, connection, reply.result) }
+    endWaiting(connection) { then(edge, connection, reply.result.map { [$0] }) }
   }
 
   func handle(_ reply: OwnedReply) {

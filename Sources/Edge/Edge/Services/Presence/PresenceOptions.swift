@@ -2,6 +2,7 @@ internal import Core
 internal import Feeds
 internal import HTTP
 internal import JSON
+internal import Presence
 
 /// The presence parameters of a read request: the topics to enter, the member, and the topics to watch. Each one is
 /// validated as it is parsed.

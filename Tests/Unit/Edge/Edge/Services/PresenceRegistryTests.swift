@@ -1,5 +1,6 @@
 import Core
 import Feeds
+import Presence
 import Testing
 
 @testable import Edge
@@ -16,7 +17,9 @@ struct PresenceRegistryTests {
   private func announcement(after seconds: Int) -> PresenceAnnouncement? {
     let now = Instant.zero + .seconds(seconds)
     registry.tick(at: now)
-    guard case .presence(.announce(let announcement))? = registry.requests(at: now, from: EdgeReactorID(0)).first?.1.operation else { return nil }
+    guard case .announce(let announcement)? = registry.requests(at: now, from: EdgeReactorID(0)).first?.1.operation(as: PresenceOperation.self) else {
+      return nil
+    }
     return announcement
   }
 

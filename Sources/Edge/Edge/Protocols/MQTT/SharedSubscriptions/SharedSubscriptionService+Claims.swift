@@ -2,6 +2,7 @@ internal import Core
 internal import Feeds
 internal import MQTT
 internal import Sessions
+internal import SharedSubscriptions
 
 /// QoS 2 delivery through a shared subscription, for sessions that are stored. A message is sent to a client only after
 /// its session has been saved with it, and after the group has confirmed that no other member has received it.
@@ -51,10 +52,10 @@ extension SharedSubscriptionService {
       return applyClaimResult(offsets, group, shardIndex, refusal)
     }
     switch refusal {
-    case nil, .sessionLost: applyClaimResult(offsets, group, shardIndex, refusal)
+    case nil, .claimedByOther: applyClaimResult(offsets, group, shardIndex, refusal)
     case .unknownOutcome where request.isRedelivery: return registry.postpone(request)
     // The shard had lost this edge in the meantime and has given the messages to another member.
-    case .unknownOutcome: applyClaimResult(offsets, group, shardIndex, .sessionLost)
+    case .unknownOutcome: applyClaimResult(offsets, group, shardIndex, .claimedByOther)
     // The shard had no leader. The claim is repeated until one replies.
     case .some: return claim(offsets, group, shardIndex, connection, persistence, isRecall: request.isRedelivery)
     }

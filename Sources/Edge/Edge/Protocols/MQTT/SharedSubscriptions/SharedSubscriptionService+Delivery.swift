@@ -3,6 +3,7 @@ internal import Feeds
 internal import MQTT
 internal import Sessions
 internal import Reading
+internal import SharedSubscriptions
 
 /// Delivers messages of shared subscriptions to one member each.
 extension SharedSubscriptionService {

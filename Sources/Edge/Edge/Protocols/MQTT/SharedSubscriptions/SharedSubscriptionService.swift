@@ -4,6 +4,7 @@ internal import MQTT
 internal import Security
 internal import Sessions
 internal import Reading
+internal import SharedSubscriptions
 
 /// Shared subscriptions: the members of each group, and what the shards must know about them.
 final class SharedSubscriptionService: EdgeService {

@@ -1,0 +1,75 @@
+/// An offset that a shard has assigned. One from a client can have any value, and is coded as a number.
+extension Offset: Coded {
+  /// No shard assigns a larger offset, so calculations with offsets cannot overflow.
+  public static let largestAssigned = Offset(UInt64.max >> 2)
+  public static let blanks = [Offset.zero]
+
+  public func coded(by c: Coder) -> Offset {
+    let offset = Offset(c.number(value))
+    c.require(offset <= .largestAssigned, .outOfBounds)
+    return offset
+  }
+}
+
+extension WallTime: Coded {
+  public static let blanks = [WallTime(milliseconds: 0)]
+
+  public func coded(by c: Coder) -> WallTime { WallTime(milliseconds: c.number(milliseconds)) }
+}
+
+extension ShardID: Coded {
+  public static let blanks = [ShardID(0)]
+
+  public func coded(by c: Coder) -> ShardID {
+    let shard = ShardID(c.number(value))
+    c.require(shard.index < Cursor.maximumPositions, .outOfBounds)
+    return shard
+  }
+}
+
+extension Topic: Coded {
+  public static let blanks = [Topic(trusting: Bytes("_"))]
+
+  public func coded(by c: Coder) -> Topic {
+    let name = c.bytes(bytes, atMost: Topic.maximumLength)
+    guard let error = name.withUnsafeBytes(Topic.validationError) else { return Topic(trusting: name) }
+    c.require(false, .invalid("\(error)"))
+    return self
+  }
+}
+
+extension Filter: Coded {
+  public static let blanks = [Filter(Topic.blank)]
+
+  public func coded(by c: Coder) -> Filter {
+    do throws(TopicError) {
+      return try Filter(c.bytes(bytes, atMost: Topic.maximumLength))
+    } catch {
+      c.require(false, .invalid("\(error)"))
+      return self
+    }
+  }
+}
+
+/// Each shard is within the limit of positions, so the union of any cursors is within it too.
+extension Cursor: Coded {
+  public static let blanks = [Cursor(cluster: ClusterID(0))]
+
+  public func coded(by c: Coder) -> Cursor {
+    let number = c.number(cluster.value)
+    let positions = c.list(positions, atMost: Cursor.maximumPositions, blank: Position(.blank, .zero)) {
+      Position(c.value($0.shard), Offset(c.number($0.offset.value)))
+    }
+    c.require(zip(positions, positions.dropFirst()).allSatisfy { $0.shard < $1.shard }, .invalid("cursor positions out of order"))
+    let cursor = Cursor(cluster: number == cluster.value ? cluster : ClusterID(number), positions: positions)
+    c.require(cursor.cluster.value == number, .outOfBounds)
+    return cursor
+  }
+}
+
+/// For what a type does not have, such as the commands of a feature without a table.
+extension Never: Coded {
+  public static var blanks: [Never] { [] }
+
+  public func coded(by c: Coder) -> Never { switch self {} }
+}

@@ -1,0 +1,154 @@
+public import Core
+
+/// Identifies a feature in requests, replies, log entries and snapshots. Each feature declares its own, and never changes it.
+public struct FeatureTag: Hashable, Coded {
+  public static let blanks = [FeatureTag(0)]
+
+  public let value: UInt8
+
+  public init(_ value: UInt8) { self.value = value }
+
+  public func coded(by c: Coder) -> FeatureTag { FeatureTag(c.number(value)) }
+}
+
+/// A value that only its feature understands. Within a process it stays a value. It is encoded when it crosses a link or enters the log, and
+/// decoded when its feature asks for it.
+public enum FeatureMessage: Coded {
+  case value(any Coded)
+  case encoded(Bytes)
+
+  public static let maximumLength = RecordView.maximumLength
+  public static let blanks = [FeatureMessage.encoded(Bytes())]
+
+  public func decode<T: Coded>(as type: T.Type) throws(CodingError) -> T {
+    switch self {
+    case .encoded(let bytes): return try T(decoding: bytes)
+    case .value(let value):
+      guard let value = value as? T else { throw .invalid("the message is of another kind than expected") }
+      return value
+    }
+  }
+
+  public func coded(by c: Coder) -> FeatureMessage {
+    do throws(CodingError) {
+      let bytes =
+        switch self {
+        case .value(let value): try value.encoded()
+        case .encoded(let bytes): bytes
+        }
+      return .encoded(c.bytes(bytes, atMost: FeatureMessage.maximumLength))
+    } catch {
+      c.require(false, error)
+      return self
+    }
+  }
+}
+
+/// A request, answer or push of one feature.
+public protocol FeatureValue: Coded {
+  static var feature: FeatureTag { get }
+  /// Whether links may delay it in favour of live messages. It then loses its order with the other messages of its feature.
+  var isBulk: Bool { get }
+}
+
+extension FeatureValue {
+  public var isBulk: Bool { false }
+}
+
+/// A request of an edge to a feature of a shard. It gets exactly one answer.
+public struct FeatureRequest: Sendable {
+  /// How the edge's router treats the request. Brokers do not need it, so links do not carry it.
+  public enum Routing: Sendable {
+    /// A client waits. If the router gives up after an attempt that may have succeeded, the answer is `unknownOutcome`.
+    case forClient
+    /// The edge repeats the request until it succeeds.
+    case repeated
+    /// Like `repeated`, and the leader that accepts it remembers the edge. When that leader is lost, the edge receives `ended`.
+    case attaching
+  }
+
+  public var feature: FeatureTag
+  public var message: FeatureMessage
+  public var routing: Routing
+  public var isBulk: Bool
+
+  public init<Value: FeatureValue>(_ value: Value, _ routing: Routing) {
+    (feature, message, self.routing, isBulk) = (Value.feature, .value(value), routing, value.isBulk)
+  }
+
+  /// A request that has arrived from another node.
+  public init(feature: FeatureTag, message: FeatureMessage, isBulk: Bool = false) {
+    (self.feature, self.message, routing, self.isBulk) = (feature, message, .forClient, isBulk)
+  }
+}
+
+/// What a feature of a shard sends to an edge.
+public struct FeatureReply: Sendable {
+  public enum Content: Sendable {
+    case answer(Ticket, Result<FeatureMessage, ShardError>)
+    /// A message without a request. Each piece contains complete records of the log, in order. Links check them and do not copy them.
+    case push(FeatureMessage, pieces: [Bytes])
+    /// The leader no longer remembers the edge, see `FeatureRequest.Routing.attaching`.
+    case ended(ShardError)
+  }
+
+  public var shard: ShardID
+  public var feature: FeatureTag
+  public var content: Content
+  public var isBulk: Bool
+
+  public init(shard: ShardID, feature: FeatureTag, _ content: Content, isBulk: Bool = false) {
+    self.isBulk = isBulk
+    self.shard = shard
+    self.feature = feature
+    self.content = content
+  }
+}
+
+/// The answer to a `FeatureRequest`, with the type that its feature gives it.
+public struct FeatureAnswer<Value: FeatureValue>: Sendable {
+  public typealias Answer = Value
+
+  public var shard: ShardID
+  public var ticket: Ticket
+  public var result: Result<Value, ShardError>
+
+  public init(shard: ShardID, ticket: Ticket, result: Result<Value, ShardError>) {
+    self.shard = shard
+    self.ticket = ticket
+    self.result = result
+  }
+
+  /// Nil unless the reply is an answer of this feature. If it does not decode, the request may still have had its effect.
+  public init?(_ reply: ShardReply) {
+    guard case .feature(let reply) = reply, reply.feature == Value.feature, case .answer(let ticket, let result) = reply.content else { return nil }
+    let decoded = result.flatMap { (try? $0.decode(as: Value.self)).map { .success($0) } ?? .failure(.unknownOutcome) }
+    self.init(shard: reply.shard, ticket: ticket, result: decoded)
+  }
+}
+
+extension ShardRequest {
+  /// Nil unless this is a valid request of that type.
+  public func operation<Value: FeatureValue>(as type: Value.Type) -> Value? {
+    guard case .feature(let request) = operation, request.feature == Value.feature else { return nil }
+    return try? request.message.decode(as: type)
+  }
+}
+
+extension ShardReply {
+  public static func answer<Value>(_ answer: FeatureAnswer<Value>) -> ShardReply {
+    let isBulk = if case .success(let value) = answer.result { value.isBulk } else { false }
+    return .feature(
+      FeatureReply(shard: answer.shard, feature: Value.feature, .answer(answer.ticket, answer.result.map { .value($0) }), isBulk: isBulk))
+  }
+
+  public static func push<Value: FeatureValue>(_ value: Value, pieces: [Bytes] = [], from shard: ShardID) -> ShardReply {
+    .feature(FeatureReply(shard: shard, feature: Value.feature, .push(.value(value), pieces: pieces), isBulk: value.isBulk))
+  }
+
+  /// Nil unless this is a valid push of that type.
+  public func pushed<Value: FeatureValue>(as type: Value.Type) -> (value: Value, pieces: [Bytes])? {
+    guard case .feature(let reply) = self, reply.feature == Value.feature, case .push(let message, let pieces) = reply.content else { return nil }
+    return (try? message.decode(as: type)).map { ($0, pieces) }
+  }
+}

@@ -1,0 +1,116 @@
+internal import Core
+internal import FeatureKit
+internal import Feeds
+internal import Raft
+internal import Shard
+
+/// The features of one replica, and what they have asked for. `ShardReplica.processEvents` carries that out, so a feature is never called from
+/// within its own request for a read.
+struct FeatureSet {
+  let all: [(tag: FeatureTag, requirement: ShardRequirement, feature: any ShardFeature)]
+  /// The features that receive `turnEnded`.
+  var turnObservers: [FeatureTag] = []
+  /// Without an edge, a reply is for any edge of this node.
+  var replies: [(edge: EdgeReactorID?, reply: ShardReply)] = []
+  var reads = Queue<LogScan>()
+  /// The shard's time at the last event that had one.
+  var time: WallTime
+
+  init(_ settings: ReplicaSettings, time: WallTime) {
+    all = settings.features.map { ($0.tag, $0.requirement, $0.init(shard: settings.shard, settlingTime: settings.settlingTime)) }
+    self.time = time
+    precondition(Set(all.map(\.tag) + [.keys]).count == all.count + 1, "two features have the same tag")
+  }
+
+  subscript(tag: FeatureTag) -> (any ShardFeature)? { all.first { $0.tag == tag }?.feature }
+}
+
+/// What features can do with a replica. The replica stores their closures, which contain this value, so it must not keep the replica alive.
+struct ReplicaFeatureHost: FeatureHost {
+  unowned let replica: ShardReplica
+
+  var shard: ShardID { replica.settings.shard }
+  var now: Instant { replica.clock }
+  var time: WallTime { replica.features.time }
+  var term: UInt64 { replica.group.term }
+  var log: (trimmed: Offset, committed: Offset) { (replica.beforeFirst, replica.committed) }
+  var mayPropose: Bool { replica.appendRefusal == nil && !replica.commandBatch.isFull }
+
+  var tables: FeatureTables {
+    get { replica.state.tables }
+    nonmutating _modify { yield &replica.state.tables }
+  }
+
+  func refusal(unless requirement: ShardRequirement) -> ShardError? {
+    switch requirement {
+    case .leading: replica.isServing ? nil : replica.consensusRefusal() ?? .electing
+    case .upToDate: replica.knowsNewestOffset ? nil : replica.consensusRefusal() ?? .electing
+    case .appending: replica.appendRefusal
+    }
+  }
+
+  func observeTurns(_ isOn: Bool, for feature: FeatureTag) {
+    guard isOn != replica.features.turnObservers.contains(feature) else { return }
+    if isOn { replica.features.turnObservers.append(feature) } else { replica.features.turnObservers.removeAll { $0 == feature } }
+  }
+
+  func send(_ reply: ShardReply, to edge: EdgeReactorID?) { replica.features.replies.append((edge, reply)) }
+
+  func propose(_ command: FeatureMessage, of feature: FeatureTag, for purpose: Proposal.Purpose, then: @escaping CommandCompletion) -> Proposal? {
+    replica.addCommand(.feature(feature, command), for: purpose, then: then)
+  }
+
+  func amend(_ proposal: Proposal, to command: FeatureMessage, of feature: FeatureTag, then: @escaping CommandCompletion) -> Bool {
+    replica.commandBatch.amend(proposal, to: .feature(feature, command), then: then)
+  }
+
+  func afterProposals(then: @escaping (ShardError?) -> Void) {
+    if replica.commandBatch.isEmpty { replica.afterPendingAppends(then) } else { replica.commandBatch.barriers.append(then) }
+  }
+
+  func read(_ filters: [Filter], after offset: Offset, maximumBytes: Int, then: @escaping (Result<LogPage, ShardError>) -> Void) {
+    let request = ReadRequest(filters: filters, start: .after(offset), maximumBytes: maximumBytes)
+    var scan = LogScan(request, for: Requester(edge: EdgeReactorID(0), ticket: .none), position: offset)
+    scan.completion = then
+    replica.features.reads.append(scan)
+  }
+
+  // MARK: From the replica to the features
+
+  func handle(_ request: FeatureRequest, from requester: Requester) {
+    var problem = ShardError.invalid("this broker does not have feature \(request.feature.value)")
+    if let (_, requirement, feature) = replica.features.all.first(where: { $0.tag == request.feature }) {
+      if let refusal = refusal(unless: requirement) {
+        problem = refusal
+      } else {
+        do throws(CodingError) { return try feature.receive(request.message, from: requester, on: self) } catch { problem = .invalid("\(error)") }
+      }
+    }
+    send(ShardRequest(edge: requester.edge, ticket: requester.ticket, .feature(request)).refused(problem, by: shard), to: requester.edge)
+  }
+
+  /// Lists what clients have created from the state, or removes it through the log.
+  func handle(_ operation: OwnedOperation, from requester: Requester) {
+    func reply(_ result: Result<OwnedPage, ShardError>) {
+      send(.owned(OwnedReply(shard: shard, ticket: requester.ticket, result: result)), to: requester.edge)
+    }
+    if let refusal = refusal(unless: .upToDate) { return reply(.failure(refusal)) }
+    switch operation {
+    case .list(let selection, let after, let limit): reply(.success(replica.state.list(selection, after: after, limit: limit)))
+    case .remove(let selection):
+      replica.addCommand(.removeOwned(selection), for: .removal) { outcome in
+        let result = outcome.map { $0 as! OwnedRemoval }
+        reply(result.map { OwnedPage(removed: $0.count) })
+        if case .success(let removed) = result, let removal = removed.ofFeature {
+          replica.features[selection.kind]?.receive(removal: removal, on: self)
+        }
+      }
+    }
+  }
+
+  func announce(_ event: ShardEvent) { for entry in replica.features.all { entry.feature.receive(event, on: self) } }
+
+  func endTurn() { for tag in replica.features.turnObservers { replica.features[tag]?.receive(.turnEnded, on: self) } }
+
+  var gauges: [FeatureGauge: Int] { replica.features.all.reduce(into: [:]) { $0.merge($1.feature.measure(on: self), uniquingKeysWith: +) } }
+}

@@ -1,0 +1,69 @@
+internal import Core
+internal import FeatureKit
+internal import Feeds
+internal import Journal
+internal import Raft
+internal import Shard
+
+/// Commands: the changes to the state that are not messages.
+extension ShardReplica {
+  /// Returns nil if the command was refused.
+  @discardableResult func addCommand(_ command: ShardCommand, for purpose: Proposal.Purpose, then: @escaping CommandCompletion) -> Proposal? {
+    let overload: ShardError? = pendingBytes > settings.maximumPendingBytes ? .overloaded : nil
+    let refusal: ShardError? =
+      switch purpose {
+      case .client: appendRefusal ?? spaceRefusal(from: .scarce) ?? overload
+      case .removal: appendRefusal ?? overload
+      case .upkeep: nil
+      }
+    guard let refusal else { return commandBatch.add(command, then: then) }
+    then(.failure(refusal))
+    return nil
+  }
+
+  func afterPendingAppends(_ barrier: @escaping (ShardError?) -> Void) {
+    guard !queue.isEmpty else { return barrier(nil) }
+    queue.append(PendingAppend(first: lastAppended, last: lastAppended, bytes: Bytes(), cost: 0, pendingReplies: .barrier(barrier)))
+  }
+
+  /// Appends the collected commands in as few entries as possible. Refuses those that could not be read again.
+  func appendCommands(wall: WallTime, into output: inout ReplicaOutput) {
+    guard !commandBatch.isEmpty else { return }
+    let (commands, completions, barriers) = commandBatch.removeAll()
+    var next = 0
+    while next < commands.count {
+      if let refusal = appendRefusal {
+        refuse(.commands(Array(completions[next...])), refusal, into: &output)
+        break
+      }
+      var entry = CommandEntry()
+      var waiting: [[CommandCompletion]] = []
+      while next < commands.count, !entry.isFull {
+        if let refusal = entry.add(commands[next], for: state.tables) {
+          refuse(.commands([completions[next]]), refusal, into: &output)
+        } else {
+          waiting.append(completions[next])
+        }
+        next += 1
+      }
+      if entry.count > 0 { appendNonMessage(.command, body: entry.body, waiting, wall: wall, into: &output) }
+    }
+    for barrier in barriers { afterPendingAppends(barrier) }
+  }
+
+  /// Appends one entry that is not a message.
+  func appendNonMessage(
+    _ kind: EntryKind, body: borrowing ByteBuffer, _ completions: [[CommandCompletion]], wall: WallTime, into output: inout ReplicaOutput
+  ) {
+    stamped = max(stamped, wall)
+    var entry = ByteBuffer(capacity: RecordLayout.entryHeaderSize + body.count)
+    let stamp = RecordStamp(offset: log.next, previous: .zero, time: stamped, term: group.term)
+    body.withUnsafeBytes { ControlEntry.append(kind, body: $0, stamp: stamp, into: &entry) }
+    let cost = entry.capacity
+    let first = log.next
+    let bytes = log.append(entry, into: &output.disk)
+    pendingBytes += cost
+    queue.append(PendingAppend(first: first, last: lastAppended, bytes: bytes, cost: cost, pendingReplies: .commands(completions)))
+    propose(bytes)
+  }
+}

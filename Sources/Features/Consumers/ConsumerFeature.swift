@@ -1,0 +1,47 @@
+public import Core
+public import FeatureKit
+internal import Feeds
+
+/// Consumers at the leader of a shard: read from the table, and changed through the log.
+public final class ConsumerFeature: ShardFeature {
+  public static let requirement = ShardRequirement.upToDate
+  public static let stored = FeatureGauge("tidings_shard_consumers", "Durable consumers stored in the shard.")
+  public static let gauges = [stored]
+
+  /// The last acknowledgement of each consumer. Later ones of the same turn are merged into it, so that frequent acknowledgements by many
+  /// subscribers need only one small entry. For lookups only.
+  private var mergeable: [String: (proposal: Proposal, cursor: Cursor, reset: Bool)] = [:]
+
+  public init(shard: ShardID, settlingTime: TimeSpan) {}
+
+  public func handle(_ operation: ConsumerOperation, from requester: Requester, _ shard: ShardContext<ConsumerTable>) {
+    let reply: ShardContext<ConsumerTable>.Completion = { shard.reply(to: requester, $0) }
+    switch operation {
+    case .show(let name):
+      // A client that acknowledges and then requests the consumer must see its acknowledgement.
+      shard.afterProposals { refusal in reply(refusal.map { .failure($0) } ?? shard.table.find(name)) }
+    case .open(let name, _, _):
+      mergeable[name] = nil
+      shard.propose(operation, then: reply)
+    case .acknowledge(let name, let cursor, let reset):
+      if !reset, var earlier = mergeable[name], earlier.cursor.cluster == cursor.cluster {
+        for position in cursor.positions { earlier.cursor.advance(to: position) }
+        mergeable[name] = earlier
+        if shard.amend(earlier.proposal, to: .acknowledge(name: name, cursor: earlier.cursor, reset: earlier.reset), then: reply) { return }
+      }
+      mergeable[name] = shard.propose(.acknowledge(name: name, cursor: cursor, reset: reset), then: reply).map { ($0, cursor, reset) }
+    case .delete(let name):
+      mergeable[name] = nil
+      shard.propose(operation, for: .removal, then: reply)
+    }
+  }
+
+  public func handle(_ event: ShardEvent, _ shard: ShardContext<ConsumerTable>) {
+    switch event {
+    case .tick, .steppedDown: mergeable = [:]
+    case .leads, .edgeLost, .applied, .turnEnded, .maintenance: break
+    }
+  }
+
+  public func measure(_ shard: ShardContext<ConsumerTable>) -> [FeatureGauge: Int] { [Self.stored: shard.table.count] }
+}

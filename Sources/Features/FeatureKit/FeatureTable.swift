@@ -1,0 +1,106 @@
+public import Core
+public import Feeds
+
+/// The replicated state of a feature in one shard. It is a value, changes only by commands from the log, and is the same on all replicas.
+public protocol FeatureTable: SendableMetatype {
+  associatedtype Command: Coded
+  /// What the leader learns about a command that it has proposed.
+  associatedtype Outcome
+  /// One part of a snapshot, such as one row.
+  associatedtype Item: Coded
+  /// What the leader learns about a removal by an administrator.
+  associatedtype Removal
+
+  static var feature: FeatureTag { get }
+
+  init()
+
+  /// Applies a command that is in the log at `offset`. It can refuse, but not fail.
+  mutating func apply(_ command: Command, at offset: Offset, time: WallTime) -> Result<Outcome, ShardError>
+
+  /// The items, in the same order on all replicas. They are requested a few at a time. Each must be within the limits of its coding.
+  func snapshot() -> (count: Int, item: (Int) -> Item)
+
+  /// Adds the next item of a snapshot. Returns false if it contradicts the earlier ones.
+  mutating func restore(_ item: Item) -> Bool
+
+  /// Offers everything that clients have created to an administrator's list.
+  func list(into listing: inout OwnedListing)
+
+  /// Removes the selected entries, and returns their number.
+  mutating func remove(_ selection: OwnedSelection) -> (count: Int, removal: Removal)
+}
+
+/// The table of a feature that stores nothing.
+public struct NoTable: FeatureTable {
+  public static let feature = FeatureTag.blank
+
+  public init() {}
+
+  public func apply(_ command: Never, at offset: Offset, time: WallTime) -> Result<Void, ShardError> {}
+  public func snapshot() -> (count: Int, item: (Int) -> Never) { (0, { _ in preconditionFailure("there are no items") }) }
+  public func restore(_ item: Never) -> Bool {}
+  public func list(into listing: inout OwnedListing) {}
+  public func remove(_ selection: OwnedSelection) -> (count: Int, removal: Void) { (0, ()) }
+}
+
+/// The tables of one shard, for code that does not know their types.
+public struct FeatureTables {
+  /// Sorted by tag.
+  package private(set) var all: [any FeatureTable]
+  private let tags: [FeatureTag]
+
+  /// Empty tables.
+  public init(_ types: [any FeatureTable.Type] = []) {
+    let types = types.filter { $0 != NoTable.self }.sorted { $0.feature.value < $1.feature.value }
+    all = types.map { $0.init() }
+    tags = types.map { $0.feature }
+    precondition(Set(tags).count == tags.count, "two tables have the same tag")
+  }
+
+  package func index(of feature: FeatureTag) -> Int? { tags.firstIndex(of: feature) }
+
+  package subscript(index: Int) -> any FeatureTable {
+    get { all[index] }
+    _modify { yield &all[index] }
+  }
+
+  /// The table must be one of those that were passed to `init`.
+  public subscript<Table: FeatureTable>(type: Table.Type) -> Table {
+    get {
+      guard let index = index(of: Table.feature), let table = all[index] as? Table else { preconditionFailure("the shard has no \(type)") }
+      return table
+    }
+    _modify {
+      var table = self[type]
+      let index = index(of: Table.feature)!
+      // A second reference would cause a copy of the table's contents.
+      all[index] = NoTable()
+      defer { all[index] = table }
+      yield &table
+    }
+  }
+}
+
+extension FeatureTable {
+  package func decode(command: FeatureMessage) throws(CodingError) -> FeatureMessage { .value(try command.decode(as: Command.self)) }
+
+  /// The command comes from `decode(command:)`.
+  package mutating func apply(decoded command: FeatureMessage, at offset: Offset, time: WallTime) -> Result<Any, ShardError> {
+    do throws(CodingError) {
+      return apply(try command.decode(as: Command.self), at: offset, time: time).map { $0 }
+    } catch { return .failure(.invalid("\(error)")) }
+  }
+
+  package mutating func restore(encoded item: UnsafeRawBufferPointer) throws(CodingError) -> Bool { restore(try Coder.decode(Item.self, from: item)) }
+
+  package func snapshotItems() -> (count: Int, item: (Int) -> any Coded) {
+    let (count, item) = snapshot()
+    return (count, { item($0) })
+  }
+
+  package mutating func removeSelected(_ selection: OwnedSelection) -> (count: Int, removal: Any) {
+    let (count, removal) = remove(selection)
+    return (count, removal)
+  }
+}

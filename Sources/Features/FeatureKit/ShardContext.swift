@@ -1,0 +1,138 @@
+public import Core
+public import Feeds
+
+/// All that a feature sees of its replica. The closures that it passes here may keep the context, and each is called once.
+public struct ShardContext<Table: FeatureTable> {
+  let feature: FeatureTag
+  let host: any FeatureHost
+
+  public var id: ShardID { host.shard }
+  public var now: Instant { host.now }
+  public var time: WallTime { host.time }
+  public var term: UInt64 { host.term }
+  /// The offsets between which the log has committed entries. Retention has deleted those up to the lower bound.
+  public var log: (trimmed: Offset, committed: Offset) { host.log }
+
+  /// The table after all committed commands. Do not store it: the next command would have to copy it.
+  public var table: Table { host.tables[Table.self] }
+
+  /// Lets a search through the table remember its position there. `body` must change nothing that commands or snapshots depend on.
+  public func search<Found>(_ body: (inout Table) -> Found) -> Found { body(&host.tables[Table.self]) }
+
+  public func meets(_ requirement: ShardRequirement) -> Bool { host.refusal(unless: requirement) == nil }
+
+  /// Starts or stops the event `turnEnded`, which costs a little time for each batch of messages.
+  public func observeTurns(_ isOn: Bool) { host.observeTurns(isOn, for: feature) }
+
+  // MARK: Edges
+
+  public func reply<Value: FeatureValue>(to requester: Requester, _ result: Result<Value, ShardError>) {
+    host.send(.answer(FeatureAnswer(shard: id, ticket: requester.ticket, result: result)), to: requester.edge)
+  }
+
+  /// Without an edge, the push goes to one on the leader's node.
+  public func push(_ value: some FeatureValue, pieces: [Bytes] = [], to edge: EdgeReactorID?) {
+    host.send(.push(value, pieces: pieces, from: id), to: edge)
+  }
+
+  /// Tells an edge that the leader no longer remembers it.
+  public func detach(_ edge: EdgeReactorID, _ reason: ShardError) {
+    host.send(.feature(FeatureReply(shard: id, feature: feature, .ended(reason))), to: edge)
+  }
+
+  // MARK: The log
+
+  /// Whether there is room for upkeep in the log entry of this turn.
+  public var mayPropose: Bool { host.mayPropose }
+
+  /// Appends the command at the end of the turn. `then` gets its outcome after it was applied, or a refusal, which can come at once.
+  @discardableResult
+  public func propose(_ command: Table.Command, for purpose: Proposal.Purpose = .client, then: @escaping Completion = { _ in }) -> Proposal? {
+    host.propose(.value(command), of: feature, for: purpose, then: erased(then))
+  }
+
+  /// Replaces a proposed command by one that includes its effect, and adds a completion. Returns false if it is too late for that.
+  public func amend(_ proposal: Proposal, to command: Table.Command, then: @escaping Completion) -> Bool {
+    host.amend(proposal, to: .value(command), of: feature, then: erased(then))
+  }
+
+  /// Calls `then` when the table contains everything that was proposed so far, or with the reason why it may not.
+  public func afterProposals(then: @escaping (ShardError?) -> Void) { host.afterProposals(then: then) }
+
+  /// Reads committed messages. `then` is never called before the feature has returned from the current call.
+  public func read(_ filters: [Filter], after offset: Offset, maximumBytes: Int, then: @escaping (Result<LogPage, ShardError>) -> Void) {
+    host.read(filters, after: offset, maximumBytes: maximumBytes, then: then)
+  }
+
+  public typealias Completion = (Result<Table.Outcome, ShardError>) -> Void
+
+  private func erased(_ completion: @escaping Completion) -> (Result<Any, ShardError>) -> Void {
+    { result in
+      completion(
+        result.map {
+          guard let outcome = $0 as? Table.Outcome else { preconditionFailure("the outcome is from another table") }
+          return outcome
+        })
+    }
+  }
+}
+
+/// Identifies a command that waits for the end of the turn.
+public struct Proposal {
+  /// Decides what the replica checks before it accepts a command.
+  public enum Purpose {
+    /// Refused if the disk is nearly full, or too much is uncommitted.
+    case client
+    /// Releases space, and is therefore accepted on a disk that is nearly full.
+    case removal
+    /// The leader's own work, which it limits with `mayPropose`.
+    case upkeep
+  }
+
+  package let batch: UInt64
+  package let index: Int
+
+  package init(batch: UInt64, index: Int) {
+    self.batch = batch
+    self.index = index
+  }
+}
+
+/// The result of `ShardContext.read`.
+public struct LogPage {
+  /// The matching records in order. Each piece contains complete records.
+  public let pieces: [Bytes]
+  /// Everything up to this offset was examined.
+  public let upTo: Offset
+  /// Set if the read had to begin after this offset, because retention has deleted the messages before.
+  public let skippedUpTo: Offset?
+  /// Set if matching messages may have been among those.
+  public let gap: ReadGap?
+
+  package init(pieces: [Bytes], upTo: Offset, skippedUpTo: Offset?, gap: ReadGap?) {
+    self.pieces = pieces
+    self.upTo = upTo
+    self.skippedUpTo = skippedUpTo
+    self.gap = gap
+  }
+}
+
+/// The replica's side of a `ShardContext`, without the types of a feature.
+package protocol FeatureHost {
+  var shard: ShardID { get }
+  var now: Instant { get }
+  var time: WallTime { get }
+  var term: UInt64 { get }
+  var log: (trimmed: Offset, committed: Offset) { get }
+  var tables: FeatureTables { get nonmutating set }
+  var mayPropose: Bool { get }
+
+  func refusal(unless requirement: ShardRequirement) -> ShardError?
+  func observeTurns(_ isOn: Bool, for feature: FeatureTag)
+  func send(_ reply: ShardReply, to edge: EdgeReactorID?)
+  func propose(_ command: FeatureMessage, of feature: FeatureTag, for purpose: Proposal.Purpose, then: @escaping (Result<Any, ShardError>) -> Void)
+    -> Proposal?
+  func amend(_ proposal: Proposal, to command: FeatureMessage, of feature: FeatureTag, then: @escaping (Result<Any, ShardError>) -> Void) -> Bool
+  func afterProposals(then: @escaping (ShardError?) -> Void)
+  func read(_ filters: [Filter], after offset: Offset, maximumBytes: Int, then: @escaping (Result<LogPage, ShardError>) -> Void)
+}

@@ -1,0 +1,100 @@
+public import Core
+public import Feeds
+
+/// A feature in one replica of one shard. The object contains what only the leader knows, in memory. What all replicas know is in its `Table`.
+public protocol ShardFeature: AnyObject, SendableMetatype {
+  associatedtype Operation: FeatureValue
+  associatedtype Table: FeatureTable = NoTable
+
+  /// A replica that does not meet it refuses all requests to the feature, and the edge sends them to the leader.
+  static var requirement: ShardRequirement { get }
+  /// The metrics for which `measure` returns values.
+  static var gauges: [FeatureGauge] { get }
+
+  /// After `settlingTime`, a new leader has heard from all edges.
+  init(shard: ShardID, settlingTime: TimeSpan)
+
+  /// Handles a request, which must get exactly one answer, now or later.
+  func handle(_ operation: Operation, from requester: Requester, _ shard: ShardContext<Table>)
+  func handle(_ event: ShardEvent, _ shard: ShardContext<Table>)
+  /// An administrator has removed entries from the table.
+  func removed(_ removal: Table.Removal, _ shard: ShardContext<Table>)
+  func measure(_ shard: ShardContext<Table>) -> [FeatureGauge: Int]
+}
+
+/// What a replica must be able to do.
+public enum ShardRequirement: Sendable {
+  case leading
+  /// No other replica can have a newer table.
+  case upToDate
+  /// It leads, and its log accepts entries.
+  case appending
+}
+
+/// Apart from `steppedDown` and `edgeLost`, only a leader receives events.
+public enum ShardEvent {
+  case leads
+  /// Requests that still wait for the feature get this error.
+  case steppedDown(ShardError)
+  case edgeLost(EdgeReactorID)
+  /// Commands of any feature were applied.
+  case applied
+  /// There are no more requests for now. Only after `ShardContext.observeTurns`.
+  case turnEnded
+  /// Every 50 to 100 ms.
+  case tick
+  /// About once a second, while the disk accepts entries.
+  case maintenance
+}
+
+/// Who receives the reply to a request.
+public struct Requester: Sendable {
+  public let edge: EdgeReactorID
+  public let ticket: Ticket
+
+  public init(edge: EdgeReactorID, ticket: Ticket) {
+    self.edge = edge
+    self.ticket = ticket
+  }
+}
+
+/// A metric that each shard reports.
+public struct FeatureGauge: Hashable, Sendable {
+  public let name: String
+  public let help: String
+
+  public init(_ name: String, _ help: String) {
+    self.name = name
+    self.help = help
+  }
+}
+
+extension FeatureTables {
+  /// The empty tables of these features.
+  public init(of features: [any ShardFeature.Type]) { self.init(features.map { $0.tableType }) }
+}
+
+extension ShardFeature {
+  public static var tag: FeatureTag { Operation.feature }
+
+  public func removed(_ removal: Table.Removal, _ shard: ShardContext<Table>) {}
+
+  // For the replica, which does not know the types.
+
+  fileprivate static var tableType: any FeatureTable.Type { Table.self }
+
+  package func receive(_ message: FeatureMessage, from requester: Requester, on host: any FeatureHost) throws(CodingError) {
+    handle(try message.decode(as: Operation.self), from: requester, context(host))
+  }
+
+  package func receive(_ event: ShardEvent, on host: any FeatureHost) { handle(event, context(host)) }
+
+  package func receive(removal: Any, on host: any FeatureHost) {
+    guard let removal = removal as? Table.Removal else { preconditionFailure("the removal is from another table") }
+    removed(removal, context(host))
+  }
+
+  package func measure(on host: any FeatureHost) -> [FeatureGauge: Int] { measure(context(host)) }
+
+  private func context(_ host: any FeatureHost) -> ShardContext<Table> { ShardContext(feature: Self.tag, host: host) }
+}

@@ -1,0 +1,47 @@
+public import Core
+public import FeatureKit
+internal import Feeds
+
+/// Presence at a shard: only the leader knows who is present, and stores it in memory.
+public final class PresenceFeature: ShardFeature {
+  public static let requirement = ShardRequirement.leading
+  /// A member on two topics counts twice.
+  public static let members = FeatureGauge("tidings_presence_members", "Members present on the shard's topics; only on the leader.")
+  public static let gauges = [members]
+
+  private var table: PresenceTable
+
+  public init(shard: ShardID, settlingTime: TimeSpan) {
+    var settings = PresenceSettings()
+    settings.settlingTime = settlingTime
+    table = PresenceTable(shard: shard, settings: settings)
+  }
+
+  public func handle(_ operation: PresenceOperation, from requester: Requester, _ shard: ShardContext<NoTable>) {
+    let answer: PresenceAnswer =
+      switch operation {
+      case .announce(let announcement): .receipt(table.apply(announcement, from: requester.edge, at: shard.now))
+      case .query(let request): .list(table.query(request))
+      }
+    shard.reply(to: requester, .success(answer))
+    if table.hasPendingStates { push(changes: false, shard) }
+  }
+
+  public func handle(_ event: ShardEvent, _ shard: ShardContext<NoTable>) {
+    switch event {
+    case .leads: table.begin(shard.term, at: shard.now)
+    case .steppedDown: table.end()
+    case .edgeLost(let edge): table.edgeDisconnected(edge, at: shard.now)
+    case .tick:
+      table.tick(at: shard.now)
+      push(changes: true, shard)
+    case .applied, .turnEnded, .maintenance: break
+    }
+  }
+
+  public func measure(_ shard: ShardContext<NoTable>) -> [FeatureGauge: Int] { [Self.members: table.memberCount] }
+
+  private func push(changes: Bool, _ shard: ShardContext<NoTable>) {
+    for delivery in table.drainPushes(changes: changes) { shard.push(delivery.push, to: delivery.edge) }
+  }
+}

@@ -1,0 +1,119 @@
+public import Core
+public import FeatureKit
+internal import Feeds
+
+/// MQTT sessions at a shard: changed through the log. The leader monitors their owners.
+public final class SessionFeature: ShardFeature {
+  public typealias Shard = ShardContext<SessionTable>
+
+  public static let requirement = ShardRequirement.leading
+  public static let stored = FeatureGauge("tidings_shard_sessions", "MQTT sessions stored in the shard.")
+  public static let connected = FeatureGauge("tidings_shard_sessions_connected", "Stored MQTT sessions with a connected client.")
+  public static let gauges = [stored, connected]
+
+  private var ownership = SessionOwnership()
+
+  public init(shard: ShardID, settlingTime: TimeSpan) {}
+
+  public func handle(_ operation: SessionOperation, from requester: Requester, _ shard: Shard) {
+    switch operation {
+    case .change(let change):
+      if case .open(let opening) = change {
+        ownership.recordContact(opening.owner, from: requester.edge, at: shard.now)
+        if requestTakeover(for: opening, shard) { return ownership.addTakeover(opening, requester, at: shard.now) }
+      }
+      propose(change, for: requester, shard)
+    case .heartbeat(let owner):
+      ownership.recordContact(owner, from: requester.edge, at: shard.now)
+      reply(to: requester, .success(.heartbeat(term: shard.term)), shard)
+    case .claim(let owner, let claims):
+      ownership.recordContact(owner, from: requester.edge, at: shard.now)
+      // The owner learned of these from entries that this leader has applied.
+      let table = shard.table
+      reply(to: requester, .success(.lost(claims.filter { !table.holds($0, owner) })), shard)
+    }
+  }
+
+  public func handle(_ event: ShardEvent, _ shard: Shard) {
+    switch event {
+    case .leads: ownership = SessionOwnership()
+    case .steppedDown(let refusal):
+      for held in ownership.removeReplies() { reply(to: held.requester, .success(.opened(held.opened)), shard) }
+      for waiting in ownership.removeTakeovers() { reply(to: waiting.requester, .failure(refusal), shard) }
+    case .applied: continueWaiting(shard)
+    case .tick:
+      continueWaiting(shard)
+      endDueSessions(shard)
+    case .edgeLost, .turnEnded, .maintenance: break
+    }
+  }
+
+  /// Disconnects the clients of removed sessions.
+  public func removed(_ removal: SessionTable.Removal, _ shard: Shard) {
+    for (claim, holder) in removal { notifyTakeover(holder, of: claim, shard) }
+  }
+
+  public func measure(_ shard: Shard) -> [FeatureGauge: Int] { [Self.stored: shard.table.count, Self.connected: shard.table.connectedCount] }
+
+  private func reply(to requester: Requester, _ result: Result<SessionAnswer, ShardError>, _ shard: Shard) { shard.reply(to: requester, result) }
+
+  private func propose(_ change: SessionChange, for requester: Requester, _ shard: Shard) {
+    shard.propose(change) { [self] result in
+      guard case .success(.opened(let opened, let client, let ended, let holder)) = result else {
+        return reply(to: requester, result.map { _ in .done }, shard)
+      }
+      // The reply waits until the will of the client's earlier connection is published, so that "offline" comes before "online". The delay is
+      // limited, because the will's shard may have no leader.
+      if shard.meets(.leading), shard.table.hasPendingWill(of: client) {
+        ownership.delayReply(opened, of: client, requester, at: shard.now)
+      } else {
+        reply(to: requester, .success(.opened(opened)), shard)
+      }
+      if let ended, let holder { notifyTakeover(holder, of: ended, shard) }
+    }
+  }
+
+  /// Asks the current owner to return the session, so that it resumes with its latest progress. Returns false if the owner cannot be reached.
+  private func requestTakeover(for opening: SessionOpening, _ shard: Shard) -> Bool {
+    guard let session = shard.table[opening.client], let owner = session.owner, owner != opening.owner, ownership.edge(of: owner) != nil,
+      ownership.takeovers.count < SessionOwnership.maximumTakeovers
+    else { return false }
+    notifyTakeover(owner, of: SessionClaim(client: opening.client, epoch: session.epoch), shard)
+    return true
+  }
+
+  /// Informs the previous owner that the client has connected elsewhere.
+  private func notifyTakeover(_ holder: SessionOwner, of lost: SessionClaim, _ shard: Shard) {
+    if let edge = ownership.edge(of: holder) { shard.push(SessionNotice.takenOver(shard.id, lost), to: edge) }
+  }
+
+  /// Opens the sessions that were returned, or whose owners did not answer in time, and sends the wills and replies that are due.
+  private func continueWaiting(_ shard: Shard) {
+    let table = shard.table
+    sendDueWills(of: table, shard)
+    for ready in ownership.removeReadyTakeovers(table, at: shard.now) { propose(.open(ready.opening), for: ready.requester, shard) }
+    for held in ownership.removeReadyReplies(table, at: shard.now) { reply(to: held.requester, .success(.opened(held.opened)), shard) }
+  }
+
+  /// Sends due wills to the edge on the same node, and repeats this until they are known to be published.
+  private func sendDueWills(of table: SessionTable, _ shard: Shard) {
+    guard !table.dueWills.isEmpty else { return }
+    ownership.retainWills(table.dueWills.lazy.map(\.number))
+    for will in table.dueWills.prefix(SessionOwnership.maximumWills) where ownership.shouldSendWill(will.number, at: shard.now) {
+      shard.push(SessionNotice.willDue(shard.id, number: will.number, record: will.record), to: nil)
+    }
+  }
+
+  /// Handles lost owners, expired sessions and delayed wills.
+  private func endDueSessions(_ shard: Shard) {
+    guard !ownership.isProposing, shard.table.count > 0, shard.meets(.appending) else { return }
+    var changes = ownership.timedOut(of: shard.table.owners.keys, at: shard.now).map { SessionChange.ownerLost($0) }
+    let time = shard.time
+    let due = shard.search { $0.dueSessions(at: time, examining: SessionOwnership.sessionsPerTick, atMost: SessionOwnership.changesPerTick) }
+    changes += due.map { .expire($0) }
+    guard let last = changes.popLast() else { return }
+    for change in changes { shard.propose(change, for: .upkeep) }
+    ownership.isProposing = true
+    shard.propose(last, for: .upkeep) { [self] _ in ownership.isProposing = false }
+  }
+}

@@ -1,0 +1,119 @@
+internal import Core
+internal import FeatureKit
+internal import Feeds
+
+/// What only the leader knows about sessions, in memory: the edge of each owner, and the time of its last contact.
+struct SessionOwnership {
+  /// The time after which a due will is sent again, until it is known to be published.
+  static let willRetryInterval = TimeSpan.seconds(5)
+  /// How many sessions are examined with each tick, and how many changes can result from it.
+  static let sessionsPerTick = 4096
+  static let changesPerTick = 256
+  /// How many wills are sent at once.
+  static let maximumWills = 64
+
+  /// How long the current owner has to return a session before another one takes it over.
+  static let takeoverTimeout = TimeSpan.milliseconds(500)
+  /// How many clients can wait for this. Beyond it, sessions are taken over immediately.
+  static let maximumTakeovers = 10_000
+
+  /// How long a connecting client waits until the will of its earlier connection is published. The shard of the will's topic may have no
+  /// leader.
+  static let willTimeout = TimeSpan.seconds(1)
+
+  /// A client whose session is open, and whose reply is delayed.
+  struct DelayedReply {
+    var client: Bytes
+    var opened: SessionOpened
+    var requester: Requester
+    var until: Instant
+  }
+
+  /// A client that connects while another edge owns its session.
+  struct Takeover {
+    var opening: SessionOpening
+    var requester: Requester
+    var until: Instant
+  }
+
+  private(set) var takeovers: [Takeover] = []
+  private(set) var delayedReplies: [DelayedReply] = []
+
+  private struct OwnerContact {
+    var edge: EdgeReactorID?
+    var heardAt: Instant
+  }
+
+  private var contacts: [SessionOwner: OwnerContact] = [:]
+  private var sentWills: [UInt64: Instant] = [:]
+  /// Nothing is proposed again until the changes of the last search are applied.
+  var isProposing = false
+
+  mutating func recordContact(_ owner: SessionOwner, from edge: EdgeReactorID, at now: Instant) {
+    contacts[owner] = OwnerContact(edge: edge, heardAt: now)
+  }
+
+  func edge(of owner: SessionOwner) -> EdgeReactorID? { contacts[owner]?.edge }
+
+  mutating func addTakeover(_ opening: SessionOpening, _ requester: Requester, at now: Instant) {
+    takeovers.append(Takeover(opening: opening, requester: requester, until: now + SessionOwnership.takeoverTimeout))
+  }
+
+  /// Removes and returns the takeovers that need not wait any longer, in the order of their arrival.
+  mutating func removeReadyTakeovers(_ sessions: SessionTable, at now: Instant) -> [Takeover] {
+    func isReady(_ one: Takeover) -> Bool { now >= one.until || sessions[one.opening.client]?.owner == nil }
+    let ready = takeovers.filter(isReady)
+    if !ready.isEmpty { takeovers.removeAll(where: isReady) }
+    return ready
+  }
+
+  mutating func delayReply(_ opened: SessionOpened, of client: Bytes, _ requester: Requester, at now: Instant) {
+    delayedReplies.append(DelayedReply(client: client, opened: opened, requester: requester, until: now + SessionOwnership.willTimeout))
+  }
+
+  /// Removes and returns the replies that need not wait any longer, in the order of their arrival.
+  mutating func removeReadyReplies(_ sessions: SessionTable, at now: Instant) -> [DelayedReply] {
+    func isReady(_ one: DelayedReply) -> Bool { now >= one.until || !sessions.hasPendingWill(of: one.client) }
+    let ready = delayedReplies.filter(isReady)
+    if !ready.isEmpty { delayedReplies.removeAll(where: isReady) }
+    return ready
+  }
+
+  mutating func removeReplies() -> [DelayedReply] {
+    defer { delayedReplies.removeAll() }
+    return delayedReplies
+  }
+
+  mutating func removeTakeovers() -> [Takeover] {
+    defer { takeovers.removeAll() }
+    return takeovers
+  }
+
+  /// The owners that have timed out. For an owner that this leader does not know yet, the time starts now.
+  mutating func timedOut(of owners: some Sequence<SessionOwner>, at now: Instant) -> [SessionOwner] {
+    var silent: [SessionOwner] = []
+    for owner in owners {
+      guard let holder = contacts[owner] else {
+        contacts[owner] = OwnerContact(edge: nil, heardAt: now)
+        continue
+      }
+      if now - holder.heardAt >= SessionLimits.ownerTimeout { silent.append(owner) }
+    }
+    // Owners without sessions are removed after their timeout.
+    if contacts.count > 1024 { contacts = contacts.filter { now - $0.value.heardAt < SessionLimits.ownerTimeout } }
+    return silent.sorted { ($0.high, $0.low) < ($1.high, $1.low) }
+  }
+
+  /// Whether a due will must be sent now.
+  mutating func shouldSendWill(_ number: UInt64, at now: Instant) -> Bool {
+    if let last = sentWills[number], now - last < SessionOwnership.willRetryInterval { return false }
+    sentWills[number] = now
+    return true
+  }
+
+  mutating func retainWills(_ numbers: some Sequence<UInt64>) {
+    guard !sentWills.isEmpty else { return }
+    let kept = Set(numbers)
+    sentWills = sentWills.filter { kept.contains($0.key) }
+  }
+}

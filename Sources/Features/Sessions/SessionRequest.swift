@@ -1,0 +1,46 @@
+public import Core
+public import Feeds
+
+/// A request of an edge to the shard that stores a client's session.
+public enum SessionOperation: Sendable {
+  /// Is written to the log, and answered when it is committed.
+  case change(SessionChange)
+  /// A heartbeat. An owner that sends none for `SessionLimits.ownerTimeout` loses its sessions.
+  case heartbeat(SessionOwner)
+  /// Asks which of these sessions no longer belong to the owner. Sent to a new leader, because notices of the old one may be missing.
+  case claim(SessionOwner, [SessionClaim])
+}
+
+public typealias SessionReply = FeatureAnswer<SessionAnswer>
+
+public enum SessionAnswer: Sendable, Equatable {
+  case opened(SessionOpened)
+  case done
+  /// The leader's term. If it has changed, the owner sends its claims again.
+  case heartbeat(term: UInt64)
+  /// The claimed sessions that no longer belong to the owner.
+  case lost([SessionClaim])
+}
+
+/// What a shard reports about its sessions without a request.
+public enum SessionNotice: Sendable, Equatable {
+  /// The client has connected elsewhere.
+  case takenOver(ShardID, SessionClaim)
+  /// The receiver publishes the will and then reports `SessionChange.removeWill`. The notice goes to the edge on the node of the shard's leader.
+  case willDue(ShardID, number: UInt64, record: Bytes)
+
+  public var shard: ShardID {
+    switch self {
+    case .takenOver(let shard, _), .willDue(let shard, _, _): shard
+    }
+  }
+}
+
+public enum SessionLimits {
+  /// An owner without a heartbeat for this long is lost.
+  public static let ownerTimeout = TimeSpan.seconds(5)
+  /// The time between two heartbeats.
+  public static let heartbeatInterval = TimeSpan.seconds(1)
+  /// The maximum number of sessions in one claim.
+  public static let claimsPerRequest = 1000
+}

@@ -1,0 +1,343 @@
+internal import Core
+internal import Feeds
+
+/// Which edge has which message of one group. Only the leader knows this, and stores it in memory.
+///
+/// ```
+///   cursor ········ position ········ scanned ········ committed
+///          done, assigned to an edge,        │ not scanned yet
+///          or to be assigned again           │
+/// ```
+///
+/// Messages between the group's cursor and `scanned` are done unless they are in `pending`. Messages are assigned in the order of the log. When
+/// some are returned, `position` moves back to the first of them, and the others after it are skipped.
+struct GroupAssignments {
+  /// An edge, and the messages that are assigned to it.
+  struct Edge {
+    let edge: EdgeReactorID
+    var opening: UInt64
+    var members: Int
+    var credit: Int
+    var count = 0
+    var bytes = 0
+    /// Determines the next edge: the one with the highest value. It grows with the number of members, so that each member gets the same share.
+    var turn = 0
+
+    var hasCredit: Bool { members > 0 && count < credit && bytes < GroupLimits.creditBytes }
+  }
+
+  struct Pending {
+    let offset: Offset
+    var bytes: Int
+    /// Nil if the message must be assigned again.
+    var edge: EdgeReactorID?
+    /// Another edge had the message before, and one of its sessions may still have it.
+    var wasReassigned = false
+  }
+
+  /// Finished messages that moved between edges, with the session that finished each of them, or 0 for any other member.
+  private struct ReassignedMessages {
+    private var sessions: [Offset: UInt64] = [:]
+    private var oldest = Queue<Offset>()
+
+    subscript(offset: Offset) -> UInt64? { sessions[offset] }
+
+    mutating func insert(_ offset: Offset, _ session: UInt64) {
+      guard sessions[offset] == nil else { return }
+      sessions[offset] = session
+      oldest.append(offset)
+      if oldest.count > GroupLimits.reassigned { sessions[oldest.removeFirst()] = nil }
+    }
+  }
+
+  /// What to do with a message that a scan has found.
+  enum Decision: Equatable {
+    case assign(EdgeReactorID)
+    /// The message is done or assigned.
+    case skip
+    /// No edge can accept the message now.
+    case wait
+  }
+
+  /// The result of a session's claim to a message.
+  enum ClaimResult: Equatable {
+    case granted
+    /// Another member has finished the message.
+    case refused
+    /// The message is assigned to another edge: either for another member, or for this session, which that edge has just closed. The result is known
+    /// when that edge claims, acknowledges or releases the message, or is lost.
+    case undecided
+  }
+
+  private(set) var edges: [Edge] = []
+  /// In the order of the log.
+  private(set) var pending: [Pending] = []
+  private(set) var scanned: Offset
+  /// Everything up to here is done or assigned. The next scan starts here.
+  private(set) var position: Offset
+  /// Acknowledged messages that are not in the log yet, in any order.
+  private(set) var acknowledged: [Offset] = []
+  /// Acknowledged messages after `scanned`, including those that are in the log by now.
+  private var doneAhead: Set<Offset> = []
+  private var reassigned = ReassignedMessages()
+  /// Messages that an edge had, and that no scan has found yet.
+  private var reassignedAhead: Set<Offset> = []
+  /// Increases whenever a scan in progress has become useless.
+  private(set) var round = 0
+
+  /// For a leader that does not know any edge yet.
+  init(after cursor: Offset = .zero) {
+    scanned = cursor
+    position = cursor
+  }
+
+  var members: Int { edges.reduce(0) { $0 + $1.members } }
+  var canAssign: Bool { edges.contains(where: \.hasCredit) && (position < scanned || pending.count < GroupLimits.pending) }
+
+  func opening(of edge: EdgeReactorID) -> UInt64? { edges.first { $0.edge == edge }?.opening }
+
+  // MARK: Edges
+
+  /// Starts at the group's cursor, which is now known. The messages after it that edges hold were assigned by an earlier leader.
+  mutating func begin(after cursor: Offset) {
+    scanned = max(scanned, cursor)
+    position = scanned
+    pending.removeAll { $0.offset <= cursor }
+    for index in edges.indices { recount(index) }
+    doneAhead = doneAhead.filter { $0 > cursor }
+    round += 1
+  }
+
+  /// Adds an edge or updates it. With an unknown opening, the edge starts again, and the messages that it does not report are assigned again.
+  mutating func join(_ edge: EdgeReactorID, _ membership: GroupMembership) {
+    let credit = min(max(0, membership.credit), GroupLimits.credit)
+    if let index = index(of: edge), edges[index].opening == membership.opening {
+      edges[index].members = membership.members
+      edges[index].credit = credit
+      return
+    }
+    var holder = Edge(edge: edge, opening: membership.opening, members: membership.members, credit: credit)
+    if let index = index(of: edge) {
+      holder.turn = edges[index].turn
+      edges.remove(at: index)
+    }
+    unassign { $0.edge == edge && !membership.holding.contains($0.offset) }
+    for offset in membership.holding { keepAssigned(offset, edge) }
+    for item in pending where item.edge == edge {
+      holder.count += 1
+      holder.bytes += item.bytes
+    }
+    edges.append(holder)
+  }
+
+  /// Returns false if the edge is not known with this opening.
+  mutating func leave(_ edge: EdgeReactorID, opening: UInt64) -> Bool {
+    guard let index = index(of: edge), edges[index].opening == opening else { return false }
+    edges[index].members = 0
+    removeIfDone(index)
+    return true
+  }
+
+  mutating func remove(_ edge: EdgeReactorID) {
+    if let index = index(of: edge) { edges.remove(at: index) }
+    unassign { $0.edge == edge }
+  }
+
+  mutating func release(_ edge: EdgeReactorID, opening: UInt64, _ offsets: [Offset]) {
+    guard let index = index(of: edge), edges[index].opening == opening else { return }
+    let released = Set(offsets)
+    unassign { $0.edge == edge && released.contains($0.offset) }
+    recount(index)
+    removeIfDone(index)
+  }
+
+  /// Records that an edge has a message. If another edge has it too, nothing changes: the message is done when either of them acknowledges it.
+  private mutating func keepAssigned(_ offset: Offset, _ edge: EdgeReactorID) {
+    let index = pendingIndex(of: offset)
+    if index < pending.count, pending[index].offset == offset {
+      if pending[index].edge == nil { pending[index].edge = edge }
+    } else if offset > scanned, !doneAhead.contains(offset) {
+      pending.insert(Pending(offset: offset, bytes: 0, edge: edge, wasReassigned: reassignedAhead.remove(offset) != nil), at: index)
+    }
+  }
+
+  private mutating func unassign(_ isBack: (Pending) -> Bool) {
+    var first: Offset?
+    for index in pending.indices where pending[index].edge != nil && isBack(pending[index]) {
+      pending[index].edge = nil
+      pending[index].wasReassigned = true
+      if first == nil { first = pending[index].offset }
+    }
+    // A later scan will find these messages.
+    for item in pending where item.edge == nil && item.offset > scanned { reassignedAhead.insert(item.offset) }
+    pending.removeAll { $0.edge == nil && $0.offset > scanned }
+    guard let first, first <= position else { return }
+    position = Offset(first.value - 1)
+    round += 1
+  }
+
+  // MARK: Assignment
+
+  /// Decides on a message that a scan has found. No other message between `position` and this one matches the filter.
+  mutating func offer(_ offset: Offset, bytes: Int, isDone: Bool) -> Decision {
+    completeMissing(before: offset)
+    let position = pendingIndex(of: offset)
+    let isKnown = position < pending.count && pending[position].offset == offset
+    if isDone, isKnown, pending[position].edge == nil {
+      // An edge reported the message when it joined, and it was acknowledged at the same time.
+      pending.remove(at: position)
+      advance(to: offset)
+      return .skip
+    }
+    if isKnown ? pending[position].edge != nil : offset <= scanned || isDone || doneAhead.contains(offset) {
+      advance(to: offset)
+      return .skip
+    }
+    guard isKnown || pending.count < GroupLimits.pending, let index = nextEdge() else { return .wait }
+    if isKnown {
+      pending[position].edge = edges[index].edge
+      pending[position].bytes = bytes
+    } else {
+      let hasMoved = reassignedAhead.remove(offset) != nil
+      pending.insert(Pending(offset: offset, bytes: bytes, edge: edges[index].edge, wasReassigned: hasMoved), at: position)
+    }
+    edges[index].count += 1
+    edges[index].bytes += bytes
+    advance(to: offset)
+    return .assign(edges[index].edge)
+  }
+
+  /// Ends a scan. No message between `position` and this offset matches the filter.
+  mutating func finishScan(at offset: Offset) {
+    guard offset > position else { return }
+    completeMissing(before: offset.next)
+    advance(to: offset)
+  }
+
+  /// Skips messages up to `offset` that have expired. Returns true if any of them was not assigned.
+  mutating func skipExpired(upTo offset: Offset) -> Bool {
+    let isLoss = offset > scanned || pending.contains { $0.edge == nil && $0.offset <= offset }
+    finishScan(at: offset)
+    return isLoss
+  }
+
+  /// The edges take turns in proportion to the number of their members.
+  private mutating func nextEdge() -> Int? {
+    var best: Int?
+    var shares = 0
+    for index in edges.indices where edges[index].hasCredit {
+      edges[index].turn += edges[index].members
+      shares += edges[index].members
+      if best.map({ edges[index].turn > edges[$0].turn }) ?? true { best = index }
+    }
+    if let best { edges[best].turn -= shares }
+    return best
+  }
+
+  private mutating func advance(to offset: Offset) {
+    position = max(position, offset)
+    guard offset > scanned else { return }
+    scanned = offset
+    if !doneAhead.isEmpty { doneAhead = doneAhead.filter { $0 > offset } }
+  }
+
+  /// Messages that had to be assigned again, and that the scan did not find, have expired. They are done.
+  private mutating func completeMissing(before offset: Offset) {
+    let (from, to) = (pendingIndex(of: position.next), pendingIndex(of: offset))
+    guard from < to else { return }
+    for item in pending[from..<to] where item.edge == nil { acknowledged.append(item.offset) }
+    pending.removeAll { $0.edge == nil && $0.offset > position && $0.offset < offset }
+  }
+
+  // MARK: Finished messages
+
+  /// Marks messages as done, regardless of which edge has them now.
+  mutating func acknowledge(_ offsets: [Offset]) {
+    for offset in offsets {
+      acknowledged.append(offset)
+      if offset > scanned { doneAhead.insert(offset) }
+      let position = pendingIndex(of: offset)
+      guard position < pending.count, pending[position].offset == offset else { continue }
+      let item = pending.remove(at: position)
+      if item.wasReassigned { reassigned.insert(offset, 0) }
+      guard let edge = item.edge, let index = index(of: edge) else { continue }
+      edges[index].count -= 1
+      edges[index].bytes -= item.bytes
+      removeIfDone(index)
+    }
+  }
+
+  /// Decides on the claim of a session that has the message in progress. The message may come from an earlier edge, which failed after the session
+  /// was saved and before the group was informed. The session keeps the message unless another member has received it since.
+  ///
+  /// `owner` is the session that has the message according to the log. It decides, because this leader may not have seen that claim.
+  mutating func claim(_ offset: Offset, by session: UInt64, at edge: EdgeReactorID, owner: UInt64? = nil) -> ClaimResult {
+    let index = pendingIndex(of: offset)
+    if let owner {
+      acknowledge([offset])
+      return owner == session ? .granted : .refused
+    } else if index < pending.count, pending[index].offset == offset {
+      guard pending[index].edge == nil || pending[index].edge == edge || !pending[index].wasReassigned else { return .undecided }
+      if pending[index].wasReassigned { reassigned.insert(offset, session) }
+    } else if let owner = reassigned[offset], owner != session {
+      return .refused
+    } else if reassignedAhead.remove(offset) != nil {
+      reassigned.insert(offset, session)
+    }
+    acknowledge([offset])
+    return .granted
+  }
+
+  /// What is done and not in the log, in order, as far as it fits into one command. Each message comes with the range around it in which nothing
+  /// is pending.
+  mutating func removeDone(cursor: Offset) -> [OffsetRange] {
+    acknowledged.sort()
+    var ranges: [OffsetRange] = []
+    for (index, offset) in acknowledged.enumerated() where offset > cursor {
+      if let last = ranges.last, last.last >= offset { continue }
+      guard ranges.count < GroupLimits.doneRanges else {
+        acknowledged.removeFirst(index)
+        return ranges
+      }
+      ranges.append(doneRange(around: offset, cursor: cursor))
+    }
+    acknowledged.removeAll(keepingCapacity: true)
+    return ranges
+  }
+
+  /// The range up to `scanned`, or up to the first pending message.
+  func idleRange(cursor: Offset) -> OffsetRange? {
+    let end = min(scanned, pending.first.map { Offset($0.offset.value - 1) } ?? scanned)
+    return end > cursor ? OffsetRange(first: cursor.next, last: end) : nil
+  }
+
+  private func doneRange(around offset: Offset, cursor: Offset) -> OffsetRange {
+    let index = pendingIndex(of: offset)
+    // The message was acknowledged before a scan found it, so nothing is known about its neighbours.
+    guard offset <= scanned, index == pending.count || pending[index].offset != offset else {
+      return OffsetRange(first: offset, last: offset)
+    }
+    let first = index == 0 ? cursor.next : max(pending[index - 1].offset.next, cursor.next)
+    let last = index == pending.count ? scanned : min(scanned, Offset(pending[index].offset.value - 1))
+    return OffsetRange(first: first, last: last)
+  }
+
+  // MARK: Helpers
+
+  private func index(of edge: EdgeReactorID) -> Int? { edges.firstIndex { $0.edge == edge } }
+  private func pendingIndex(of offset: Offset) -> Int { pending.lowerBound { $0.offset < offset } }
+
+  private mutating func recount(_ index: Int) {
+    let edge = edges[index].edge
+    edges[index].count = 0
+    edges[index].bytes = 0
+    for item in pending where item.edge == edge {
+      edges[index].count += 1
+      edges[index].bytes += item.bytes
+    }
+  }
+
+  private mutating func removeIfDone(_ index: Int) {
+    if edges[index].members == 0, edges[index].count == 0 { edges.remove(at: index) }
+  }
+}

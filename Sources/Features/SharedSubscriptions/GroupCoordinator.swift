@@ -1,0 +1,164 @@
+internal import Core
+internal import FeatureKit
+internal import Feeds
+
+/// The groups whose members the leader knows, and the messages that it will assign to them.
+struct GroupCoordinator {
+  struct Entry {
+    let group: GroupName
+    var assignments = GroupAssignments()
+    /// The group exists in the state, and the assignments start at its cursor.
+    var isStarted = false
+    /// The read in progress, and the round of the assignments in which it started.
+    var reading: (number: UInt64, round: Int)?
+    /// Records that were read and not assigned yet, and the offset up to which the page reaches.
+    var readAhead = Queue<Bytes>()
+    var readAheadUpTo = Offset.zero
+    var readAheadRound = 0
+    /// Sent with the next push.
+    var gap: ReadGap?
+    /// Requests whose acknowledgements are not in the log yet.
+    var acknowledging: [Requester] = []
+    /// Requests of edges that have left permanently. They are answered when it is known whether the group has other members.
+    var leaving: [Requester] = []
+
+    var isEmpty: Bool { !isStarted && assignments.edges.isEmpty && assignments.acknowledged.isEmpty && acknowledging.isEmpty && leaving.isEmpty }
+  }
+
+  /// The size of a page that is read for a group.
+  static let pageBytes = 64 << 10
+  /// After this many entries without matching messages, the progress of a quiet group is written to the log. Also when retention reaches its cursor.
+  static let idleEntries: UInt64 = 1024
+  /// The approximate number of ranges in one entry of the log. The rest follows with the next tick.
+  static let rangesPerEntry = 16_384
+
+  private(set) var entries: [Entry] = []
+  /// For lookups only.
+  private var byName: [GroupName: Int] = [:]
+  private var lastRead: UInt64 = 0
+  private(set) var leadingSince = Instant.zero
+  /// Since when the groups without members have been empty. For lookups only.
+  private var emptySince: [GroupName: Instant] = [:]
+
+  var members: Int { entries.reduce(0) { $0 + $1.assignments.members } }
+
+  mutating func begin(at now: Instant) {
+    entries.removeAll()
+    byName.removeAll()
+    emptySince.removeAll()
+    leadingSince = now
+  }
+
+  mutating func end() -> [Entry] {
+    defer { begin(at: leadingSince) }
+    return entries
+  }
+
+  func index(of group: GroupName) -> Int? { byName[group] }
+
+  mutating func entry(_ group: GroupName) -> Int {
+    if let index = byName[group] { return index }
+    entries.append(Entry(group: group))
+    byName[group] = entries.count - 1
+    return entries.count - 1
+  }
+
+  /// Whether all sessions of the group have ended. Call this regularly for every group in the state.
+  mutating func hasEnded(_ progress: GroupProgress, members: Int, at now: Instant) -> Bool {
+    guard members == 0 else {
+      emptySince[progress.group] = nil
+      return false
+    }
+    guard let began = emptySince[progress.group] else {
+      emptySince[progress.group] = now
+      return false
+    }
+    return now - began >= max(GroupLimits.emptyTimeout, .seconds(Int(progress.expiry)))
+  }
+
+  mutating func remove(_ group: GroupName) {
+    emptySince[group] = nil
+    guard let index = byName.removeValue(forKey: group) else { return }
+    entries.swapAt(index, entries.count - 1)
+    entries.removeLast()
+    if index < entries.count { byName[entries[index].group] = index }
+  }
+
+  subscript(index: Int) -> Entry {
+    get { entries[index] }
+    _modify { yield &entries[index] }
+  }
+
+  mutating func removeEdge(_ edge: EdgeReactorID) {
+    for index in entries.indices { entries[index].assignments.remove(edge) }
+  }
+
+  /// Returns the number of the read for the next page of a group, or nil if the group needs none now.
+  mutating func beginRead(_ index: Int, committed: Offset) -> UInt64? {
+    let entry = entries[index]
+    guard entry.isStarted, entry.reading == nil, entry.readAhead.isEmpty, entry.assignments.position < committed, entry.assignments.canAssign else {
+      return nil
+    }
+    lastRead += 1
+    entries[index].reading = (lastRead, entry.assignments.round)
+    return lastRead
+  }
+
+  /// Ends a read. Returns the index of its group, or nil if the result is no longer useful.
+  mutating func finishRead(_ number: UInt64, of name: GroupName) -> Int? {
+    guard let index = byName[name], let reading = entries[index].reading, reading.number == number
+    else { return nil }
+    entries[index].reading = nil
+    return reading.round == entries[index].assignments.round ? index : nil
+  }
+
+  /// Stores a page that was read.
+  mutating func store(_ page: LogPage, _ index: Int) {
+    if let skipped = page.skippedUpTo, entries[index].assignments.skipExpired(upTo: skipped), let gap = page.gap { entries[index].addGap(gap) }
+    entries[index].readAheadUpTo = page.upTo
+    entries[index].readAheadRound = entries[index].assignments.round
+    for piece in page.pieces {
+      var start = 0
+      piece.withUnsafeBytes { memory in
+        for record in RecordSequence(trusting: memory) {
+          entries[index].readAhead.append(piece.slice(start..<start + record.length))
+          start += record.length
+        }
+      }
+    }
+    if entries[index].readAhead.isEmpty { entries[index].assignments.finishScan(at: page.upTo) }
+  }
+}
+
+extension GroupCoordinator.Entry {
+  fileprivate mutating func addGap(_ gap: ReadGap) {
+    guard let known = self.gap else {
+      self.gap = gap
+      return
+    }
+    let skipped = known.skipped.flatMap { before in gap.skipped.map { before + $0 } }
+    self.gap = ReadGap(reason: known.reason, from: known.from, to: gap.to, skipped: skipped)
+  }
+
+  /// Assigns the records that were read, as far as the edges accept them. Returns the records for each edge.
+  mutating func assignMessages(isDone: (Offset) -> Bool) -> [(edge: EdgeReactorID, pieces: [Bytes])] {
+    var given: [(edge: EdgeReactorID, pieces: [Bytes])] = []
+    if readAheadRound != assignments.round { readAhead = Queue() }
+    while let record = readAhead.first {
+      let offset = record.withUnsafeBytes { RecordView(trusting: $0.baseAddress.unsafelyUnwrapped).offset }
+      switch assignments.offer(offset, bytes: record.count, isDone: isDone(offset)) {
+      case .wait: return given
+      case .skip: break
+      case .assign(let edge):
+        if let index = given.firstIndex(where: { $0.edge == edge }) {
+          given[index].pieces.append(record)
+        } else {
+          given.append((edge, [record]))
+        }
+      }
+      _ = readAhead.removeFirst()
+      if readAhead.isEmpty { assignments.finishScan(at: readAheadUpTo) }
+    }
+    return given
+  }
+}

@@ -1,0 +1,252 @@
+public import Core
+public import FeatureKit
+internal import Feeds
+
+/// Groups at a shard: their progress is stored in the log, and the leader remembers which edge has which message.
+public final class GroupFeature: ShardFeature {
+  public typealias Shard = ShardContext<GroupTable>
+
+  public static let requirement = ShardRequirement.leading
+  public static let stored = FeatureGauge("tidings_shard_groups", "Groups of shared subscriptions that have a cursor in the shard.")
+  public static let members = FeatureGauge("tidings_group_members", "Members of groups of shared subscriptions; only on the leader.")
+  public static let gauges = [stored, members]
+  /// After this time, a new leader knows which edges have which messages. An edge needs up to three seconds to notice that the previous leader does
+  /// not answer.
+  static let longestSettlingTime = TimeSpan.seconds(4)
+
+  private var groups = GroupCoordinator()
+  private let settlingTime: TimeSpan
+
+  public init(shard: ShardID, settlingTime: TimeSpan) { self.settlingTime = min(settlingTime, Self.longestSettlingTime) }
+
+  public func handle(_ event: ShardEvent, _ shard: Shard) {
+    switch event {
+    case .leads: groups.begin(at: shard.now)
+    // The edges join again at the next leader.
+    case .steppedDown(let reason): endMemberships(of: groups.end(), reason, shard)
+    case .edgeLost(let edge): groups.removeEdge(edge)
+    case .turnEnded: distribute(shard)
+    case .tick: tick(shard)
+    case .maintenance: maintain(shard)
+    case .applied: break
+    }
+  }
+
+  /// Edges with members of a removed group join again, which creates a new group.
+  public func removed(_ names: [GroupName], _ shard: Shard) {
+    let ended = names.compactMap { name in groups.index(of: name).map { groups[$0] } }
+    for name in names { groups.remove(name) }
+    endMemberships(of: ended, .electing, shard)
+  }
+
+  public func measure(_ shard: Shard) -> [FeatureGauge: Int] { [Self.stored: shard.table.count, Self.members: groups.members] }
+
+  // MARK: Requests
+
+  public func handle(_ request: GroupRequest, from requester: Requester, _ shard: Shard) {
+    let name = request.group
+    shard.observeTurns(true)
+    switch request.operation {
+    case .join(let membership):
+      let index = groups.entry(name)
+      let isKnown = groups[index].isStarted && groups[index].assignments.opening(of: requester.edge) == membership.opening
+      groups[index].assignments.join(requester.edge, membership)
+      answerLeaving(index, shard)
+      if isKnown { return answer(requester, nil, shard) }
+      shard.propose(.open(name)) { [self] in finishJoining(name, requester, $0.refusal, shard) }
+    case .leave(let opening, let isPermanent):
+      if let index = groups.index(of: name) {
+        _ = groups[index].assignments.leave(requester.edge, opening: opening)
+        if isPermanent || shard.table[name]?.expiry == 0 {
+          groups[index].leaving.append(requester)
+          return finishLeaving(index, shard)
+        }
+      } else if isPermanent, shard.table[name] != nil {
+        // If this leader is new, it will soon learn which other edges have members.
+        return groups[groups.entry(name)].leaving.append(requester)
+      }
+      answer(requester, nil, shard)
+    case .acknowledge(let offsets):
+      guard let index = groups.index(of: name) ?? (shard.table[name] == nil ? nil : groups.entry(name)) else {
+        return answer(requester, nil, shard)
+      }
+      groups[index].assignments.acknowledge(offsets)
+      groups[index].acknowledging.append(requester)
+    case .release(let opening, let offsets):
+      if let index = groups.index(of: name) { groups[index].assignments.release(requester.edge, opening: opening, offsets) }
+      answer(requester, nil, shard)
+    case .claim(let session, let offsets):
+      // A group that does not exist has no other members.
+      guard let progress = shard.table[name] else { return answer(requester, nil, shard) }
+      let index = groups.entry(name)
+      let claims = offsets.map { groups[index].assignments.claim($0, by: session, at: requester.edge, owner: progress.owner(of: $0)) }
+      if claims.contains(.refused) { return answer(requester, .claimedByOther, shard) }
+      if claims.contains(.undecided) { return answer(requester, .unknownOutcome, shard) }
+      // The client receives the messages after this reply. The next leader must know this, however late it hears from this edge.
+      propose(.claim(name, session: session, offsets), for: .client, answering: [requester], shard)
+      appendAcknowledgements(index, shard)
+    case .extendExpiry(let seconds): propose(.extendExpiry(name, seconds: seconds), for: .client, answering: [requester], shard)
+    }
+  }
+
+  private func answer(_ requester: Requester, _ refusal: ShardError?, _ shard: Shard) {
+    shard.reply(to: requester, refusal.map { .failure($0) } ?? .success(GroupAnswer()))
+  }
+
+  private func propose(_ command: GroupCommand, for purpose: Proposal.Purpose, answering requesters: [Requester], _ shard: Shard) {
+    shard.propose(command, for: purpose) { [self] result in
+      for requester in requesters { answer(requester, result.refusal, shard) }
+    }
+  }
+
+  /// The group exists in the table now, unless it was refused.
+  private func finishJoining(_ name: GroupName, _ requester: Requester, _ refusal: ShardError?, _ shard: Shard) {
+    if let index = groups.index(of: name) {
+      if let progress = shard.table[name], refusal == nil {
+        if !groups[index].isStarted { groups[index].begin(after: progress.cursor) }
+      } else {
+        groups[index].assignments.remove(requester.edge)
+        // The group was refused, so nothing is stored about it.
+        if groups[index].isEmpty { groups.remove(name) }
+      }
+    }
+    answer(requester, refusal, shard)
+  }
+
+  // MARK: Assignment
+
+  private func hasSettled(_ shard: Shard) -> Bool { shard.now - groups.leadingSince >= settlingTime }
+
+  /// Assigns committed messages to the edges, as far as they accept them.
+  private func distribute(_ shard: Shard) {
+    guard !groups.entries.isEmpty else { return shard.observeTurns(false) }
+    guard hasSettled(shard) else { return }
+    let (table, committed) = (shard.table, shard.log.committed)
+    for index in groups.entries.indices {
+      sendAssigned(index, table, shard)
+      readNextPage(index, committed: committed, shard)
+    }
+  }
+
+  private func readNextPage(_ index: Int, committed: Offset, _ shard: Shard) {
+    guard let number = groups.beginRead(index, committed: committed) else { return }
+    let (name, start) = (groups[index].group, groups[index].assignments.position)
+    shard.read([name.filter], after: start, maximumBytes: GroupCoordinator.pageBytes) { [self] result in
+      // A page that could not be read is read again in the next turn.
+      guard let index = groups.finishRead(number, of: name), case .success(let page) = result else { return }
+      groups.store(page, index)
+      sendAssigned(index, shard.table, shard)
+      if groups[index].assignments.position != start { readNextPage(index, committed: shard.log.committed, shard) }
+    }
+  }
+
+  private func sendAssigned(_ index: Int, _ table: GroupTable, _ shard: Shard) {
+    guard groups[index].isStarted, let progress = table[groups[index].group] else { return }
+    var given = groups[index].assignMessages { progress.isDone($0) }
+    var gap = groups[index].gap
+    if gap != nil, given.isEmpty, let holder = groups[index].assignments.edges.first(where: { $0.members > 0 }) { given.append((holder.edge, [])) }
+    if !given.isEmpty { groups[index].gap = nil }
+    for (edge, pieces) in given {
+      guard let opening = groups[index].assignments.opening(of: edge) else { preconditionFailure("a message was assigned to an unknown edge") }
+      let push = GroupPush(group: progress.group, opening: opening, pieces: pieces, gap: gap)
+      gap = nil
+      shard.push(push, pieces: pieces, to: edge)
+    }
+  }
+
+  // MARK: Log entries
+
+  /// Writes the acknowledgements since the last tick to the log, with one command for each group.
+  private func tick(_ shard: Shard) {
+    guard !groups.entries.isEmpty, shard.meets(.appending) else { return }
+    var rangeCount = 0
+    for index in groups.entries.indices.reversed() {
+      if rangeCount > GroupCoordinator.rangesPerEntry { return }
+      rangeCount += appendAcknowledgements(index, shard)
+      if !groups[index].leaving.isEmpty { finishLeaving(index, shard) }
+    }
+  }
+
+  /// Writes the acknowledgements of one group to the log. Without space, they wait for the next tick. Returns the number of ranges.
+  @discardableResult private func appendAcknowledgements(_ index: Int, _ shard: Shard) -> Int {
+    guard !groups[index].acknowledging.isEmpty || !groups[index].assignments.acknowledged.isEmpty, let progress = shard.table[groups[index].group],
+      shard.mayPropose
+    else { return 0 }
+    let ranges = groups[index].assignments.removeDone(cursor: progress.cursor)
+    // If some acknowledgements did not fit into the command, all requests wait for the next one.
+    let requesters = groups[index].assignments.acknowledged.isEmpty ? groups[index].removeAcknowledging() : []
+    if ranges.isEmpty {
+      for requester in requesters { answer(requester, nil, shard) }
+    } else {
+      propose(.acknowledge(progress.group, ranges), for: .upkeep, answering: requesters, shard)
+    }
+    return ranges.count
+  }
+
+  /// Ends a group that its last member has left permanently, as soon as it is known that there are no other members.
+  private func finishLeaving(_ index: Int, _ shard: Shard) {
+    if groups[index].assignments.members > 0 { return answerLeaving(index, shard) }
+    guard hasSettled(shard), shard.mayPropose else { return }
+    // Later acknowledgements belong to a group that no longer exists.
+    propose(.close(groups[index].group), for: .upkeep, answering: groups[index].leaving + groups[index].acknowledging, shard)
+    groups.remove(groups[index].group)
+  }
+
+  /// Answers the edges that have left permanently, because the group has members again.
+  private func answerLeaving(_ index: Int, _ shard: Shard) {
+    for requester in groups[index].leaving { answer(requester, nil, shard) }
+    groups[index].leaving.removeAll()
+  }
+
+  /// Writes the progress of quiet groups, so that it stays within the retention, and removes groups without sessions.
+  private func maintain(_ shard: Shard) {
+    guard hasSettled(shard), shard.meets(.appending) else { return }
+    let wall = shard.time
+    for entry in groups.entries where entry.isStarted && shard.mayPropose {
+      guard let progress = shard.table[entry.group] else { continue }
+      if let range = entry.assignments.idleRange(cursor: progress.cursor),
+        progress.cursor < shard.log.trimmed || range.last.value - progress.cursor.value >= GroupCoordinator.idleEntries
+      {
+        shard.propose(.acknowledge(entry.group, [range]), for: .upkeep)
+      } else if entry.assignments.members > 0, wall.milliseconds - progress.updated.milliseconds >= GroupLimits.idleMilliseconds / 7 {
+        shard.propose(.open(entry.group), for: .upkeep)
+      }
+    }
+    for progress in shard.table.all where shard.mayPropose {
+      let members = groups.index(of: progress.group).map { groups[$0].assignments.members } ?? 0
+      guard groups.hasEnded(progress, members: members, at: shard.now) else { continue }
+      groups.remove(progress.group)
+      shard.propose(.close(progress.group), for: .upkeep)
+    }
+    for progress in shard.table.idle(since: WallTime(milliseconds: wall.milliseconds - GroupLimits.idleMilliseconds)) where shard.mayPropose {
+      if let index = groups.index(of: progress.group) {
+        guard groups[index].assignments.edges.isEmpty, groups[index].acknowledging.isEmpty, groups[index].leaving.isEmpty else { continue }
+        groups.remove(progress.group)
+      }
+      shard.propose(.close(progress.group), for: .upkeep)
+    }
+  }
+
+  private func endMemberships(of entries: [GroupCoordinator.Entry], _ reason: ShardError, _ shard: Shard) {
+    var notifiedEdges: [EdgeReactorID] = []
+    for entry in entries {
+      for requester in entry.acknowledging + entry.leaving { answer(requester, reason, shard) }
+      for holder in entry.assignments.edges where !notifiedEdges.contains(holder.edge) {
+        notifiedEdges.append(holder.edge)
+        shard.detach(holder.edge, reason)
+      }
+    }
+  }
+}
+
+extension GroupCoordinator.Entry {
+  fileprivate mutating func begin(after cursor: Offset) {
+    assignments.begin(after: cursor)
+    isStarted = true
+  }
+
+  fileprivate mutating func removeAcknowledging() -> [Requester] {
+    defer { acknowledging.removeAll() }
+    return acknowledging
+  }
+}

@@ -1,0 +1,63 @@
+import Core
+import FeatureKit
+import Feeds
+import Replica
+import Testing
+
+/// What every feature gets from its replica, shown with the example of `docs/internals/adding-a-feature.md`.
+@Suite struct FeatureTests {
+  private func makeHarness() throws -> Harness { try Harness { $0.features.append(CounterFeature.self) } }
+
+  private func ask(_ harness: Harness, _ request: FeatureRequest) -> Result<UInt64, ShardError>? {
+    harness.receive(ShardRequest(edge: EdgeReactorID(1), ticket: harness.ticket(), .feature(request)))
+    harness.settle()
+    return harness.replies.popLast().flatMap { FeatureAnswer<Counter>($0.reply) }?.result.map(\.value)
+  }
+
+  private func increment(_ harness: Harness, _ name: String) -> Result<UInt64, ShardError>? {
+    ask(harness, FeatureRequest(Increment(name: Bytes(name)), .forClient))
+  }
+
+  @Test("The table of a feature is restored from the log and from a snapshot", arguments: [false, true])
+  func restart(hasSnapshot: Bool) throws {
+    let harness = try makeHarness()
+    #expect(increment(harness, "a") == .success(1) && increment(harness, "b") == .success(1))
+    if hasSnapshot { harness.close() }
+    try harness.reopen()
+    harness.settle()
+    #expect(increment(harness, "a") == .success(2))
+    #expect(harness.replica.status.gauges[CounterFeature.gauges[0]] == 2)
+  }
+
+  @Test("A request that does not decode, exceeds a limit or names an unknown feature is refused, and nothing is appended")
+  func refusals() throws {
+    let harness = try makeHarness()
+    let bytes = try Increment(name: Bytes("a")).encoded()
+    #expect(ask(harness, FeatureRequest(feature: Increment.feature, message: .encoded(bytes))) == .success(1))
+    let before = harness.replica.committed
+    let cut = FeatureRequest(feature: Increment.feature, message: .encoded(bytes.slice(0..<4)))
+    #expect(ask(harness, cut) == .failure(.invalid("unexpected end of data")))
+    #expect(increment(harness, String(repeating: "a", count: 65)) == .failure(.invalid("a field is longer than 64 bytes")))
+    #expect(harness.replica.committed == before)
+    #expect(increment(try Harness(), "a") == .failure(.invalid("this broker does not have feature 200")))
+  }
+
+  @Test("A replica does not open data of a feature that it does not have", arguments: [false, true])
+  func unknown(hasSnapshot: Bool) throws {
+    let harness = try makeHarness()
+    _ = increment(harness, "a")
+    if hasSnapshot { harness.close() }
+    harness.settings.features = Harness.features
+    let error = #expect(throws: ReplicaOpenError.self) { try harness.reopen() }
+    #expect(error?.description.contains("unknown feature 200") == true)
+  }
+
+  @Test("A replica with waiting requests is released when its owner drops it")
+  func released() throws {
+    let harness = try makeHarness()
+    harness.receive(ShardRequest(edge: EdgeReactorID(1), ticket: Ticket(1), .feature(FeatureRequest(Increment(name: Bytes()), .forClient))))
+    let old = { [weak replica = harness.replica] in replica }
+    try harness.reopen()
+    #expect(old() == nil)
+  }
+}
