@@ -27,6 +27,23 @@ extension ShardID: Coded {
   }
 }
 
+extension NodeID: Coded {
+  public static let blanks = [NodeID(0)]
+
+  public func coded(by c: Coder) -> NodeID { NodeID(c.number(value)) }
+}
+
+extension ClusterID: Coded {
+  public static let blanks = [ClusterID(0)]
+
+  public func coded(by c: Coder) -> ClusterID {
+    let number = c.number(value)
+    let cluster = number == value ? self : ClusterID(number)
+    c.require(cluster.value == number, .outOfBounds)
+    return cluster
+  }
+}
+
 extension Topic: Coded {
   public static let blanks = [Topic(trusting: Bytes("_"))]
 
@@ -56,14 +73,12 @@ extension Cursor: Coded {
   public static let blanks = [Cursor(cluster: ClusterID(0))]
 
   public func coded(by c: Coder) -> Cursor {
-    let number = c.number(cluster.value)
+    let cluster = c.value(cluster)
     let positions = c.list(positions, atMost: Cursor.maximumPositions, blank: Position(.blank, .zero)) {
       Position(c.value($0.shard), Offset(c.number($0.offset.value)))
     }
     c.require(zip(positions, positions.dropFirst()).allSatisfy { $0.shard < $1.shard }, .invalid("cursor positions out of order"))
-    let cursor = Cursor(cluster: number == cluster.value ? cluster : ClusterID(number), positions: positions)
-    c.require(cursor.cluster.value == number, .outOfBounds)
-    return cursor
+    return Cursor(cluster: cluster, positions: positions)
   }
 }
 

@@ -97,28 +97,30 @@ extension NodeHello {
   func encode(into buffer: inout ByteBuffer) throws(WireError) {
     buffer.append(littleEndian: Self.magicNumber)
     buffer.append(Self.layoutVersion)
-    buffer.append(littleEndian: versions.lowerBound)
-    buffer.append(littleEndian: versions.upperBound)
-    buffer.append(boolean: cluster != nil)
-    if let cluster { buffer.append(littleEndian: cluster.value) }
-    buffer.append(littleEndian: node.value)
-    buffer.append(littleEndian: incarnation)
-    buffer.append(roles.intersection(.all).rawValue)
-    buffer.append(boolean: knowsItIsRemoved)
-    guard shards <= WireLimits.shards, replicas <= WireLimits.replicas else { throw .outOfBounds }
-    buffer.append(littleEndian: shards)
-    buffer.append(replicas)
-    try buffer.append(text: name, atMost: WireLimits.nodeName)
-    buffer.append(boolean: clock != nil)
-    if let clock { buffer.append(littleEndian: UInt64(bitPattern: clock.milliseconds)) }
+    try buffer.append(value: self)
   }
 }
 
-extension NodeDisconnect {
-  func encode(into buffer: inout ByteBuffer) {
-    buffer.append(reason.rawValue)
-    buffer.append(reason: text)
+extension NodeHello: Coded {
+  public static let blanks = [Self(cluster: nil, node: .blank, incarnation: 0, roles: [], name: "")]
+
+  public func coded(by c: Coder) -> Self {
+    let (lowest, highest) = (c.number(versions.lowerBound), c.number(versions.upperBound))
+    c.require(lowest <= highest, .invalid("the range of versions is empty"))
+    let hello = Self(
+      versions: lowest...max(lowest, highest), cluster: c.optional(cluster), node: c.value(node), incarnation: c.number(incarnation),
+      roles: NodeRoles(rawValue: c.number(roles.rawValue)), knowsItIsRemoved: c.flag(knowsItIsRemoved), shards: c.number(shards),
+      replicas: c.number(replicas), name: c.text(name, atMost: WireLimits.nodeName), clock: c.optional(clock))
+    c.require(NodeRoles.all.isSuperset(of: hello.roles), .unknownKind(hello.roles.rawValue))
+    c.require(hello.shards <= WireLimits.shards && hello.replicas <= WireLimits.replicas, .outOfBounds)
+    return hello
   }
+}
+
+extension NodeDisconnect: Coded {
+  public static let blanks = [Self(.unreadable, "")]
+
+  public func coded(by c: Coder) -> Self { Self(c.choice(reason), c.reason(text)) }
 }
 
 extension WireReader {
@@ -127,29 +129,6 @@ extension WireReader {
     guard try u32() == NodeHello.magicNumber else { throw .notTidings }
     let layout = try u8()
     guard layout == NodeHello.layoutVersion else { throw .unknownVersion(layout) }
-    let lowest = try u16()
-    let highest = try u16()
-    guard lowest <= highest else { throw .contradiction }
-    let cluster = try boolean() ? try cluster() : nil
-    let node = try node()
-    let incarnation = try u64()
-    let roles = NodeRoles(rawValue: try u8())
-    guard NodeRoles.all.isSuperset(of: roles) else { throw .unknownPart(roles.rawValue) }
-    let knowsItIsRemoved = try boolean()
-    let shards = try u16()
-    let replicas = try u8()
-    guard shards <= WireLimits.shards, replicas <= WireLimits.replicas else { throw .outOfBounds }
-    let name = try text(atMost: WireLimits.nodeName)
-    let clock = try boolean() ? WallTime(milliseconds: Int64(bitPattern: try u64())) : nil
-    return NodeHello(
-      versions: lowest...highest, cluster: cluster, node: node, incarnation: incarnation, roles: roles,
-      knowsItIsRemoved: knowsItIsRemoved, shards: shards, replicas: replicas, name: name, clock: clock)
-  }
-
-  @_lifetime(self: copy self)
-  mutating func disconnect() throws(WireError) -> NodeDisconnect {
-    let number = try u8()
-    guard let reason = NodeDisconnect.Reason(rawValue: number) else { throw .unknownPart(number) }
-    return NodeDisconnect(reason, try text(atMost: WireLimits.reason))
+    return try value()
   }
 }

@@ -25,7 +25,7 @@ extension NodeMessage {
   private func encodePayload(into buffer: inout ByteBuffer) throws(WireError) {
     switch self {
     case .hello(let hello): try hello.encode(into: &buffer)
-    case .disconnect(let disconnect): disconnect.encode(into: &buffer)
+    case .disconnect(let disconnect): try buffer.append(value: disconnect)
     case .ping(let stamp), .pong(let stamp): buffer.append(littleEndian: stamp)
     case .replica(_, let message): try message.encode(into: &buffer)
     case .heartbeats(let beats): try buffer.append(beats)
@@ -60,7 +60,7 @@ extension NodeMessage {
     var reader = WireReader(payload.bytes)
     switch frame.kind {
     case .hello: self = .hello(try reader.hello())
-    case .disconnect: self = .disconnect(try reader.disconnect())
+    case .disconnect: self = .disconnect(try reader.value())
     case .ping: self = .ping(stamp: try reader.u64())
     case .pong: self = .pong(stamp: try reader.u64())
     case .replica:
@@ -69,10 +69,10 @@ extension NodeMessage {
     case .heartbeats: self = .heartbeats(try reader.heartbeats(in: payload))
     case .request:
       guard let shard = frame.shard else { throw .contradiction }
-      self = .request(shard, try reader.request(in: payload, isBulk: frame.lane == .bulk))
+      self = .request(shard, try reader.request(in: payload))
     case .reply:
       guard let shard = frame.shard else { throw .contradiction }
-      self = .reply(edge: try reader.edge(), try reader.reply(of: shard, in: payload, isBulk: frame.lane == .bulk))
+      self = .reply(edge: try reader.edge(), try reader.reply(of: shard, in: payload))
     case .gossipRequest: self = .gossipRequest(ticket: try reader.u64(), try reader.blob(of: payload, atMost: WireLimits.gossip))
     case .gossipReply:
       let ticket = try reader.u64()

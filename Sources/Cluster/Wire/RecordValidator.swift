@@ -43,20 +43,18 @@ enum RecordValidator {
     }
   }
 
-  /// Splits a sequence into single records, which share its memory.
-  static func split(_ bytes: Bytes, count: Int) throws(WireError) -> [Bytes] {
+  /// Splits a history into single records, which share its memory.
+  static func split(_ bytes: Bytes) throws(WireError) -> [Bytes] {
     var records: [Bytes] = []
-    records.reserveCapacity(count)
     try bytes.withUnsafeBytes { memory throws(WireError) in
       var at = 0
       while at < memory.count {
-        guard records.count < count else { throw .contradiction }
+        guard records.count < WireLimits.historyRecords else { throw .tooMany }
         let length = try validateRecord(UnsafeRawBufferPointer(rebasing: memory[at...])).length
         records.append(bytes.slice(at..<at + length))
         at += length
       }
     }
-    guard records.count == count else { throw .contradiction }
     return records
   }
 }

@@ -1,23 +1,37 @@
-internal import Core
+public import Core
 internal import Journal
 internal import Raft
-internal import Replica
+public import Replica
 
 // u8 part, then
-//   1 raft            u32 incarnation, the message as Raft encodes it
-//   2 repair request  u64 incident
-//   3 repair begin    u64 term   u64 incident   u64 last
-//   4 repair missing  u64 term   u64 up to   u32 incarnation
-//   5 disk full       u8 level   u64 size of the log
-//   6 start over      u64 term
+//   1 raft     u32 incarnation, the message as Raft encodes it
+//   2 repair   a `RepairMessage`
 
 private enum Part: UInt8 {
   case raft = 1
-  case ask = 2
-  case begin = 3
-  case missing = 4
-  case diskFull = 5
-  case startOver = 6
+  case repair = 2
+}
+
+extension RepairMessage: Coded {
+  public static let blanks: [Self] = [
+    .request(incident: 0), .begin(term: 0, incident: 0, last: .zero), .missing(term: 0, upTo: .zero, incarnation: 0), .diskFull(.ample, logBytes: 0),
+    .startOver(term: 0),
+  ]
+
+  public func coded(by c: Coder) -> Self {
+    func checked(_ term: Term) -> Term {
+      let term = c.number(term)
+      c.require(term <= RaftLimits.maximumNumber, .outOfBounds)
+      return term
+    }
+    return switch self {
+    case .request(let incident): c.kind(0, .request(incident: c.number(incident)))
+    case .begin(let term, let incident, let last): c.kind(1, .begin(term: checked(term), incident: c.number(incident), last: c.value(last)))
+    case .missing(let term, let upTo, let number): c.kind(2, .missing(term: checked(term), upTo: c.value(upTo), incarnation: c.number(number)))
+    case .diskFull(let level, let logBytes): c.kind(3, .diskFull(c.choice(level), logBytes: c.number(logBytes)))
+    case .startOver(let term): c.kind(4, .startOver(term: checked(term)))
+    }
+  }
 }
 
 extension ReplicaMessage {
@@ -33,26 +47,9 @@ extension ReplicaMessage {
       buffer.append(Part.raft.rawValue)
       buffer.append(littleEndian: session)
       message.encode(into: &buffer)
-    case .repair(.diskFull(let level, let logBytes)):
-      buffer.append(Part.diskFull.rawValue)
-      buffer.append(level.rawValue)
-      buffer.append(littleEndian: logBytes)
-    case .repair(.startOver(let term)):
-      buffer.append(Part.startOver.rawValue)
-      buffer.append(littleEndian: term)
-    case .repair(.request(let incident)):
-      buffer.append(Part.ask.rawValue)
-      buffer.append(littleEndian: incident)
-    case .repair(.begin(let term, let incident, let last)):
-      buffer.append(Part.begin.rawValue)
-      buffer.append(littleEndian: term)
-      buffer.append(littleEndian: incident)
-      buffer.append(last)
-    case .repair(.missing(let term, let upTo, let session)):
-      buffer.append(Part.missing.rawValue)
-      buffer.append(littleEndian: term)
-      buffer.append(upTo)
-      buffer.append(littleEndian: session)
+    case .repair(let message):
+      buffer.append(Part.repair.rawValue)
+      try buffer.append(value: message)
     }
   }
 }
@@ -65,13 +62,6 @@ extension FieldReader<WireError> {
     do throws(RaftMessageError) { return try RaftMessage(decoding: bytes) } catch { throw .raft(error) }
   }
 
-  @_lifetime(self: copy self)
-  private mutating func term() throws(WireError) -> Term {
-    let term = try u64()
-    guard term <= RaftLimits.maximumNumber else { throw .outOfBounds }
-    return term
-  }
-
   /// `payload` must be the bytes that this reader reads.
   @_lifetime(self: copy self)
   mutating func replicaMessage(in payload: Bytes) throws(WireError) -> ReplicaMessage {
@@ -81,13 +71,7 @@ extension FieldReader<WireError> {
     case .raft:
       let session = try u32()
       return .raft(try raft(in: payload), incarnation: session)
-    case .diskFull:
-      guard let level = DiskSpace.Level(rawValue: try u8()) else { throw .outOfBounds }
-      return .repair(.diskFull(level, logBytes: try u64()))
-    case .startOver: return .repair(.startOver(term: try term()))
-    case .ask: return .repair(.request(incident: try u64()))
-    case .begin: return .repair(.begin(term: try term(), incident: try u64(), last: try offset()))
-    case .missing: return .repair(.missing(term: try term(), upTo: try offset(), incarnation: try u32()))
+    case .repair: return .repair(try value())
     }
   }
 

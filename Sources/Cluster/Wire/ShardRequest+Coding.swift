@@ -1,37 +1,8 @@
-internal import Core
-internal import Feeds
+public import Core
+public import Feeds
 
-// u8 part, u32 edge, then
-//   1 publish   u32 count, then u8 flags (1 wants answer, 2 condition, 4 continues request), u64 ticket, and u64 expected head if there is one, each; records
-//   2 read      u64 ticket   u8 start, its value   u32 bytes   filters
-//   3 history   u64 ticket   topic   u8 has before, u64 before   u32 limit
-//   4 interest  u64 ticket   filters to add   filters to remove   u8 restarts   u64 seen
-//   5 feature   u64 ticket   u8 tag   u32 length and the message
-//   8 stream    u64 ticket   topic
-//  49 owned     u64 ticket   an `OwnedOperation`
-// Filters are u32 count, then u16 length and the text each.
-
-private enum Part: UInt8 {
-  case publish = 1
-  case read = 2
-  case history = 3
-  case interest = 4
-  case feature = 5
-  case stream = 8
-  case owned = 49
-}
-
-private enum Start: UInt8 {
-  case after = 1
-  case latest = 2
-  case earliest = 3
-  case topics = 32
-  case time = 4
-  case last = 5
-  case current = 6
-  case values = 7
-  case state = 33
-}
+// A request is u32 edge and u8 is publish, then u64 ticket and the operation, or a batch. A batch is the hot path, and is coded by hand:
+//   u32 count, then u8 flags (1 wants answer, 2 condition, 4 continues request), u64 ticket, and u64 expected head if there is one, each; records
 
 private let wantsAnswer: UInt8 = 1
 private let hasCondition: UInt8 = 2
@@ -39,45 +10,79 @@ private let continuesRequest: UInt8 = 4
 
 extension ShardRequest {
   func encode(into buffer: inout ByteBuffer) throws(WireError) {
-    buffer.append(part.rawValue)
     buffer.append(littleEndian: edge.value)
-    if case .publish(let batch) = operation { return try buffer.append(batch) }
+    if case .publish(let batch) = operation {
+      buffer.append(boolean: true)
+      return try buffer.append(batch)
+    }
+    buffer.append(boolean: false)
     buffer.append(littleEndian: ticket.value)
-    switch operation {
-    case .publish: break
-    case .read(let request):
-      try buffer.append(request.start)
-      try buffer.append(number: request.maximumBytes, atMost: WireLimits.pageBytes)
-      try buffer.append(request.filters, atMost: WireLimits.elements)
-    case .history(let request):
-      try buffer.append(name: request.topic.bytes)
-      buffer.append(boolean: request.before != nil)
-      if let before = request.before { buffer.append(before) }
-      try buffer.append(number: request.limit, atMost: WireLimits.historyRecords)
-    case .interest(let change):
-      try buffer.append(change.add, atMost: WireLimits.filters)
-      try buffer.append(change.remove, atMost: WireLimits.filters)
-      buffer.append(boolean: change.restarts)
-      buffer.append(change.seen)
-    case .feature(let request):
-      buffer.append(request.feature.value)
-      try buffer.append(value: request.message)
-    case .owned(let operation): try buffer.append(value: operation)
-    case .stream(let topic): try buffer.append(name: topic.bytes)
-    }
+    try buffer.append(value: operation)
   }
+}
 
-  private var part: Part {
-    switch operation {
-    case .publish: .publish
-    case .read: .read
-    case .history: .history
-    case .interest: .interest
-    case .feature: .feature
-    case .owned: .owned
-    case .stream: .stream
+extension ShardRequest.Operation: Coded {
+  public static let blanks: [Self] = [
+    .read(ReadRequest(filters: [], start: .blank, maximumBytes: 0)), .history(HistoryRequest(topic: .blank, before: nil, limit: 0)),
+    .interest(InterestChange(add: [], remove: [])), .stream(.blank), .owned(.blank), .feature(FeatureRequest(feature: .blank, message: .blank)),
+  ]
+
+  public func coded(by c: Coder) -> Self {
+    switch self {
+    case .read(let read):
+      c.kind(
+        0,
+        .read(
+          ReadRequest(
+            filters: c.list(read.filters, atMost: WireLimits.elements), start: c.value(read.start),
+            maximumBytes: c.number(read.maximumBytes, atMost: WireLimits.pageBytes))))
+    case .history(let history):
+      c.kind(
+        1,
+        .history(
+          HistoryRequest(
+            topic: c.value(history.topic), before: c.optional(history.before, blank: .zero, c.clientOffset),
+            limit: c.number(history.limit, atMost: WireLimits.historyRecords))))
+    case .interest(let change):
+      c.kind(
+        2,
+        .interest(
+          InterestChange(add: c.filters(change.add), remove: c.filters(change.remove), restarts: c.flag(change.restarts), seen: c.value(change.seen)))
+      )
+    case .stream(let topic): c.kind(3, .stream(c.value(topic)))
+    case .owned(let operation): c.kind(4, .owned(c.value(operation)))
+    case .feature(let request):
+      c.kind(5, .feature(FeatureRequest(feature: c.value(request.feature), message: c.value(request.message), isBulk: c.flag(request.isBulk))))
+    case .publish: preconditionFailure("a batch has its own encoder")
     }
   }
+}
+
+extension ReadStart: Coded {
+  public static let blanks: [Self] = [
+    .after(.zero), .latest, .earliest, .topics(after: .zero), .time(.blank), .last(0), .current, .values(after: .zero, upTo: .zero),
+    .state(at: .zero, position: 0),
+  ]
+
+  public func coded(by c: Coder) -> Self {
+    switch self {
+    case .after(let offset): c.kind(0, .after(c.clientOffset(offset)))
+    case .latest: c.kind(1, self)
+    case .earliest: c.kind(2, self)
+    case .topics(let offset): c.kind(3, .topics(after: c.clientOffset(offset)))
+    case .time(let time): c.kind(4, .time(c.value(time)))
+    case .last(let count): c.kind(5, .last(c.number(count, atMost: WireLimits.historyRecords)))
+    case .current: c.kind(6, self)
+    case .values(let after, let upTo): c.kind(7, .values(after: c.clientOffset(after), upTo: c.clientOffset(upTo)))
+    case .state(let offset, let position): c.kind(8, .state(at: c.clientOffset(offset), position: c.number(position)))
+    }
+  }
+}
+
+extension Coder {
+  /// It is not checked, because a client can send any value.
+  func clientOffset(_ offset: Offset) -> Offset { Offset(number(offset.value)) }
+  func filters(_ filters: [Filter]) -> [Filter] { list(filters, atMost: WireLimits.filters) }
 }
 
 extension ByteBuffer {
@@ -92,35 +97,6 @@ extension ByteBuffer {
     }
     batch.records.withUnsafeBytes { append($0) }
   }
-
-  fileprivate mutating func append(_ start: ReadStart) throws(WireError) {
-    switch start {
-    case .after(let offset):
-      append(Start.after.rawValue)
-      append(offset)
-    case .latest: append(Start.latest.rawValue)
-    case .earliest: append(Start.earliest.rawValue)
-    case .topics(let offset):
-      append(Start.topics.rawValue)
-      append(offset)
-    case .time(let time):
-      append(Start.time.rawValue)
-      append(time)
-    case .last(let count):
-      append(Start.last.rawValue)
-      try append(number: count, atMost: WireLimits.historyRecords)
-    case .current: append(Start.current.rawValue)
-    case .values(let after, let upTo):
-      append(Start.values.rawValue)
-      append(after)
-      append(upTo)
-    case .state(let offset, let position):
-      append(Start.state.rawValue)
-      append(offset)
-      append(littleEndian: position)
-    }
-  }
-
 }
 
 extension FieldReader<WireError> {
@@ -131,36 +107,10 @@ extension FieldReader<WireError> {
   mutating func ticket() throws(WireError) -> Ticket { Ticket(try u64()) }
 
   @_lifetime(self: copy self)
-  mutating func request(in payload: Bytes, isBulk: Bool) throws(WireError) -> ShardRequest {
-    let number = try u8()
-    guard let part = Part(rawValue: number) else { throw .unknownPart(number) }
+  mutating func request(in payload: Bytes) throws(WireError) -> ShardRequest {
     let edge = try edge()
-    if part == .publish { return .publish(try batch(in: payload), from: edge) }
-    return ShardRequest(edge: edge, ticket: try ticket(), try operation(part, isBulk: isBulk))
-  }
-
-  @_lifetime(self: copy self)
-  private mutating func operation(_ part: Part, isBulk: Bool) throws(WireError) -> ShardRequest.Operation {
-    switch part {
-    case .publish: throw .unknownPart(part.rawValue)
-    case .read:
-      let start = try start()
-      let maximumBytes = try self.number(atMost: WireLimits.pageBytes)
-      let filters = try filters(atMost: WireLimits.elements)
-      return .read(ReadRequest(filters: filters, start: start, maximumBytes: maximumBytes))
-    case .history:
-      let topic = try topic()
-      let before = try boolean() ? try clientOffset() : nil
-      return .history(HistoryRequest(topic: topic, before: before, limit: try self.number(atMost: WireLimits.historyRecords)))
-    case .interest:
-      let add = try filters(atMost: WireLimits.filters)
-      let remove = try filters(atMost: WireLimits.filters)
-      let restarts = try boolean()
-      return .interest(InterestChange(add: add, remove: remove, restarts: restarts, seen: try offset()))
-    case .feature: return .feature(FeatureRequest(feature: FeatureTag(try u8()), message: try value(), isBulk: isBulk))
-    case .owned: return .owned(try value())
-    case .stream: return .stream(try topic())
-    }
+    if try boolean() { return .publish(try batch(in: payload), from: edge) }
+    return ShardRequest(edge: edge, ticket: try ticket(), try value())
   }
 
   /// The unstamped records are copied in one step, because the shard's leader writes stamps into them.
@@ -193,22 +143,4 @@ extension FieldReader<WireError> {
     batch.entries = entries
     return batch
   }
-
-  @_lifetime(self: copy self)
-  private mutating func start() throws(WireError) -> ReadStart {
-    let number = try u8()
-    guard let start = Start(rawValue: number) else { throw .unknownPart(number) }
-    switch start {
-    case .after: return .after(try clientOffset())
-    case .latest: return .latest
-    case .earliest: return .earliest
-    case .topics: return .topics(after: try clientOffset())
-    case .time: return .time(try time())
-    case .last: return .last(try self.number(atMost: WireLimits.historyRecords))
-    case .current: return .current
-    case .values: return .values(after: try clientOffset(), upTo: try clientOffset())
-    case .state: return .state(at: try clientOffset(), position: try u64())
-    }
-  }
-
 }

@@ -22,7 +22,6 @@ public enum WireError: FieldReaderError, Hashable, Sendable {
   case notBoolean(UInt8)
   /// A shard, an offset or a number that no cluster reaches.
   case outOfBounds
-  case malformedText
   case malformedTopic
   /// A field is not valid. The text says why.
   case invalid(String)

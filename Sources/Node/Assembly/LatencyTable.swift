@@ -37,17 +37,6 @@ struct LatencyTable: Sendable {
 
   // MARK: Between nodes
 
-  /// Encodes the transports that have delivered something: each with its number, the number of buckets and their counts.
-  func encode(into buffer: inout ByteBuffer) {
-    let used = byTransport.indices.filter { byTransport[$0].total > 0 }
-    buffer.append(UInt8(used.count))
-    for index in used {
-      buffer.append(UInt8(index))
-      buffer.append(UInt8(byTransport[index].counts.count))
-      for count in byTransport[index].counts { buffer.append(littleEndian: UInt32(clamping: count)) }
-    }
-  }
-
   /// Ignores a transport that this version does not know.
   mutating func merge(_ counts: [UInt32], ofTransport transport: Int) {
     guard transport < byTransport.count else { return }
