@@ -55,7 +55,7 @@ let modules: [Module] = [
     ]),
   Module(path: "Sources/Broker/Replica", kind: .pure, imports: ["Core", "Clocks", "Journal", "Shard", "Feeds", "Raft", "FeatureKit", "Placement"]),
   Module(
-    path: "Sources/Broker/Restore", kind: .pure,
+    path: "Sources/Programs/Restore", kind: .pure,
     imports: ["Core", "Feeds", "Journal", "Shard", "Replica", "MQTT", "FeatureKit", "Consumers", "Sessions", "SharedSubscriptions"]),
   Module(path: "Sources/Cluster/Wire", kind: .pure, imports: ["Core", "Feeds", "Journal", "Raft", "Replica", "Gossip", "Placement"]),
   Module(path: "Sources/Cluster/Links", kind: .pure, imports: ["Core", "Clocks", "Hosting", "Gossip", "Sealing", "Wire"]),

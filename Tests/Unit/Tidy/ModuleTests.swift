@@ -35,8 +35,7 @@ struct ModuleTests {
   func features() {
     let rows = ModuleTable.here.rows
     let features = rows.filter { $0.path.hasPrefix("Sources/Features/") && $0.name != "FeatureKit" }
-    // A restore moves the entries of features between shards. It is a tool, and no node runs it.
-    let carriers = rows.filter { row in ["Base", "Broker", "Cluster"].contains { row.path.hasPrefix("Sources/\($0)/") } && row.name != "Restore" }
+    let carriers = rows.filter { row in ["Base", "Broker", "Cluster"].contains { row.path.hasPrefix("Sources/\($0)/") } }
     for row in carriers { #expect(Set(row.imports).isDisjoint(with: features.map(\.name)), "\(row.name) imports a feature") }
     let inner = carriers.filter { !$0.path.hasPrefix("Sources/Base/") }.map(\.name)
     for row in features { #expect(Set(row.imports).isDisjoint(with: inner), "\(row.name) imports a module of the broker or the cluster") }
