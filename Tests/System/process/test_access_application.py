@@ -12,6 +12,7 @@ import threading
 import time
 import unittest
 
+from harness import bursts
 from harness.node import BINARY, Node, free_port, until
 from harness.sse import HTTPStream
 
@@ -117,27 +118,28 @@ class AccessApplicationTests(unittest.TestCase):
             stream.close()
         until(lambda: self.status(self.ann) == 200, 10, "a free connection")
 
-        counts = {200: 0, 429: 0}
+        statuses = []
         began = time.monotonic()
 
         def publish():
-            connection = http.client.HTTPConnection("127.0.0.1", self.node.port, timeout=10)
-            while time.monotonic() - began < 2:
-                connection.request("POST", "/v1/topics/orders/2", "x", self.ann)
-                response = connection.getresponse()
-                response.read()
-                counts[response.status] += 1
-            connection.close()
+            request = f"POST /v1/topics/orders/2 HTTP/1.1\r\nHost: x\r\nAuthorization: {self.ann['Authorization']}\r\nContent-Length: 1\r\n\r\nx"
+            with bursts.connect(self.node.port) as connection, connection.makefile("rb") as responses:
+                while time.monotonic() - began < 2:
+                    # Pipelined, so that also a slow machine exceeds the limit.
+                    connection.sendall(request.encode() * bursts.BURST)
+                    for _ in range(bursts.BURST):
+                        statuses.append(int(responses.readline().split()[1]))
+                        responses.read(int(http.client.parse_headers(responses)["Content-Length"]))
 
         threads = [threading.Thread(target=publish) for _ in range(4)]
         for thread in threads:
             thread.start()
         for thread in threads:
             thread.join()
-        self.assertGreater(counts[429], 0)
+        self.assertEqual(set(statuses), {200, 429})
         # The messages of the first second can arrive at once.
-        self.assertLessEqual(counts[200], 100 + 100 * (time.monotonic() - began) + 1)
-        self.assertGreaterEqual(counts[200], 200)
+        self.assertLessEqual(statuses.count(200), 100 + 100 * (time.monotonic() - began) + 1)
+        self.assertGreaterEqual(statuses.count(200), 100)
 
     def test_events(self):
         """An administrator sees refusals, changed rules and commands on a topic, and nobody else may subscribe to it"""

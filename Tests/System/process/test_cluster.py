@@ -30,7 +30,7 @@ class FormationTests(unittest.TestCase):
             status = a.status()
             self.assertEqual(status["cluster"]["replicas"], 3)
             self.assertEqual({node["role"] for node in status["nodes"]}, {"broker", "edge"})
-            self.assertEqual(sum(node["shards"]["leader"] for node in status["nodes"] if node["role"] == "broker"), 16)
+            until(lambda: sum(node["shards"]["leader"] for node in a.status()["nodes"] if node["role"] == "broker") == 16, 20, "16 leaders")
             for shard in status["shards"]:
                 self.assertEqual(len(shard["replicas"]), 3)
 
