@@ -110,6 +110,7 @@ public struct ByteBuffer: ~Copyable, @unchecked Sendable {
 
   public mutating func append(decimal value: UInt64) {
     if value < 10 { return append(UInt8(ascii: "0") + UInt8(value)) }
+    if value < 100 { return append(littleEndian: UInt16(truncatingIfNeeded: 0x3030 | value / 10 | (value % 10) << 8)) }
     let isLong = value >= 100_000_000
     if isLong { append(decimal: value / 100_000_000) }
     let digits = ByteBuffer.eightDigits(isLong ? value % 100_000_000 : value)

@@ -120,8 +120,7 @@ public struct RecordDraft {
     precondition(topic.count <= 0xffff && type.count <= 0xffff && contentType.count <= 0xffff)
     let propertiesLength = properties.count + addedLength
     precondition(key.count <= 0xffff && propertiesLength <= 0xffff && payload.count <= 0x7fff_ffff)
-    let total =
-      RecordLayout.headerSize + topic.count + type.count + contentType.count + key.count + propertiesLength + payload.count
+    let total = RecordLayout.headerSize &+ topic.count &+ type.count &+ contentType.count &+ key.count &+ propertiesLength &+ payload.count
     let start = buffer.reserve(total)
     start.initializeMemory(as: UInt8.self, repeating: 0, count: RecordLayout.headerSize)
     start.storeBytes(of: UInt32(total).littleEndian, as: UInt32.self)

@@ -42,8 +42,20 @@ public struct UTF8Validator: Sendable {
 
   /// Returns whether `bytes` are complete, valid UTF-8.
   public static func isValid(_ bytes: UnsafeRawBufferPointer) -> Bool {
+    if isShortASCII(bytes) { return true }
     var validator = UTF8Validator()
     return validator.consume(bytes) && validator.isComplete
+  }
+
+  /// Most messages are short and ASCII, which needs no branch for each part. For a long text, a second pass would cost more than this saves.
+  @inline(__always) private static func isShortASCII(_ bytes: UnsafeRawBufferPointer) -> Bool {
+    guard (16...512).contains(bytes.count), let start = bytes.baseAddress else { return false }
+    var (all, at) = (start.loadUnaligned(as: SIMD2<UInt64>.self), bytes.count &- 16)
+    while at > 0 {
+      all |= start.loadUnaligned(fromByteOffset: at, as: SIMD2<UInt64>.self)
+      at &-= 16
+    }
+    return (all.x | all.y) & 0x8080_8080_8080_8080 == 0
   }
 
   /// Returns the length of `text` without an incomplete character at its end. Text can be divided there.

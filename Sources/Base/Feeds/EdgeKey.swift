@@ -10,9 +10,9 @@ public import Core
 ///
 /// The key of a current value begins with its `Owner`, as every key of a publisher does. `RecordView.messageKey` removes it again.
 public struct EdgeKey: Sendable {
-  @usableFromInline static let mark: UInt8 = 0
-  public static let length = 17
-  static let followsOtherShard: UInt64 = 1 << 63
+  @inlinable static var mark: UInt8 { 0 }
+  @inlinable public static var length: Int { 17 }
+  @inlinable static var followsOtherShard: UInt64 { 1 << 63 }
 
   private let edge: UInt64
   private var number: UInt64 = 0
@@ -36,7 +36,7 @@ public struct EdgeKey: Sendable {
   }
 
   /// The two numbers of the key; nil for all other keys.
-  @inline(__always) public static func parts(of key: UnsafeRawBufferPointer) -> (edge: UInt64, number: UInt64)? {
+  @inlinable @inline(__always) public static func parts(of key: UnsafeRawBufferPointer) -> (edge: UInt64, number: UInt64)? {
     guard isEdgeKey(key) else { return nil }
     let number = UInt64(littleEndian: key.loadUnaligned(fromByteOffset: 9, as: UInt64.self))
     return (UInt64(littleEndian: key.loadUnaligned(fromByteOffset: 1, as: UInt64.self)), number & ~followsOtherShard)
@@ -50,7 +50,7 @@ extension RecordView {
   public var owner: UnsafeRawBufferPointer { Owner.split(key).owner }
 
   /// The key that identifies the message: a publisher's key with its owner, or an `EdgeKey` without one.
-  @inline(__always) public var messageKey: UnsafeRawBufferPointer {
+  @inlinable @inline(__always) public var messageKey: UnsafeRawBufferPointer {
     let key = key
     guard flags.contains(.retain) else { return key }
     let name = Owner.split(key).name

@@ -30,10 +30,12 @@ extension ShardReplica {
   /// Closes the topics whose producers have disappeared.
   func tickLeases(wall: WallTime, into output: inout ReplicaOutput) {
     guard isServing, appendRefusal == nil, spaceRefusal(from: .low) == nil, let reachable = leaseWatch.beginCheck(at: clock) else { return }
+    let expired = state.expiredLeases(at: wall, reachable: reachable, limit: LeaseWatch.topicsPerCheck)
+    guard !expired.isEmpty else { return }
     let batch = PublishBatch()
     var draft = RecordDraft()
     draft.flags = [.text, .close]
-    for topic in state.expiredLeases(at: wall, reachable: reachable, limit: LeaseWatch.topicsPerCheck) {
+    for topic in expired {
       if topic.withUnsafeBytes({ gate.hasRecords(of: $0) }) { continue }
       let before = batch.records.count
       draft.encode(topic: topic.text, type: Lease.failedType, payload: [], into: &batch.records)

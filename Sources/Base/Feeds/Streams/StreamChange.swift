@@ -70,7 +70,7 @@ public struct StreamProducer: Sendable, Hashable {
 }
 
 extension StreamChange {
-  static let layout: UInt8 = 2
+  @inlinable static var layout: UInt8 { 2 }
 
   /// Whether all earlier messages of the topic are deleted.
   public var deletesMessages: Bool {
@@ -81,12 +81,13 @@ extension StreamChange {
   }
 
   /// Whether a record changes a stream.
-  @inline(__always) public static func isIn(_ record: RecordView) -> Bool { record.properties.first == layout }
+  @inlinable @inline(__always) public static func isIn(_ record: RecordView) -> Bool { record.properties.first == layout }
 
   /// The number of the record within its request, if it is a part.
-  @inline(__always) public static func partIndex(of record: RecordView) -> Int? {
-    let properties = record.properties
-    guard properties.count >= 4, properties[0] == layout, properties[1] == Code.part.rawValue else { return nil }
+  @inlinable @inline(__always) public static func partIndex(of record: RecordView) -> Int? { isIn(record) ? partIndex(in: record.properties) : nil }
+
+  @usableFromInline static func partIndex(in properties: UnsafeRawBufferPointer) -> Int? {
+    guard properties.count >= 4, properties[1] == Code.part.rawValue else { return nil }
     return Int(properties[2]) | Int(properties[3]) << 8
   }
 

@@ -90,10 +90,8 @@ public struct MQTTChannel: ~Copyable {
     case .awaitingConnect, .closed: false
     case .connecting: true
     case .connected:
-      activity.map {
-        $0.incoming.unansweredCount >= settings.maximumUnansweredMessages || $0.incoming.unansweredBytes >= settings.maximumUnansweredBytes
-          || $0.requests.count >= settings.maximumUnansweredRequests
-      } ?? false
+      activity?.exceeds(
+        messages: settings.maximumUnansweredMessages, bytes: settings.maximumUnansweredBytes, requests: settings.maximumUnansweredRequests) ?? false
     }
   }
 

@@ -12,6 +12,11 @@ final class MQTTChannelActivity {
     incoming.unansweredCount == 0 && incoming.unreleased.isEmpty && requests.count == 0 && outgoing.count == 0 && incomingAliases.isEmpty
       && outgoingAliases.isEmpty
   }
+
+  /// Whether so much is unanswered that the client must wait.
+  func exceeds(messages: Int, bytes: Int, requests: Int) -> Bool {
+    incoming.unansweredCount >= messages || incoming.unansweredBytes >= bytes || self.requests.count >= requests
+  }
 }
 
 extension MQTTChannel {

@@ -250,7 +250,10 @@ extension HTTPSession {
       case .published(let shard, let offset, let time, let isDuplicate):
         // The request may have arrived before the draining began. Without the header, the client would send its next one into the closed connection.
         if pendingResponses.count == 1, closesForDraining(connection) { response.connection = .close }
+        let start = connection.output.own.count
         appendPublishResponse(response, Position(shard, offset), time, isDuplicate: isDuplicate, connection)
+        // The other responses of a pipeline usually follow in this turn, and are as long.
+        if start == 0 { _ = connection.output.own.reserve(min(connection.output.own.count * (pendingResponses.count - 1), 64 << 10)) }
       }
       if response.connection == .close { closes = true }
       removeFirstResponse()
