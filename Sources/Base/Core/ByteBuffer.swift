@@ -77,6 +77,14 @@ public struct ByteBuffer: ~Copyable, @unchecked Sendable {
     used &+= bytes.count
   }
 
+  /// Appends bytes that the buffer already contains.
+  @inlinable public mutating func append(copyOf range: Range<Int>) {
+    precondition(range.lowerBound >= 0 && range.upperBound <= count)
+    let end = reserve(range.count)
+    end.copyMemory(from: readPointer + range.lowerBound, byteCount: range.count)
+    used &+= range.count
+  }
+
   @inlinable public mutating func append(_ bytes: RawSpan) {
     bytes.withUnsafeBytes { append($0) }
   }

@@ -34,9 +34,10 @@ public struct HTTPRequestPattern {
     let pathEnd = input.first(notIn: .path, from: pathStart, to: end)
     guard let digits = skip(path.upperBound..<length.lowerBound, at: pathEnd) else { return nil }
     var (at, count) = (digits, 0)
+    // The last condition prevents an overflow.
     while at < end, input.byte(at: at).isDigit, count <= input.byteCount {
-      count = count * 10 + Int(input.byte(at: at) - UInt8(ascii: "0"))
-      at += 1
+      count = count &* 10 &+ Int(input.byte(at: at) & 0xf)
+      at &+= 1
     }
     guard at > digits, let body = skip(length.upperBound..<earlier.byteCount, at: at), count <= min(limits.body, input.byteCount - body) else {
       return nil

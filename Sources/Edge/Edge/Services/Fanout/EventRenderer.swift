@@ -92,10 +92,16 @@ final class EventRenderer {
     buffer.append("{\"topic\":")
     buffer.append(jsonString: topic)
     buffer.append(",\"cursor\":\"")
-    appendCursor(shard, offset, into: &buffer)
-    buffer.append(UInt8(ascii: "\""))
-    appendPosition(shard, offset, time, into: &buffer)
-    if isDuplicate { buffer.append(",\"duplicate\":true}") } else { buffer.append(",\"duplicate\":false}") }
+    buffer.append(cursorPrefix)
+    // The cursor ends with a separator and the position.
+    let start = buffer.count + 1
+    Cursor.write(shard, offset, into: &buffer)
+    let position = start..<buffer.count
+    buffer.append("\",\"position\":\"")
+    buffer.append(copyOf: position)
+    buffer.append("\",\"time\":\"")
+    appendTimestamp(time, into: &buffer)
+    if isDuplicate { buffer.append("\",\"duplicate\":true}") } else { buffer.append("\",\"duplicate\":false}") }
   }
 
   /// Appends the members `position` and `time`, each after a comma.
