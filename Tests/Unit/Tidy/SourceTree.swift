@@ -74,7 +74,11 @@ private struct CodeExtractor {
       return at + count <= bytes.count && (0..<count).allSatisfy { bytes[at + $0] == mark.utf8Start[$0] }
     }
     while at < bytes.count {
-      if isInLongString {
+      // Each mark begins with one of these bytes.
+      if bytes[at] != UInt8(ascii: "\""), bytes[at] != UInt8(ascii: "*"), bytes[at] != UInt8(ascii: "/") {
+        if !isInLongString, commentDepth == 0 { code.append(bytes[at]) }
+        at += 1
+      } else if isInLongString {
         isInLongString = !has("\"\"\"")
         at += isInLongString ? 1 : 3
       } else if commentDepth > 0 {

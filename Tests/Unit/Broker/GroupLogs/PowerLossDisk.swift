@@ -92,7 +92,7 @@ final class PowerLossDisk: GroupLogFiles {
   /// Cuts the power, if it is still on, and restores it.
   func cutPower() {
     let mode = random.below(4)
-    for (place, file) in files.sorted(by: { "\($0.key)" < "\($1.key)" }) {
+    for (_, place, file) in files.map({ ("\($0.key)", $0.key, $0.value) }).sorted(by: { $0.0 < $1.0 }) {
       let fileMode = mode == 3 ? random.below(2) : mode
       files[place] = File(fileMode == 0 ? file.durable : fileMode == 1 ? file.cached : mixedSectors(file))
     }

@@ -6,7 +6,7 @@ import Wire
 
 @Suite("Lanes in frames")
 struct ChannelTests {
-  private static func array(_ span: RawSpan) -> [UInt8] { (0..<span.byteCount).map { span.byte(at: $0) } }
+  private static func array(_ span: RawSpan) -> [UInt8] { span.withUnsafeBytes { Array($0) } }
 
   /// Reads bytes that arrive in pieces of this length, and returns the numbers of all messages.
   private static func numbers(_ bytes: [UInt8], by piece: Int) throws -> [UInt64?] {
@@ -84,7 +84,7 @@ struct ChannelTests {
       #expect(queue.count == expected.count - taken.count)
     }
     while queue.count > 0 { queue.consume(atMost: 65_536) { (bytes: RawSpan) in taken += Self.array(bytes) } }
-    #expect(taken == Self.array(expected.bytes))
+    #expect(Bytes(taken) == Bytes(copying: expected.bytes))
   }
 
   @Test("An invalid lane or length is rejected, and so is a message in the wrong lane")

@@ -1,6 +1,7 @@
 import Core
 import Feeds
 import HTTP
+import TestSupport
 import Testing
 
 @testable import Edge
@@ -371,13 +372,9 @@ extension String {
     var found: [String] = []
     var rest = Array(utf8)[...]
     let (start, end) = (Array(start.utf8), Array(end.utf8))
-    func find(_ part: [UInt8], _ bytes: ArraySlice<UInt8>) -> Int? {
-      guard bytes.count >= part.count else { return nil }
-      return (bytes.startIndex...(bytes.endIndex - part.count)).first { bytes[$0..<$0 + part.count].elementsEqual(part) }
-    }
-    while let at = find(start, rest) {
+    while let at = rest.start(of: start) {
       rest = rest[(at + start.count)...]
-      guard let stop = find(end, rest) else { return found }
+      guard let stop = rest.start(of: end) else { return found }
       found.append(String(decoding: rest[..<stop], as: UTF8.self))
     }
     return found
