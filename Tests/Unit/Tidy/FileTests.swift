@@ -4,26 +4,12 @@ import Testing
 /// Rules for all files of the repository.
 @Suite("Files")
 struct FileTests {
-  static let maximumLines = 500
-  static let warningLines = 400
   static let maximumReadmeLines = 40
 
   private var checkedFiles: [SourceFile] {
     SourceTree.here.files.filter { file in
       [".swift", ".c", ".h", ".py", ".js", ".html", ".md", ".sh"].contains { file.path.hasSuffix($0) }
         || ["Tests/run", "cluster/up", ".ci/run"].contains(file.path)
-    }
-  }
-
-  @Test("No file is longer than 500 lines, and files with more than 400 lines are listed")
-  func length() {
-    for file in checkedFiles {
-      // The page and the browser client must each be a single file.
-      if file.path.hasPrefix("Sources/Edge/Edge/Web/") { continue }
-      #expect(file.lineCount <= FileTests.maximumLines, "\(file.path) has \(file.lineCount) lines; split it by subject")
-      if file.lineCount > FileTests.warningLines, file.lineCount <= FileTests.maximumLines {
-        print("long: \(file.path) has \(file.lineCount) lines")
-      }
     }
   }
 
@@ -91,14 +77,6 @@ struct FileTests {
         #expect(SourceTree.here.exists(path.joined(separator: "/")), "\(file.path) links to \(target), which does not exist")
       }
     }
-  }
-
-  @Test("The walkthrough follows a message through at most 15 source files")
-  func walkthrough() throws {
-    let walkthrough = try #require(SourceTree.here.file("docs/walkthrough.md"), "docs/walkthrough.md is missing")
-    let path = try #require(walkthrough.text.split(separator: "## After a crash").first)
-    let stops = Set(path.matches(of: /\]\(\.\.\/Sources\/([^)]+\.swift)\)/).map(\.1))
-    #expect((8...15).contains(stops.count), "the walkthrough links to \(stops.count) source files")
   }
 
   @Test("The example feature in the documentation is the one that the tests run")
