@@ -146,9 +146,12 @@ let testSupport = ["Core", "TestSupport"]
 let features = ["FeatureKit", "Consumers", "Presence", "Sessions", "SharedSubscriptions"]
 
 /// Optimising the tests themselves only pays if they run long simulations.
+///
+/// The tests of Raft are called AboutRaft. SwiftPM starts targets in descending order of their names, so it builds all tests after the product, and
+/// while a large module occupies only one core.
 func tests(_ folder: String, _ imports: [String], exclude: [String] = [], isOptimised: Bool = false) -> Target {
   .testTarget(
-    name: folder.split(separator: "/").last! + "Tests",
+    name: "About" + folder.split(separator: "/").last!,
     dependencies: dependencies(imports + testSupport.filter { !imports.contains($0) }),
     path: "Tests/\(folder)",
     exclude: exclude,
@@ -201,7 +204,7 @@ let testTargets: [Target] =
 @MainActor func targets() -> [Target] {
   let all = cTargets + moduleTargets + testTargets
   guard let chosenModule else { return all }
-  guard let tests = testTargets.first(where: { $0.name == chosenModule + "Tests" }) else {
+  guard let tests = testTargets.first(where: { $0.name == "About" + chosenModule }) else {
     fatalError("TIDINGS_MODULE=\(chosenModule): this module does not exist or has no tests")
   }
   var wanted: Set<String> = [tests.name]

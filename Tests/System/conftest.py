@@ -10,7 +10,8 @@ signal.signal(signal.SIGINT, signal.default_int_handler)
 
 def pytest_collection_modifyitems(items):
     """The longest files begin first. Otherwise the run would end with them alone."""
-    items.sort(key=lambda item: item.path.name not in ("test_simulation.py", "test_docs.py", "test_openapi.py"))
+    longest = ("simulation", "docs", "openapi", "releases", "mqtt_sharing_faults", "mqtt_sessions", "mqtt_order", "clients")
+    items.sort(key=lambda item: item.path.stem.removeprefix("test_") not in longest)
 
 
 @pytest.hookimpl(hookwrapper=True)
