@@ -60,19 +60,18 @@ struct ClientScenarios {
 
   @Test("An operator's command and a publish that are stored together are both answered", arguments: [true, false])
   func commandBesidePublish(isCommandFirst: Bool) {
-    scenario(with: { $0.shards = 1 }) { cluster in
+    scenario(with: { ($0.shards, $0.eventLoops) = (1, 1) }) { cluster in
       let edge = cluster.machines[3]
       var statuses: [Int?] = []
       for broker in cluster.brokers { broker.diskStalledUntil = cluster.now + .seconds(1) }
       // The first request keeps the disks busy, so that the others are synced together.
       let targets = ["/v1/cluster/nodes/\(cluster.machines[4].name)/drain", "/v1/topics/h/x"]
       for target in ["/v1/topics/h/first"] + (isCommandFirst ? targets : targets.reversed()) {
-        // With ten connections, one is on the first event loop, which runs the commands.
-        for _ in 0..<(target.hasSuffix("/x") ? 10 : 1) { cluster.request("POST", target, to: edge) { statuses.append($0?.status) } }
+        cluster.request("POST", target, to: edge) { statuses.append($0?.status) }
         try cluster.wait(.milliseconds(200))
       }
-      try cluster.wait(until: "all are answered") { statuses.count == 12 }
-      #expect(statuses.compactMap { $0 }.sorted() == [Int](repeating: 200, count: 11) + [202])
+      try cluster.wait(until: "all are answered") { statuses.count == 3 }
+      #expect(statuses.compactMap { $0 }.sorted() == [200, 200, 202])
       try cluster.require(202, "POST", "/v1/cluster/nodes/\(cluster.machines[4].name)/resume")
     }
   }
