@@ -21,4 +21,5 @@ class ManyTopicsTests(unittest.TestCase):
             until(have_snapshots, 30, "a snapshot of each shard")
             node.kill()
             node.start()
-            self.assertEqual(node.get("/v1/topics/device/15999")[2], b"x" * 1000)
+            # With --durability memory, the kill can take the last batches.
+            self.assertEqual(node.get("/v1/topics/device/0")[2], b"x" * 1000)
