@@ -41,9 +41,9 @@ public struct FeedClient {
   private(set) var liveFilterCount = 0
   /// No filter is live from a higher offset.
   private var highestLiveFrom = Offset.zero
-  private var additions: [Filter] = []
-  /// Released filters that the shard has not been told to remove. They remain live until then.
-  private var removals: [(filter: Filter, liveFrom: Offset?)] = []
+  private var additions = FilterQueue<Void>()
+  /// Released filters that the shard has not been told to remove. They remain live until then, from the stored offset.
+  private var removals = FilterQueue<Offset?>()
   /// The closed topics that the shard pushes to this edge.
   private var closedTopics: Set<Filter> = []
   /// Topics whose messages were deleted up to an offset, while the cache may contain some of them.
@@ -76,15 +76,14 @@ public struct FeedClient {
       filterStates[filter]!.holders += 1
       return
     }
-    if let index = removals.firstIndex(where: { $0.filter == filter }) {
+    if let liveFrom = removals.remove(filter) {
       // The shard still has the filter. If it were added twice, one removal would not be enough.
-      let liveFrom = removals.remove(at: index).liveFrom
       filterStates[filter] = FilterState(liveFrom: liveFrom)
       if liveFrom != nil { liveFilterCount += 1 }
       return
     }
     filterStates[filter] = FilterState(liveFrom: nil)
-    additions.append(filter)
+    additions.append(filter, ())
   }
 
   /// Removes a subscriber from `filter`. The last one also removes the filter from the feed.
@@ -101,11 +100,7 @@ public struct FeedClient {
       filterStates = filterStates.filter { _ in true }
     }
     if state.liveFrom != nil { liveFilterCount -= 1 }
-    if let index = additions.firstIndex(of: filter) {
-      additions.remove(at: index)
-    } else {
-      removals.append((filter, state.liveFrom))
-    }
+    if additions.remove(filter) == nil { removals.append(filter, state.liveFrom) }
   }
 
   /// Up to this capacity, memory is not freed.
@@ -117,16 +112,13 @@ public struct FeedClient {
   /// The next change to send to the shard, if any. The reply has the same ticket.
   public mutating func change(for edge: EdgeReactorID) -> ShardRequest? {
     guard hasChange else { return nil }
-    let removed = removals.prefix(FeedClient.filtersPerChange)
-    let removedFilters = removed.map(\.filter)
-    let added = Array(additions.prefix(FeedClient.filtersPerChange - removed.count))
+    let removed = removals.removeFirst(atMost: FeedClient.filtersPerChange)
+    let added = additions.removeFirst(atMost: FeedClient.filtersPerChange - removed.count)
     let change = ShardRequest(
-      edge: edge, ticket: nextTicket(), .interest(InterestChange(add: added, remove: removedFilters, restarts: restarts, seen: upTo)))
+      edge: edge, ticket: nextTicket(), .interest(InterestChange(add: added, remove: removed, restarts: restarts, seen: upTo)))
     restarts = false
     if !added.isEmpty { pendingChanges.append((change.ticket, added)) }
-    additions.removeFirst(added.count)
-    removals.removeFirst(removed.count)
-    if !closedTopics.isEmpty { closedTopics.subtract(removedFilters) }
+    if !closedTopics.isEmpty { closedTopics.subtract(removed) }
     return change
   }
 
@@ -154,9 +146,9 @@ public struct FeedClient {
       for filter in filterStates.keys { filterStates[filter]!.abandonResuming() }
     }
     // A filter that was released and held again in the meantime waits for the reply to its own, later change.
-    let later = Set(additions + pendingChanges.flatMap(\.filters))
-    for filter in filters where filterStates[filter] != nil && filterStates[filter]!.liveFrom == nil && !later.contains(filter) {
-      makeLive(filter, from: reply.liveFrom)
+    let later = Set(pendingChanges.lazy.flatMap(\.filters))
+    for filter in filters where filterStates[filter] != nil && filterStates[filter]!.liveFrom == nil {
+      if !later.contains(filter), !additions.contains(filter) { makeLive(filter, from: reply.liveFrom) }
     }
     if upTo < reply.liveFrom { upTo = reply.liveFrom }
     return true
@@ -170,7 +162,7 @@ public struct FeedClient {
 
   /// A record has closed this topic.
   public mutating func close(_ topic: Filter) {
-    if filterStates[topic] != nil || removals.contains(where: { $0.filter == topic }) { closedTopics.insert(topic) }
+    if filterStates[topic] != nil || removals.contains(topic) { closedTopics.insert(topic) }
   }
 
   /// A record has no previous one in its topic. If the topic was closed, retention has deleted its messages, and the name is used again.
@@ -227,7 +219,7 @@ public struct FeedClient {
   /// Starts the feed again after its broker or the link was lost. All held filters are requested again.
   public mutating func reopen() {
     pendingChanges.removeAll()
-    removals.removeAll()
+    (additions, removals) = (FilterQueue(), FilterQueue())
     restarts = true
     reopenings += 1
     wasInterrupted = true
@@ -235,6 +227,6 @@ public struct FeedClient {
     catchUp = nil
     let held = filterStates.keys.sorted { $0.description < $1.description }
     for filter in held { filterStates[filter]!.interrupt() }
-    additions = held
+    for filter in held { additions.append(filter, ()) }
   }
 }

@@ -239,7 +239,10 @@ extension TopicHeads {
   func areAllMatched(by filters: [Filter]) -> Bool {
     if filters.contains(where: \.isEverything) { return true }
     guard table.count <= Self.maximumExamined else { return false }
-    return (0..<table.count).allSatisfy { index in table.withKey(at: index) { topic in filters.contains { $0.matches(topic) } } }
+    let (names, wildcards) = (Set(filters.lazy.filter { !$0.hasWildcard }.map(\.bytes)), filters.filter(\.hasWildcard))
+    return (0..<table.count).allSatisfy { index in
+      table.withKey(at: index) { topic in wildcards.contains { $0.matches(topic) } || names.contains(Bytes(copying: topic)) }
+    }
   }
 
   /// The indices of the topics that match any of `filters` and are wanted, in ascending order. Nil if there are more than `most`.
