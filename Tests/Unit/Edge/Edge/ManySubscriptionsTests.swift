@@ -252,6 +252,31 @@ struct ManySubscriptionsTests {
     #expect(gateway.notices.suffix(3).map { $0.prefix(21) }.sorted() == ["+", "a", "c"].map { #"{"op":"gap","id":"\#($0)","# })
   }
 
+  @Test("A connection has at most 256 subscriptions with the same filter")
+  func sameFilter() throws {
+    let gateway = try Gateway(.webSocket, try EdgeHarness())
+    for number in 0...256 {
+      gateway.subscribe(["own/\(number)", "same"])
+      gateway.settle()
+    }
+    #expect(gateway.refusals == 1 && gateway.notices.last?.contains("the same filter") == true)
+  }
+
+  @Test("Clients that lose the same topic still share their audience")
+  func sharedAfterRevocation() throws {
+    let fixture = try AccessFixture("anyone subscribe #")
+    let gateways = try (0..<3).map { _ in try Gateway(.webSocket, fixture.harness) }
+    for gateway in gateways {
+      gateway.subscribe((0..<100).map { "kept/\($0)" } + ["lost"])
+      gateway.settle()
+    }
+    try fixture.setRules("anyone subscribe kept/#")
+    fixture.harness.publish("kept/1", "<kept>")
+    for gateway in gateways { gateway.settle() }
+    #expect(gateways.allSatisfy { $0.payloads == ["kept"] })
+    #expect(!fixture.harness.edge.fanout.audiences.contains { $0?.own != nil })
+  }
+
   @Test("Changed rules end some of many subscriptions, and the others continue", arguments: Gateway.Kind.allCases)
   fileprivate func revocation(kind: Gateway.Kind) throws {
     let fixture = try AccessFixture("anyone subscribe #")

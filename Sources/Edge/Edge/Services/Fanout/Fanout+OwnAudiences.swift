@@ -22,6 +22,8 @@ final class OwnFilters {
 
   func contains(_ filter: Filter) -> Bool { holders[filter] != nil }
 
+  func count(of filter: Filter) -> Int { Int(holders[filter] ?? 0) }
+
   /// In no particular order.
   var all: some Collection<Filter> { holders.keys }
 }

@@ -18,7 +18,7 @@ public struct FanoutLimits: Sendable {
   /// anything.
   public var cursorRefresh = TimeSpan.seconds(60)
 
-  /// A client with more filters than this gets an audience of its own when it changes them. Up to here, each change finds a shared one.
+  /// A client with more filters than this gets an audience of its own when it adds more. Up to here, each change finds a shared one.
   public var sharedFilters = 64
 
   public init() {}

@@ -19,6 +19,8 @@ struct Subscriptions {
   private static let maximumRepetitions = 32
   /// Each consumer keeps a cursor of its own.
   static let maximumConsumers = 256
+  /// The subscriptions with the same filter. They are searched one by one.
+  static let maximumWithSameFilter = 256
 
   let connection: Connection
   let subscriber: any Subscriber
@@ -101,6 +103,9 @@ struct Subscriptions {
     if isConsumer, cursors.count(where: { $0.consumer != nil }) >= Self.maximumConsumers {
       return .tooMany(Problem(.badRequest, "A connection can read as at most \(Self.maximumConsumers) consumers."))
     }
+    if let own = connection.ownAudience?.own, filters.contains(where: { own.count(of: $0) >= Self.maximumWithSameFilter }) {
+      return .tooMany(Problem(.badRequest, "At most \(Self.maximumWithSameFilter) subscriptions of a connection can have the same filter."))
+    }
     var request = makeRequest()
     for filter in filters { request.after.add(filter) }
     return edge.memory.refusal(ofFilters: request.after, insteadOf: request.before, connection).map { .tooMany($0) }
@@ -124,6 +129,7 @@ struct Subscriptions {
 
   private func add(_ added: Cursors) {
     change { cursors in
+      makeOwnAudience(for: cursors, ifMoreThan: edge.settings.fanout.sharedFilters)
       cursors += added
       if let audience = connection.ownAudience { for cursor in added { edge.fanout.add(cursor.filters, to: audience) } }
     }
@@ -166,7 +172,6 @@ struct Subscriptions {
   private func change(_ body: (inout Cursors) -> Void) {
     var cursors = stopReading()
     let limit = edge.settings.fanout.sharedFilters
-    makeOwnAudience(for: cursors, ifMoreThan: limit)
     body(&cursors)
     guard !cursors.isEmpty else { return edge.reading.abandonOwnAudience(of: connection) }
     let format = subscriber.format
