@@ -45,6 +45,8 @@ extension ShardReplica {
     featureHost.announce(.steppedDown(readRefusal))
     gate.reset()
     refuseWaiting(readRefusal, into: &output)
+    // When its feed has ended, a router no longer believes the refusals of this broker.
+    sendFeatureReplies(into: &output)
     endFeeds(into: &output)
     output.facts.append(.steppedDown(term: group.term))
   }

@@ -245,6 +245,10 @@ public final class ShardReplica {
       }
       continueRead(.scan(scan), wall: features.time, into: &output)
     }
+    sendFeatureReplies(into: &output)
+  }
+
+  func sendFeatureReplies(into output: inout ReplicaOutput) {
     guard !features.replies.isEmpty else { return }
     for (edge, reply) in features.replies {
       if let edge { output.replies.append(AddressedReply(edge: edge, reply: reply)) } else { output.notices.append(reply) }
