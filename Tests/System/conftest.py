@@ -10,8 +10,7 @@ signal.signal(signal.SIGINT, signal.default_int_handler)
 
 def pytest_collection_modifyitems(items):
     """The longest files begin first. Otherwise the run would end with them alone."""
-    longest = ("simulation", "docs", "openapi", "releases", "mqtt_sharing_faults", "mqtt_sessions", "mqtt_order", "clients")
-    items.sort(key=lambda item: item.path.stem.removeprefix("test_") not in longest)
+    items.sort(key=lambda item: item.path.name not in ("test_simulation.py", "test_docs.py", "test_openapi.py"))
 
 
 @pytest.hookimpl(hookwrapper=True)
