@@ -1,5 +1,5 @@
 #!/usr/bin/python3 -B
-"""Counts the instructions that a node executes for one publish, without those of the kernel. Unlike times, the counts are repeatable.
+"""Counts the instructions that a node executes for one publish, without those of the kernel. They include its timers, so use an idle machine.
 usage: Tests/Long/count_instructions.py [FOLDER FOR THE PROFILES]
 
 This is not a test; docs/internals/lab.md contains earlier results. It needs valgrind. `callgrind_annotate` shows a profile.
