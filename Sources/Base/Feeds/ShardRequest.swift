@@ -50,15 +50,11 @@ public protocol ShardTransport: AnyObject {
 
 /// Unstamped records that one edge reactor has collected for one shard in one turn of its event loop.
 ///
-/// The edge hands the batch over to the shard and never touches it again. So only one thread uses it at a time, which makes
-/// `@unchecked Sendable` correct.
+/// Nothing changes a batch after it was sent for the first time. The router and the shard only read it, which makes `@unchecked Sendable` correct.
 public final class PublishBatch: @unchecked Sendable {
   /// The encoded records, in the order of `entries`.
   public var records: ByteBuffer
   public var entries: [PublishEntry]
-
-  /// The journal appends a footer to the records. With this much room, it need not copy them.
-  public static let footerRoom = 64
 
   /// The most bytes of records in a batch, unless it has only one record. Edges build no larger batch, and nodes accept none from each other.
   public static let maximumBytes = 4 << 20
@@ -67,7 +63,7 @@ public final class PublishBatch: @unchecked Sendable {
   public static func isWithinLimit(bytes: Int, records: Int) -> Bool { bytes <= maximumBytes || records == 1 }
 
   public init(capacity: Int = 0) {
-    records = ByteBuffer(capacity: capacity > 0 ? capacity + PublishBatch.footerRoom : 0)
+    records = ByteBuffer(capacity: capacity)
     entries = []
   }
 }

@@ -9,7 +9,7 @@ extension ShardReplica {
     if let cut = write.truncateFrom { truncate(from: cut, into: &output) }
     guard !write.entries.isEmpty else { return }
     let first = log.next
-    var entries = ByteBuffer(capacity: write.entries.count + PublishBatch.footerRoom)
+    var entries = ByteBuffer(capacity: write.entries.count + ShardReplica.footerRoom)
     entries.append(write.entries)
     let cost = entries.capacity
     let bytes = log.append(entries, into: &output.disk)

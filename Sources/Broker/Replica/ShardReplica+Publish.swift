@@ -4,8 +4,11 @@ internal import Journal
 internal import Raft
 internal import Shard
 
-/// Publishing: checks the records, stamps them in place, and appends them.
+/// Publishing: checks the records, stamps copies of them, and appends these.
 extension ShardReplica {
+  /// The journal appends a footer to the entries. With this much room, it need not copy them.
+  static var footerRoom: Int { 64 }
+
   func publish(_ batch: PublishBatch, from edge: EdgeReactorID, wall: WallTime, into output: inout ReplicaOutput) {
     if let refusal = publishRefusal(batch.records.count) {
       refuseAll(batch, from: edge, refusal, into: &output)
@@ -16,13 +19,12 @@ extension ShardReplica {
       batch = refuseMessages(of: batch, from: edge, refusal, into: &output)
       if batch.entries.isEmpty { return }
     }
-    var records = ByteBuffer()
-    swap(&records, &batch.records)
+    var records = ByteBuffer(capacity: batch.records.count + ShardReplica.footerRoom)
     stamped = max(stamped, wall)
     let next = log.next
     var results: [PublishResult] = []
     results.reserveCapacity(batch.entries.count)
-    let accepted = admit(batch.entries, &records, from: next, &results)
+    let accepted = admit(batch, into: &records, from: next, &results)
     counters.published += UInt64(accepted)
     var bytes = Bytes()
     var cost = 0
@@ -43,12 +45,11 @@ extension ShardReplica {
     if accepted > 0 { propose(bytes) }
   }
 
-  /// Decides on every record. The accepted ones are moved together and stamped. Returns their number.
-  private func admit(
-    _ entries: [PublishEntry], _ records: inout ByteBuffer, from next: Offset, _ results: inout [PublishResult]
-  ) -> Int {
+  /// Decides on every record. The accepted ones are copied to `records` and stamped. Returns their number.
+  private func admit(_ batch: PublishBatch, into records: inout ByteBuffer, from next: Offset, _ results: inout [PublishResult]) -> Int {
+    let (entries, target) = (batch.entries, records.reserve(batch.records.count))
     var offset = next
-    let kept = records.withUnsafeMutableBytes { memory -> Int in
+    let kept = batch.records.withUnsafeBytes { memory -> Int in
       guard let base = memory.baseAddress else { return 0 }
       var from = 0
       var to = 0
@@ -69,11 +70,11 @@ extension ShardReplica {
         switch gate.admit(record, parts: parts, expectedHead: entry.expectedHead, at: last, time: stamped, over: &stateStorage.state) {
         case .accept(var previous):
           let length = partBytes + entry.length
-          if from - length != to { (base + to).copyMemory(from: base + from - length, byteCount: length) }
+          (target + to).copyMemory(from: base + from - length, byteCount: length)
           while offset <= last {
-            if !settings.topicRetention.isEmpty { settings.topicRetention.limitTimeToLive(ofRecordAt: base + to) }
-            RecordStamp(offset: offset, previous: previous, time: stamped, term: group.term).stamp(base + to)
-            to += RecordView(trusting: base + to).length
+            if !settings.topicRetention.isEmpty { settings.topicRetention.limitTimeToLive(ofRecordAt: target + to) }
+            RecordStamp(offset: offset, previous: previous, time: stamped, term: group.term).stamp(target + to)
+            to += RecordView(trusting: target + to).length
             (previous, offset) = (offset, offset.next)
           }
           outcome = .accepted(last, stamped)
@@ -105,7 +106,7 @@ extension ShardReplica {
       precondition(from == memory.count, "the lengths in the batch are wrong")
       return to
     }
-    records.truncate(to: kept)
+    records.advance(kept)
     return Int(offset.value - next.value)
   }
 

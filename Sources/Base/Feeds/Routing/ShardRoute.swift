@@ -169,25 +169,20 @@ struct RoutedBatch {
   var unansweredCount: Int { batch.entries.count - firstOpen - answeredEarly.count }
 
   mutating func send(to broker: NodeID, at now: Instant) -> ShardRequest {
-    // The shard changes the records that it receives.
-    let copy = PublishBatch(capacity: bytes)
-    if unansweredCount == batch.entries.count {
-      batch.records.withUnsafeBytes { copy.records.append($0) }
-      copy.entries = batch.entries
-    } else {
-      var position = firstPosition
-      for index in firstOpen..<batch.entries.count {
-        let entry = batch.entries[index]
-        position += entry.length
-        guard !answeredEarly.contains(index) else { continue }
-        batch.records.withUnsafeBytes { copy.records.append(UnsafeRawBufferPointer(rebasing: $0[position - entry.length..<position])) }
-        copy.entries.append(entry)
-      }
-    }
     refusedCount = 0
     sentTo = broker
     sentAt = now
-    return .publish(copy, from: edge)
+    if unansweredCount == batch.entries.count { return .publish(batch, from: edge) }
+    let rest = PublishBatch(capacity: bytes)
+    var position = firstPosition
+    for index in firstOpen..<batch.entries.count {
+      let entry = batch.entries[index]
+      position += entry.length
+      guard !answeredEarly.contains(index) else { continue }
+      batch.records.withUnsafeBytes { rest.records.append(UnsafeRawBufferPointer(rebasing: $0[position - entry.length..<position])) }
+      rest.entries.append(entry)
+    }
+    return .publish(rest, from: edge)
   }
 
   func find(_ ticket: Ticket) -> Int? {
