@@ -25,6 +25,8 @@ public final class DiskReserve: Sendable {
   private static let overhead = 32 << 10
   /// Stands for the size of a file system that reports none.
   private static let unlimited = 1 << 50
+  /// After this number of checks in a row with enough space, ten seconds, a disk is no longer full however little more it has.
+  private static let checksUntilAmple = 40
 
   /// The largest segment. Erasing writes a segment again before it deletes the old one, so a small disk needs small segments.
   public let segmentBytes: Int
@@ -39,6 +41,7 @@ public final class DiskReserve: Sendable {
   private let snapshotBytes = Mutex<[Int: Int]>([:])
   private let level = Atomic(DiskSpace.Level.ample.rawValue)
   private let freeBytes = Atomic(DiskReserve.unlimited)
+  private let checksWithSpace = Atomic(0)
   private let users = Atomic(1)
   /// The size that the file had last.
   private let knownBytes = Atomic(0)
@@ -81,6 +84,12 @@ public final class DiskReserve: Sendable {
     refresh()
   }
 
+  /// The regular `refresh`, see `DiskWatch`.
+  func check() {
+    checksWithSpace.add(1, ordering: .relaxed)
+    refresh()
+  }
+
   /// Brings the file as close to its size as the disk allows, and determines `space`.
   func refresh() {
     isStarted.withLock { isStarted in
@@ -95,8 +104,10 @@ public final class DiskReserve: Sendable {
       securedBytes.store(min(protected, secured), ordering: .relaxed)
 
       let spare = free + held - protected
-      // The distance keeps the level from changing with every message.
-      let wanted = 2 * logBytes + (space.level == .ample ? 0 : logBytes / 4)
+      if spare < 2 * logBytes { checksWithSpace.store(0, ordering: .relaxed) }
+      // The distance keeps the level from changing with every message. It applies only for a while, because there may be nothing more to delete.
+      let needsDistance = space.level != .ample && checksWithSpace.load(ordering: .relaxed) < Self.checksUntilAmple
+      let wanted = 2 * logBytes + (needsDistance ? logBytes / 4 : 0)
       let found: DiskSpace.Level = spare >= wanted ? .ample : spare >= logBytes / 2 ? .low : .scarce
       level.store(found.rawValue, ordering: .relaxed)
       freeBytes.store(max(0, spare - logBytes), ordering: .relaxed)
@@ -180,7 +191,7 @@ public final class DiskWatch: Sendable {
       {
         var none: [Never] = []
         guard queue.dequeueAll(into: &none) != .closed else { return .ended }
-        reserve.refresh()
+        reserve.check()
         return .atMost(DiskWatch.interval)
       }
     }
