@@ -119,19 +119,12 @@ public struct FeatureAnswer<Value: FeatureValue>: Sendable {
     self.result = result
   }
 
-  /// Nil unless the reply is an answer of this feature. If it does not decode, the request may still have had its effect.
+  /// Nil unless the reply is an answer of this feature. If it does not decode, the request may still have had its effect. The node has logged the
+  /// reason when the reply arrived, see `ShardFeature.decode`.
   public init?(_ reply: ShardReply) {
     guard case .feature(let reply) = reply, reply.feature == Value.feature, case .answer(let ticket, let result) = reply.content else { return nil }
     let decoded = result.flatMap { (try? $0.decode(as: Value.self)).map { .success($0) } ?? .failure(.unknownOutcome) }
     self.init(shard: reply.shard, ticket: ticket, result: decoded)
-  }
-}
-
-extension ShardRequest {
-  /// Nil unless this is a valid request of that type.
-  public func operation<Value: FeatureValue>(as type: Value.Type) -> Value? {
-    guard case .feature(let request) = operation, request.feature == Value.feature else { return nil }
-    return try? request.message.decode(as: type)
   }
 }
 
@@ -146,7 +139,7 @@ extension ShardReply {
     .feature(FeatureReply(shard: shard, feature: Value.feature, .push(.value(value), pieces: pieces), isBulk: value.isBulk))
   }
 
-  /// Nil unless this is a valid push of that type.
+  /// Nil unless this is a valid push of that type. The node has logged an invalid one when it arrived.
   public func pushed<Value: FeatureValue>(as type: Value.Type) -> (value: Value, pieces: [Bytes])? {
     guard case .feature(let reply) = self, reply.feature == Value.feature, case .push(let message, let pieces) = reply.content else { return nil }
     return (try? message.decode(as: type)).map { ($0, pieces) }

@@ -1,6 +1,7 @@
 public import Core
 public import Disks
 public import Feeds
+internal import FeatureKit
 internal import Hosting
 internal import Journal
 public import Placement
@@ -92,6 +93,7 @@ public final class BrokerReactor {
   }
 
   func register(_ shard: HostedShard) {
+    journals.attach(shard.directory, as: shard.id.index)
     hosted.append(shard)
     while shardsByNumber.count <= shard.id.index { shardsByNumber.append(nil) }
     shardsByNumber[shard.id.index] = shard
@@ -123,7 +125,6 @@ public final class BrokerReactor {
     do throws(ReplicaOpenError) {
       replica = try ShardReplica.open(replicaSettings, journal: journal, disk: &disk, seed: seed ^ UInt64(id.value), at: now, into: &output)
     } catch { throw .shard(id, error) }
-    journals.attach(directory, as: id.index)
     return HostedShard(id: id, replica: replica, directory: directory)
   }
 
@@ -257,7 +258,13 @@ public final class BrokerReactor {
 
   public var isClosed: Bool { isClosing && hosted.allSatisfy { $0.hasClosed && $0.batchesInProgress == 0 } }
 
-  public var statuses: [ReplicaStatus] { hosted.map { $0.replica.status } }
+  public func statuses(withGauges: Bool = false) -> [ReplicaStatus] {
+    hosted.map { shard in
+      var status = shard.replica.status
+      if withGauges { status.gauges = shard.replica.gauges }
+      return status
+    }
+  }
 
   package func status(of id: ShardID) -> ReplicaStatus? { shard(id)?.replica.status }
 

@@ -31,7 +31,7 @@ public struct BrokerSettings: Sendable {
 }
 
 /// Sees what the replicas of a node do, and changes nothing. The simulator checks the guarantees with it. It is called on their event loops.
-package protocol BrokerObserver: Sendable {
+package protocol BrokerObserver: AnyObject, Sendable {
   func started(_ broker: BrokerReactor)
   func received(_ request: ShardRequest, for shard: ShardID)
   func produced(_ output: borrowing ReplicaOutput, by shard: ShardID, committed: Offset)

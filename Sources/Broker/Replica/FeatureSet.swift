@@ -10,6 +10,8 @@ struct FeatureSet {
   let all: [(tag: FeatureTag, requirement: ShardRequirement, feature: any ShardFeature)]
   /// The features that receive `turnEnded`.
   var turnObservers: [FeatureTag] = []
+  /// For each feature, whether it receives the next tick.
+  var needsTick: [Bool]
   /// Without an edge, a reply is for any edge of this node.
   var replies: [(edge: EdgeReactorID?, reply: ShardReply)] = []
   var reads = Queue<LogScan>()
@@ -18,9 +20,12 @@ struct FeatureSet {
 
   init(_ settings: ReplicaSettings, time: WallTime) {
     all = settings.features.map { ($0.tag, $0.requirement, $0.init(shard: settings.shard, settlingTime: settings.settlingTime)) }
+    needsTick = all.map { _ in true }
     self.time = time
     precondition(Set(all.map(\.tag) + [.keys]).count == all.count + 1, "two features have the same tag")
   }
+
+  mutating func wakeAll() { for index in needsTick.indices { needsTick[index] = true } }
 
   subscript(tag: FeatureTag) -> (any ShardFeature)? { all.first { $0.tag == tag }?.feature }
 }
@@ -79,7 +84,9 @@ struct ReplicaFeatureHost: FeatureHost {
 
   func handle(_ request: FeatureRequest, from requester: Requester) {
     var problem = ShardError.invalid("this broker does not have feature \(request.feature.value)")
-    if let (_, requirement, feature) = replica.features.all.first(where: { $0.tag == request.feature }) {
+    if let index = replica.features.all.firstIndex(where: { $0.tag == request.feature }) {
+      let (_, requirement, feature) = replica.features.all[index]
+      replica.features.needsTick[index] = true
       if let refusal = refusal(unless: requirement) {
         problem = refusal
       } else {
@@ -108,7 +115,19 @@ struct ReplicaFeatureHost: FeatureHost {
     }
   }
 
-  func announce(_ event: ShardEvent) { for entry in replica.features.all { entry.feature.receive(event, on: self) } }
+  func announce(_ event: ShardEvent) {
+    if case .maintenance = event {} else { replica.features.wakeAll() }
+    for entry in replica.features.all { entry.feature.receive(event, on: self) }
+  }
+
+  func tick() {
+    let replica = replica
+    for index in replica.features.all.indices where replica.features.needsTick[index] {
+      let feature = replica.features.all[index].feature
+      let needsTick = feature.tick(on: self)
+      replica.features.needsTick[index] = needsTick
+    }
+  }
 
   func endTurn() { for tag in replica.features.turnObservers { replica.features[tag]?.receive(.turnEnded, on: self) } }
 

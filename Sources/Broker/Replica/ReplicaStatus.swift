@@ -43,8 +43,8 @@ public struct ReplicaStatus: Sendable, Equatable {
   public var retainedValues: Int
   public var keys: Int
   public var feeds: Int
-  /// What the features report.
-  public var gauges: [FeatureGauge: Int]
+  /// What the features report. Empty unless the status is for the page of metrics.
+  public var gauges: [FeatureGauge: Int] = [:]
   public var waitingReads: Int
   public var counters: ReplicaCounters
 }

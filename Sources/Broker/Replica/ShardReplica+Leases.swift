@@ -14,13 +14,14 @@ struct LeaseWatch {
 
   private var checks: (first: Instant, last: Instant)?
 
-  /// Returns the time without a break, or nil if no check is due.
+  func isDue(at now: Instant) -> Bool { checks.map { now - $0.last >= LeaseWatch.checkInterval } ?? true }
+
+  /// Returns the time without a break, or nil after one.
   mutating func beginCheck(at now: Instant) -> TimeSpan? {
     guard let (first, last) = checks, now - last <= LeaseWatch.longestBreak else {
       checks = (now, now)
       return nil
     }
-    guard now - last >= LeaseWatch.checkInterval else { return nil }
     checks = (first, now)
     return now - first
   }
@@ -29,7 +30,8 @@ struct LeaseWatch {
 extension ShardReplica {
   /// Closes the topics whose producers have disappeared.
   func tickLeases(wall: WallTime, into output: inout ReplicaOutput) {
-    guard isServing, appendRefusal == nil, spaceRefusal(from: .low) == nil, let reachable = leaseWatch.beginCheck(at: clock) else { return }
+    guard isServing, leaseWatch.isDue(at: clock), appendRefusal == nil, spaceRefusal(from: .low) == nil else { return }
+    guard let reachable = leaseWatch.beginCheck(at: clock) else { return }
     let expired = state.expiredLeases(at: wall, reachable: reachable, limit: LeaseWatch.topicsPerCheck)
     guard !expired.isEmpty else { return }
     let batch = PublishBatch()

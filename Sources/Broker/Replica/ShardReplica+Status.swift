@@ -1,4 +1,5 @@
 internal import Core
+public import FeatureKit
 internal import Journal
 internal import Raft
 internal import Shard
@@ -9,9 +10,12 @@ extension ShardReplica {
       shard: settings.shard, condition: condition, isServing: isServing, raft: group.status, first: log.first, committed: committed,
       bytes: log.retainedBytes,
       pendingBytes: pendingBytes, topics: state.topics.count, newestTopics: newestTopics, retainedValues: state.topics.retainedCount,
-      keys: state.keys.count, feeds: feeds.count, gauges: featureHost.gauges, waitingReads: pendingReads.waitingCount,
+      keys: state.keys.count, feeds: feeds.count, waitingReads: pendingReads.waitingCount,
       counters: counters)
   }
+
+  /// What the features report.
+  public var gauges: [FeatureGauge: Int] { featureHost.gauges }
 
   private var newestTopics: [ReplicaStatus.Topic] {
     let topics = state.topics

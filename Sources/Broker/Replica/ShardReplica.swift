@@ -191,7 +191,7 @@ public final class ShardReplica {
     feeds.pushProgress(settings.shard, upTo: committed, into: &output)
     discardUnusedReadAhead()
     if isServing {
-      featureHost.announce(.tick)
+      featureHost.tick()
       appendCommands(wall: wall, into: &output)
     }
     tickLeases(wall: wall, into: &output)

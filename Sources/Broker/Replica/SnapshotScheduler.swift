@@ -28,9 +28,10 @@ struct SnapshotScheduler: ~Copyable {
   }
 
   /// Whether no snapshot is being encoded or written.
-  var isIdle: Bool { encoder == nil && finished == nil && !isAtDisk }
+  var isIdle: Bool { !isEncoding && finished == nil && !isAtDisk }
 
-  var isEncoding: Bool { encoder != nil }
+  /// A comparison of `encoder` with nil would copy it, several times in each tick.
+  var isEncoding: Bool { !buffer.isEmpty }
 
   mutating func note(bytes: Int, entries: Int) {
     bytesSince += bytes
@@ -61,7 +62,7 @@ struct SnapshotScheduler: ~Copyable {
 
   /// Encodes about `limit` more bytes.
   mutating func advance(by limit: Int) {
-    guard encoder != nil else { return }
+    guard isEncoding else { return }
     let (target, overflow) = buffer.count.addingReportingOverflow(limit)
     guard encoder!.encode(into: &buffer, limit: overflow ? .max : target) else { return }
     let offset = encoder!.applied

@@ -4,6 +4,8 @@ internal import Feeds
 
 /// Consumers at the leader of a shard: read from the table, and changed through the log.
 public final class ConsumerFeature: ShardFeature {
+  public typealias Answer = Consumer
+
   public static let requirement = ShardRequirement.upToDate
   public static let stored = FeatureGauge("tidings_shard_consumers", "Durable consumers stored in the shard.")
   public static let gauges = [stored]
@@ -42,6 +44,8 @@ public final class ConsumerFeature: ShardFeature {
     case .leads, .edgeLost, .applied, .turnEnded, .maintenance: break
     }
   }
+
+  public func isIdle(_ shard: ShardContext<ConsumerTable>) -> Bool { mergeable.isEmpty }
 
   public func measure(_ shard: ShardContext<ConsumerTable>) -> [FeatureGauge: Int] { [Self.stored: shard.table.count] }
 }

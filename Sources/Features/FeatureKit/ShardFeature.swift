@@ -4,6 +4,9 @@ public import Feeds
 /// A feature in one replica of one shard. The object contains what only the leader knows, in memory. What all replicas know is in its `Table`.
 public protocol ShardFeature: AnyObject, SendableMetatype {
   associatedtype Operation: FeatureValue
+  /// What `ShardContext.reply` and `ShardContext.push` send.
+  associatedtype Answer: FeatureValue
+  associatedtype Push: FeatureValue = Answer
   associatedtype Table: FeatureTable = NoTable
 
   /// A replica that does not meet it refuses all requests to the feature, and the edge sends them to the leader.
@@ -17,6 +20,8 @@ public protocol ShardFeature: AnyObject, SendableMetatype {
   /// Handles a request, which must get exactly one answer, now or later.
   func handle(_ operation: Operation, from requester: Requester, _ shard: ShardContext<Table>)
   func handle(_ event: ShardEvent, _ shard: ShardContext<Table>)
+  /// Asked after each tick. An idle feature gets its next tick after a request, a removal, or any event but `maintenance`.
+  func isIdle(_ shard: ShardContext<Table>) -> Bool
   /// An administrator has removed entries from the table.
   func removed(_ removal: Table.Removal, _ shard: ShardContext<Table>)
   func measure(_ shard: ShardContext<Table>) -> [FeatureGauge: Int]
@@ -41,7 +46,7 @@ public enum ShardEvent {
   case applied
   /// There are no more requests for now. Only after `ShardContext.observeTurns`.
   case turnEnded
-  /// Every 50 to 100 ms.
+  /// Every 50 to 100 ms, unless the feature is idle.
   case tick
   /// About once a second, while the disk accepts entries.
   case maintenance
@@ -79,6 +84,17 @@ extension ShardFeature {
 
   public func removed(_ removal: Table.Removal, _ shard: ShardContext<Table>) {}
 
+  public func isIdle(_ shard: ShardContext<Table>) -> Bool { false }
+
+  /// Decodes the content of a reply that has crossed a link.
+  public static func decode(_ content: FeatureReply.Content) throws(CodingError) -> FeatureReply.Content {
+    switch content {
+    case .answer(let ticket, .success(let message)): .answer(ticket, .success(.value(try message.decode(as: Answer.self))))
+    case .push(let message, let pieces): .push(.value(try message.decode(as: Push.self)), pieces: pieces)
+    case .answer(_, .failure), .ended: content
+    }
+  }
+
   // For the replica, which does not know the types.
 
   fileprivate static var tableType: any FeatureTable.Type { Table.self }
@@ -88,6 +104,13 @@ extension ShardFeature {
   }
 
   package func receive(_ event: ShardEvent, on host: any FeatureHost) { handle(event, context(host)) }
+
+  /// Returns whether the feature needs the next tick.
+  package func tick(on host: any FeatureHost) -> Bool {
+    let shard = context(host)
+    handle(.tick, shard)
+    return !isIdle(shard)
+  }
 
   package func receive(removal: Any, on host: any FeatureHost) {
     guard let removal = removal as? Table.Removal else { preconditionFailure("the removal is from another table") }

@@ -4,6 +4,9 @@ internal import Feeds
 
 /// Presence at a shard: only the leader knows who is present, and stores it in memory.
 public final class PresenceFeature: ShardFeature {
+  public typealias Answer = PresenceAnswer
+  public typealias Push = PresencePush
+
   public static let requirement = ShardRequirement.leading
   /// A member on two topics counts twice.
   public static let members = FeatureGauge("tidings_presence_members", "Members present on the shard's topics; only on the leader.")
@@ -38,6 +41,8 @@ public final class PresenceFeature: ShardFeature {
     case .applied, .turnEnded, .maintenance: break
     }
   }
+
+  public func isIdle(_ shard: ShardContext<NoTable>) -> Bool { table.isSettled && table.sourceCount == 0 }
 
   public func measure(_ shard: ShardContext<NoTable>) -> [FeatureGauge: Int] { [Self.members: table.memberCount] }
 

@@ -5,6 +5,8 @@ internal import Feeds
 /// MQTT sessions at a shard: changed through the log. The leader monitors their owners.
 public final class SessionFeature: ShardFeature {
   public typealias Shard = ShardContext<SessionTable>
+  public typealias Answer = SessionAnswer
+  public typealias Push = SessionNotice
 
   public static let requirement = ShardRequirement.leading
   public static let stored = FeatureGauge("tidings_shard_sessions", "MQTT sessions stored in the shard.")
@@ -46,6 +48,11 @@ public final class SessionFeature: ShardFeature {
       endDueSessions(shard)
     case .edgeLost, .turnEnded, .maintenance: break
     }
+  }
+
+  public func isIdle(_ shard: Shard) -> Bool {
+    let table = shard.table
+    return table.count == 0 && table.dueWills.isEmpty && ownership.takeovers.isEmpty && ownership.delayedReplies.isEmpty
   }
 
   /// Disconnects the clients of removed sessions.

@@ -5,6 +5,8 @@ internal import Feeds
 /// Groups at a shard: their progress is stored in the log, and the leader remembers which edge has which message.
 public final class GroupFeature: ShardFeature {
   public typealias Shard = ShardContext<GroupTable>
+  public typealias Answer = GroupAnswer
+  public typealias Push = GroupPush
 
   public static let requirement = ShardRequirement.leading
   public static let stored = FeatureGauge("tidings_shard_groups", "Groups of shared subscriptions that have a cursor in the shard.")
@@ -31,6 +33,8 @@ public final class GroupFeature: ShardFeature {
     case .applied: break
     }
   }
+
+  public func isIdle(_ shard: Shard) -> Bool { groups.entries.isEmpty }
 
   /// Edges with members of a removed group join again, which creates a new group.
   public func removed(_ names: [GroupName], _ shard: Shard) {

@@ -11,10 +11,10 @@ internal import Wire
 
 /// The reports of a reactor, and the pages that combine the reports of all reactors.
 extension NodeReactor {
-  func report() -> ReactorReport {
+  func report(for kind: ReportRequest.Kind) -> ReactorReport {
     let edge = edge.report()
     return ReactorReport(
-      index: index, edge: edge, shards: broker?.statuses ?? [], loop: loop.counters, rates: rateMeter.rates,
+      index: index, edge: edge, shards: broker?.statuses(withGauges: kind == .metrics) ?? [], loop: loop.counters, rates: rateMeter.rates,
       latencies: latencyWindow.recent(of: edge.latencies), routing: routing.counters, clusterPort: clusterService?.portReport)
   }
 

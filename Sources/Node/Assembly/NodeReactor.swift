@@ -93,7 +93,7 @@ final class NodeReactor: EventLoopApplication {
       loop.stop()
       return
     }
-    if let broker { clusterService?.voters = Set(broker.statuses.flatMap(\.raft.membership.voters)) }
+    if let broker { clusterService?.voters = Set(broker.statuses().flatMap(\.raft.membership.voters)) }
     scheduleTick()
     plan.sharedState.reactorOpened()
   }
@@ -269,7 +269,7 @@ final class NodeReactor: EventLoopApplication {
     case .joinAddresses(let addresses, let problems): clusterService?.port?.joinGossip(addresses, problems)
     case .announceLeadership(let shard): clusterService?.announceLeadership(of: shard)
     case .startServing: startServing()
-    case .requestReport(let request): send(.report(report(), request), to: request.reactor)
+    case .requestReport(let request): send(.report(report(for: request.kind), request), to: request.reactor)
     case .report(let report, let request): handle(report, request)
     case .drain(let window): drain(over: window)
     case .handOff(let window): handOff(over: window)

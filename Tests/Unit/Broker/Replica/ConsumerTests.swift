@@ -51,7 +51,7 @@ import Testing
     let last = harness.removeConsumerReplies()
     #expect(throws: ShardError.consumerDiffers) { try last[0].result.get() }
     #expect(try last[1].result.get().name == "n")
-    #expect(harness.replica.status.gauges[ConsumerFeature.stored] == 0)
+    #expect(harness.replica.gauges[ConsumerFeature.stored] == 0)
     send(harness, .show(name: "n"))
     #expect(throws: ShardError.noSuchConsumer) { try harness.removeConsumerReplies()[0].result.get() }
   }

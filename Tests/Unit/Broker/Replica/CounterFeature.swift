@@ -54,6 +54,8 @@ struct CounterTable: FeatureTable {
 }
 
 final class CounterFeature: ShardFeature {
+  typealias Answer = Counter
+
   static let requirement = ShardRequirement.leading
   static let gauges = [FeatureGauge("tidings_shard_counters", "Counters stored in the shard.")]
 

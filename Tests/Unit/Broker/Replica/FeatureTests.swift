@@ -26,7 +26,7 @@ import Testing
     try harness.reopen()
     harness.settle()
     #expect(increment(harness, "a") == .success(2))
-    #expect(harness.replica.status.gauges[CounterFeature.gauges[0]] == 2)
+    #expect(harness.replica.gauges[CounterFeature.gauges[0]] == 2)
   }
 
   @Test("A request that does not decode, exceeds a limit or names an unknown feature is refused, and nothing is appended")
@@ -40,6 +40,17 @@ import Testing
     #expect(increment(harness, String(repeating: "a", count: 65)) == .failure(.invalid("a field is longer than 64 bytes")))
     #expect(harness.replica.committed == before)
     #expect(increment(try Harness(), "a") == .failure(.invalid("this broker does not have feature 200")))
+  }
+
+  @Test("An answer from another node is decoded, or the error says why not")
+  func answers() throws {
+    let bytes = try Counter(name: Bytes("a"), value: 1).encoded()
+    guard case .answer(_, .success(.value(let value))) = try CounterFeature.decode(.answer(Ticket(1), .success(.encoded(bytes)))) else {
+      Issue.record("the answer is not decoded")
+      return
+    }
+    #expect((value as? Counter)?.value == 1)
+    #expect(throws: CodingError.truncated) { try CounterFeature.decode(.answer(Ticket(1), .success(.encoded(bytes.slice(0..<4))))) }
   }
 
   @Test("A replica does not open data of a feature that it does not have", arguments: [false, true])

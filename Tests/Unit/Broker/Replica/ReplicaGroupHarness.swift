@@ -30,7 +30,7 @@ final class ReplicaGroupHarness {
     var first: Offset { query { $0.first } ?? .zero }
     var voters: [NodeID] { query { $0.status.raft.membership.voters } ?? [] }
 
-    var present: Int { query { $0.status.gauges[PresenceFeature.members, default: 0] } ?? 0 }
+    var present: Int { query { $0.gauges[PresenceFeature.members, default: 0] } ?? 0 }
 
     private func query<Value>(_ body: (ShardReplica) -> Value) -> Value? {
       guard let replica = replica.take() else { return nil }

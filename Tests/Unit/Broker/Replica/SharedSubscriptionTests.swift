@@ -68,7 +68,7 @@ extension Harness {
     _ = harness.join(1)
     harness.settleTurns()
     #expect(harness.removeAssigned().isEmpty)
-    #expect(harness.replica.status.gauges[GroupFeature.stored] == 1 && harness.replica.status.gauges[GroupFeature.members] == 2)
+    #expect(harness.replica.gauges[GroupFeature.stored] == 1 && harness.replica.gauges[GroupFeature.members] == 2)
   }
 
   @Test("Acknowledgements are written as one entry, confirmed when it is committed, and remain valid after a restart")
@@ -254,8 +254,8 @@ extension Harness {
       #expect(harness.answer(Ticket(UInt64(number + 1))) == .some(number < GroupLimits.perShard ? nil : .quotaExceeded))
     }
     #expect(
-      harness.replica.status.gauges[GroupFeature.stored] == GroupLimits.perShard
-        && harness.replica.status.gauges[GroupFeature.members] == GroupLimits.perShard)
+      harness.replica.gauges[GroupFeature.stored] == GroupLimits.perShard
+        && harness.replica.gauges[GroupFeature.members] == GroupLimits.perShard)
   }
 
   @Test("A group without members is removed after some time, and one with members is not")

@@ -1,0 +1,10 @@
+import Core
+import Feeds
+
+extension ShardRequest {
+  /// Nil unless this is a request of that feature.
+  func operation<Value: FeatureValue>(as type: Value.Type) -> Value? {
+    guard case .feature(let request) = operation, request.feature == Value.feature else { return nil }
+    do throws(CodingError) { return try request.message.decode(as: type) } catch { preconditionFailure("\(error)") }
+  }
+}
