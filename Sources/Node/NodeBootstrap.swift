@@ -185,7 +185,8 @@ final class NodeBootstrap {
     let clusterPlan = ClusterPlan(
       role: configuration.role, port: configuration.isClustered ? try bindClusterPort() : nil, awaitsBrokers: try awaitsBrokers(),
       formationSettings: ClusterFormationSettings(
-        expectedBrokers: configuration.expectedBrokers, shards: configuration.shards, replicas: configuration.replicas), formationRecord: record)
+        expectedBrokers: configuration.expectedBrokers, shards: configuration.shards, replicas: configuration.replicas), formationRecord: record,
+      earlierBrokerCount: try earlierBrokerCount())
     var broker = NodeBootstrap.brokerSettings(configuration)
     if configuration.isClustered, case .formed(let certificate) = record { replicas = certificate.settings.replicas }
     let heldShards = cluster == nil ? nil : try prepareShards(record, &broker)
@@ -206,6 +207,15 @@ final class NodeBootstrap {
     do throws(DataDirectoryError) {
       let origin = try store.directory.read(.shardsCreated).flatMap(DataDirectory.ShardOrigin.init)
       return origin == .standalone || origin == .growing
+    } catch {
+      throw NodeStartError(event: "data-directory", message: error.description)
+    }
+  }
+
+  private func earlierBrokerCount() throws(NodeStartError) -> Int {
+    guard let store, configuration.isClustered else { return 0 }
+    do throws(DataDirectoryError) {
+      return try store.directory.read(.brokerCount).flatMap { UInt16($0) }.map(Int.init) ?? 0
     } catch {
       throw NodeStartError(event: "data-directory", message: error.description)
     }

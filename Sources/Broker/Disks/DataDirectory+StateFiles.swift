@@ -11,6 +11,8 @@ extension DataDirectory {
     case heldShards = "holds"
     /// The incarnation of the last start. The next start uses a higher one, even if the clock went back.
     case incarnation = "life"
+    /// The number of brokers in the cluster, as far as this one knew.
+    case brokerCount = "brokers"
   }
 
   /// Where the shards of a directory take their members from.

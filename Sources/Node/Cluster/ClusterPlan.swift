@@ -14,6 +14,8 @@ struct ClusterPlan: Sendable {
   let formationSettings: ClusterFormationSettings
   /// The formation record in the data directory. An edge has none.
   let formationRecord: ClusterFormationRecord
+  /// The number of brokers that this node knew before it was started, or 0.
+  let earlierBrokerCount: Int
 
   var isBroker: Bool { role != .edge }
 

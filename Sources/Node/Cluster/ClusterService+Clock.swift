@@ -1,5 +1,7 @@
+internal import Broker
 internal import Clocks
 internal import Core
+internal import Disks
 internal import Gossip
 internal import Placement
 internal import Hosting
@@ -24,10 +26,23 @@ extension ClusterService {
     for member in brokers {
       if let clock = clocks[member.id] { peers[member.id] = NodeClock.Peer(name: member.profile.name, clock: clock.system, time: clock.time) }
     }
+    let count = brokerCount
+    save(brokerCount: count)
     timekeeper.compare(
-      with: peers.sorted { $0.key < $1.key }.map(\.value), brokers: brokerCount, isBroker: cluster.isBroker, of: plan
+      with: peers.sorted { $0.key < $1.key }.map(\.value), brokers: count, isBroker: cluster.isBroker, of: plan
     ) { offset, isUsable in
       for reactor in 0..<plan.reactors { post(.setTime(offset: offset, isUsable: isUsable), reactor) }
+    }
+  }
+
+  private func save(brokerCount count: Int) {
+    guard port != nil, plan.hasCluster, count > 0, exchange(&savedBrokerCount, with: count) != count else { return }
+    do throws(DataDirectoryError) {
+      try plan.store?.directory.write(.brokerCount, String(count))
+    } catch {
+      plan.log.warning(
+        "clock", "This node cannot save the number of brokers. After a restart, it may trust too few clocks. Check the disk.",
+        ["error": LogValue(error.description)])
     }
   }
 
@@ -41,6 +56,8 @@ extension ClusterService {
     guard let voters else { return 0 }
     var known = voters.union(brokers.filter { !isReplaced($0) && $0.status != .left }.map(\.id))
     if cluster.isBroker { known.insert(plan.node) }
-    return voters.isEmpty ? max(known.count, plan.replicas) : known.count
+    // After a restart, gossip knows only the brokers that run. Two wrong clocks must not look like half of all, or like a majority.
+    let earlier = now - plan.started < NodeClock.jumpDelay ? cluster.earlierBrokerCount : 0
+    return max(known.count, earlier, voters.isEmpty ? plan.replicas : 0)
   }
 }

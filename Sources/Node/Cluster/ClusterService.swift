@@ -1,6 +1,7 @@
 internal import Broker
 internal import Clocks
 internal import Core
+internal import FeatureKit
 internal import Feeds
 internal import Gossip
 internal import Hosting
@@ -38,6 +39,7 @@ final class ClusterService: LinkHost, GossipHost {
   var initialClocks: [NodeID: NodeClock.Peer] = [:]
   /// The brokers that store the same shards as this one; nil until its shards have reported them.
   var voters: Set<NodeID>?
+  var savedBrokerCount: Int
   /// Since when this node controls placement; nil while another one does.
   var controlsPlacementSince: Instant?
   var membership = MembershipStore()
@@ -62,6 +64,7 @@ final class ClusterService: LinkHost, GossipHost {
     cluster = plan.clusterPlan
     self.loop = loop
     self.post = post
+    savedBrokerCount = cluster.earlierBrokerCount
     timekeeper = Timekeeper(plan.machine)
     placementController = PlacementController(policy: ClusterService.placementPolicy(of: plan))
     port = cluster.port.map { ClusterPort($0, of: plan, loop: loop, host: self) }
@@ -158,7 +161,7 @@ final class ClusterService: LinkHost, GossipHost {
     case .reply(let edge, let reply):
       guard peer.dialled, Int(edge.value) < plan.reactors, isValid(reply.shard) else { return }
       let reactors = reply.isNewLeader(peer.node) ? 0..<plan.reactors : Int(edge.value)..<Int(edge.value) + 1
-      for reactor in reactors { post(.brokerReplies([reply], from: peer.node), reactor) }
+      for reactor in reactors { post(.brokerReplies([decoded(reply, from: peer.node)], from: peer.node), reactor) }
     case .formation(let message): received(message, from: peer.node)
     case .statusRequest(let ticket, _): for page in reports.pages(at: now) { port?.links.offer(status: page, ticket: ticket, on: peer.connection) }
     case .statusReply(_, let bytes): if reports.store(bytes, at: now) { plan.sharedState.statusChanged() }
@@ -167,6 +170,19 @@ final class ClusterService: LinkHost, GossipHost {
       post(.broker(.order(shard, order)), plan.owner(of: shard))
     case .hello, .disconnect, .ping, .pong, .gossipRequest, .gossipReply: break
     }
+  }
+
+  /// Decodes the reply of a feature here, where its sender is known. An answer that stays encoded counts as an unknown outcome, and a push as lost.
+  private func decoded(_ reply: ShardReply, from node: NodeID) -> ShardReply {
+    guard case .feature(var part) = reply, let feature = plan.broker.features.first(where: { $0.tag == part.feature }) else { return reply }
+    do throws(CodingError) {
+      part.content = try feature.decode(part.content)
+    } catch {
+      plan.log.warning(
+        "link", "This node cannot read a reply of \(plan.sharedState.name(of: node)): \(error). Check that both run compatible releases.",
+        ["feature": LogValue("\(feature)")])
+    }
+    return .feature(part)
   }
 
   private func forward(_ message: ReplicaMessage, of shard: ShardID, from peer: LinkPeer) {
