@@ -127,6 +127,52 @@ struct BrokerScenarios {
     }
   }
 
+  @Test("A replica whose creation has failed is created again, and does not look damaged after a power cut")
+  func failedCreation() {
+    scenario { cluster in
+      let broker = cluster.brokers[2]
+      cluster.kill(broker)
+      cluster.replaceDisk(of: broker, atNewAddress: false)
+      cluster.start(broker)
+      try cluster.wait(until: broker, logs: "The node accepts clients")
+      try cluster.wait(until: "it has tried to create a replica") {
+        broker.disk.failsSync = broker.disk.folder(at: "\(SimulationPlan.dataPath)/shards")?.entries.isEmpty == true
+        return !broker.disk.failsSync
+      }
+      try cluster.wait(until: broker, logs: "cannot create or delete its replica")
+      try cluster.wait(.seconds(1))
+      cluster.restart(broker, cuttingPower: true)
+      try cluster.waitUntilVoter(broker)
+    }
+  }
+
+  @Test("A full disk accepts messages again when it has just enough space, and nothing more can be deleted")
+  func justEnoughSpace() {
+    scenario(with: { $0.makeStandalone() }) { cluster in
+      let disk = cluster.brokers[0].disk
+      disk.foreignBytes = disk.freeBytes
+      try cluster.require(507, "POST", "/v1/topics/h/probe", body: "x")
+      disk.foreignBytes -= 34 << 20
+      try cluster.wait(.seconds(5))
+      #expect(try cluster.ask(cluster.brokers[0], "POST", "/v1/topics/h/probe", body: "x").status == 507)
+      try cluster.waitForAcknowledgements(within: .seconds(15))
+    }
+  }
+
+  @Test("Two of five brokers that restart alone do not use their wrong clocks", arguments: [3_600_000, 21_600_000] as [Int64])
+  func wrongClocksStartFirst(secondError: Int64) {
+    scenario(with: { ($0.brokers, $0.shards) = (5, 1) }) { cluster in
+      let pair = cluster.replicas(of: 0).prefix(2).map(\.machine)
+      for machine in cluster.machines { cluster.kill(machine, cuttingPower: true) }
+      (pair[0].clockError, pair[1].clockError) = (3_600_000, secondError)
+      for broker in pair { cluster.start(broker) }
+      try cluster.wait(.seconds(10))
+      #expect(cluster.leader(of: 0) == nil)
+      for machine in cluster.machines { cluster.start(machine) }
+      try cluster.waitForAcknowledgements()
+    }
+  }
+
   @Test("A standalone node ignores a wrong clock for some seconds, and adopts one that stays changed after a minute")
   func standaloneClock() {
     scenario(with: { $0.makeStandalone() }) { cluster in

@@ -24,6 +24,8 @@ extension BrokerReactor {
       onReplicaChange(id, .created)
       return shard
     } catch {
+      // The next message of the leader causes another attempt. The output of this one must not be taken for that of another shard.
+      output.removeAll()
       onReplicaChange(id, .failed("\(error)"))
       return nil
     }

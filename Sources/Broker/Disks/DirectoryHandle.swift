@@ -41,7 +41,13 @@ public final class DirectoryHandle: Sendable {
       try create(parent, in: files)
       _ = try files.makeDirectory(at: path)
     }
-    try files.directory(at: parent(of: path) ?? ".").sync()
+    do throws(DiskError) {
+      try files.directory(at: parent(of: path) ?? ".").sync()
+    } catch {
+      // The next attempt would take the directory for durable.
+      try files.removeDirectory(at: path)
+      throw error
+    }
   }
 
   /// Makes this directory durable in all parents that an earlier process may have changed.

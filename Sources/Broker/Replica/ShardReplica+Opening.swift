@@ -23,7 +23,7 @@ extension ShardReplica {
   /// ticks.
   ///
   /// The damaged log of a single replica is opened up to the damage. It can be read and not written. If there are other replicas, the log is copied
-  /// from them. If the files cannot be read at all, the replica refuses every request.
+  /// from them. If the files of an existing log cannot be read at all, the replica refuses every request.
   public static func open(
     _ settings: ReplicaSettings, journal: JournalSettings, disk: inout some Disk & ~Copyable, seed: UInt64, at now: Instant,
     into output: inout ReplicaOutput
@@ -34,8 +34,8 @@ extension ShardReplica {
       return try recover(settings, journal: journal, disk: &disk, seed: seed, at: now, into: &output)
     } catch {
       guard case .disk(let cause) = error, cause.kind == .failed || cause.kind == .missing else { throw error }
-      // The node would go on as if the first members were stored, and no later start would know them.
-      guard !settings.isClustered || settings.members.voters != [settings.node] else { throw error }
+      // The node would go on as if the log and its first members were stored, and each later start would find them lost.
+      guard !journal.allowsNewLog, !settings.isClustered || settings.members.voters != [settings.node] else { throw error }
       let group = RaftGroup(settings.raft, hardState: HardState(), log: LogSummary(membership: Membership(voters: [])), seed: seed, at: now)
       let replica = ShardReplica(
         settings: settings, log: JournalLog.unavailable(cause, settings: journal), group: group, state: ShardState(tables: settings.emptyTables),
