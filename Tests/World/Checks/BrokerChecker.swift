@@ -39,9 +39,11 @@ final class BrokerChecker: BrokerObserver, @unchecked Sendable {
   func started(_ broker: BrokerReactor) { brokers.append { [weak broker] in broker } }
 
   func received(_ request: ShardRequest, for shard: ShardID) {
-    if case .change(let change) = request.operation(as: SessionOperation.self) {
+    guard case .feature(let feature) = request.operation, feature.feature == SessionOperation.feature else { return }
+    do throws(CodingError) {
+      guard case .change(let change) = try feature.message.decode(as: SessionOperation.self) else { return }
       sessionRequests[Request(shard: shard, edge: request.edge, ticket: request.ticket)] = change
-    }
+    } catch { cluster.fail("\(machine.name) has received a request about a session that it cannot decode: \(error)") }
   }
 
   func produced(_ output: borrowing ReplicaOutput, by shard: ShardID, committed offset: Offset) {
@@ -107,7 +109,7 @@ final class BrokerChecker: BrokerObserver, @unchecked Sendable {
 
   /// Checks what a shard confirms about sessions.
   private func check(_ reply: SessionReply, to change: SessionChange?) throws(CheckError) {
-    guard let change, case .success(let answer) = reply.result else { return }
+    guard !cluster.ledger.haveSessionsAged, let change, case .success(let answer) = reply.result else { return }
     switch (change, answer) {
     case (.open(let opening), .opened(let opened)): try cluster.ledger.sessionChecker.checkOpened(opened, of: opening)
     case (.save(let save), _): try cluster.ledger.sessionChecker.checkSaved(save.claim, number: save.number)

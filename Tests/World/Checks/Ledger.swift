@@ -53,6 +53,9 @@ struct Ledger {
   /// Whether subscribers may receive expired messages. If the time of a shard is ahead, it does not advance while the shard has no leader, so
   /// a restart of all brokers after a quiet time extends the life of its messages.
   var toleratesExpired = false
+  /// A new shard has begun with a clock that was far behind, because no majority of correct clocks was running, and has then got the correct time.
+  /// The guarantees allow that sessions and wills expire at that moment, so the MQTT clients stop.
+  private(set) var haveSessionsAged = false
   private var forbiddenMessages: Set<UInt32> = []
 
   /// Whether shards remove topics whose messages have all expired. The next message of such a topic has no previous one.
@@ -97,11 +100,12 @@ struct Ledger {
     shards[shard].entries.append(digest)
     // Entries of Raft itself are not checked, because nothing expires relative to them. A leader's first entry may have the time of the
     // entry before it.
-    if entry.kind == .record || entry.kind == .command,
-      let wrong = shards[shard].timeChecker.check(
-        entry.time, at: SimulatedMachine.correctTime(currentTime), isKnown: knows.map { entry.time >= $0 } ?? false)
-    {
-      return CheckError("the entry at offset \(offset) of shard \(shard) \(wrong)")
+    if entry.kind == .record || entry.kind == .command {
+      let (right, isKnown) = (SimulatedMachine.correctTime(currentTime), knows.map { entry.time >= $0 } ?? false)
+      if let wrong = shards[shard].timeChecker.check(entry.time, at: right, isKnown: isKnown) {
+        return CheckError("the entry at offset \(offset) of shard \(shard) \(wrong)")
+      }
+      if shards[shard].timeChecker.hasCaughtUp { haveSessionsAged = true }
     }
     if entry.kind == .command { return applyCommands(of: entry, shard) }
     guard entry.kind == .record, !CheckedStream.isTopic(entry.topic), entry.topic.first != UInt8(ascii: "$") else { return nil }
@@ -113,7 +117,7 @@ struct Ledger {
     }
     topicMessages.append(entry, message)
     sharedSubscriptionChecker.recordCommit(message.number)
-    if let problem = sessionChecker.checkPublished(message.number) { return problem }
+    if !haveSessionsAged, let problem = sessionChecker.checkPublished(message.number) { return problem }
     let topic = Int(message.topic)
     let record = LedgerRecord(
       offset: offset, topic: message.topic, message: message.number, previous: entry.previous,

@@ -5,6 +5,8 @@ internal import Core
 struct ShardTimeChecker {
   /// How long an entry may wait until it is committed, in milliseconds.
   static let tolerance: Int64 = 120_000
+  /// A smaller jump ends nothing that MQTT clients rely on. The keys of their QoS 2 messages last ten minutes.
+  private static let shortestLifetime: Int64 = 500_000
 
   /// The lowest difference so far between the time of an entry and the correct time.
   private var lowestDifference = Int64.max
@@ -13,6 +15,10 @@ struct ShardTimeChecker {
   private var last: WallTime?
   /// How long the shard had no leader, in total. If its time is ahead, it does not advance then. Entries may also have waited that long.
   private var leaderlessTime: Int64 = 0
+  /// The difference of the first entry to the correct time.
+  private var firstDifference: Int64?
+  /// Whether the first entry was written with a clock that was far behind, and the time has jumped ahead since.
+  private(set) var hasCaughtUp = false
 
   /// The shard has a leader again.
   mutating func leaderElected(at right: WallTime) {
@@ -27,6 +33,9 @@ struct ShardTimeChecker {
     let slack = ShardTimeChecker.tolerance + leaderlessTime
     let error = time.milliseconds - right.milliseconds
     let progress = time.milliseconds - right.milliseconds / 10 * 9
+    let first = firstDifference ?? error
+    firstDifference = first
+    if first < -ShardTimeChecker.shortestLifetime, error - first > ShardTimeChecker.shortestLifetime { hasCaughtUp = true }
     if isKnown { lowestDifference = min(lowestDifference, error) }
     if lowestDifference < .max, error - lowestDifference > slack {
       return "has a time that lets data expire \((error - lowestDifference) / 1000) s too early"

@@ -22,7 +22,7 @@ extension SimulatedCluster {
   }
 
   func performNextAction(of client: SimulatedMQTTClient) {
-    guard !client.isRemoved else { return }
+    guard !client.isRemoved, !ledger.haveSessionsAged else { return breakConnection(of: client) }
     after(.milliseconds(1 + clientRandom.below(2 * plan.clientMilliseconds))) { self.performNextAction(of: client) }
     switch client.phase {
     case .disconnected: if now >= client.connectsAt { connect(client) }
@@ -127,6 +127,7 @@ extension SimulatedCluster {
   }
 
   func clientRecoveryProblem() -> String? {
+    guard !ledger.haveSessionsAged else { return nil }
     for client in clients where !client.isRemoved {
       guard client.phase == .connected else { return "MQTT client \(client.index) is not connected" }
       if let message = client.outgoing.first {

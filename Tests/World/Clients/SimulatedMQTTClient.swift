@@ -146,6 +146,7 @@ final class SimulatedMQTTClient: SimulatedClient {
   // MARK: Receiving
 
   func receive(_ bytes: Bytes, _ cluster: SimulatedCluster) throws(CheckError) {
+    guard !cluster.ledger.haveSessionsAged else { return }
     guard usesWebSocket else { return try receivePackets(bytes, cluster) }
     var frames = frames
     var received = bytes
