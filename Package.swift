@@ -145,7 +145,8 @@ let testSupport = ["Core", "TestSupport"]
 /// The tests of shards, replicas and the wire run with all features.
 let features = ["FeatureKit", "Consumers", "Presence", "Sessions", "SharedSubscriptions"]
 
-/// Optimising the tests themselves only pays if they run long simulations.
+/// Optimising the tests themselves only pays if they run long simulations. Without optimisation, the compiler would by default write the module
+/// in a second process, which expands the macro of every test again.
 ///
 /// The tests of Raft are called AboutRaft. SwiftPM starts targets in descending order of their names, so it builds all tests after the product, and
 /// while a large module occupies only one core.
@@ -155,7 +156,7 @@ func tests(_ folder: String, _ imports: [String], exclude: [String] = [], isOpti
     dependencies: dependencies(imports + testSupport.filter { !imports.contains($0) }),
     path: "Tests/\(folder)",
     exclude: exclude,
-    swiftSettings: strict + (isOptimised ? [] : [.unsafeFlags(["-Onone"])]))
+    swiftSettings: strict + (isOptimised ? [] : [.unsafeFlags(["-Onone", "-no-emit-module-separately-wmo"])]))
 }
 
 let testTargets: [Target] =
