@@ -4,8 +4,7 @@ struct ModuleTable {
     let path: String
     let isPure: Bool
     let imports: [String]
-
-    var name: String { String(path.split(separator: "/").last!) }
+    let name: String
   }
 
   static let here = ModuleTable(SourceTree.here.file("Package.swift")?.text ?? "")
@@ -16,7 +15,8 @@ struct ModuleTable {
     var rows: [Row] = []
     let module = /\w+\(\s*path: "([^"]+)", kind: \.(\w+),\s*imports: \[([^\]]*)\]\)/
     for match in package.matches(of: module) {
-      rows.append(Row(path: String(match.1), isPure: match.2 == "pure", imports: ModuleTable.quotedNames(match.3)))
+      let name = String(match.1.split(separator: "/").last!)
+      rows.append(Row(path: String(match.1), isPure: match.2 == "pure", imports: ModuleTable.quotedNames(match.3), name: name))
     }
     self.rows = rows
   }

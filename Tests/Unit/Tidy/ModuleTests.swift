@@ -51,16 +51,13 @@ struct ModuleTests {
 
   @Test("Modules only import what their row lists, and pure modules nothing that reaches the system")
   func imports() {
+    let statement =
+      /^\s*(?:@\w+\s+)*(?:(?:public|package|internal|private|fileprivate)\s+)?import\s+(?:(?:struct|class|enum|func|let|var|typealias|protocol)\s+)?(\w+)/
     for row in ModuleTable.here.rows {
       let allowed = Set(row.imports).union(row.isPure ? ["Synchronization"] : ModuleTests.toolchainModules)
       for file in SourceTree.here.swiftFiles(of: row) {
         for (number, code) in file.codeLines where code.hasWord("import") {
-          guard
-            let match = code.firstMatch(
-              of:
-                /^\s*(?:@\w+\s+)*(?:(?:public|package|internal|private|fileprivate)\s+)?import\s+(?:(?:struct|class|enum|func|let|var|typealias|protocol)\s+)?(\w+)/
-            )
-          else { continue }
+          guard let match = code.firstMatch(of: statement) else { continue }
           #expect(allowed.contains(String(match.1)), "\(file.path):\(number) imports \(match.1), which the row of \(row.name) does not list")
         }
       }

@@ -110,6 +110,7 @@ private struct CodeExtractor {
 extension String {
   /// Returns whether the string contains `word` as a whole word. A regular expression for every line would take ten times as long.
   func hasWord(_ word: String) -> Bool {
+    guard strstr(self, word) != nil else { return false }
     func isPart(_ byte: UInt8) -> Bool {
       byte == UInt8(ascii: "_") || byte >= 0x80 || Character(UnicodeScalar(byte)).isLetter || Character(UnicodeScalar(byte)).isNumber
     }

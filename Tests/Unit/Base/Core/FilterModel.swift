@@ -2,10 +2,12 @@ import Core
 
 /// A simple, slow implementation of filters, to compare with: it splits both texts into levels and compares them in order.
 enum FilterModel {
-  static func matches(_ filter: String, _ topic: String) -> Bool {
-    let wanted = filter.split(separator: "/", omittingEmptySubsequences: false)
-    let levels = topic.split(separator: "/", omittingEmptySubsequences: false)
-    if topic.hasPrefix("$"), wanted[0] == "+" || wanted[0] == "#" { return false }
+  static func levels(_ name: String) -> [String] { name.split(separator: "/", omittingEmptySubsequences: false).map(String.init) }
+
+  static func matches(_ filter: String, _ topic: String) -> Bool { matches(levels(filter), levels(topic)) }
+
+  static func matches(_ wanted: [String], _ levels: [String]) -> Bool {
+    if levels[0].hasPrefix("$"), wanted[0] == "+" || wanted[0] == "#" { return false }
     for (index, level) in wanted.enumerated() {
       if level == "#" { return true }
       guard index < levels.count, level == "+" || level == levels[index] else { return false }

@@ -60,7 +60,7 @@ struct FilterTrieTests {
   func againstModel(seed: UInt64) throws {
     var random = SeededGenerator(seed: seed)
     var trie = FilterTrie()
-    var model: [(filter: String, value: UInt32)] = []
+    var model: [(filter: String, levels: [String], value: UInt32)] = []
     var hits = 0
     for step in 0..<4000 {
       // The trie repeatedly grows and shrinks to nothing, so that both extremes are covered.
@@ -69,19 +69,20 @@ struct FilterTrieTests {
         let filter = FilterModel.filter(&random)
         let value = UInt32(random.below(50))
         trie.insert(try Filter(filter), value)
-        model.append((filter, value))
+        model.append((filter, FilterModel.levels(filter), value))
       } else {
-        let (filter, value) = model.remove(at: random.below(model.count))
+        let (filter, _, value) = model.remove(at: random.below(model.count))
         let removed = trie.remove(try Filter(filter), value)
         #expect(removed, "seed \(seed), step \(step): '\(filter)' was not found")
       }
       let topic = FilterModel.topic(&random)
-      let expected = model.filter { FilterModel.matches($0.filter, topic) }.map(\.value).sorted()
+      let levels = FilterModel.levels(topic)
+      let expected = model.filter { FilterModel.matches($0.levels, levels) }.map(\.value).sorted()
       let values = found(&trie, topic)
       hits += expected.count
       if values != expected { Issue.record("seed \(seed), step \(step), '\(topic)': \(values) instead of \(expected)") }
     }
-    for (filter, value) in model { trie.remove(try Filter(filter), value) }
+    for (filter, _, value) in model { trie.remove(try Filter(filter), value) }
     #expect(found(&trie, "a/b").isEmpty)
     #expect(hits > 1000, "too few topics matched to prove anything")
   }

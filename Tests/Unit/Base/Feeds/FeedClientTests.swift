@@ -259,8 +259,9 @@ struct FeedClientTests {
         if filter.matches(record.topic) { found.append(record.offset.value) }
         return true
       }
-      let wanted = model.log.indices.filter { index in Bytes(model.log[index]).withUnsafeBytes { filter.matches($0) } }.map { UInt64($0 + 1) }
-      try #require(found == wanted.filter { $0 > coverage.value && $0 <= client.upTo.value }, "seed \(seed), \(filter)")
+      let covered = model.log.indices.prefix(Int(client.upTo.value)).dropFirst(Int(coverage.value))
+      let wanted = covered.filter { index in Bytes(model.log[index]).withUnsafeBytes { filter.matches($0) } }.map { UInt64($0 + 1) }
+      try #require(found == wanted, "seed \(seed), \(filter)")
     }
   }
 }

@@ -1,5 +1,6 @@
 import Core
 import Journal
+import TestSupport
 import Testing
 
 /// Another valid state after a crash, until the result of a batch is reported.
@@ -74,7 +75,7 @@ extension JournalHarness {
       let after = found.appended
       try found.reopen()
       guard found.verdict == .clean else { return "after another restart: \(found.verdict)" }
-      return try found.readAll() == after ? nil : "after another restart: wrong entries"
+      return try found.readAll().isSame(as: after) ? nil : "after another restart: wrong entries"
     } catch {
       return "\(error)"
     }
@@ -100,7 +101,7 @@ extension CrashOutcome {
   fileprivate func mismatch(_ found: [UInt64: [UInt8]], _ first: UInt64, _ last: UInt64, _ foundSnapshot: Offset?) -> String? {
     if let snapshot, foundSnapshot ?? .zero < snapshot { return "the snapshot is missing" }
     guard first > base, last >= durable else { return "\(first) to \(last) instead of a log after \(base) that reaches \(durable)" }
-    let wrong = found.keys.filter { entries[$0] != found[$0] }.sorted()
+    let wrong = found.filter { entries[$0.key]?.isSame(as: $0.value) != true }.keys.sorted()
     return wrong.isEmpty ? nil : "wrong entries from \(wrong[0]) on"
   }
 }

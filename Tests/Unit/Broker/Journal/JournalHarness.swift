@@ -32,6 +32,9 @@ struct JournalHarness: ~Copyable {
   var sabotage: ((inout DiskBatch) -> Void)?
   let settings: JournalSettings
 
+  /// Payloads repeat these bytes.
+  private static let pattern = [UInt8](1...250)
+
   static var small: JournalSettings {
     var settings = JournalSettings()
     settings.firstReserveBytes = 4096
@@ -76,7 +79,9 @@ struct JournalHarness: ~Copyable {
   }
 
   mutating func append(count: Int, size: Int = 20, at time: Int64 = 1000) {
-    append((0..<count).map { number in (0..<size).map { UInt8(1 + ($0 + number) % 250) } }, at: time)
+    var pattern = Self.pattern
+    while pattern.count < count + size { pattern += pattern }
+    append((0..<count).map { Array(pattern[$0..<$0 + size]) }, at: time)
   }
 
   mutating func tick(milliseconds: Int) {

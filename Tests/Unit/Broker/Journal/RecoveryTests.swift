@@ -1,5 +1,6 @@
 import Core
 import Journal
+import TestSupport
 import Testing
 
 @Suite struct RecoveryTests {
@@ -133,7 +134,7 @@ import Testing
         let opened = try JournalHarness(disk: disk)
         #expect(opened.verdict == .clean)
         let found = try replayed(disk)
-        #expect(found == entries)
+        #expect(found.isSame(as: entries))
       }
     }
   }

@@ -1,5 +1,6 @@
 import Core
 import Journal
+import TestSupport
 
 /// The directory of one shard in memory, with a page cache. A crash loses or tears writes that were not synced.
 struct SimulatedDisk: Disk {
@@ -91,7 +92,7 @@ struct SimulatedDisk: Disk {
   /// In the mark, which does not rely on whole sectors, a sector can also be new only up to some byte.
   mutating func crash(_ generator: inout TestGenerator) {
     deferredSyncs = []
-    for (name, file) in files.sorted(by: { $0.key.text < $1.key.text }) where file.bytes != file.durable {
+    for (name, file) in files.sorted(by: { $0.key.text < $1.key.text }) where !file.bytes.isSame(as: file.durable) {
       var old = file.durable
       if generator.below(2) == 0 || old.count == file.bytes.count {
         old += [UInt8](repeating: 0, count: file.bytes.count - old.count)

@@ -42,7 +42,7 @@ final class TestClient {
   @discardableResult func receive() -> Bool {
     guard isOpen, !hasEnded else { return false }
     let before = received.count
-    var chunk = [UInt8](repeating: 0, count: 64 << 10)
+    var chunk = [UInt8](unsafeUninitializedCapacity: 64 << 10) { $1 = 64 << 10 }
     while true {
       switch chunk.withUnsafeMutableBytes({ descriptor.receive(into: $0.baseAddress.unsafelyUnwrapped, count: $0.count) }) {
       case .bytes(let count): received += chunk[..<count]

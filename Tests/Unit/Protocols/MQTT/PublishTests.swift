@@ -1,5 +1,6 @@
 import Core
 import MQTT
+import TestSupport
 import Testing
 
 @Suite struct PublishTests {
@@ -137,15 +138,15 @@ import Testing
       version, topic: Bytes("a/b").bytes, properties: properties.bytes, payload: Bytes(payload).bytes, into: &buffer)
     let whole = Array(buffer.freeze().array.dropFirst(6))
     #expect(rendering.size == whole.count)
-    #expect(whole == written(MQTTPublishHead(), version, "a/b", payload, shared))
+    #expect(whole.isSame(as: written(MQTTPublishHead(), version, "a/b", payload, shared)))
     #expect(Array(whole[rendering.topic]) == Array("a/b".utf8))
     for head in PublishTests.heads(version) {
       let bytes = written { rendering.append(head, of: whole.span.bytes, into: &$0) } + whole[rendering.rest]
-      #expect(bytes == written(head, version, "a/b", payload, shared), "\(head)")
+      #expect(bytes.isSame(as: written(head, version, "a/b", payload, shared)), "\(head)")
       #expect(rendering.encodedSize(head) == bytes.count)
       let size = head.encodedSize(version, topicSize: 3, sharedPropertySize: shared.encodedSize, payloadSize: payload.utf8.count)
       #expect(size == bytes.count, "the size must include properties only in 5.0")
-      #expect(head.isPlain == (bytes == whole), "\(head)")
+      #expect(head.isPlain == bytes.isSame(as: whole), "\(head)")
     }
   }
 
