@@ -5,7 +5,6 @@ import pathlib
 import shutil
 import subprocess
 import tempfile
-import time
 import unittest
 import urllib.request
 
@@ -20,8 +19,9 @@ class Browser:
         self.pages = []
 
     def __enter__(self):
+        # The headless shell needs half of the processor time of the whole browser. Its script in /usr/bin would not pass on signals.
         command = [
-            "/usr/bin/chromium", "--headless=new", "--no-sandbox", "--disable-gpu", "--disable-dev-shm-usage", "--no-first-run", "--no-proxy-server",
+            "/usr/lib/chromium/chromium-headless-shell", "--no-sandbox", "--disable-gpu", "--disable-dev-shm-usage", "--no-first-run", "--no-proxy-server",
             "--disable-background-networking", "--disable-component-update", "--disable-extensions", "--mute-audio", "--hide-scrollbars",
             "--remote-debugging-port=0", f"--user-data-dir={self.folder}", "about:blank",
         ]
@@ -42,12 +42,18 @@ class Browser:
             self.process.wait()
         shutil.rmtree(self.folder, ignore_errors=True)
 
+    def close_pages(self):
+        while self.pages:
+            page = self.pages.pop()
+            page.socket.close()
+            urllib.request.urlopen(f"http://127.0.0.1:{self.port}/json/close/{page.target}", timeout=10).close()
+
     def open(self, url, before=None, size=None, accepts_any_certificate=False):
         """Opens a new page. `before` is a script that runs before all scripts of the page."""
         request = urllib.request.Request(f"http://127.0.0.1:{self.port}/json/new?about:blank", method="PUT")
         with urllib.request.urlopen(request, timeout=10) as response:
             target = json.load(response)
-        page = Page(self.port, target["webSocketDebuggerUrl"].split(str(self.port), 1)[1])
+        page = Page(self.port, target["id"])
         self.pages.append(page)
         if accepts_any_certificate:
             page.call("Security.setIgnoreCertificateErrors", ignore=True)
@@ -70,10 +76,15 @@ class BrowserTestCase(unittest.TestCase):
     def tearDownClass(cls):
         cls.browser.__exit__()
 
+    def tearDown(self):
+        # Otherwise they would go on drawing and reconnecting during all later tests.
+        self.browser.close_pages()
+
 
 class Page:
-    def __init__(self, port, path):
-        self.socket = WebSocket(port, path, protocol=None, timeout=60)
+    def __init__(self, port, target):
+        self.target = target
+        self.socket = WebSocket(port, f"/devtools/page/{target}", protocol=None, timeout=60)
         self.number = 0
         self.console = []
         for domain in ("Page", "Runtime", "Log"):
@@ -114,14 +125,10 @@ class Page:
         return self.evaluate(f"(async () => {{ {body} }})()")
 
     def until(self, script, seconds=15.0):
-        deadline = time.monotonic() + seconds
-        while True:
-            value = self.evaluate(script)
-            if value:
-                return value
-            if time.monotonic() > deadline:
-                raise AssertionError(f"timed out after {seconds} s while waiting for {script}; the browser's console: {self.console[-5:]}")
-            time.sleep(0.03)
+        try:
+            return until(lambda: self.evaluate(script), seconds, script)
+        except AssertionError as error:
+            raise AssertionError(f"{error}; the browser's console: {self.console[-5:]}") from None
 
     def screenshot(self, path):
         import base64

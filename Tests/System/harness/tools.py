@@ -26,7 +26,9 @@ def install(place, requirements):
         return place
     shutil.rmtree(place, ignore_errors=True)
     output = ""
-    for command in (["/usr/bin/python3", "-m", "venv", place], [place / "bin" / "pip", "install", "--quiet", *requirements]):
+    # The system's pip saves the seconds that installing one in each environment takes.
+    pip = ["/usr/bin/python3", "-m", "pip", "--python", place / "bin" / "python"]
+    for command in (["/usr/bin/python3", "-m", "venv", "--without-pip", place], [*pip, "install", "--quiet", *requirements]):
         try:
             done = subprocess.run(command, capture_output=True, text=True, timeout=INSTALL_WITHIN)
         except subprocess.TimeoutExpired:

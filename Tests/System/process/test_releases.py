@@ -1,6 +1,5 @@
 """This build reads the data directories of all releases, and cluster/release packs it into files that work."""
 
-import glob
 import json
 import os
 import re
@@ -72,9 +71,7 @@ def test_debian_package(release):
 def test_wheel(release, tmp_path):
     """The Python library starts the program in its wheel, although that is not on the PATH"""
     run("/usr/bin/python3", "-m", "venv", "--system-site-packages", "--without-pip", tmp_path)
-    # Running pip from its wheel saves the seconds that its installation takes.
-    [pip] = glob.glob("/usr/share/python-wheels/pip-*.whl")
-    run(tmp_path / "bin/python", f"{pip}/pip", "install", "--no-index", next(release.glob("*manylinux*.whl")))
+    run(tmp_path / "bin/python", "-m", "pip", "install", "--no-index", next(release.glob("*manylinux*.whl")))
     program = "import tidings, tidings.testing\nwith tidings.testing.start_node() as url, tidings.Client(url) as client: client.publish('packed', 'works')"
     run(tmp_path / "bin/python", "-c", program, cwd=tmp_path, env={"PATH": os.devnull})
 
