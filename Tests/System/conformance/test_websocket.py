@@ -58,11 +58,15 @@ class Echo(NodeTest):
     def check_messages(self, received, expected):
         """`expected` contains the messages before the close frame, and then its code."""
         *before, code = expected
-        self.assertTrue(received and received[-1][0] == CLOSE, f"no close frame at the end of {str(received)[:300]}")
+        # The texts are made only after a failure, because messages can have megabytes.
+        if not received or received[-1][0] != CLOSE:
+            self.fail(f"no close frame at the end of {str(received)[:300]}")
         self.assertEqual(received[-1][1], code, received[-1])
-        self.assertEqual(len(received) - 1, len(before), f"said {str(received)[:300]}")
+        if len(received) - 1 != len(before):
+            self.fail(f"said {str(received)[:300]}")
         for mine, theirs in zip(before, received):
-            self.assertTrue(mine == theirs, f"{str(mine)[:100]} != {str(theirs)[:100]}")
+            if mine != theirs:
+                self.fail(f"{str(mine)[:100]} != {str(theirs)[:100]}")
 
 
 class Framing(Echo):

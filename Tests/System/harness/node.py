@@ -21,8 +21,8 @@ LAB = BINARY.with_name("tidings-lab")
 
 
 # Ports below the range that the system uses for outgoing connections, so that a restarted node finds its port free. They are above the ports in
-# the documentation, and each process of pytest has its own range.
-PORTS_PER_WORKER = 2_000
+# the documentation, and each process of pytest has its own range. There is room for ten.
+PORTS_PER_WORKER = 1_250
 FIRST_PORT = 20_000 + PORTS_PER_WORKER * int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw"))
 port_offsets = itertools.count(random.randrange(PORTS_PER_WORKER))
 
@@ -42,14 +42,16 @@ def free_port():
 
 def until(condition, seconds=10.0, what="the condition"):
     """Waits until `condition` returns a true value, and returns that value. Fails after `seconds`; `what` names the awaited event."""
-    deadline = time.monotonic() + seconds
+    began = time.monotonic()
     while True:
         value = condition()
         if value:
             return value
-        if time.monotonic() > deadline:
+        waited = time.monotonic() - began
+        if waited > seconds:
             raise AssertionError(f"timed out after {seconds} s while waiting for {what}")
-        time.sleep(0.01)
+        # Most conditions send requests, so long waits ask less often.
+        time.sleep(min(0.01 + waited / 10, 0.1))
 
 
 class Node:

@@ -120,11 +120,21 @@ class Wire:
         return taken
 
     def read_exactly(self, count):
-        while len(self.buffer) < count:
-            if not self.receive_more():
-                raise ConnectionEnded(f"received only {len(self.buffer)} of {count} bytes")
-        taken, self.buffer = self.buffer[:count], self.buffer[count:]
-        return taken
+        # Appending megabytes to the buffer piece by piece would copy them again and again.
+        pieces, missing = [], count
+        while len(self.buffer) < missing:
+            pieces.append(self.buffer)
+            missing -= len(self.buffer)
+            self.buffer = b""
+            try:
+                if not self.receive_more():
+                    raise ConnectionEnded(f"received only {count - missing} of {count} bytes")
+            except OSError:
+                self.buffer = b"".join(pieces) + self.buffer
+                raise
+        pieces.append(self.buffer[:missing])
+        self.buffer = self.buffer[missing:]
+        return b"".join(pieces)
 
     def head(self):
         lines = self.read_until(b"\r\n\r\n").split(b"\r\n")

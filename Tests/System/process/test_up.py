@@ -19,7 +19,9 @@ class Up:
     """A running cluster/up. Entering the context waits until the cluster is ready."""
 
     def __init__(self, *options):
-        self.process = subprocess.Popen([UP, *options], stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True, start_new_session=True)
+        # SwiftPM plans the build again whenever the environment has changed, which takes seconds.
+        environment = {name: value for name, value in os.environ.items() if not name.startswith("PYTEST_")}
+        self.process = subprocess.Popen([UP, *options], stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True, start_new_session=True, env=environment)
         self.lines = []
 
     def __enter__(self):
