@@ -8,9 +8,20 @@ import pytest
 signal.signal(signal.SIGINT, signal.default_int_handler)
 
 
+# The files with the longest classes, and those that install or compile programs in a new clone.
+LONGEST = [
+    "process/test_simulation.py", "process/test_docs.py", "process/test_tls.py", "conformance/test_clients.py", "conformance/test_openapi.py",
+    "conformance/test_models.py", "conformance/test_python_package.py", "conformance/test_client_libraries.py", "conformance/test_python_relay.py",
+]
+
+
 def pytest_collection_modifyitems(items):
-    """The longest files begin first. Otherwise the run would end with them alone."""
-    items.sort(key=lambda item: item.path.name not in ("test_simulation.py", "test_docs.py", "test_openapi.py"))
+    """Long tests begin first. Otherwise the run would end with them alone."""
+    def rank(item):
+        folder = item.path.parent.name
+        file = f"{folder}/{item.path.name}"
+        return LONGEST.index(file) if file in LONGEST else len(LONGEST) + (folder == "conformance")
+    items.sort(key=rank)
 
 
 @pytest.hookimpl(hookwrapper=True)
