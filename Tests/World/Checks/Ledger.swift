@@ -102,10 +102,15 @@ struct Ledger {
     // entry before it.
     if entry.kind == .record || entry.kind == .command {
       let (right, isKnown) = (SimulatedMachine.correctTime(currentTime), knows.map { entry.time >= $0 } ?? false)
+      let hadCaughtUp = shards[shard].timeChecker.hasCaughtUp
       if let wrong = shards[shard].timeChecker.check(entry.time, at: right, isKnown: isKnown) {
         return CheckError("the entry at offset \(offset) of shard \(shard) \(wrong)")
       }
-      if shards[shard].timeChecker.hasCaughtUp { haveSessionsAged = true }
+      if shards[shard].timeChecker.hasCaughtUp, !hadCaughtUp {
+        haveSessionsAged = true
+        // The keys of the earlier messages have expired as well.
+        for record in shards[shard].records { allowDuplicate(record.message) }
+      }
     }
     if entry.kind == .command { return applyCommands(of: entry, shard) }
     guard entry.kind == .record, !CheckedStream.isTopic(entry.topic), entry.topic.first != UInt8(ascii: "$") else { return nil }
@@ -196,7 +201,8 @@ struct Ledger {
     guard Int(message) < positions.count, let position = positions[Int(message)] else {
       throw CheckError("message \(message) was acknowledged at offset \(offset) of shard \(shard), but it is not committed")
     }
-    guard position.shard == Int32(shard), position.offset == offset else {
+    let isRepetition = topicMessages.mayRepeat(message) && record(at: offset, shard)?.message == message
+    guard isRepetition || (position.shard == Int32(shard) && position.offset == offset) else {
       throw CheckError(
         "message \(message) was acknowledged at offset \(offset) of shard \(shard), but it is at offset \(position.offset) of shard \(position.shard)"
       )
