@@ -7,6 +7,8 @@ import PackageDescription
 enum Kind {
   /// Uses no socket, file, clock, thread, random source or logger.
   case pure
+  /// A pure module that sees only what others make `public`: a protocol or a feature.
+  case plugin
   /// May use sockets, files and threads.
   case shell
   /// A shell that is a program.
@@ -35,11 +37,13 @@ let modules: [Module] = [
   Module(path: "Sources/Edge/Access", kind: .pure, imports: ["Core", "JSON", "Security", "COpenSSL"]),
   Module(path: "Sources/Base/Feeds", kind: .pure, imports: ["Core"]),
   Module(path: "Sources/Edge/Reading", kind: .pure, imports: ["Core", "Feeds"]),
+  Module(path: "Sources/Edge/EdgeKit", kind: .pure, imports: ["Core", "Clocks", "JSON", "Security", "Access", "Feeds", "Reading"]),
   Module(path: "Sources/Features/FeatureKit", kind: .pure, imports: ["Core", "Feeds"]),
-  Module(path: "Sources/Features/Consumers", kind: .pure, imports: ["Core", "Feeds", "FeatureKit"]),
-  Module(path: "Sources/Features/Presence", kind: .pure, imports: ["Core", "Feeds", "FeatureKit"]),
-  Module(path: "Sources/Features/SharedSubscriptions", kind: .pure, imports: ["Core", "Feeds", "FeatureKit"]),
-  Module(path: "Sources/Features/Sessions", kind: .pure, imports: ["Core", "Feeds", "FeatureKit", "MQTT", "SharedSubscriptions"]),
+  Module(path: "Sources/Features/Consumers", kind: .plugin, imports: ["Core", "Feeds", "Reading", "EdgeKit", "FeatureKit"]),
+  Module(
+    path: "Sources/Features/Presence", kind: .plugin, imports: ["Core", "Clocks", "JSON", "Security", "Feeds", "Reading", "EdgeKit", "FeatureKit"]),
+  Module(path: "Sources/Features/SharedSubscriptions", kind: .plugin, imports: ["Core", "Feeds", "FeatureKit"]),
+  Module(path: "Sources/Features/Sessions", kind: .plugin, imports: ["Core", "Feeds", "FeatureKit", "MQTT", "SharedSubscriptions"]),
   Module(path: "Sources/Cluster/Gossip", kind: .pure, imports: ["Core"]),
   Module(path: "Sources/Cluster/Sealing", kind: .pure, imports: ["Core", "Gossip", "COpenSSL"]),
   Module(path: "Sources/Cluster/Placement", kind: .pure, imports: ["Core"]),
@@ -47,11 +51,30 @@ let modules: [Module] = [
   Module(path: "Sources/Broker/GroupLogs", kind: .pure, imports: ["Core", "Journal"]),
   Module(path: "Sources/Cluster/Raft", kind: .pure, imports: ["Core"]),
   Module(path: "Sources/Broker/Shard", kind: .pure, imports: ["Core", "Feeds", "FeatureKit", "COpenSSL"]),
+  Module(path: "Sources/Edge/Edge", kind: .pure, imports: ["Core", "Clocks", "Security", "Access", "Feeds", "Reading", "EdgeKit"]),
   Module(
-    path: "Sources/Edge/Edge", kind: .pure,
+    path: "Sources/Protocols/HTTPServer", kind: .plugin,
+    imports: ["Core", "Clocks", "JSON", "Security", "Access", "Feeds", "EdgeKit", "HTTP", "HTTP2", "SSE", "WebSocket"]),
+  Module(
+    path: "Sources/Protocols/API", kind: .plugin,
+    imports: ["Core", "JSON", "Security", "Access", "Feeds", "Reading", "EdgeKit", "Consumers", "Presence", "HTTP", "SSE", "HTTPServer"]),
+  Module(
+    path: "Sources/Protocols/WebSocketAPI", kind: .plugin,
+    imports: ["Core", "JSON", "Access", "Feeds", "Reading", "EdgeKit", "Consumers", "Presence", "HTTP", "WebSocket", "HTTPServer", "API"]),
+  Module(
+    path: "Sources/Protocols/DurableStreams", kind: .plugin,
+    imports: ["Core", "JSON", "Security", "Feeds", "Reading", "EdgeKit", "HTTP", "SSE", "HTTPServer"]),
+  Module(
+    path: "Sources/Protocols/MQTTServer", kind: .plugin,
     imports: [
-      "Core", "Clocks", "JSON", "HTTP", "HTTP2", "SSE", "WebSocket", "MQTT", "Security", "Access", "Feeds", "Reading", "Presence", "Sessions",
-      "Consumers", "SharedSubscriptions", "CWeb",
+      "Core", "Clocks", "JSON", "Security", "Access", "Feeds", "Reading", "EdgeKit", "Sessions", "SharedSubscriptions", "MQTT", "HTTP", "WebSocket",
+      "HTTPServer",
+    ]),
+  Module(
+    path: "Sources/Protocols/Admin", kind: .plugin,
+    imports: [
+      "Core", "JSON", "Security", "Access", "Feeds", "EdgeKit", "Consumers", "Sessions", "SharedSubscriptions", "HTTP", "SSE", "HTTPServer", "API",
+      "CWeb",
     ]),
   Module(path: "Sources/Broker/Replica", kind: .pure, imports: ["Core", "Clocks", "Journal", "Shard", "Feeds", "Raft", "FeatureKit", "Placement"]),
   Module(
@@ -67,13 +90,14 @@ let modules: [Module] = [
     path: "Sources/Node", kind: .pure,
     imports: [
       "Core", "Clocks", "Hosting", "JSON", "HTTP", "MQTT", "Security", "Access", "Feeds", "Journal", "GroupLogs", "Raft", "Replica", "Gossip",
-      "Placement", "Sealing", "Wire", "Disks", "Links", "Broker", "Edge", "FeatureKit", "Consumers", "Presence", "Sessions", "SharedSubscriptions",
+      "Placement", "Sealing", "Wire", "Disks", "Links", "Broker", "EdgeKit", "Edge", "HTTPServer", "API", "WebSocketAPI", "DurableStreams",
+      "MQTTServer", "Admin", "FeatureKit", "Consumers", "Presence", "Sessions", "SharedSubscriptions",
     ]),
   Module(
     path: "Tests/World", kind: .pure,
     imports: [
       "Core", "Clocks", "Hosting", "JSON", "HTTP", "SSE", "WebSocket", "MQTT", "Access", "Journal", "GroupLogs", "Disks", "Shard", "Feeds", "Reading",
-      "Raft", "Sealing", "Links", "Edge", "Replica", "Broker", "Node", "Sessions", "CNGHTTP2",
+      "Raft", "Sealing", "Links", "EdgeKit", "MQTTServer", "Replica", "Broker", "Node", "Sessions", "CNGHTTP2",
     ]),
   Module(path: "Sources/System/Linux", kind: .shell, imports: ["Core", "Hosting", "Journal", "Disks", "CLinux"]),
   Module(path: "Sources/System/TLS", kind: .shell, imports: ["Core", "Gossip", "Sealing", "COpenSSL"]),
@@ -81,7 +105,7 @@ let modules: [Module] = [
   Module(path: "Sources/System/SecureLinks", kind: .shell, imports: ["Core", "Sealing", "TLS", "Hosting", "Linux", "Links"]),
   Module(
     path: "Sources/System/Server", kind: .shell,
-    imports: ["Core", "Clocks", "Hosting", "HTTP", "Access", "Sealing", "Disks", "Links", "Edge", "Node", "Linux", "TLS", "Client", "SecureLinks"]),
+    imports: ["Core", "Clocks", "Hosting", "HTTP", "Access", "Sealing", "Disks", "Links", "EdgeKit", "Node", "Linux", "TLS", "Client", "SecureLinks"]),
   Module(path: "Sources/Programs/Bench", kind: .shell, imports: ["Core", "JSON", "HTTP", "WebSocket", "CLinux"]),
   Module(path: "Sources/Programs/Terminal", kind: .shell, imports: ["Core", "Node"]),
   Module(
@@ -136,7 +160,8 @@ let moduleTargets: [Target] = modules.map { module in
     name: module.name,
     dependencies: dependencies(module.imports),
     path: module.path,
-    exclude: module.name == "Edge" ? ["README.md", "Web"] : ["README.md"],
+    exclude: module.name == "Admin" ? ["README.md", "Web"] : ["README.md"],
+    packageAccess: module.kind != .plugin,
     swiftSettings: strict + release)
 }
 
@@ -193,10 +218,11 @@ let testTargets: [Target] =
     tests(
       "Unit/Edge/Edge",
       [
-        "Edge", "Access", "Clocks", "HTTP", "JSON", "MQTT", "WebSocket", "SSE", "Feeds", "Reading", "Presence", "Security", "Sessions", "Hosting",
+        "Edge", "EdgeKit", "HTTPServer", "API", "WebSocketAPI", "DurableStreams", "MQTTServer", "Admin", "Access", "Clocks", "HTTP", "JSON", "MQTT",
+        "WebSocket", "SSE", "Feeds", "Reading", "Presence", "Security", "Sessions", "Hosting",
         "Linux", "Consumers", "SharedSubscriptions",
       ]),
-    tests("Unit/Node", ["Node", "Edge", "JSON", "MQTT", "Placement", "Hosting", "Linux", "Security", "Server"]),
+    tests("Unit/Node", ["Node", "EdgeKit", "Edge", "MQTTServer", "JSON", "MQTT", "Placement", "Hosting", "Linux", "Security", "Server"]),
     tests("Unit/System/Client", ["Client", "HTTP", "JSON"]),
     tests("Unit/Programs/Bench", ["Bench", "JSON"]),
     tests("Unit/Tidy", []),

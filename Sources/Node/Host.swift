@@ -1,7 +1,7 @@
 public import Access
 public import Core
 public import Disks
-public import Edge
+public import EdgeKit
 public import Hosting
 public import Links
 public import Sealing

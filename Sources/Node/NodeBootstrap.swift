@@ -2,10 +2,12 @@ internal import Broker
 internal import Core
 internal import Disks
 internal import Edge
+internal import EdgeKit
 internal import GroupLogs
+internal import HTTPServer
 internal import Hosting
 internal import Journal
-internal import MQTT
+internal import MQTTServer
 internal import Placement
 internal import Sealing
 internal import Security
@@ -391,14 +393,7 @@ final class NodeBootstrap {
     settings.heartbeat = configuration.heartbeat
     settings.maximumMessage = configuration.maximumMessageBytes
     settings.maximumConnections = configuration.maximumConnections
-    settings.diagnostics = configuration.diagnostics
-    settings.origins = configuration.origins
-    settings.hosts = configuration.hostPolicy
     settings.access = access?.control
-    settings.mqtt = configuration.mqttLimits
-    settings.servesMQTT = configuration.mqtt != nil || configuration.mqtts != nil
-    settings.mqtt.maximumPacketSize =
-      configuration.mqttMaximumPacketBytes ?? configuration.maximumMessageBytes + NodeConfiguration.mqttPacketOverhead
     configuration.adjustEdge(&settings)
     return settings
   }

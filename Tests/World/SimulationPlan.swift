@@ -1,6 +1,6 @@
 internal import Broker
 public import Core
-internal import Edge
+internal import EdgeKit
 internal import GroupLogs
 internal import Hosting
 internal import Journal
@@ -277,7 +277,6 @@ struct NodeSizes {
     settings.reading.pageBytes = page
     settings.reading.smallestPageBytes = min(page, settings.reading.smallestPageBytes)
     settings.reading.window = window
-    settings.mqttIdleSaveInterval = .seconds(20)
   }
 
   func adjust(_ settings: inout BrokerSettings) {

@@ -1,6 +1,7 @@
 public import Access
 public import Clocks
 public import Core
+public import EdgeKit
 
 /// What an edge needs from the event loop on which it runs: the time, timers, and the sockets of its clients. Nodes provide real sockets, the
 /// simulator simulated ones.
@@ -46,16 +47,6 @@ public protocol EdgeHost: AnyObject {
   func randomNumber() -> UInt64
 }
 
-/// The only source of randomness of an edge. Clients see some of its numbers, and others are secrets.
-struct HostGenerator: RandomNumberGenerator {
-  let host: any EdgeHost
-
-  func next() -> UInt64 { host.randomNumber() }
-
-  /// Returns a number in `0 ..< bound`.
-  func below(_ bound: Int) -> Int { Int((host.randomNumber() >> 11) % UInt64(bound)) }
-}
-
 extension EdgeHost {
   /// Uses a timer that the edge ignores.
   public func requestTurn(at deadline: Instant) { _ = schedule(TimerKey(PollToken(kind: EdgeReactor.turnTimer).rawValue), at: deadline) }
@@ -71,36 +62,11 @@ public struct ClientSocket: Hashable, Sendable {
   public init(_ rawValue: Int32) { self.rawValue = rawValue }
 }
 
-/// The result of reading from a client's socket.
-public enum ClientInput: Hashable, Sendable {
-  /// The number of bytes. Unless more input may be there, the poller reports the next.
-  case bytes(Int, mayHaveMore: Bool)
-  case wouldBlock
-  /// The client sends nothing more.
-  case closed
-  case failed
-}
-
-/// What happened to a socket. The bits are those of epoll.
-public struct SocketEvents: OptionSet, Sendable {
-  public let rawValue: UInt32
-  public init(rawValue: UInt32) { self.rawValue = rawValue }
-
-  public static let readable = SocketEvents(rawValue: 0x1)
-  public static let writable = SocketEvents(rawValue: 0x4)
-  public static let error = SocketEvents(rawValue: 0x8)
-  /// Both directions are closed.
-  public static let hangup = SocketEvents(rawValue: 0x10)
-  /// The client sends nothing more. Its last bytes may still be unread.
-  public static let peerFinished = SocketEvents(rawValue: 0x2000)
-}
-
 /// What a node counts about its clients, over all its event loops.
 public enum ClientCount: Int, CaseIterable, Sendable {
   case connections
   /// Connections beyond the limit that are only accepted for a health check.
   case reservedConnections
-  case mqttClients
   /// The bytes that the clients without a user hold together; see `MemoryBudgets`.
   case anonymousFilterBytes, anonymousOutputBytes
 }

@@ -1,8 +1,9 @@
 internal import Clocks
 public import Core
+internal import EdgeKit
 
 extension EdgeReactor {
-  /// How long an idle HTTP connection stays open while draining. A proxy may not have noticed yet and send one more
+  /// How long an idle connection stays open while draining. A proxy may not have noticed yet and send one more
   /// request; its response then closes the connection.
   static let idleDrainDelay = TimeSpan.seconds(2)
 
@@ -11,12 +12,12 @@ extension EdgeReactor {
   public func drain(over window: TimeSpan) {
     isDraining = true
     let clients = connections.keys.compactMap { connections[$0] }
-    let busy = clients.filter { !$0.client.isIdle($0) }
+    let busy = clients.filter { !$0.session.isIdle($0) }
     for (index, connection) in busy.enumerated() {
       let delay = TimeSpan(nanoseconds: window.nanoseconds / Int64(busy.count) * Int64(index))
       scheduledDisconnects.append((now + delay, connection.key))
     }
-    for connection in clients where connection.client.isIdle(connection) {
+    for connection in clients where connection.session.isIdle(connection) {
       scheduledDisconnects.append((now + min(window, Self.idleDrainDelay), connection.key))
     }
     scheduledDisconnects.sort { $0.0 < $1.0 }
@@ -42,14 +43,8 @@ extension EdgeReactor {
 
   /// Closes all connections immediately.
   public func closeAll() {
-    // While draining, members stay present for a while, because their clients may reconnect to another node.
+    // Features treat these clients like those that were asked to reconnect to another node.
     isDraining = true
     for key in connections.keys { if let connection = connections[key] { close(connection) } }
-  }
-
-  /// A random delay around `settings.reconnectMilliseconds`, so that clients that are disconnected together do not
-  /// reconnect together.
-  func reconnectMilliseconds() -> Int {
-    settings.reconnectMilliseconds / 2 + generator.below(max(1, settings.reconnectMilliseconds))
   }
 }

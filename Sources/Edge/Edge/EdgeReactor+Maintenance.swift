@@ -1,5 +1,6 @@
 internal import Clocks
 internal import Core
+internal import EdgeKit
 
 /// What the edge does once a second.
 extension EdgeReactor {
@@ -9,9 +10,9 @@ extension EdgeReactor {
   private static let nextSweepStep = SlotKey(index: 1, generation: 0)
   static let nextRulesStep = SlotKey(index: 2, generation: 0)
 
-  func scheduleMaintenance() { schedule(Self.everySecond, after: Self.maintenanceInterval) }
+  func scheduleMaintenance() { schedule(maintenance: Self.everySecond, after: Self.maintenanceInterval) }
 
-  func schedule(_ timer: SlotKey, after span: TimeSpan) {
+  func schedule(maintenance timer: SlotKey, after span: TimeSpan) {
     _ = host.schedule(TimerKey(PollToken(kind: Self.maintenanceTimer, timer).rawValue), at: now + span)
   }
 
@@ -27,7 +28,7 @@ extension EdgeReactor {
     beginSweep()
     reading.runMaintenance()
     closeStalled()
-    consumers.acknowledgeAll()
+    storedCursors.acknowledgeAll()
     access.runMaintenance()
     for run in registry.everySecond { run() }
     scheduleMaintenance()
@@ -49,13 +50,13 @@ extension EdgeReactor {
 
   private func continueSweep() {
     visit(sweep.removeStep())
-    if !sweep.isFinished { schedule(Self.nextSweepStep, after: Sweep.pause) }
+    if !sweep.isFinished { schedule(maintenance: Self.nextSweepStep, after: Sweep.pause) }
   }
 
   private func visit(_ slots: Range<Int>) {
     access.checkExpiry(in: slots)
     reading.maintainAudiences(in: slots)
     measure(slots, into: &sweptGauges)
-    if sweep.isFinished { lastGauges = exchange(&sweptGauges, with: ClientGauges()) }
+    if sweep.isFinished { show(exchange(&sweptGauges, with: ClientGauges(registry))) }
   }
 }

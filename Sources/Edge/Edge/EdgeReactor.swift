@@ -1,9 +1,9 @@
 public import Access
 public import Clocks
 public import Core
+public import EdgeKit
 public import Feeds
 internal import Reading
-internal import Sessions
 
 /// The clients of one event loop. It passes on what happens to their sockets, the replies of the shards, and the timers, and ends each turn.
 ///
@@ -14,22 +14,17 @@ internal import Sessions
 ///
 /// The node calls `socketReady`, `timerFired` and `receive`, and `flushRequests` and `flushOutput` at the end of a turn. Everything here runs on
 /// that one thread.
-public final class EdgeReactor {
+public final class EdgeReactor: EdgeState {
   /// The kinds of poll tokens and timers that belong to the edge.
   public static let connectionKind: UInt8 = 1
   static let connectionTimer: UInt8 = 1
   static let maintenanceTimer: UInt8 = 2
   static let drainTimer: UInt8 = 5
-  static let presenceTimer: UInt8 = 8
-  static let protocolTimer: UInt8 = 9
   static let pushTimer: UInt8 = 10
   static let turnTimer: UInt8 = 11
 
-  public let id: EdgeReactorID
-  public let settings: EdgeSettings
   let host: EdgeSockets
   unowned(unsafe) let shards: any ShardTransport
-  /// Provides what only the whole node can answer, such as status and metrics.
   unowned(unsafe) let nodeServices: any NodeServices
 
   let publishing: PublishingService
@@ -38,37 +33,31 @@ public final class EdgeReactor {
   private(set) var memory: MemoryBudgets!
   private(set) var access: AccessService!
   private(set) var reading: ReadingService!
-  private(set) var consumers: ConsumerService!
-  private(set) var presence: PresenceService!
-  private(set) var protocols: ProtocolServices!
-  private(set) var registry = ProtocolRegistry()
+  private(set) var polls: PollService!
+  private(set) var storedCursors: StoredCursorService!
+  private(set) var registry: Registry!
 
   let connectionBudget: ConnectionBudget
   var connections = SlotTable<Connection>()
-  let closingProtocol = ClosingProtocol()
+  /// One for each transport.
+  private(set) var closingProtocols: [ClosingProtocol] = []
   /// Connections to write to at the end of this turn.
   var connectionsToWrite: [Connection] = []
   /// Connections to read again in the next turn.
   var connectionsToRead: [SlotKey] = []
   /// Connections whose sockets are full, or were full a second ago.
   var blockedConnections: [SlotKey] = []
-  var isDraining = false
   /// While draining: when to disconnect each client.
   var scheduledDisconnects: [(Instant, SlotKey)] = []
 
-  var requestNumbers = RequestNumbers()
   /// Whether a shard was asked after `flushRequests`. The node passes such a request on only in the next turn.
   var hasLateRequests = false
   /// The last time that was passed to `requestTurn`.
   private var requestedTurn = Instant.zero
-  var counters = EdgeCounters()
   var sweep = Sweep()
   /// What the sweep has found so far, and the last complete result.
   var sweptGauges = ClientGauges()
   var lastGauges = ClientGauges()
-  var generator: HostGenerator
-  /// For building output whose length is needed first. Never used across calls.
-  var scratch = ByteBuffer(capacity: 4096)
   /// Memory for the output of the next client that receives a page of old messages. New memory of this size would come from the kernel each time.
   var spareOutput = ByteBuffer()
   let readBuffer = UnsafeMutableRawBufferPointer.allocate(byteCount: EdgeReactor.readBufferSize, alignment: 64)
@@ -76,36 +65,37 @@ public final class EdgeReactor {
   /// The maximum number of reads per connection and turn, so that a fast sender does not delay others.
   static let readsPerTurn = 8
 
-  public init(edge: EdgeReactorID, settings: EdgeSettings, host: any EdgeHost, nodeServices: any NodeServices, shards: any ShardTransport) {
-    id = edge
-    self.settings = settings
+  public init(
+    edge: EdgeReactorID, settings: EdgeSettings, plugins: [any Plugin], host: any EdgeHost, nodeServices: any NodeServices, shards: any ShardTransport
+  ) {
     let sockets = EdgeSockets(host)
     self.host = sockets
     connectionBudget = ConnectionBudget(limit: settings.maximumConnections, host: host)
     self.shards = shards
     self.nodeServices = nodeServices
     fanout = Fanout(host: sockets, cluster: settings.cluster, shardCount: settings.shardCount, limits: settings.fanout)
-    generator = HostGenerator(host: host)
-    let key = EdgeKey(edge: generator.next())
-    publishing = PublishingService(shardCount: settings.shardCount, key: key)
+    publishing = PublishingService(shardCount: settings.shardCount, key: EdgeKey(edge: host.randomNumber()))
+    super.init(id: edge, settings: settings, node: nodeServices)
     memory = MemoryBudgets(self)
     access = AccessService(self)
     reading = ReadingService(self)
-    consumers = ConsumerService(self)
-    protocols = ProtocolServices(self, &registry)
-    presence = PresenceService(self, source: generator.next())
+    polls = PollService(self)
+    storedCursors = StoredCursorService(self)
+    registry = Registry(self)
+    for plugin in plugins { plugin.install(in: registry) }
+    for (encoder, transport) in registry.formats { fanout.addFormat(encoder, of: transport) }
+    closingProtocols = registry.transports.map(ClosingProtocol.init)
+    (sweptGauges, lastGauges) = (ClientGauges(registry), ClientGauges(registry))
     scheduleMaintenance()
   }
 
   deinit { readBuffer.deallocate() }
 
-  var now: Instant { host.instant }
-
   /// While the node's time may be ahead, only the times of the messages decide what has expired.
   public func setTimeUsable(_ isUsable: Bool) { fanout.isNodeTimeUsable = isUsable }
 
-  /// The current time by the clock of the record's shard.
-  func time(of record: RecordView, _ shard: ShardID) -> WallTime { fanout.time(of: record, shard, now: now, wallTime: host.wallTime) }
+  /// Call this every second, and soon after the status of the cluster has changed.
+  public func statusChanged() { for notify in registry.statusChanged { notify() } }
 
   // MARK: Access
 
@@ -123,8 +113,8 @@ public final class EdgeReactor {
 
   // MARK: Events
 
-  public func socketReady(_ token: PollToken, _ events: SocketEvents) {
-    guard let connection = connections[token.slot] else { return }
+  public func socketReady(of client: SlotKey, _ events: SocketEvents) {
+    guard let connection = connections[client] else { return }
     if events.contains(.writable), connection.isBlocked {
       connection.isBlocked = false
       write(connection)
@@ -143,11 +133,10 @@ public final class EdgeReactor {
     case Self.connectionTimer:
       guard let connection = connections[token.slot] else { return }
       connection.timer = nil
-      connection.notify(.timer)
+      if connection.waitingPoll == nil { connection.notify(.timer) } else { connection.finishPoll() }
     case Self.maintenanceTimer: maintenanceTimerFired(token.slot)
     case Self.drainTimer: disconnectDue()
-    case Self.presenceTimer: presence.timerFired()
-    case Self.protocolTimer: registry.timerFired(token.slot)
+    case Registry.timerKind: registry.timers[Int(token.slot.index)]()
     case Self.pushTimer: reading.pushTimerFired()
     default: break
     }
@@ -163,10 +152,15 @@ public final class EdgeReactor {
     case .feedEnded(let shard, _): reading.feedEnded(shard)
     // Only the router needs to know.
     case .newLeader: break
-    case .history(let reply): http.handle(reply)
-    case .owned(let reply): consumers.handle(reply)
-    case .feature: receiveFromFeature(reply)
-    case .stream(let reply): if let connection = connection(of: reply.ticket) { _ = connection.client.answered(.stream(reply), connection) }
+    case .history(let answer): connection(of: answer.ticket)?.answer(answer.ticket.number, with: reply)
+    case .owned(let answer): connection(of: answer.ticket)?.answer(answer.ticket.number, with: reply)
+    case .stream(let answer): connection(of: answer.ticket)?.answer(answer.ticket.number, with: reply)
+    case .feature(let message):
+      if case .answer(let ticket, _) = message.content, ticket == .none || ticket.owner.connectionSlot != nil {
+        connection(of: ticket)?.answer(ticket.number, with: reply)
+      } else if registry.receive[.feature(message.feature)]?(reply) != true {
+        counters.protocolErrors += 1
+      }
     }
   }
 
@@ -178,18 +172,18 @@ public final class EdgeReactor {
       let first = results[index].ticket
       guard let connection = connection(of: first) else {
         count(results[index], publishing)
-        if first.owner == .sessions { mqtt.sessions.willPublished(results[index]) }
+        _ = registry.receive[first.owner]?(.published(shard, [results[index]]))
         index += 1
         continue
       }
       publishing.answered(connection.key, at: now)
-      let client = connection.client
+      let session = connection.session
       // The results of one publisher usually follow each other.
       repeat {
         count(results[index], publishing)
-        client.publishFinished(results[index].ticket.number, shard, results[index].outcome, connection)
+        session.publishFinished(results[index].ticket.number, shard, results[index].outcome, connection)
         index += 1
-      } while index < results.count && isFor(connection, results[index].ticket) && connection.client === client
+      } while index < results.count && isFor(connection, results[index].ticket) && connection.session === session
     }
   }
 
@@ -216,19 +210,18 @@ public final class EdgeReactor {
     registry.requests.flush()
     if publishing.hasMessages, publishWaitEnd == nil { publishing.flush(at: now) { shards.send(.publish($1, from: id), to: $0) } }
     reading.flushFeeds()
-    presence.flush()
     hasLateRequests = false
   }
 
   /// Whether `flushRequests` has more to send, for example because replies allowed readers to continue.
   public var hasRequests: Bool {
-    reading.hasWork || registry.requests.isDue || presence.registry.hasRequests || fanout.feedClients.needsCatchUpRead
+    reading.hasWork || registry.requests.isDue || fanout.feedClients.needsCatchUpRead
   }
 
   /// Writes the output of this turn. Responses go first, so that publishers can continue while subscribers are served.
   public func flushOutput() {
     flushWrites()
-    if !fanout.audiencesToAnswer.isEmpty { for respond in registry.responses { respond() } }
+    if !fanout.audiencesToAnswer.isEmpty { polls.answerWaiters() }
     flushAudiences()
     if !fanout.audiencesToRecheck.isEmpty { reading.recheckAudiences() }
     flushWrites()
@@ -268,5 +261,40 @@ public final class EdgeReactor {
       }
     }
     if !isDone { host.requestImmediateTurn() }
+  }
+}
+
+extension EdgeReactor: EdgeCommands {
+  public var now: Instant { host.instant }
+  public var wallTime: WallTime { host.wallTime }
+  public func time(of record: RecordView, _ shard: ShardID) -> WallTime { fanout.time(of: record, shard, now: now, wallTime: host.wallTime) }
+  public func schedule(_ timer: TimerKey, after span: TimeSpan) { _ = host.schedule(timer, at: now + span) }
+  public func requestImmediateTurn() { host.requestImmediateTurn() }
+  public func randomNumber() -> UInt64 { host.randomNumber() }
+
+  public var accessControl: AccessControl? { access.control }
+  public func client(_ key: SlotKey) -> Client? { connections[key] }
+  public func client(inSlot slot: Int) -> Client? { connections[slot: slot] }
+  public func makeSweep() -> Sweep { Sweep(0..<connections.slotCount, used: connections.count) }
+
+  public func publish(encoded record: UnsafeRawBufferPointer, _ ticket: Ticket) { publishing.enqueue(encoded: record, ticket) }
+  public func hasRoom(for bytes: Int, in shard: ShardID) -> Bool { publishing.hasRoom(for: bytes, in: shard) }
+
+  public func accept(_ socket: any CarriedSocket, within carrier: Client, speaking listener: ListenerProtocol) {
+    accept(host.add(socket, within: carrier.connection), speaking: listener)
+  }
+}
+
+extension [Registry.Batch] {
+  fileprivate var isDue: Bool { contains { $0.isDue() } }
+
+  /// Returns whether any was due.
+  @discardableResult fileprivate func flush() -> Bool {
+    var wasDue = false
+    for batch in self where batch.isDue() {
+      batch.flush()
+      wasDue = true
+    }
+    return wasDue
   }
 }

@@ -65,9 +65,9 @@ extension LogReader.SubscriptionCursor {
     (self.index, isAnnounced) = (index, true)
   }
 
-  /// A consumer keeps its cursor, which is acknowledged.
+  /// A subscription with a stored cursor keeps its own offsets.
   fileprivate func canInclude(_ other: Self, _ least: [ShardID: Offset], _ feeds: FeedClients) -> Bool {
-    guard other.isAnnounced, other.consumer == nil else { return false }
+    guard other.isAnnounced, other.storedCursor == nil else { return false }
     return zip(other.shardCursors, other.startOffsets).allSatisfy { part, start in
       guard part.heldPage == nil, part.values == nil, part.offset >= start, part.offset == least[part.shard] else { return false }
       guard let own = shardCursors.first(where: { $0.shard == part.shard }) else { return true }

@@ -19,17 +19,17 @@ extension LogReader {
     /// Further subscriptions at these offsets. Only the first cursor of a reader can have them.
     public internal(set) var index: SubscriptionIndex?
     /// One word for both, because they are rare.
-    @OnDemand private var rare: (foreignCursor: String?, consumer: ConsumerBinding?)?
+    @OnDemand private var rare: (foreignCursor: String?, storedCursor: StoredCursor?)?
 
     /// Set if the client's cursor belongs to another cluster. This gap is reported first.
     public var foreignCursor: String? {
       get { rare?.foreignCursor }
-      set { rare = newValue == nil && consumer == nil ? nil : (newValue, consumer) }
+      set { rare = newValue == nil && storedCursor == nil ? nil : (newValue, storedCursor) }
     }
 
-    /// The durable consumer whose cursor this subscription advances.
-    public var consumer: ConsumerBinding? {
-      get { rare?.consumer }
+    /// The stored cursor that this subscription advances.
+    public var storedCursor: StoredCursor? {
+      get { rare?.storedCursor }
       set { rare = newValue == nil && foreignCursor == nil ? nil : (foreignCursor, newValue) }
     }
 
@@ -207,8 +207,8 @@ extension LogReader.SubscriptionCursor {
   }
 }
 
-/// The durable consumer that a client reads as.
-public struct ConsumerBinding {
+/// A cursor that a feature stores under a name, and that advances with a subscription.
+public struct StoredCursor {
   public var name: String
   /// Whether messages count as acknowledged when they have been sent.
   public var acknowledgesAutomatically: Bool

@@ -2,6 +2,7 @@ internal import Access
 internal import Clocks
 internal import Core
 internal import Edge
+internal import EdgeKit
 internal import Hosting
 internal import Synchronization
 
@@ -61,17 +62,11 @@ extension ClientSocket {
 public final class ClientCounts: Sendable {
   private let connections = Atomic<Int>(0)
   private let reservedConnections = Atomic<Int>(0)
-  private let currentMQTTClients = Atomic<Int>(0)
-  private let highestMQTTClients = Atomic<Int>(0)
   private let anonymousFilterBytes = Atomic<Int>(0)
   private let anonymousOutputBytes = Atomic<Int>(0)
   private let completeHandshakes = Atomic<Int>(0)
   private let resumedHandshakes = Atomic<Int>(0)
   private let failedHandshakes = Atomic<Int>(0)
-
-  var mqttClients: Int { currentMQTTClients.load(ordering: .relaxed) }
-  /// The highest number of MQTT clients since the start.
-  var maximumMQTTClients: Int { highestMQTTClients.load(ordering: .relaxed) }
 
   /// How a TLS handshake ended.
   public enum Handshake: String, CaseIterable, Sendable {
@@ -103,10 +98,6 @@ public final class ClientCounts: Sendable {
     case .reservedConnections: return reservedConnections.add(change, ordering: .relaxed).newValue
     case .anonymousFilterBytes: return anonymousFilterBytes.add(change, ordering: .relaxed).newValue
     case .anonymousOutputBytes: return anonymousOutputBytes.add(change, ordering: .relaxed).newValue
-    case .mqttClients:
-      let clients = currentMQTTClients.add(change, ordering: .relaxed).newValue
-      highestMQTTClients.max(clients, ordering: .relaxed)
-      return clients
     }
   }
 }

@@ -1,11 +1,11 @@
 internal import Core
 internal import Edge
+internal import EdgeKit
 internal import FeatureKit
 internal import Feeds
 internal import Gossip
-internal import Links
-internal import MQTT
 internal import Hosting
+internal import Links
 internal import Replica
 internal import Wire
 
@@ -25,7 +25,7 @@ struct MetricsPage {
     traffic(&writer)
     latency(&writer)
     readers(&writer)
-    mqtt(&writer)
+    plugins(&writer)
     shards(&writer)
     loops(&writer)
     cluster(&writer)
@@ -34,11 +34,14 @@ struct MetricsPage {
 
   private func sum(_ value: (ReactorReport) -> Int) -> Int { reports.reduce(0) { $0 + value($1) } }
 
+  /// All event loops have the same ones.
+  private var transports: EnumeratedSequence<[TransportReport]> { (reports.first?.edge.transports ?? []).enumerated() }
+
   private func connections(_ writer: inout MetricsWriter) {
-    for transport in Transport.allCases {
+    for (index, transport) in transports {
       writer.write(
         .gauge("tidings_connections", "Open connections by transport; http: between requests."),
-        sum { $0.edge.clients.connections[transport.rawValue] }, ["transport": transport.name.description])
+        sum { $0.edge.transports[index].connections }, ["transport": transport.name])
     }
     writer.write(.counter("tidings_connections_accepted_total", "Connections accepted."), sum { $0.edge.counters.accepted })
     writer.write(
@@ -73,10 +76,10 @@ struct MetricsPage {
   private func traffic(_ writer: inout MetricsWriter) {
     writer.write(.counter("tidings_published_total", "Messages that were committed."), sum { $0.edge.counters.published })
     writer.write(.counter("tidings_publish_errors_total", "Publishes that were refused."), sum { $0.edge.counters.publishErrors })
-    for transport in Transport.allCases {
+    for (index, transport) in transports {
       writer.write(
         .counter("tidings_delivered_total", "Messages delivered to subscribers, live or catching up; http: polls."),
-        sum { $0.edge.delivered[transport.rawValue] }, ["transport": transport.name.description])
+        sum { $0.edge.transports[index].delivered }, ["transport": transport.name])
     }
     writer.write(.counter("tidings_sent_bytes_total", "Bytes sent to clients."), sum { $0.edge.bytesSent })
     writer.write(.counter("tidings_subscriber_writes_total", "System calls that wrote to subscribers."), sum { $0.edge.writes })
@@ -84,14 +87,13 @@ struct MetricsPage {
   }
 
   private func latency(_ writer: inout MetricsWriter) {
-    // Nothing is pushed to connections that only send requests.
-    for transport in Transport.allCases where transport != .http {
+    for (index, transport) in transports where transport.hasSubscribers {
       var merged = LatencyHistogram()
-      for report in reports { merged.merge(report.edge.latencies[transport.rawValue]) }
+      for report in reports { merged.merge(report.edge.transports[index].latency) }
       writer.write(
         .histogram("tidings_delivery_latency_seconds", "Time from when the shard's leader accepted a message until it was written to a socket."),
         millisecondBounds: LatencyHistogram.bounds, counts: merged.counts, sum: Double(merged.sumMilliseconds) / 1000,
-        ["transport": transport.name.description])
+        ["transport": transport.name])
     }
   }
 
@@ -116,32 +118,11 @@ struct MetricsPage {
     writer.write(.gauge("tidings_filters", "Filters registered with shards."), sum { $0.edge.filters })
   }
 
-  private func mqtt(_ writer: inout MetricsWriter) {
-    for reason in MQTTReasonCode.allCases where reason.isFailure {
-      writer.write(
-        .counter("tidings_mqtt_refusals_total", "Refusals to MQTT clients, by MQTT 5 reason code."),
-        sum { $0.edge.mqttProtocol[reason] }, ["reason": "0x" + String(reason.rawValue, radix: 16)])
+  private func plugins(_ writer: inout MetricsWriter) {
+    for (index, counter) in (reports.first?.edge.plugins.counters ?? []).enumerated() {
+      let labels: MetricsWriter.Labels = counter.label.map { [$0.name: $0.value] } ?? [:]
+      writer.write(.counter(counter.name, counter.help), sum { $0.edge.plugins.counters[index].value }, labels)
     }
-    writer.write(
-      .counter(
-        "tidings_mqtt_dropped_messages_total",
-        "Messages that were acknowledged but not stored, because clients before MQTT 5 cannot receive a refusal."),
-      sum { $0.edge.mqttProtocol.messagesDropped })
-    writer.write(
-      .counter("tidings_mqtt_violations_total", "MQTT connections closed because the client violated the protocol."),
-      sum { $0.edge.mqttProtocol.violations })
-    writer.write(
-      .counter("tidings_mqtt_strangers_total", "MQTT connections closed because the first packet was not CONNECT."),
-      sum { $0.edge.mqttProtocol.missingConnects })
-    writer.write(
-      .counter("tidings_mqtt_connect_timeouts_total", "MQTT connections closed because the client sent no CONNECT."),
-      sum { $0.edge.mqttProtocol.connectTimeouts })
-    writer.write(
-      .counter("tidings_mqtt_unknown_acknowledgements_total", "Acknowledgements that match no unacknowledged message."),
-      sum { $0.edge.mqttProtocol.unknownAcknowledgements })
-    writer.write(
-      .counter("tidings_mqtt_too_large_total", "Packets that were not sent because they are too large for the client."),
-      sum { $0.edge.mqttProtocol.deliveriesTooLarge + $0.edge.mqttProtocol.responsesTooLarge })
   }
 
   private func shards(_ writer: inout MetricsWriter) {

@@ -1,9 +1,9 @@
 internal import Broker
 internal import Core
 internal import Disks
-internal import Edge
-internal import Journal
+internal import EdgeKit
 internal import Hosting
+internal import Journal
 internal import Replica
 internal import Synchronization
 
@@ -23,6 +23,7 @@ final class NodePlan: Sendable {
   let store: BrokerStore?
   let broker: BrokerSettings
   let edge: EdgeSettings
+  let plugins: [any Plugin]
   /// Those of each event loop. They were bound before the loops existed.
   let listeners: [[ClientListener]]
   let sharedState = NodeSharedState()
@@ -63,6 +64,7 @@ final class NodePlan: Sendable {
     self.store = store
     self.broker = broker
     self.edge = edge
+    plugins = configuration.makePlugins()
     self.listeners = listeners
     self.log = log
     self.httpAddress = httpAddress

@@ -2,46 +2,46 @@ internal import Access
 internal import Broker
 internal import Core
 internal import Edge
+internal import EdgeKit
 internal import Feeds
+internal import Hosting
 internal import Placement
 internal import Raft
-internal import Hosting
 internal import Replica
 internal import Wire
 
 /// The reports of a reactor, and the pages that combine the reports of all reactors.
 extension NodeReactor {
-  func report(for kind: ReportRequest.Kind) -> ReactorReport {
+  func report(withGauges: Bool) -> ReactorReport {
     let edge = edge.report()
     return ReactorReport(
-      index: index, edge: edge, shards: broker?.statuses(withGauges: kind == .metrics) ?? [], loop: loop.counters, rates: rateMeter.rates,
-      latencies: latencyWindow.recent(of: edge.latencies), routing: routing.counters, clusterPort: clusterService?.portReport)
+      index: index, edge: edge, shards: broker?.statuses(withGauges: withGauges) ?? [], loop: loop.counters, rates: rateMeter.rates,
+      latencies: latencyWindow.recent(of: edge.transports.map(\.latency)), routing: routing.counters, clusterPort: clusterService?.portReport)
   }
 
-  func handle(_ report: ReactorReport, _ request: ReportRequest) {
-    guard let page = pendingReports.receive(report, for: request, of: plan.reactors) else { return }
-    switch page.kind {
-    case .status:
-      edge.respond(to: request.page.ticket, status: renderStatus(page.reports))
-    case .statusPush:
-      edge.publishStatus(renderStatus(page.reports))
-    case .metrics:
-      let body = MetricsPage(plan: plan, reports: page.reports, now: loop.now).render()
-      edge.respond(to: request.page.ticket, type: "text/plain; version=0.0.4; charset=utf-8", body)
-    case .nodeReport:
-      clusterService?.voters = Set(page.reports.flatMap { $0.shards.flatMap(\.raft.membership.voters) })
-      clusterService?.shareReport(makeNodeReport(page.reports))
+  /// Calls `then` when all reactors have sent their reports.
+  private func collectReports(withGauges: Bool = false, then: @escaping ([ReactorReport]) -> Void) {
+    let ticket = pendingReports.add(([], then), on: index)
+    for reactor in 0..<plan.reactors { send(.requestReport(ticket, withGauges: withGauges), to: reactor) }
+  }
+
+  func receive(_ report: ReactorReport, for ticket: ResponseTicket) {
+    pendingReports[ticket]?.reports.append(report)
+    guard pendingReports[ticket]?.reports.count == plan.reactors, let (reports, then) = pendingReports[ticket].take() else { return }
+    then(reports.sorted { $0.index < $1.index })
+  }
+
+  /// Sends this node's report to the other nodes.
+  func shareReport() {
+    collectReports { [unowned self] reports in
+      clusterService?.voters = Set(reports.flatMap { $0.shards.flatMap(\.raft.membership.voters) })
+      clusterService?.shareReport(makeNodeReport(reports))
       if statusNotifier.finishUpdate() { plan.sharedState.requestStatusPush() }
-    case .sysTopics:
-      let status = StatusPage(plan: plan, own: makeNodeReport(page.reports), peers: plan.sharedState.peers)
-      edge.publishSysTopics(SysTopicPage(plan: plan, reports: page.reports, status: status, now: loop.now).build())
-    case .maintenance:
-      answerMaintenanceRequests(StatusPage(plan: plan, own: makeNodeReport(page.reports), peers: plan.sharedState.peers).health)
     }
   }
 
-  private func renderStatus(_ reports: [ReactorReport]) -> Bytes {
-    StatusPage(plan: plan, own: makeNodeReport(reports), peers: plan.sharedState.peers).render()
+  private func makeStatus(_ reports: [ReactorReport]) -> StatusPage {
+    StatusPage(plan: plan, own: makeNodeReport(reports), peers: plan.sharedState.peers)
   }
 
   private func makeNodeReport(_ reports: [ReactorReport]) -> NodeReport {
@@ -50,9 +50,15 @@ extension NodeReactor {
 }
 
 extension NodeReactor: NodeServices {
-  func status(for page: ResponseTicket) { requestReports(page.ticket == Ticket.none ? .statusPush : .status, page) }
-  func metrics(for page: ResponseTicket) { requestReports(.metrics, page) }
-  func sysTopicValues(for edge: EdgeReactorID) { requestReports(.sysTopics, ResponseTicket(edge: edge, ticket: Ticket.none)) }
+  func status(then: @escaping (Bytes) -> Void) { collectReports { [unowned self] in then(makeStatus($0).render()) } }
+
+  func metrics(then: @escaping (Bytes) -> Void) {
+    collectReports(withGauges: true) { [unowned self] in then(MetricsPage(plan: plan, reports: $0, now: loop.now).render()) }
+  }
+
+  func summary(then: @escaping (NodeSummary) -> Void) { collectReports { [unowned self] in then(NodeSummary($0, makeStatus($0), at: loop.now)) } }
+
+  func warn(_ event: String, _ message: String, _ fields: KeyValuePairs<String, LogValue>) { plan.log.warning(event, message, fields) }
 
   func check(_ credentials: CredentialCheck, number: UInt32, for edge: EdgeReactorID) {
     let mailbox = loop.mailbox
@@ -69,25 +75,27 @@ extension NodeReactor: NodeServices {
 
   func usage(of user: String) -> (any SharedUserUsage)? { plan.access?.usages.usage(of: user, at: loop.now) }
 
-  func maintenanceReadiness(for page: ResponseTicket, within wait: TimeSpan) {
-    if !maintenanceRequests.add(page, until: loop.now + wait) {
-      edge.respond(to: page.ticket, .unavailable("Too many requests are waiting. Try again later."))
-    }
+  func awaitMaintenance(within wait: TimeSpan, then: @escaping (Problem?) -> Void) {
+    let ticket = pendingAnswers.add({ if case .failure(let problem) = $0 { then(problem) } else { then(nil) } }, on: index)
+    guard !maintenanceRequests.add(ticket, until: loop.now + wait) else { return }
+    answer(ticket, .failure(Problem(.unavailable, "Too many requests are waiting. Try again later.")))
   }
+
+  func answer(_ ticket: ResponseTicket, _ result: Result<Bytes, Problem>) { pendingAnswers[ticket].take()?(result) }
 
   /// Runs with every tick. Checks the status while requests are waiting.
   func tickMaintenanceRequests() {
     guard !maintenanceRequests.isEmpty, !isClosing, loop.now - maintenanceCheckedAt >= NodeReactor.maintenanceCheckInterval else { return }
     maintenanceCheckedAt = loop.now
-    requestReports(.maintenance, ResponseTicket(edge: edge.id, ticket: Ticket.none))
+    collectReports { [unowned self] in answerMaintenanceRequests(makeStatus($0).health) }
   }
 
   private func answerMaintenanceRequests(_ health: ClusterHealth) {
-    for (page, answer) in maintenanceRequests.evaluate(health, at: loop.now) {
-      switch answer {
-      case .safe: edge.respond(to: page.ticket, type: "text/plain; charset=utf-8", Bytes("safe to continue\n"))
+    for (ticket, result) in maintenanceRequests.evaluate(health, at: loop.now) {
+      switch result {
+      case .safe: answer(ticket, .success(Bytes()))
       case .unsafe(let reasons):
-        edge.respond(to: page.ticket, .unavailable("Do not stop or replace a broker now: \(reasons.joined(separator: "; "))."))
+        answer(ticket, .failure(Problem(.unavailable, "Do not stop or replace a broker now: \(reasons.joined(separator: "; ")).")))
       }
     }
   }
@@ -102,35 +110,13 @@ extension NodeReactor: NodeServices {
     plan.log.warning("sign-in-refused", "\(subject) could not sign in. The last reason: \(refusals.reason)", fields)
   }
 
-  func report(_ refusal: MQTTRejection) {
-    switch refusal.subject {
-    case .messages(let count):
-      plan.log.warning(
-        "mqtt-message-dropped",
-        "Messages from MQTT client '\(refusal.client)' were refused and not stored. They were acknowledged anyway, because MQTT before 5.0"
-          + " cannot report a refusal. \(refusal.detail)",
-        ["client": .text(refusal.client), "reason": .text(refusal.reason), "messages": .number(count)])
-    case .connect:
-      plan.log.warning(
-        "mqtt-connect-refused",
-        "MQTT client '\(refusal.client)' cannot connect, and MQTT before 5.0 cannot report the reason to it. \(refusal.detail)",
-        ["client": .text(refusal.client), "reason": .text(refusal.reason)])
-    }
-  }
-
-  func runAdminCommand(_ command: AdminCommand, on node: String, for page: ResponseTicket) {
+  func run(_ command: AdminCommand, on node: String, then: @escaping (Result<Bytes, Problem>) -> Void) {
     guard plan.clusterPlan.port != nil else {
-      return edge.respond(
-        to: page.ticket,
-        .conflict("This is a standalone node: no other node can take over its shards and clients. To stop it, send it SIGTERM."))
+      let detail = "This is a standalone node: no other node can take over its shards and clients. To stop it, send it SIGTERM."
+      return then(.failure(Problem(.conflict, detail)))
     }
-    guard plan.hasCluster else { return edge.respond(to: page.ticket, .unavailable(plan.sharedState.formationStatus)) }
-    send(.adminCommand(command, node, page), to: 0)
-  }
-
-  func requestReports(_ kind: ReportRequest.Kind, _ page: ResponseTicket) {
-    let request = pendingReports.add(kind, page, from: index)
-    for reactor in 0..<plan.reactors { send(.requestReport(request), to: reactor) }
+    guard plan.hasCluster else { return then(.failure(Problem(.unavailable, plan.sharedState.formationStatus))) }
+    send(.adminCommand(command, node, pendingAnswers.add(then, on: index)), to: 0)
   }
 
   var notReadyReason: String? {

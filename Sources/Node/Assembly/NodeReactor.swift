@@ -2,6 +2,7 @@ internal import Broker
 internal import Clocks
 internal import Core
 internal import Edge
+internal import EdgeKit
 internal import Feeds
 internal import Hosting
 internal import Links
@@ -36,7 +37,7 @@ final class NodeReactor: EventLoopApplication {
   let loop: EventLoop<NodeReactor>
   let plan: NodePlan
   let index: Int
-  private var acceptors: [ListenerBox] = []
+  private var acceptors: [(box: ListenerBox, listener: ClientListener)] = []
   var edge: EdgeReactor!
   private let clientHost: ClientHost
   /// nil if the node stores no shards.
@@ -50,10 +51,11 @@ final class NodeReactor: EventLoopApplication {
   var outgoing: [[ReactorMessage]]
   private var isSnapshotTimerSet = false
   var isClosing = false
-  var pendingReports = PendingReports()
+  var pendingReports = Waiting<(reports: [ReactorReport], then: ([ReactorReport]) -> Void)>()
+  var pendingAnswers = Waiting<(Result<Bytes, Problem>) -> Void>()
   /// Updated once a second.
   var rateMeter = RateMeter()
-  var latencyWindow: LatencyWindow
+  var latencyWindow: LatencyWindow!
   private var lastSecondAt: Instant
   var statusNotifier: StatusNotifier
   var maintenanceRequests = SafetyCheckQueue<ResponseTicket>()
@@ -65,7 +67,6 @@ final class NodeReactor: EventLoopApplication {
     index = loop.index
     clientHost = ClientHost(loop: loop, plan: plan)
     lastSecondAt = loop.now
-    latencyWindow = LatencyWindow(at: loop.now, transports: Transport.allCases.count)
     statusNotifier = StatusNotifier(at: loop.now)
     outgoing = [[ReactorMessage]](repeating: [], count: plan.reactors)
   }
@@ -75,8 +76,10 @@ final class NodeReactor: EventLoopApplication {
   func started(on loop: EventLoop<NodeReactor>) {
     let mailbox = loop.mailbox
     if let store = plan.store, plan.hasCluster { broker = makeBroker(store, mailbox) }
-    edge = EdgeReactor(edge: EdgeReactorID(UInt32(index)), settings: plan.edge, host: clientHost, nodeServices: self, shards: self)
+    edge = EdgeReactor(
+      edge: EdgeReactorID(UInt32(index)), settings: plan.edge, plugins: plan.plugins, host: clientHost, nodeServices: self, shards: self)
     edge.setTimeUsable(false)
+    latencyWindow = LatencyWindow(at: loop.now, transports: edge.latencies.count)
     routing = EdgeRouting(shards: plan.shardCount, seed: plan.seed &+ 77 &* UInt64(index)) { [unowned self] in send($0) }
     if broker != nil, !plan.clusterPlan.awaitsBrokers { routing.brokerConnected(plan.node) }
     if index == 0 {
@@ -126,7 +129,7 @@ final class NodeReactor: EventLoopApplication {
   }
 
   func stopped() {
-    for box in acceptors { box.close() }
+    for (box, _) in acceptors { box.close() }
     // If the node restarts its reactors as a member of its cluster, the old connections would lead nowhere.
     edge.closeAll()
     clusterService?.port?.close()
@@ -135,10 +138,11 @@ final class NodeReactor: EventLoopApplication {
 
   private func startServing() {
     for listener in plan.listeners[index] {
-      let box = ListenerBox(listener)
+      // TLS has no response for "busy" before the handshake, so the connection is only closed.
+      let box = ListenerBox(listener.listener, rejectionResponse: listener.isEncrypted ? [] : Array(listener.speaks.busyResponse.utf8))
       do throws(SystemError) {
         try loop.startAccepting(box.acceptor, token(of: acceptors.count))
-        acceptors.append(box)
+        acceptors.append((box, listener))
       } catch {
         plan.log.error(
           "listen", "The node cannot accept clients on one of its addresses. Restart the node.", ["error": LogValue(error)])
@@ -161,7 +165,7 @@ final class NodeReactor: EventLoopApplication {
     switch token.kind {
     case EdgeReactor.connectionKind:
       clientHost.encryption?.socketReady(token)
-      edge.socketReady(token, SocketEvents(rawValue: readiness.rawValue))
+      edge.socketReady(of: token.slot, SocketEvents(rawValue: readiness.rawValue))
     case Self.listenerKind: accept(Int(token.slot.index))
     default: clusterService?.port?.ready(token, readiness)
     }
@@ -170,11 +174,11 @@ final class NodeReactor: EventLoopApplication {
   private func accept(_ listener: Int) {
     guard listener < acceptors.count, !isClosing else { return }
     let key = TimerKey(PollToken(kind: Self.listenerTimer, SlotKey(index: UInt32(listener), generation: 0)).rawValue)
-    let clientProtocol = acceptors[listener].clientProtocol
-    let encryption = acceptors[listener].isEncrypted ? clientHost.encryption : nil
-    let outcome = loop.accept(&acceptors[listener].acceptor, resumeKey: key) { descriptor, address in
+    let clientProtocol = acceptors[listener].listener.speaks
+    let encryption = acceptors[listener].listener.isEncrypted ? clientHost.encryption : nil
+    let outcome = loop.accept(&acceptors[listener].box.acceptor, resumeKey: key) { descriptor, _ in
       encryption?.encrypt(descriptor, for: clientProtocol)
-      edge.accept(ClientSocket(descriptor.rawValue), isFromLoopback: address.isLoopback, speaking: clientProtocol)
+      edge.accept(ClientSocket(descriptor.rawValue), speaking: clientProtocol)
     }
     if case .paused(let error) = outcome {
       plan.log.warning(
@@ -205,7 +209,7 @@ final class NodeReactor: EventLoopApplication {
       let listener = Int(token.slot.index)
       guard listener < acceptors.count, !isClosing else { return }
       do throws(SystemError) {
-        try loop.resumeAccepting(&acceptors[listener].acceptor, self.token(of: listener))
+        try loop.resumeAccepting(&acceptors[listener].box.acceptor, self.token(of: listener))
       } catch {
         plan.log.error(
           "listen", "The node no longer accepts clients on one of its addresses. Restart the node.", ["error": LogValue(error)])
@@ -233,21 +237,17 @@ final class NodeReactor: EventLoopApplication {
     let totals = edge.totals
     rateMeter.sample(published: totals.published, delivered: totals.delivered, over: elapsed)
     latencyWindow.sample(edge.latencies, at: loop.now)
-    if clusterService != nil { requestReports(.nodeReport, ResponseTicket(edge: edge.id, ticket: Ticket.none)) }
-    pushStatus()
-  }
-
-  private func pushStatus() {
-    if edge.hasStatusSubscribers { requestReports(.statusPush, ResponseTicket(edge: edge.id, ticket: Ticket.none)) }
+    if clusterService != nil { shareReport() }
+    edge.statusChanged()
   }
 
   /// Sends changes of the status immediately instead of once a second. The first reactor, which has the cluster port, informs
   /// the other nodes first. Then all reactors send the status to their subscribers.
   private func tickStatusNotifier() {
     if index == 0, statusNotifier.beginUpdateIfDue(changeCount: plan.sharedState.statusChangeCount, at: loop.now) {
-      requestReports(.nodeReport, ResponseTicket(edge: edge.id, ticket: Ticket.none))
+      shareReport()
     }
-    if statusNotifier.hasNewPush(pushCount: plan.sharedState.statusPushCount) { pushStatus() }
+    if statusNotifier.hasNewPush(pushCount: plan.sharedState.statusPushCount) { edge.statusChanged() }
   }
 
   func received(_ messages: inout [ReactorMessage]) {
@@ -269,8 +269,8 @@ final class NodeReactor: EventLoopApplication {
     case .joinAddresses(let addresses, let problems): clusterService?.port?.joinGossip(addresses, problems)
     case .announceLeadership(let shard): clusterService?.announceLeadership(of: shard)
     case .startServing: startServing()
-    case .requestReport(let request): send(.report(report(for: request.kind), request), to: request.reactor)
-    case .report(let report, let request): handle(report, request)
+    case .requestReport(let request, let withGauges): send(.report(report(withGauges: withGauges), request), to: request.reactor)
+    case .report(let report, let request): receive(report, for: request)
     case .drain(let window): drain(over: window)
     case .handOff(let window): handOff(over: window)
     case .resume: edge.resume()
@@ -279,7 +279,7 @@ final class NodeReactor: EventLoopApplication {
     case .passwordTurn(let turn): edge.beginTurn(turn)
     case .replaceToken(let number, let token): edge.replaceToken(ofStream: number, by: token)
     case .adminCommand(let command, let name, let page): clusterService?.runAdminCommand(command, on: name, for: page)
-    case .adminResult(let page, let answer): edge.respond(to: page.ticket, answer)
+    case .adminResult(let ticket, let result): answer(ticket, result)
     case .close: close()
     }
   }
@@ -306,7 +306,7 @@ final class NodeReactor: EventLoopApplication {
   }
 
   private func closeAcceptors() {
-    for box in acceptors {
+    for (box, _) in acceptors {
       loop.unwatch(box.acceptor.source.descriptor)
       box.close()
     }

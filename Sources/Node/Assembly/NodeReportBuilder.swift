@@ -1,5 +1,6 @@
 internal import Core
 internal import Edge
+internal import EdgeKit
 internal import JSON
 internal import Placement
 internal import Raft
@@ -31,15 +32,16 @@ struct NodeReportBuilder {
 
   func build() -> NodeReport {
     var report = NodeReport(node: plan.node, json: Bytes())
-    report.connections = UInt64(reports.reduce(0) { $0 + $1.edge.clients.connections.reduce(0, +) })
+    report.connections = UInt64(reports.reduce(0) { $0 + $1.edge.transports.reduce(0) { $0 + $1.connections } })
     report.published = UInt64(reports.reduce(0) { $0 + $1.edge.counters.published })
     report.delivered = UInt64(reports.reduce(0) { $0 + $1.edge.deliveredTotal })
     report.publishRate = publishRate
     report.deliverRate = deliverRate
-    report.mqttClients = UInt64(clamping: plan.clientCounts.mqttClients)
+    let totals = Dictionary(reports.flatMap(\.edge.plugins.totals), uniquingKeysWith: +)
+    report.totals = totals.sorted { $0.key < $1.key }.map { ($0.key, UInt64(clamping: $0.value)) }
     report.retained = UInt64(shards.reduce(0) { $0 + ($1.isServing ? $1.retainedValues : 0) })
     report.behind = UInt64(reports.reduce(0) { $0 + $1.edge.clients.behind })
-    report.latencies = LatencyTable(reports.map(\.latencies))
+    report.latencies = LatencyTable(reports.flatMap { zip($0.edge.transports, $0.latencies).map { ($0.name, $1) } })
     report.problems = problems
     report.systemTime = clock
     report.json = node(report)
@@ -87,10 +89,6 @@ struct NodeReportBuilder {
   private func node(_ report: NodeReport) -> Bytes {
     var buffer = ByteBuffer(capacity: 1024)
     var json = JSONWriter()
-    var connections = [Int](repeating: 0, count: Transport.allCases.count)
-    for report in reports {
-      for index in connections.indices { connections[index] += report.edge.clients.connections[index] }
-    }
     json.beginObject(into: &buffer)
     json.member("id", plan.node.description, into: &buffer)
     json.member("name", plan.configuration.name, into: &buffer)
@@ -109,8 +107,11 @@ struct NodeReportBuilder {
     json.member("incarnation", plan.clusterPlan.port?.incarnation ?? 1, into: &buffer)
     json.name("connections", into: &buffer)
     json.beginObject(into: &buffer)
-    for transport in Transport.allCases { json.member(transport.name, connections[transport.rawValue], into: &buffer) }
-    json.member("total", connections.reduce(0, +), into: &buffer)
+    for (index, transport) in (reports.first?.edge.transports ?? []).enumerated() {
+      json.name(text: transport.name, into: &buffer)
+      json.integer(reports.reduce(0) { $0 + $1.edge.transports[index].connections }, into: &buffer)
+    }
+    json.member("total", report.connections, into: &buffer)
     json.endObject(into: &buffer)
     json.member("behind", report.behind, into: &buffer)
     json.name("shards", into: &buffer)

@@ -1,7 +1,7 @@
 internal import Access
 internal import Broker
 internal import Core
-internal import Edge
+internal import EdgeKit
 internal import Feeds
 internal import Hosting
 internal import Wire
@@ -25,8 +25,8 @@ enum ReactorMessage: Sendable {
   /// Every shard of every reactor is open: start to accept clients.
   case startServing
   /// Another reactor requests this reactor's report.
-  indirect case requestReport(ReportRequest)
-  indirect case report(ReactorReport, ReportRequest)
+  indirect case requestReport(ResponseTicket, withGauges: Bool)
+  indirect case report(ReactorReport, ResponseTicket)
   /// Refuse new connections, ask clients to reconnect elsewhere, spread over this time, and transfer leaderships.
   case drain(over: TimeSpan)
   /// Ask clients to reconnect elsewhere, spread over this time, and transfer leaderships. Keep accepting connections, and keep
@@ -35,7 +35,7 @@ enum ReactorMessage: Sendable {
   case resume
   /// An operator's command for a node, sent to the first reactor, and the result.
   indirect case adminCommand(AdminCommand, String, ResponseTicket)
-  indirect case adminResult(ResponseTicket, AdminCommandResult)
+  indirect case adminResult(ResponseTicket, Result<Bytes, Problem>)
   /// The operator has changed who may do what.
   indirect case setAccess(AccessControl)
   /// The result of a check with this number.

@@ -13,7 +13,7 @@ struct ReactorReport: Sendable {
   var shards: [ReplicaStatus]
   var loop: EventLoopCounters
   var rates: Rates
-  /// The time from the acceptance of a message by its shard's leader until it is written to subscribers, over the last half minute, by `Transport`.
+  /// The time from the acceptance of a message by its shard's leader until it is written to subscribers, over the last half minute, for each transport.
   var latencies: [LatencyHistogram]
   /// Only in a cluster.
   var routing = RouterCounters()
@@ -39,54 +39,26 @@ struct Rates: Sendable {
   var delivered = 0.0
 }
 
-/// A request for the reports of all reactors. One reactor combines them into a page.
-struct ReportRequest: Sendable {
-  enum Kind: Sendable {
-    case status, metrics
-    /// The status for its subscribers.
-    case statusPush
-    /// The report that this node sends to other nodes.
-    case nodeReport
-    /// The values of the `$SYS` topics for MQTT clients.
-    case sysTopics
-    /// For requests that wait until a broker can be stopped safely.
-    case maintenance
-  }
-
-  var number: UInt64
-  var kind: Kind
-  var page: ResponseTicket
+/// Identifies a request that waits on one reactor for an answer of the node.
+struct ResponseTicket: Sendable {
   var reactor: Int
+  var number: UInt64
 }
 
-/// Requests in progress on one reactor. A request is complete when all reactors have sent their reports.
-struct PendingReports {
-  struct Page {
-    var kind: ReportRequest.Kind
-    var reports: [ReactorReport]
+/// What waits for an answer on one reactor, by number.
+struct Waiting<Entry> {
+  private var entries: [UInt64: Entry] = [:]
+  private var lastNumber: UInt64 = 0
+
+  mutating func add(_ entry: Entry, on reactor: Int) -> ResponseTicket {
+    lastNumber += 1
+    entries[lastNumber] = entry
+    return ResponseTicket(reactor: reactor, number: lastNumber)
   }
 
-  private var pages: [UInt64: Page] = [:]
-  private var nextNumber: UInt64 = 1
-
-  mutating func add(_ kind: ReportRequest.Kind, _ page: ResponseTicket, from reactor: Int) -> ReportRequest {
-    let request = ReportRequest(number: nextNumber, kind: kind, page: page, reactor: reactor)
-    nextNumber += 1
-    pages[request.number] = Page(kind: kind, reports: [])
-    return request
-  }
-
-  /// Adds a report. Returns all reports when the last one has arrived.
-  mutating func receive(_ report: ReactorReport, for request: ReportRequest, of reactors: Int) -> Page? {
-    guard var page = pages[request.number] else { return nil }
-    page.reports.append(report)
-    if page.reports.count < reactors {
-      pages[request.number] = page
-      return nil
-    }
-    pages[request.number] = nil
-    page.reports.sort { $0.index < $1.index }
-    return page
+  subscript(ticket: ResponseTicket) -> Entry? {
+    get { entries[ticket.number] }
+    _modify { yield &entries[ticket.number] }
   }
 }
 

@@ -8,7 +8,7 @@ struct StatusPage {
   let own: NodeReport
   let peers: PeerView
   /// The reports of all nodes that respond, this one first.
-  private let reports: [NodeReport]
+  let reports: [NodeReport]
 
   init(plan: NodePlan, own: NodeReport, peers: PeerView) {
     self.plan = plan
@@ -127,9 +127,7 @@ struct StatusPage {
     json.name("deliverRate", into: &buffer)
     json.double(Double(sum(\.deliverRate)) / 10, into: &buffer)
     json.member("behind", sum(\.behind), into: &buffer)
-    var latencies = LatencyTable()
-    for report in reports { latencies.merge(report.latencies) }
-    latencies.write(&json, &buffer)
+    LatencyTable(reports.flatMap(\.latencies.byTransport)).write(&json, &buffer)
     json.endObject(into: &buffer)
   }
 

@@ -1,5 +1,5 @@
 internal import Core
-internal import Edge
+internal import EdgeKit
 internal import Feeds
 internal import Gossip
 internal import JSON
@@ -94,7 +94,7 @@ extension ClusterService {
   // MARK: Commands from operators
 
   func runAdminCommand(_ request: AdminCommand, on name: String, for page: ResponseTicket) {
-    func refuse(_ answer: AdminCommandResult) { post(.adminResult(page, answer), Int(page.edge.value)) }
+    func refuse(_ kind: Problem.Kind, _ detail: String) { post(.adminResult(page, .failure(Problem(kind, detail))), page.reactor) }
     var known =
       members.map { (id: $0.id, name: $0.profile.name, isBroker: $0.profile.role.ownsShards, isLive: $0.status.isLive) }
       + [(id: plan.node, name: plan.configuration.name, isBroker: cluster.isBroker, isLive: true)]
@@ -116,16 +116,16 @@ extension ClusterService {
       }
     }
     guard let node = matches.first else {
-      return refuse(.unknownNode("No node of this cluster has the name or identity '\(name)'. GET /v1/cluster lists all nodes."))
+      return refuse(.notFound, "No node of this cluster has the name or identity '\(name)'. GET /v1/cluster lists all nodes.")
     }
     guard matches.count == 1 else {
       let choices = matches.map { "\($0.id) (\($0.isLive ? "running" : "not running"))" }.joined(separator: ", ")
-      return refuse(.conflict("The name '\(name)' can mean \(matches.count) nodes, so nothing was changed. Use an identity instead: \(choices)."))
+      return refuse(.conflict, "The name '\(name)' can mean \(matches.count) nodes, so nothing was changed. Use an identity instead: \(choices).")
     }
     if request == .leave, node.isBroker {
       let staying = known.filter { $0.isBroker && $0.isLive && $0.id != node.id && !membership.state.leaving.contains($0.id) }
       guard !staying.isEmpty else {
-        return refuse(.conflict("'\(node.name)' is the only remaining broker, so no other can store its messages. Add another broker first."))
+        return refuse(.conflict, "'\(node.name)' is the only remaining broker, so no other can store its messages. Add another broker first.")
       }
     }
     let command: MembershipCommand =
@@ -145,21 +145,19 @@ extension ClusterService {
 
   private func sendResult(_ commandResult: MembershipStore.CommandResult, to tag: UInt64) {
     guard let command = adminCommands.remove(tag) else { return }
-    let result: AdminCommandResult
+    let result: Result<Bytes, Problem>
     switch commandResult {
     case .done:
-      var buffer = ByteBuffer(capacity: 128)
-      var json = JSONWriter()
-      json.beginObject(into: &buffer)
-      json.member("node", command.node.description, into: &buffer)
-      json.member("name", command.name, into: &buffer)
-      json.member("command", command.command.rawValue, into: &buffer)
-      json.endObject(into: &buffer)
-      result = .accepted(buffer.freeze())
-    case .refused(let refusal): result = .conflict("The command is not possible: \(refusal.describe { _ in command.name }).")
-    case .failed(let reason): result = .unavailable("The command was not confirmed: \(reason).")
+      result = .success(
+        .object { json in
+          json.member("node", command.node.description)
+          json.member("name", command.name)
+          json.member("command", command.command.rawValue)
+        })
+    case .refused(let refusal): result = .failure(Problem(.conflict, "The command is not possible: \(refusal.describe { _ in command.name })."))
+    case .failed(let reason): result = .failure(Problem(.unavailable, "The command was not confirmed: \(reason)."))
     }
-    post(.adminResult(command.page, result), Int(command.page.edge.value))
+    post(.adminResult(command.page, result), command.page.reactor)
   }
 
   // MARK: Commands for this node

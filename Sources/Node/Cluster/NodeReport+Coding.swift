@@ -23,13 +23,16 @@ extension NodeReport: Coded {
       delivered: c.number(delivered), publishRate: c.number(publishRate), deliverRate: c.number(deliverRate),
       problems: c.list(problems, atMost: unlimited, blank: "") { c.text($0, atMost: unlimited) },
       shards: c.list(shards, atMost: unlimited, blank: blank) { $0.coded(by: c, of: node) }, behind: c.number(behind),
-      latencies: latencies.coded(by: c), systemTime: c.value(systemTime), clusterTime: c.optional(clusterTime), mqttClients: c.number(mqttClients),
+      latencies: latencies.coded(by: c), systemTime: c.value(systemTime), clusterTime: c.optional(clusterTime),
+      totals: c.list(totals, atMost: mostNames, blank: ("", 0)) { (c.text($0.name, atMost: unlimited), c.number($0.value)) },
       retained: c.number(retained), unreachable: c.nodes(unreachable))
   }
 }
 
 /// Only the length of its message limits the parts of a report.
 private let unlimited = Int(UInt32.max)
+/// Of transports, and of the totals of plug-ins.
+private let mostNames = 255
 
 extension NodeReport.Shard {
   fileprivate func coded(by c: Coder, of node: NodeID) -> Self {
@@ -60,13 +63,12 @@ extension ShardStatus {
 }
 
 extension LatencyTable {
-  /// The bucket counts of each transport. They are left out if it has delivered nothing.
   fileprivate func coded(by c: Coder) -> LatencyTable {
-    let used = byTransport.map { $0.total > 0 ? $0.counts.map(UInt32.init(clamping:)) : [] }
-    let all = c.list(used, atMost: unlimited, blank: []) { c.list($0, atMost: unlimited, blank: 0, c.number) }
-    var table = LatencyTable()
-    for (transport, counts) in all.enumerated() { table.merge(counts, ofTransport: transport) }
-    return table
+    LatencyTable(
+      c.list(byTransport, atMost: mostNames, blank: ("", LatencyHistogram())) { name, histogram in
+        let name = c.text(name, atMost: unlimited)
+        return (name, LatencyHistogram(counts: c.list(histogram.counts.map(UInt32.init(clamping:)), atMost: unlimited, blank: 0, c.number)))
+      })
   }
 }
 

@@ -41,7 +41,8 @@ struct NodeReport: Sendable {
   var systemTime = WallTime(milliseconds: 0)
   /// The agreed time, if there was one.
   var clusterTime: WallTime?
-  var mqttClients: UInt64 = 0
+  /// `PluginReport.totals`, sorted by name.
+  var totals: [(name: String, value: UInt64)] = []
   /// The number of current values in the shards that the node leads.
   var retained: UInt64 = 0
   /// Brokers that are alive according to gossip, but to which this node has no link.

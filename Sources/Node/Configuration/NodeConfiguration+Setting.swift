@@ -1,5 +1,6 @@
 import Core
 import MQTT
+internal import MQTTServer
 import Replica
 import Security
 
@@ -27,17 +28,17 @@ extension NodeConfiguration {
     case "key": keyFiles = NodeConfiguration.splitList(text)
     case "mqtt-max-keepalive":
       let span = try OptionValue.duration(text, in: ServeOption.Bounds.keepAlive, of: location)
-      mqttLimits.maximumKeepAlive = Int((span.milliseconds + 999) / 1000)
+      mqttSettings.channel.maximumKeepAlive = Int((span.milliseconds + 999) / 1000)
     case "mqtt-max-session-expiry":
       let span = try OptionValue.duration(text, in: ServeOption.Bounds.sessionExpiry, of: location)
-      mqttLimits.sessionExpiryMaximum = UInt32(clamping: (span.milliseconds + 999) / 1000)
-    case "mqtt-receive-maximum": mqttLimits.receiveMaximum = try OptionValue.number(text, in: ServeOption.Bounds.mqttCount, of: location)
+      mqttSettings.channel.sessionExpiryMaximum = UInt32(clamping: (span.milliseconds + 999) / 1000)
+    case "mqtt-receive-maximum": mqttSettings.channel.receiveMaximum = try OptionValue.number(text, in: ServeOption.Bounds.mqttCount, of: location)
     case "mqtt-max-packet": mqttMaximumPacketBytes = try OptionValue.size(text, in: ServeOption.Bounds.mqttPacket, of: location)
-    case "mqtt-max-inflight": mqttLimits.maximumInFlight = try OptionValue.number(text, in: ServeOption.Bounds.mqttCount, of: location)
+    case "mqtt-max-inflight": mqttSettings.channel.maximumInFlight = try OptionValue.number(text, in: ServeOption.Bounds.mqttCount, of: location)
     case "mqtt-max-qos":
-      mqttLimits.maximumQoS = MQTTQoS(rawValue: UInt8(try OptionValue.number(text, in: 0...2, of: location))) ?? .exactlyOnce
+      mqttSettings.channel.maximumQoS = MQTTQoS(rawValue: UInt8(try OptionValue.number(text, in: 0...2, of: location))) ?? .exactlyOnce
     case "mqtt-topic-alias-maximum":
-      mqttLimits.topicAliasMaximum = try OptionValue.number(text, in: ServeOption.Bounds.mqttAliases, of: location)
+      mqttSettings.channel.topicAliasMaximum = try OptionValue.number(text, in: ServeOption.Bounds.mqttAliases, of: location)
     case "cluster":
       isClusterOff = text == "off"
       cluster = isClusterOff ? nil : try OptionValue.endpoint(text, of: location)

@@ -1,7 +1,8 @@
 package import Broker
 public import Core
-package import Edge
-public import MQTT
+package import EdgeKit
+internal import MQTT
+public import MQTTServer
 internal import Replica
 public import Security
 
@@ -49,10 +50,10 @@ public struct NodeConfiguration: Sendable {
   public var keyFiles: [String] = []
   /// The authorities whose certificates identify clients.
   public var clientAuthorityFile: String?
-  public var mqttLimits: MQTTChannelSettings = {
-    var limits = MQTTChannelSettings()
-    limits.sessionExpiryMaximum = 7 * 24 * 3600
-    return limits
+  public var mqttSettings: MQTTSettings = {
+    var settings = MQTTSettings()
+    settings.channel.sessionExpiryMaximum = 7 * 24 * 3600
+    return settings
   }()
   /// nil: large enough for the largest message.
   public var mqttMaximumPacketBytes: Int?

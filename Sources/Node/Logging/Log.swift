@@ -1,4 +1,4 @@
-internal import Core
+public import Core
 public import Hosting
 internal import Synchronization
 

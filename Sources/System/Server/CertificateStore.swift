@@ -1,5 +1,5 @@
 internal import Core
-internal import Edge
+internal import EdgeKit
 internal import Node
 internal import Sealing
 internal import Synchronization
@@ -32,7 +32,7 @@ final class CertificateStore: Certificates {
     let links = try files.loadLinks()
     var contexts: [ListenerProtocol: TLSServerContext] = [:]
     do throws(TLSError) {
-      for listener in ListenerProtocol.allCases where !loaded.isEmpty {
+      for listener in listenerProtocols where !loaded.isEmpty {
         contexts[listener] = try TLSServerContext(
           loaded.map(\.certificate), applicationProtocols: listener.applicationProtocols, clientAuthorities: clientAuthorities, tickets: tickets)
       }

@@ -1,6 +1,6 @@
 internal import Clocks
 internal import Core
-internal import Edge
+internal import EdgeKit
 internal import Hosting
 internal import Linux
 internal import Node

@@ -12,6 +12,7 @@ import re
 import shutil
 import tempfile
 
+from harness.documents import routes_in_source
 from harness.node import ROOT, free_port, until
 from harness.users import TestWithUsers, basic
 from harness import openapi
@@ -94,11 +95,9 @@ class Description(NodeTest):
 
     def test_routes(self):
         """The document describes every route with exactly the methods that the node supports"""
-        source = (ROOT / "Sources/Edge/Edge/Protocols/HTTP/Route.swift").read_text()
         described = {re.sub(r"\{.*", "", path) for path in self.paths}
-        for route in set(re.findall(r'"(/[a-z0-9./-]*)"', source)) - {"/index.html"}:
-            # The source contains the end of a path with a name in the middle as a separate string.
-            self.assertTrue(route in described or route == "/" or any(path.endswith(route) for path in self.paths), route)
+        for route in routes_in_source():
+            self.assertIn(route, described)
         for path in self.paths:
             allowed = set(self.fetch("OPTIONS", re.sub(r"\{.*?\}", "a", path))["Allow"].split(", "))
             methods = {method.upper() for method in self.methods(path)} | {"OPTIONS"}
@@ -128,7 +127,7 @@ class Description(NodeTest):
 
     def test_parameters(self):
         """The document describes exactly the parameters that the node accepts for reading, in the query and in the body"""
-        source = (ROOT / "Sources/Edge/Edge/Protocols/HTTP/ReadParameters.swift").read_text().split("static func isConsumerName")[0]
+        source = (ROOT / "Sources/Protocols/API/ReadParameters.swift").read_text().split("static func isConsumerName")[0]
         known = {name for case in re.findall(r"^    case (\".*?\"):", source, re.MULTILINE) for name in re.findall(r'"([^"]+)"', case)}
         aliases = {"lastEventID", "last-event-id"}
         query = {each["name"] for each in self.paths["/v1/events"]["get"]["parameters"] if each.get("in") == "query"}

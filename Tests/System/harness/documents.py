@@ -242,3 +242,9 @@ class Document:
                         f"{block.location}\n-- expected by the document\n{line[2:]}\n-- sent by the node\n{received}")
         finally:
             socket.close()
+
+
+def routes_in_source():
+    """The paths that the plug-ins add to the HTTP server, each up to its first name."""
+    lines = [line for path in (ROOT / "Sources/Protocols").rglob("*.swift") for line in path.read_text().splitlines() if "http.add(" in line or ": .index," in line]
+    return set(re.findall(r'"(/[a-z0-9./-]+)[*"]', "\n".join(lines))) - {"/index.html"}

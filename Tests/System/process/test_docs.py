@@ -10,7 +10,7 @@ import subprocess
 import tempfile
 import unittest
 
-from harness.documents import EXAMPLES, Document, blocks
+from harness.documents import EXAMPLES, Document, blocks, routes_in_source
 from harness.node import BINARY, LAB, ROOT, Node, free_port
 from harness.websocket import WebSocket
 
@@ -80,8 +80,7 @@ class DocumentationTests(unittest.TestCase):
     def test_routes(self):
         """http.md lists every route"""
         text = (DOCS / "reference" / "http.md").read_text()
-        source = (ROOT / "Sources/Edge/Edge/Protocols/HTTP/Route.swift").read_text()
-        routes = set(re.findall(r'"(/[a-z0-9./-]+)"', source)) - {"/index.html"}
+        routes = routes_in_source()
         self.assertGreater(len(routes), 12)
         for route in routes:
             self.assertIn(f"{route.rstrip('/')}", text, route)
@@ -89,7 +88,7 @@ class DocumentationTests(unittest.TestCase):
     def test_parameters(self):
         """http.md lists every parameter for reading and every header for publishing"""
         text = (DOCS / "reference" / "http.md").read_text()
-        source = (ROOT / "Sources/Edge/Edge/Protocols/HTTP/ReadParameters.swift").read_text()
+        source = (ROOT / "Sources/Protocols/API/ReadParameters.swift").read_text()
         names = re.findall(r'^    case "([a-z]+)"', source, re.MULTILINE)
         self.assertGreater(len(names), 8)
         for name in names:
@@ -100,9 +99,9 @@ class DocumentationTests(unittest.TestCase):
     def test_operations(self):
         """websocket.md lists every operation and every error code"""
         text = (DOCS / "reference" / "websocket.md").read_text()
-        folder = ROOT / "Sources/Edge/Edge/Protocols/WebSocket"
+        folder = ROOT / "Sources/Protocols/WebSocketAPI"
         source = "".join(path.read_text() for path in folder.glob("*.swift"))
-        operations = set(re.findall(r'\\"op\\":\\"([a-z]+)\\"', source)) | set(re.findall(r'^    case "([a-z]+)":', source, re.MULTILINE))
+        operations = set(re.findall(r'(?:\\"op\\":\\|send\(|operation: )"([a-z]+)', source)) | set(re.findall(r'^    case "([a-z]+)":', source, re.MULTILINE))
         self.assertGreater(len(operations), 10)
         for name in operations:
             self.assertIn(f"`{name}`", text)

@@ -1,5 +1,6 @@
 import Core
 import MQTT
+import MQTTServer
 import Security
 import Testing
 
@@ -184,7 +185,7 @@ struct ConfigurationTests {
       "--mqtt-max-inflight", "20", "--mqtt-max-qos", "1", "--mqtt-topic-alias-maximum", "0",
     ])
     #expect(configuration.mqtt == Endpoint(host: "127.0.0.1", port: 9151) && configuration.isMQTTExplicit)
-    let limits = configuration.mqttLimits
+    let limits = configuration.mqttSettings.channel
     #expect(limits.maximumKeepAlive == 90 && limits.receiveMaximum == 10 && limits.maximumInFlight == 20 && limits.topicAliasMaximum == 0)
     #expect(limits.maximumQoS == .atLeastOnce && configuration.mqttMaximumPacketBytes == 65536)
     for words in [["--mqtt-max-qos", "3"], ["--mqtt-receive-maximum", "0"], ["--mqtt-max-keepalive", "20h"], ["--mqtt-max-packet", "1"]] {

@@ -65,18 +65,18 @@ import Testing
   }
 
   private var table: LatencyTable {
-    LatencyTable([[LatencyHistogram(), histogram([1, 1, 40]), LatencyHistogram(), histogram([7])], [LatencyHistogram(), histogram([2])]])
+    LatencyTable([("http", LatencyHistogram()), ("sse", histogram([1, 1, 40])), ("websocket", histogram([7])), ("sse", histogram([2]))])
   }
 
   @Test("The numbers of slow subscribers and the latencies reach other nodes unchanged")
   func latenciesOfOthers() throws {
     var sent = report(of: table)
-    (sent.mqttClients, sent.retained) = (13, 14)
+    (sent.totals, sent.retained) = ([("clients", 13)], 14)
     var reader = NodeReportDecoder(Bytes(encode(sent)))
     let read = try #require(reader.next()?.0)
-    #expect(read.behind == 12 && read.mqttClients == 13 && read.retained == 14)
-    #expect(read.latencies.byTransport.map(\.counts) == table.byTransport.map(\.counts))
-    #expect(read.latencies.byTransport[Transport.sse.rawValue].total == 4)
+    #expect(read.behind == 12 && read.totals.map { "\($0.name) \($0.value)" } == ["clients 13"] && read.retained == 14)
+    #expect(read.latencies.byTransport.map(\.histogram.counts) == table.byTransport.map(\.histogram.counts))
+    #expect(read.latencies.byTransport.map { "\($0.name) \($0.histogram.total)" } == ["sse 4", "websocket 1"])
   }
 
   @Test("A report of a newer node, with more fields, can be decoded, and one that lacks fields cannot")
@@ -105,13 +105,9 @@ import Testing
     #expect(histogram.sumMilliseconds == 100 * 24 * 3600 * 1000)
   }
 
-  @Test("Latencies of an unknown transport are ignored")
-  func unknownTransport() {
-    var table = LatencyTable()
-    table.merge([1, 2, 3], ofTransport: 200)
-    table.merge([1, 2, 3] + [UInt32](repeating: .max, count: 40), ofTransport: Transport.sse.rawValue)
-    #expect(table.byTransport[Transport.sse.rawValue].counts.prefix(3) == [1, 2, 3])
-    #expect(table.byTransport.count == Transport.allCases.count)
+  @Test("Buckets that only another version knows do not change the known ones")
+  func unknownBuckets() {
+    #expect(LatencyHistogram(counts: [1, 2, 3] + [UInt32](repeating: .max, count: 40)).counts.prefix(3) == [1, 2, 3])
   }
 
   @Test("A new leader or problem is sent immediately; changed numbers are not")

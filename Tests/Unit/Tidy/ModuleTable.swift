@@ -3,6 +3,7 @@ struct ModuleTable {
   struct Row {
     let path: String
     let isPure: Bool
+    let isPlugin: Bool
     let imports: [String]
     let name: String
   }
@@ -15,8 +16,9 @@ struct ModuleTable {
     var rows: [Row] = []
     let module = /\w+\(\s*path: "([^"]+)", kind: \.(\w+),\s*imports: \[([^\]]*)\]\)/
     for match in package.matches(of: module) {
-      let name = String(match.1.split(separator: "/").last!)
-      rows.append(Row(path: String(match.1), isPure: match.2 == "pure", imports: ModuleTable.quotedNames(match.3), name: name))
+      let (name, isPlugin) = (String(match.1.split(separator: "/").last!), match.2 == "plugin")
+      let imports = ModuleTable.quotedNames(match.3)
+      rows.append(Row(path: String(match.1), isPure: isPlugin || match.2 == "pure", isPlugin: isPlugin, imports: imports, name: name))
     }
     self.rows = rows
   }

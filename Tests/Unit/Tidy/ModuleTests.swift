@@ -31,14 +31,17 @@ struct ModuleTests {
     }
   }
 
-  @Test("The layers that carry features import none of them, and no feature imports those layers")
-  func features() {
+  @Test("The layers that carry protocols and features import none of them, and these see only the kits")
+  func plugins() {
     let rows = ModuleTable.here.rows
-    let features = rows.filter { $0.path.hasPrefix("Sources/Features/") && $0.name != "FeatureKit" }
-    let carriers = rows.filter { row in ["Base", "Broker", "Cluster"].contains { row.path.hasPrefix("Sources/\($0)/") } }
-    for row in carriers { #expect(Set(row.imports).isDisjoint(with: features.map(\.name)), "\(row.name) imports a feature") }
-    let inner = carriers.filter { !$0.path.hasPrefix("Sources/Base/") }.map(\.name)
-    for row in features { #expect(Set(row.imports).isDisjoint(with: inner), "\(row.name) imports a module of the broker or the cluster") }
+    let plugins = rows.filter { row in ["Features", "Protocols"].contains { row.path.hasPrefix("Sources/\($0)/") } && row.name != "FeatureKit" }
+    let carriers = rows.filter { row in ["Base", "Broker", "Cluster", "Edge"].contains { row.path.hasPrefix("Sources/\($0)/") } }
+    for row in carriers { #expect(Set(row.imports).isDisjoint(with: plugins.map(\.name)), "\(row.name) imports a protocol or a feature") }
+    let inner = carriers.filter { row in ["Broker", "Cluster"].contains { row.path.hasPrefix("Sources/\($0)/") } }.map(\.name) + ["Edge"]
+    for row in plugins {
+      #expect(Set(row.imports).isDisjoint(with: inner), "\(row.name) imports the inside of the edge, the broker or the cluster")
+      #expect(row.isPlugin || !row.imports.contains("EdgeKit"), "\(row.name) must be of the kind plugin")
+    }
   }
 
   @Test("Pure modules only import pure modules")

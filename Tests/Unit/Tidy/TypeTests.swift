@@ -8,8 +8,8 @@ struct TypeTests {
   static let maximumRequirements = 12
 
   /// The types that must still be divided, each with a size that it must not exceed meanwhile.
-  static let largeTypes = ["Edge.HTTPSession": 2075, "Edge.MQTTSession": 1250, "Raft.RaftGroup": 1100, "Replica.ShardReplica": 1900]
-  static let largeProtocols = ["Edge.ClientProtocol": 15, "Edge.EdgeHost": 19, "Edge.NodeServices": 14, "FeatureKit.FeatureHost": 14]
+  static let largeTypes = ["Raft.RaftGroup": 1100, "Replica.ShardReplica": 1900]
+  static let largeProtocols = ["Edge.EdgeHost": 19, "FeatureKit.FeatureHost": 14]
 
   private static let sizes = ModuleTable.here.rows.filter { $0.path.hasPrefix("Sources/") }.reduce(into: TypeSizes()) { sizes, row in
     for file in SourceTree.here.swiftFiles(of: row) { sizes.add(file, of: row.name) }

@@ -1,5 +1,5 @@
 internal import Core
-internal import Edge
+internal import EdgeKit
 
 extension SimulatedCluster {
   /// Checks in the metrics of a node that the memory of all its clients together stays within its bound, however slow they are.

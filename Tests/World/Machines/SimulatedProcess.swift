@@ -1,9 +1,10 @@
 internal import Broker
 internal import Core
 internal import Disks
-internal import Edge
+internal import EdgeKit
 internal import Hosting
 internal import Links
+internal import MQTTServer
 internal import Node
 internal import Replica
 internal import Sealing
@@ -49,6 +50,7 @@ final class SimulatedProcess: @unchecked Sendable {
   func serve(_ words: [String]) throws(UsageError) {
     let arguments = try Arguments(reading: words, for: ServeOption.command)
     var configuration = try NodeConfiguration.load(arguments, environment: [:], hostName: computer.name, processors: computer.loops, on: self)
+    configuration.mqttSettings.idleSaveInterval = .seconds(20)
     configuration.adjustEdge = { [sizes = cluster.plan.sizes] in sizes.adjust(&$0) }
     configuration.adjustBroker = { [sizes = cluster.plan.sizes, checker] settings in
       sizes.adjust(&settings)

@@ -1,5 +1,5 @@
 internal import Core
-internal import Edge
+internal import EdgeKit
 internal import Hosting
 internal import Links
 internal import Node

@@ -1,4 +1,5 @@
 internal import Core
+internal import EdgeKit
 internal import Reading
 
 /// What a connection needs only while it is busy, and what only few connections need.
@@ -9,13 +10,14 @@ final class ConnectionExtras {
   /// Received bytes that cannot be decoded yet.
   var input = ByteBuffer()
   fileprivate var progress: Progress?
-  @OnDemand fileprivate var consumer: ConsumerBinding?
-  fileprivate var pendingConsumerRequest: PendingConsumerRequest?
-  fileprivate var presence: ConnectionPresence?
+  /// Requests to the shards that wait for their replies, oldest first.
+  var questions = Queue<Question>()
+  @OnDemand fileprivate var storedCursor: StoredCursor?
+  fileprivate var waitingPoll: Reader?
   fileprivate var ownAudience: Audience?
 
   fileprivate var isUnused: Bool {
-    input.isEmpty && progress == nil && consumer == nil && pendingConsumerRequest == nil && presence == nil && ownAudience == nil
+    input.isEmpty && progress == nil && questions.isEmpty && storedCursor == nil && waitingPoll == nil && ownAudience == nil
   }
 }
 
@@ -34,27 +36,21 @@ extension Connection {
     set { changeExtras { $0.progress = newValue } }
   }
 
-  /// The durable consumer whose cursor this connection advances.
-  var consumer: ConsumerBinding? {
-    get { extras?.consumer }
-    set { changeExtras { $0.consumer = newValue } }
+  /// The stored cursor of the only subscription, while the client is a member of an audience.
+  var storedCursor: StoredCursor? {
+    get { extras?.storedCursor }
+    set { changeExtras { $0.storedCursor = newValue } }
   }
 
-  /// The consumer request that the client waits for.
-  var pendingConsumerRequest: PendingConsumerRequest? {
-    get { extras?.pendingConsumerRequest }
-    set { changeExtras { $0.pendingConsumerRequest = newValue } }
+  /// The reader of a poll that waits for its first message.
+  var waitingPoll: Reader? {
+    get { extras?.waitingPoll }
+    set { changeExtras { $0.waitingPoll = newValue } }
   }
 
   /// The audience of a client with many subscriptions, whether or not it is a member at the moment.
   var ownAudience: Audience? {
     get { extras?.ownAudience }
     set { changeExtras { $0.ownAudience = newValue } }
-  }
-
-  /// The topics that the client has entered or watches.
-  var presence: ConnectionPresence? {
-    get { extras?.presence }
-    set { changeExtras { $0.presence = newValue } }
   }
 }

@@ -1,29 +1,21 @@
 internal import Clocks
 internal import Core
+public import EdgeKit
 
 extension EdgeReactor {
   // MARK: Accepting
 
   /// Accepts the socket of a client that connected to a listener of this reactor.
-  public func accept(_ socket: ClientSocket, isFromLoopback: Bool, speaking listener: ListenerProtocol) {
-    accept(socket, isFromLoopback: isFromLoopback, speaking: listener.makeClient(self), of: listener)
-  }
-
-  /// Accepts a client whose first bytes are in this protocol.
-  func accept(_ socket: ClientSocket, isFromLoopback: Bool, speaking client: any ClientProtocol, of listener: ListenerProtocol? = nil) {
+  public func accept(_ socket: ClientSocket, speaking listener: ListenerProtocol) {
     counters.accepted += 1
-    guard let pool = connectionBudget.acquire(mayUseReserve: listener?.servesHealthChecks == true) else {
-      counters.refused += 1
-      listener?.refuse(socket, self)
-      host.close(socket, discardsOutput: false)
-      return
+    guard let served = registry.listeners[listener], let pool = connectionBudget.acquire(mayUseReserve: listener.servesHealthChecks) else {
+      refuse(socket, as: listener)
+      return host.close(socket, discardsOutput: false)
     }
     let now = now
-    let key = connections.insert { key in
-      Connection(self, key: key, socket: socket, client: client, now: now, isFromLoopback: isFromLoopback)
-    }
+    let key = connections.insert { Connection(self, key: $0, socket: socket, session: served.makeSession(), now: now) }
     guard let connection = connections[key] else { return }
-    connection.budgetPool = pool
+    connection.isFromReserve = pool == .reserve
     guard host.watch(socket, for: PollToken(kind: Self.connectionKind, key)) else {
       connectionBudget.release(pool)
       connections.remove(key)
@@ -32,6 +24,17 @@ extension EdgeReactor {
     connection.notify(.started)
     // Most clients send something immediately after connecting.
     read(connection)
+  }
+
+  /// The node has reached its connection limit. The caller closes the socket.
+  func refuse(_ socket: ClientSocket, as listener: ListenerProtocol) {
+    counters.refused += 1
+    guard let refusal = registry.listeners[listener]?.refusal(), !refusal.isEmpty else { return }
+    // This fits into the kernel's buffer of a new socket. If the client has already gone, the result does not matter.
+    _ = refusal.withUnsafeBytes { host.send($0.baseAddress.unsafelyUnwrapped, count: $0.count, to: socket) }
+    host.finishSending(socket)
+    // Unread input would turn the close into a reset, and the client might lose the response.
+    _ = host.receive(from: socket, into: readBuffer)
   }
 
   // MARK: Reading
@@ -103,9 +106,9 @@ extension EdgeReactor {
   func receive(_ bytes: UnsafeMutableRawBufferPointer, on connection: Connection) {
     publishing.beginInput(of: connection.key, at: now)
     defer { publishing.endInput() }
-    let client = connection.client
-    consumeInput(bytes, of: connection) { client.receive($0, from: connection) }
-    if !connection.isClosed, connection.client === client { connection.notify(.inputHandled) }
+    let session = connection.session
+    consumeInput(bytes, of: connection) { session.receive($0, from: connection) }
+    if !connection.isClosed, connection.session === session { connection.notify(.inputHandled) }
   }
 
   // MARK: Writing
@@ -152,7 +155,7 @@ extension EdgeReactor {
       switch host.send(segment.start, count: segment.count, to: connection.socket) {
       case .bytes(let sent):
         fanout.counters.bytes += sent
-        fanout.counters.sharedBytes[connection.client.transport.rawValue] += sent
+        connection.session.transport.sharedBytes += sent
         if sent < segment.count {
           connection.output.sharedSegments[0].start += sent
           connection.output.sharedSegments[0].count -= sent
@@ -184,7 +187,7 @@ extension EdgeReactor {
         return false
       }
     }
-    connection.output.releaseSent(keepingMemory: connection.client.traits.contains(.keepsOutputMemory), spare: &spareOutput)
+    connection.output.releaseSent(keepingMemory: connection.session.traits.contains(.keepsOutputMemory), spare: &spareOutput)
     return true
   }
 
@@ -209,7 +212,6 @@ extension EdgeReactor {
     connection.notify(.closing)
     connection.closesWhenSent = true
     detach(connection)
-    connection.client = closingProtocol
     setTimer(connection, after: settings.closeTimeout)
     scheduleWrite(connection)
   }
@@ -221,10 +223,7 @@ extension EdgeReactor {
     drainInput(connection)
     if !connection.isClosed {
       connection.closesWhenSent = false
-      if connection.client !== closingProtocol {
-        detach(connection)
-        connection.client = closingProtocol
-      }
+      detach(connection)
       setTimer(connection, after: TimeSpan.seconds(2))
     }
   }
@@ -241,16 +240,19 @@ extension EdgeReactor {
     }
   }
 
+  /// Ends everything that the connection has besides its socket and its output.
   func detach(_ connection: Connection) {
-    presence.end(connection)
+    let closing = closingProtocols[connection.session.transport.index]
+    guard connection.session !== closing else { return }
+    for attachment in registry.attachments { attachment.clientEnded(connection) }
     // The protocol may need the current cursors of its subscriptions.
     connection.notify(.ended)
     if connection.audience != nil { reading.leaveAudience(connection) }
-    if let reader = connection.reader {
-      reading.release(reader, of: connection)
-      connection.reader = nil
-    }
+    connection.stopReading()
     reading.abandonOwnAudience(of: connection)
+    // The protocol and the questions may refer to the connection.
+    if connection.extras != nil { connection.changeExtras { $0.questions = Queue() } }
+    connection.speak(closing)
   }
 
   func close(_ connection: Connection) {
@@ -262,7 +264,7 @@ extension EdgeReactor {
     connection.output.sharedSegments.removeAll()
     clearTimer(connection)
     host.close(connection.socket, discardsOutput: connection.discardsOutput)
-    if connection.access.digest != nil { connection.access = access.everybody }
+    if connection.access.digest != nil { connection.setAccess(access.everybody) }
     connections.remove(connection.key)
     connectionBudget.release(connection.budgetPool)
   }

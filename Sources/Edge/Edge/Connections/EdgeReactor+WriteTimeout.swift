@@ -1,4 +1,5 @@
 internal import Core
+internal import EdgeKit
 
 /// Disconnects clients that receive nothing for `writeTimeout`. Slow clients stay connected.
 ///

@@ -1,6 +1,6 @@
 internal import Access
 internal import Core
-internal import HTTP
+internal import EdgeKit
 internal import Reading
 
 /// Limits the memory that clients can make a node hold with little input: for their filters, and for output that they do not accept.
@@ -13,14 +13,12 @@ internal import Reading
 ///   output    counted for as long as the client holds it up    budget used up: the most stalled connections are closed
 /// ```
 final class MemoryBudgets: EdgeService {
-  /// The weight of all filters of one connection, beyond `Filter.leastWeight` for each. It also keeps a read with all of them within one frame.
-  static let connectionFilterBytes = 16 << 20
   private static let filterAllowance = 64 << 10
   /// This is enough for a subscriber that catches up.
   private static let outputAllowance = 512 << 10
-  /// A stream of HTTP/2 costs a client only a few bytes, so it gets less.
+  /// A carried socket costs a client only a few bytes, so it gets less.
   private static let streamFilterAllowance = 32 << 10
-  static let streamOutputAllowance = 4 << 10
+  private static let streamOutputAllowance = 4 << 10
 
   /// The largest message, encoded as text.
   private static let largestResponse = RecordView.maximumLength
@@ -61,15 +59,8 @@ final class MemoryBudgets: EdgeService {
 
   // MARK: Filters
 
-  static var tooManyFilters: Problem {
-    Problem(
-      .badRequest,
-      "The filters of a connection may take \(ByteSize.text(connectionFilterBytes)) of memory. Use shorter filters, fewer wildcards, or fewer levels."
-    )
-  }
-
   private func excess(ofFilters weight: Int, _ connection: Connection) -> Int {
-    max(0, weight - (connection.socket.isStream ? Self.streamFilterAllowance : Self.filterAllowance))
+    max(0, weight - (connection.socket.isCarried ? Self.streamFilterAllowance : Self.filterAllowance))
   }
 
   /// Returns why a connection may not go from the `current` filters to the `wanted` ones, or nil.
@@ -77,7 +68,7 @@ final class MemoryBudgets: EdgeService {
     guard wanted.count <= settings.maximumFilters else {
       return Problem(.badRequest, "The subscriptions of a connection can have at most \(settings.maximumFilters) filters.")
     }
-    guard wanted.weight - wanted.count * Filter.leastWeight <= Self.connectionFilterBytes else { return Self.tooManyFilters }
+    guard wanted.weight - wanted.count * Filter.leastWeight <= RequestLimits.filterBytes else { return .tooManyFilters }
     let more = excess(ofFilters: wanted.weight, connection) - excess(ofFilters: current.weight, connection)
     guard more > 0 else { return nil }
     let user = connection.access.usage
@@ -120,7 +111,7 @@ final class MemoryBudgets: EdgeService {
 
   /// Counts what the node holds for a client. Call it when that may have grown, and cannot be sent at once.
   func count(_ connection: Connection) {
-    let allowance = connection.socket.isStream ? Self.streamOutputAllowance : Self.outputAllowance
+    let allowance = connection.socket.isCarried ? Self.streamOutputAllowance : Self.outputAllowance
     let bytes = connection.isClosed ? 0 : connection.heldBytes - allowance
     if let old = outputCharges.removeValue(forKey: connection.key) { change(.output, of: old.user, by: -old.bytes) }
     guard bytes > 0 else { return }
@@ -152,37 +143,7 @@ final class MemoryBudgets: EdgeService {
   }
 }
 
-/// The number and the weight of some filters.
-struct FilterLoad {
-  var count = 0
-  var weight = 0
-
-  init(_ filters: some Sequence<Filter> = []) { for filter in filters { add(filter) } }
-
-  mutating func add(_ filter: Filter, times: Int = 1) {
-    count += times
-    weight += times * filter.weight
-  }
-}
-
-extension Filter {
-  static let leastWeight = 512
-
-  /// About the memory that a cluster with 16 shards needs for a subscription to this filter.
-  ///
-  /// Every shard keeps a filter with wildcards, with a node for each level. Only one shard keeps any other filter, as a whole.
-  var weight: Int {
-    guard hasWildcard else { return Self.leastWeight + 2 * bytes.count }
-    let levels = 1 + bytes.withUnsafeBytes { $0.count(where: { $0 == UInt8(ascii: "/") }) }
-    return 16 * (128 + bytes.count + 128 * levels)
-  }
-}
-
-extension [Filter] {
-  var weight: Int { reduce(0) { $0 + $1.weight } }
-}
-
 extension Connection {
   /// The memory that the node holds for this client alone until the client accepts more.
-  fileprivate var heldBytes: Int { output.ownBytes + client.heldBytes + (reader.map { $0.heldBytes + $0.events.count } ?? 0) }
+  fileprivate var heldBytes: Int { output.ownBytes + session.heldBytes + (reader.map { $0.heldBytes + ($0.poll?.result.events.count ?? 0) } ?? 0) }
 }

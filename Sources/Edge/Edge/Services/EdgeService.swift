@@ -1,4 +1,5 @@
 internal import Core
+internal import EdgeKit
 internal import Feeds
 
 /// A part of an `EdgeReactor` that owns its state. It reaches the connections, the shards and the other parts through the reactor.
@@ -17,10 +18,6 @@ extension EdgeService {
   var counters: EdgeCounters {
     _read { yield edge.counters }
     _modify { yield &edge.counters }
-  }
-  var scratch: ByteBuffer {
-    _read { yield edge.scratch }
-    _modify { yield &edge.scratch }
   }
 
   func ask(_ shard: ShardID, _ request: ShardRequest) { edge.ask(shard, request) }

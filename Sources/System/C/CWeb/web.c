@@ -4,35 +4,35 @@
 
 tidings_web_file tidings_web_index_html(void) {
   static const uint8_t bytes[] = {
-#embed "../../../Edge/Edge/Web/index.html"
+#embed "../../../Protocols/Admin/Web/index.html"
   };
   return (tidings_web_file){bytes, sizeof bytes};
 }
 
 tidings_web_file tidings_web_dashboard_js(void) {
   static const uint8_t bytes[] = {
-#embed "../../../Edge/Edge/Web/dashboard.js"
+#embed "../../../Protocols/Admin/Web/dashboard.js"
   };
   return (tidings_web_file){bytes, sizeof bytes};
 }
 
 tidings_web_file tidings_web_messages_js(void) {
   static const uint8_t bytes[] = {
-#embed "../../../Edge/Edge/Web/messages.js"
+#embed "../../../Protocols/Admin/Web/messages.js"
   };
   return (tidings_web_file){bytes, sizeof bytes};
 }
 
 tidings_web_file tidings_web_dashboard_css(void) {
   static const uint8_t bytes[] = {
-#embed "../../../Edge/Edge/Web/dashboard.css"
+#embed "../../../Protocols/Admin/Web/dashboard.css"
   };
   return (tidings_web_file){bytes, sizeof bytes};
 }
 
 tidings_web_file tidings_web_tidings_js(void) {
   static const uint8_t bytes[] = {
-#embed "../../../Edge/Edge/Web/tidings.js"
+#embed "../../../Protocols/Admin/Web/tidings.js"
   };
   return (tidings_web_file){bytes, sizeof bytes};
 }

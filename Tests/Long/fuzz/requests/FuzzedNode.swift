@@ -1,16 +1,23 @@
+import API
 import Access
+import Admin
 import Clocks
 import Consumers
 import Core
+import DurableStreams
 import Edge
+import EdgeKit
 import FeatureKit
 import Feeds
+import HTTPServer
 import Journal
 import MQTT
+import MQTTServer
 import Presence
 import Reading
 import Sessions
 import SharedSubscriptions
+import WebSocketAPI
 import Wire
 
 @testable import Replica
@@ -78,7 +85,11 @@ final class FuzzedNode: EdgeHost, NodeServices, ShardTransport {
     var settings = EdgeSettings(cluster: Self.cluster, node: NodeID(1), nodeName: "node", version: "0", shardCount: shards.count)
     settings.access = access
     settings.reading.pageBytes = 8 << 10
-    edge = EdgeReactor(edge: EdgeReactorID(0), settings: settings, host: self, nodeServices: self, shards: self)
+    let plugins: [any Plugin] = [
+      ConsumerPlugin(), PresencePlugin(), HTTPPlugin(HTTPSettings()), APIPlugin(), WebSocketPlugin(hasEcho: false), DurableStreamsPlugin(),
+      MQTTPlugin(MQTTSettings()), AdminPlugin(),
+    ]
+    edge = EdgeReactor(edge: EdgeReactorID(0), settings: settings, plugins: plugins, host: self, nodeServices: self, shards: self)
     settle()
     checkShards()
   }
@@ -148,7 +159,7 @@ final class FuzzedNode: EdgeHost, NodeServices, ShardTransport {
       advance(milliseconds: 1)
       timers.advance(to: instant)
       while let timer = timers.popDue() { edge.timerFired(timer) }
-      for (token, event) in exchange(&events, with: []) { edge.socketReady(token, event) }
+      for (token, event) in exchange(&events, with: []) { edge.socketReady(of: token.slot, event) }
       edge.flushRequests()
       for shard in shards { finishTurn(of: shard) }
       let hasReplies = !replies.isEmpty
@@ -211,7 +222,7 @@ final class FuzzedNode: EdgeHost, NodeServices, ShardTransport {
   func connect(_ listener: ListenerProtocol) -> Socket {
     let socket = Socket(ClientSocket(Int32(sockets.count)))
     sockets.append(socket)
-    edge.accept(socket.id, isFromLoopback: true, speaking: listener)
+    edge.accept(socket.id, speaking: listener)
     return socket
   }
 
@@ -283,15 +294,13 @@ final class FuzzedNode: EdgeHost, NodeServices, ShardTransport {
   // MARK: NodeServices
 
   let notReadyReason: String? = nil
-  let isDraining = false
 
-  private func refuse(_ page: ResponseTicket) { edge.respond(to: page.ticket, .unavailable("This node has no status.")) }
-  func status(for page: ResponseTicket) { refuse(page) }
-  func metrics(for page: ResponseTicket) { refuse(page) }
-  func runAdminCommand(_ command: AdminCommand, on node: String, for page: ResponseTicket) { refuse(page) }
-  func maintenanceReadiness(for page: ResponseTicket, within wait: TimeSpan) { refuse(page) }
-  func sysTopicValues(for edge: EdgeReactorID) {}
-  func report(_ refusal: MQTTRejection) {}
+  func status(then: @escaping (Bytes) -> Void) { then(Bytes("{}")) }
+  func metrics(then: @escaping (Bytes) -> Void) { then(Bytes()) }
+  func summary(then: @escaping (NodeSummary) -> Void) {}
+  func run(_ command: AdminCommand, on node: String, then: @escaping (Result<Bytes, Problem>) -> Void) { then(.failure(Problem(.notFound, node))) }
+  func awaitMaintenance(within wait: TimeSpan, then: @escaping (Problem?) -> Void) { then(nil) }
+  func warn(_ event: String, _ message: String, _ fields: KeyValuePairs<String, LogValue>) {}
   func report(_ refusals: Refusals) {}
   func replaceToken(ofStream number: UInt64, by token: Bytes) {}
   var passwordGate: (any SharedPasswordGate)? { nil }

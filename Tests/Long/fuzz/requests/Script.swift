@@ -1,6 +1,9 @@
 import Access
 import Core
 import Edge
+import EdgeKit
+import HTTPServer
+import MQTTServer
 
 /// Runs a script. Each line is one step, and lines that mean nothing are skipped.
 ///

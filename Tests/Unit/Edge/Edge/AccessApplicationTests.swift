@@ -1,5 +1,6 @@
 import Access
 import Core
+import EdgeKit
 import Hosting
 import Linux
 import Testing

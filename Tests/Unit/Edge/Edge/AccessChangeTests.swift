@@ -1,8 +1,11 @@
 import Core
+import EdgeKit
 import Sessions
 import Testing
 
 @testable import Edge
+@testable import MQTTServer
+@testable import Presence
 
 private func text(_ bytes: some Sequence<UInt8>) -> String { String(decoding: Array(bytes), as: UTF8.self) }
 
@@ -32,7 +35,7 @@ struct PartialRevocationTests {
     let client = try harness.connect(sending: request(path, "Accept: \(type)", try fixture.bearer("reader")))
     try revokeOrders()
     expectOnlyNews(in: text(client.received), notice: start + #"{"topics":["orders/#","orders/7"]}"#)
-    #expect(!client.hasEnded && harness.edge.connections.keys.allSatisfy { harness.edge.connections[$0]?.presence?.watches.isEmpty ?? true })
+    #expect(!client.hasEnded && harness.presence.registry.watchers.isEmpty)
   }
 
   @Test("A stream that is still reading old messages receives none of a lost topic afterwards", arguments: 1...12, ["since=earliest", "last=1"])
@@ -170,7 +173,7 @@ struct TokenRenewalTests {
     _ = client.packets()
     client.client.send(RawMQTTClient.packet(0xf0, [0x19] + RawMQTTClient.withLength(method + [0x16] + RawMQTTClient.text("a.b.c"))))
     #expect(client.subscribe([("$share/g/orders/1", 1)]).map { $0[0] } == [0xe0])
-    #expect(harness.edge.mqtt.groups.registry.all.isEmpty)
+    #expect(harness.mqtt.groups.registry.all.isEmpty)
   }
 
   @Test("A weaker token also applies to a consumer that is just being created", arguments: 0...8)

@@ -1,7 +1,9 @@
 import Access
 import Core
+import EdgeKit
 import Feeds
 import MQTT
+import MQTTServer
 import Testing
 
 @testable import Edge
@@ -23,7 +25,7 @@ struct AccessFixture {
     let control = try AccessFixture.control(rules)
     harness = try EdgeHarness {
       $0.access = control
-      $0.mqtt.sessionExpiryMaximum = 1000
+      $0.mqtt.channel.sessionExpiryMaximum = 1000
     }
   }
 

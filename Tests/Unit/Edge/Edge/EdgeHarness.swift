@@ -1,17 +1,38 @@
+import API
 import Access
+import Admin
+import Consumers
 import Core
+import DurableStreams
+import EdgeKit
 import Feeds
 import Glibc
+import HTTPServer
+import Presence
 import Testing
+import WebSocketAPI
 
 @testable import Edge
 @testable import Hosting
 @testable import Linux
+@testable import MQTTServer
 
 /// An edge reactor with a simulated clock, model shards behind it, and socket pairs as its clients.
 final class EdgeHarness: ShardTransport {
   static let cluster = ClusterID(0x0123_4567_89ab)
   static let node = NodeID(0xfeed)
+
+  @dynamicMemberLookup struct Settings {
+    var edge: EdgeSettings
+    var http = HTTPSettings()
+    var mqtt = MQTTSettings()
+    var diagnostics = false
+
+    subscript<Value>(dynamicMember path: WritableKeyPath<EdgeSettings, Value>) -> Value {
+      get { edge[keyPath: path] }
+      set { edge[keyPath: path] = newValue }
+    }
+  }
 
   let loop: FakeLoop
   let shards: [ModelShard]
@@ -28,14 +49,18 @@ final class EdgeHarness: ShardTransport {
   /// The number of turns in the last `settle`.
   private(set) var turns = 0
 
-  init(shards count: Int = 4, _ change: (inout EdgeSettings) -> Void = { _ in }) throws {
+  init(shards count: Int = 4, _ change: (inout Settings) -> Void = { _ in }) throws {
     SystemCalls.ignoreBrokenPipe()
     loop = try FakeLoop()
     shards = (0..<count).map { ModelShard(ShardID($0)) }
-    var settings = EdgeSettings(
-      cluster: EdgeHarness.cluster, node: EdgeHarness.node, nodeName: "test", version: "0.0.0", shardCount: count)
+    var settings = Settings(edge: EdgeSettings(cluster: Self.cluster, node: Self.node, nodeName: "test", version: "0.0.0", shardCount: count))
     change(&settings)
-    edge = EdgeReactor(edge: EdgeReactorID(0), settings: settings, host: loop, nodeServices: pages, shards: self)
+    let plugins: [any Plugin] = [
+      ConsumerPlugin(), PresencePlugin(), HTTPPlugin(settings.http), APIPlugin(), WebSocketPlugin(hasEcho: settings.diagnostics),
+      DurableStreamsPlugin(),
+      MQTTPlugin(settings.mqtt), AdminPlugin(), LinePlugin(),
+    ]
+    edge = EdgeReactor(edge: EdgeReactorID(0), settings: settings.edge, plugins: plugins, host: loop, nodeServices: pages, shards: self)
     pages.edge = edge
   }
 
@@ -46,24 +71,20 @@ final class EdgeHarness: ShardTransport {
 
   func send(_ request: ShardRequest, to shard: ShardID) { requests.append((shard, request)) }
 
+  var mqtt: MQTTService { edge.registry.service() }
+  var presence: PresenceService { edge.registry.service() }
+
   // MARK: Clients
 
   /// Connects a client. `buffer` limits the size of the kernel's send buffer.
-  func connect(buffer: Int? = nil, loopback: Bool = true, speaking listener: ListenerProtocol = .http) throws -> TestClient {
+  func connect(buffer: Int? = nil, speaking listener: ListenerProtocol = .http) throws -> TestClient {
     let client = try TestClient(buffer: buffer)
     clients.append(client)
-    edge.accept(ClientSocket(client.serverEnd.rawValue), isFromLoopback: loopback, speaking: listener)
+    edge.accept(ClientSocket(client.serverEnd.rawValue), speaking: listener)
     return client
   }
 
   func connectMQTT() throws -> TestClient { try connect(speaking: ListenerProtocol.mqtt) }
-
-  func connect(speaking client: any ClientProtocol, buffer: Int? = nil) throws -> TestClient {
-    let end = try TestClient(buffer: buffer)
-    clients.append(end)
-    edge.accept(ClientSocket(end.serverEnd.rawValue), isFromLoopback: true, speaking: client)
-    return end
-  }
 
   /// Connects a client, sends `text`, and runs until the edge is idle.
   func connect(sending text: String, buffer: Int? = nil) throws -> TestClient {
@@ -78,7 +99,7 @@ final class EdgeHarness: ShardTransport {
   /// Runs one turn, in the same order as a node's reactor. Returns false if the edge is idle.
   @discardableResult func turn() -> Bool {
     var happened = loop.consumeWake()
-    if loop.events(ready: { edge.socketReady($0, $1) }, expired: { edge.timerFired($0) }) { happened = true }
+    if loop.events(ready: { edge.socketReady(of: $0.slot, $1) }, expired: { edge.timerFired($0) }) { happened = true }
     if deliverReplies() { happened = true }
     if pages.deliverTurns() { happened = true }
     var exchanges = 0
@@ -177,29 +198,24 @@ final class EdgeHarness: ShardTransport {
 final class FakeNodeServices: NodeServices {
   weak var edge: EdgeReactor?
   var notReadyReason: String?
-  var isDraining = false
-  private(set) var requests: [ResponseTicket] = []
+  private var waiting: [(Bytes) -> Void] = []
 
-  func status(for page: ResponseTicket) { requests.append(page) }
-  func metrics(for page: ResponseTicket) { requests.append(page) }
+  func status(then: @escaping (Bytes) -> Void) { waiting.append(then) }
+  func metrics(then: @escaping (Bytes) -> Void) { waiting.append(then) }
+  func awaitMaintenance(within wait: TimeSpan, then: @escaping (Problem?) -> Void) { waiting.append { _ in then(nil) } }
   func replaceToken(ofStream number: UInt64, by token: Bytes) { edge?.replaceToken(ofStream: number, by: token) }
-
-  private(set) var maintenanceWaits: [TimeSpan] = []
-  func maintenanceReadiness(for page: ResponseTicket, within wait: TimeSpan) {
-    maintenanceWaits.append(wait)
-    requests.append(page)
-  }
+  func warn(_ event: String, _ message: String, _ fields: KeyValuePairs<String, LogValue>) {}
 
   /// The number of requests for `$SYS` values.
   private(set) var sysTopicRequests = 0
-  func sysTopicValues(for edge: EdgeReactorID) { sysTopicRequests += 1 }
+  func summary(then: @escaping (NodeSummary) -> Void) { sysTopicRequests += 1 }
 
   private(set) var adminCommands: [String] = []
-  var adminResult = AdminCommandResult.accepted(Bytes("{}"))
+  var adminResult = Result<Bytes, Problem>.success(Bytes("{}"))
 
-  func runAdminCommand(_ command: AdminCommand, on node: String, for page: ResponseTicket) {
+  func run(_ command: AdminCommand, on node: String, then: @escaping (Result<Bytes, Problem>) -> Void) {
     adminCommands.append("\(command) \(node)")
-    edge?.respond(to: page.ticket, adminResult)
+    then(adminResult)
   }
 
   private(set) var passwordChecks: [(check: CredentialCheck, number: UInt32)] = []
@@ -268,14 +284,12 @@ final class FakeNodeServices: NodeServices {
     return usage
   }
 
-  private(set) var refusals: [MQTTRejection] = []
-  func report(_ refusal: MQTTRejection) { refusals.append(refusal) }
-
   private(set) var signInRefusals: [Refusals] = []
   func report(_ refusals: Refusals) { signInRefusals.append(refusals) }
 
-  func respondToAll(_ text: String) {
-    for page in requests { edge?.respond(to: page.ticket, type: "application/json", Bytes(text)) }
-    requests.removeAll()
-  }
+  func respondToAll(_ text: String) { for then in exchange(&waiting, with: []) { then(Bytes(text)) } }
+}
+
+extension EdgeReport {
+  subscript(transport: String) -> TransportReport? { transports.first { $0.name == transport } }
 }

@@ -1,6 +1,7 @@
 import Clocks
 import Core
 import Edge
+import EdgeKit
 import Testing
 
 @testable import Hosting

@@ -1,79 +1,73 @@
 import Core
+import EdgeKit
 import Feeds
 import Reading
-
-@testable import Edge
 
 /// A protocol for scripts and simple devices. Every command is one line of text.
 ///
 /// ```
-/// SUB FILTER        subscribes; each message arrives as one line of JSON
+/// SUB FILTER        subscribes; each message arrives as "MSG TOPIC TEXT"
 /// PUB TOPIC TEXT    publishes; the answer is "OK POSITION" or "ERR REASON"
 /// ```
-final class LineProtocol: StreamingProtocol {
+struct LinePlugin: Plugin {
+  static let listener = ListenerProtocol(applicationProtocols: ["lines"])
+
+  func install(in registry: Registry) {
+    let transport = registry.transport("lines")
+    let session = LineProtocol(transport, registry.addFormat(LineEncoder(), of: transport))
+    registry.listeners[Self.listener] = Registry.Listener(makeSession: { session })
+  }
+}
+
+/// Each message is encoded once for all subscribers.
+final class LineEncoder: EventEncoder {
+  func appendMessage(_ record: RecordView, _ shard: ShardID, at time: WallTime, isCurrent: Bool, into buffer: inout ByteBuffer) {
+    guard !record.flags.contains(.noMessage) else { return }
+    let text = "MSG \(String(decoding: record.topic, as: UTF8.self)) \(String(decoding: record.payload, as: UTF8.self))"
+    buffer.append(text: text.split(whereSeparator: \.isNewline).joined(separator: " ") + "\n")
+  }
+}
+
+/// It keeps no state, so all clients of an event loop share one object.
+final class LineProtocol: ClientProtocol {
   static let longestLine = 64 << 10
 
-  /// JSON objects, one per line. All clients with the same filter share one rendered stream.
-  let format = EventFormat.ndjsonUntilClose
-  let transport = Transport.ndjson
+  let transport: Transport
+  private let format: EventFormat
 
-  func receive(_ input: UnsafeMutableRawBufferPointer, from connection: Connection) -> Int {
+  init(_ transport: Transport, _ format: EventFormat) { (self.transport, self.format) = (transport, format) }
+
+  func receive(_ input: UnsafeMutableRawBufferPointer, from client: Client) -> Int {
     var start = 0
-    while !connection.isClosed, let end = input[start...].firstIndex(of: UInt8(ascii: "\n")) {
-      handle(String(decoding: input[start..<end], as: UTF8.self), connection)
+    while let end = input[start...].firstIndex(of: UInt8(ascii: "\n")) {
+      do throws(Problem) { try handle(String(decoding: input[start..<end], as: UTF8.self), client) } catch { answer("ERR \(error.detail)", client) }
       start = end + 1
     }
-    guard input.count - start <= Self.longestLine else {
-      answer("ERR A line can have at most \(Self.longestLine) bytes.", connection)
-      connection.edge.closeWhenSent(connection)
-      return input.count
-    }
-    return start
+    guard input.count - start > Self.longestLine else { return start }
+    answer("ERR A line can have at most \(Self.longestLine) bytes.", client)
+    client.closeWhenSent()
+    return input.count
   }
 
-  private func handle(_ line: String, _ connection: Connection) {
-    let words = line.split(separator: " ", maxSplits: 2)
+  private func handle(_ line: String, _ client: Client) throws(Problem) {
+    let words = line.split(separator: " ", maxSplits: 2).map(String.init)
     switch (words.first, words.count) {
-    case ("SUB", 2): subscribe(String(words[1]), connection)
-    case ("PUB", 3): publish(String(words[1]), String(words[2]), connection)
-    default: answer("ERR Use SUB FILTER or PUB TOPIC TEXT.", connection)
+    case ("PUB", 3): _ = try client.publish(Bytes(words[2]), to: Bytes(words[1]))
+    case ("SUB", 2):
+      let filter: Filter
+      do throws(TopicError) { filter = try Filter(words[1]) } catch { throw Problem(.badRequest, error.description) }
+      if let problem = client.subscribe(to: ReadQuery(filters: [filter], start: .latest), as: format, advancing: nil) { throw problem }
+    default: throw Problem(.badRequest, "Use SUB FILTER or PUB TOPIC TEXT.")
     }
-  }
-
-  private func answer(_ line: String, _ connection: Connection) {
-    connection.output.own.append(text: line + "\n")
-    connection.edge.scheduleWrite(connection)
-  }
-
-  // MARK: Publishing
-
-  private func publish(_ topic: String, _ text: String, _ connection: Connection) {
-    if let problem = Bytes(topic).withUnsafeBytes(Topic.validationError) { return answer("ERR \(problem.description)", connection) }
-    var event = EventDraft()
-    event.topic = topic
-    event.payload = Bytes(text)
-    if let problem = connection.refusal(of: event) { return answer("ERR \(problem.detail)", connection) }
-    _ = connection.publish(event)
   }
 
   /// The message is stored, or it was refused.
-  func publishFinished(_ number: UInt32, _ shard: ShardID, _ outcome: PublishResult.Outcome, _ connection: Connection) {
+  func publishFinished(_ number: UInt32, _ shard: ShardID, _ outcome: PublishResult.Outcome, _ client: Client) {
     switch outcome {
-    case .accepted(let offset, _), .duplicate(let offset, _): answer("OK \(Position(shard, offset))", connection)
-    case .refused(let error): answer("ERR \(Problem(error).detail)", connection)
+    case .accepted(let offset, _), .duplicate(let offset, _): answer("OK \(Position(shard, offset))", client)
+    case .refused(let error): answer("ERR \(Problem(error).detail)", client)
     }
   }
 
-  // MARK: Subscribing
-
-  private func subscribe(_ filter: String, _ connection: Connection) {
-    guard connection.reader == nil, connection.audience == nil else { return answer("ERR This connection has a subscription.", connection) }
-    do throws(TopicError) {
-      let filter = try Filter(filter)
-      if let problem = connection.edge.reading.refusal(of: [filter], connection) { return answer("ERR \(problem.detail)", connection) }
-      connection.edge.reading.subscribe(connection, to: ReadQuery(filters: [filter], start: .latest), as: format)
-    } catch {
-      answer("ERR \(error.description)", connection)
-    }
-  }
+  private func answer(_ line: String, _ client: Client) { client.write { $0.append(text: line + "\n") } }
 }

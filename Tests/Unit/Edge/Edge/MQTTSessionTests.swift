@@ -1,6 +1,8 @@
 import Core
+import EdgeKit
 import Feeds
 import MQTT
+import MQTTServer
 import Sessions
 import Testing
 
@@ -13,7 +15,7 @@ import Testing
     var shard: ModelShard { harness.shards[0] }
 
     init() throws {
-      harness = try EdgeHarness(shards: 1) { $0.mqtt.sessionExpiryMaximum = 600 }
+      harness = try EdgeHarness(shards: 1) { $0.mqtt.channel.sessionExpiryMaximum = 600 }
     }
 
     /// Connects a client with MQTT 3.1.1, whose packets are short enough to compare byte by byte.

@@ -1,10 +1,10 @@
 import Core
 import Feeds
 import HTTP
-import Presence
 import Testing
 
 @testable import Edge
+@testable import Presence
 
 @Suite("Presence")
 struct PresenceTests {
@@ -55,7 +55,7 @@ struct PresenceTests {
     harness.settle()
     #expect(try query(harness, "topic=room/1").body == #"{"topic":"room/1","count":0,"members":[]}"#)
     harness.advance(by: .seconds(3))
-    #expect(!harness.edge.presence.registry.isActive)
+    #expect(!harness.presence.registry.isActive)
   }
 
   @Test("A WebSocket client can enter, change its data and ID, and leave, and watching clients are notified each time")
@@ -231,7 +231,7 @@ struct PresenceTests {
       #expect(answer.status == 400)
       #expect(answer.body.contains(detail), "\(answer.body)")
     }
-    #expect(!harness.edge.presence.registry.isActive)
+    #expect(!harness.presence.registry.isActive)
   }
 
   @Test(
@@ -279,7 +279,7 @@ struct PresenceTests {
     harness.settle()
     #expect(receivedMessages(client).first?.contains(#""code":"\#(code)""#) == true, "\(receivedMessages(client))")
     #expect(receivedMessages(client).last == #"{"op":"pong","ref":1}"#)
-    #expect(!harness.edge.presence.registry.isActive)
+    #expect(!harness.presence.registry.isActive)
   }
 
   @Test("A connection can enter and watch a limited number of topics")

@@ -1,4 +1,5 @@
 import Core
+import EdgeKit
 import Feeds
 import HTTP
 import Hosting
@@ -6,6 +7,7 @@ import Linux
 import Testing
 
 @testable import Edge
+@testable import HTTPServer
 
 @Suite("Publishing")
 struct PublishingTests {
@@ -137,7 +139,7 @@ struct PublishingTests {
     }
     harness.settle()
     #expect(client.responses().count == 2001)
-    guard let key = harness.edge.connections.keys.first, let session = harness.edge.connections[key]?.client as? HTTPSession else {
+    guard let key = harness.edge.connections.keys.first, let session = harness.edge.connections[key]?.session as? HTTPSession else {
       Issue.record("the connection does not exist")
       return
     }

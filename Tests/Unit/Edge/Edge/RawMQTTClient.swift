@@ -1,4 +1,6 @@
 import Core
+import EdgeKit
+import MQTTServer
 import Testing
 
 @testable import Edge

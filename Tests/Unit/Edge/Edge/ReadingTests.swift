@@ -1,4 +1,5 @@
 import Core
+import EdgeKit
 import Feeds
 import HTTP
 import TestSupport
@@ -252,9 +253,9 @@ struct ReadingTests {
     harness.settle()
     #expect((plain + [other]).map { $0.responses().first?.status } == [200, 200, 200, 200])
     let report = harness.edge.report()
-    #expect(report.delivered[Transport.longPoll.rawValue] == 4 && report.deliveredTotal == 4)
+    #expect(report["longpoll"]?.delivered == 4 && report.deliveredTotal == 4)
     #expect(harness.edge.totals.delivered == 4, "the totals for rates must include it")
-    #expect(report.latencies[Transport.longPoll.rawValue].total == 4)
+    #expect(report["longpoll"]?.latency.total == 4)
   }
 
   @Test("A long-poll without messages returns 204 with a cursor, and the next one misses nothing")
@@ -335,7 +336,8 @@ struct ReadingTests {
       harness.publish("a", payload)
       #expect(client.responses().count == 1)
     }
-    #expect(harness.edge.fanout[.json].arena.allocatedBytes <= 2 * RenderArena.chunkSize)
+    let audience = try #require(harness.edge.fanout.audiences[0])
+    #expect(harness.edge.fanout[audience.format].arena.allocatedBytes <= 2 * RenderArena.chunkSize)
   }
 
   @Test("History is returned newest first, and continues before a cursor")

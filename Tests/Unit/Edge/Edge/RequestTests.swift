@@ -1,4 +1,5 @@
 import Core
+import EdgeKit
 import Feeds
 import HTTP
 import Testing
@@ -187,7 +188,6 @@ struct RequestTests {
   func statusFirst() throws {
     let harness = try EdgeHarness()
     let client = try harness.connect(sending: request("/v1/cluster"))
-    #expect(harness.pages.requests.first?.ticket != Ticket.none)
     harness.pages.respondToAll("{\"ok\":true}")
     harness.settle()
     #expect(client.responses().first?.body == "{\"ok\":true}")
@@ -205,9 +205,8 @@ struct RequestTests {
     #expect(post("/v1/cluster/nodes/broker%201/drain")?.status == 202)
     #expect(post("/v1/cluster/nodes/a/leave")?.status == 202)
     #expect(harness.pages.adminCommands == ["drain broker 1", "leave a"])
-    let refusals: [(AdminCommandResult, Int)] = [(.unknownNode("who?"), 404), (.conflict("no"), 409), (.unavailable("later"), 503)]
-    for (answer, status) in refusals {
-      harness.pages.adminResult = answer
+    for (kind, status) in [(Problem.Kind.notFound, 404), (.conflict, 409), (.unavailable, 503)] {
+      harness.pages.adminResult = .failure(Problem(kind, "no"))
       #expect(post("/v1/cluster/nodes/a/resume")?.status == status)
     }
     #expect(post("/v1/cluster/nodes/a/explode")?.status == 404)

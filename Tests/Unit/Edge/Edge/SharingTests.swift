@@ -1,6 +1,8 @@
 import Core
+import EdgeKit
 import Feeds
 import MQTT
+import MQTTServer
 import Sessions
 import SharedSubscriptions
 import Testing
@@ -75,7 +77,7 @@ private struct Device {
   private let filter = "$share/g/a/+"
   private let group = GroupName(name: Bytes("g"), filter: try! Filter("a/+"))
 
-  private func harness() throws -> EdgeHarness { try EdgeHarness(shards: 2) { $0.mqtt.sessionExpiryMaximum = 600 } }
+  private func harness() throws -> EdgeHarness { try EdgeHarness(shards: 2) { $0.mqtt.channel.sessionExpiryMaximum = 600 } }
 
   private func joins(_ shard: ModelShard) -> [GroupMembership] {
     shard.drainGroupRequests().compactMap { if case .join(let membership) = $0.operation { membership } else { nil } }

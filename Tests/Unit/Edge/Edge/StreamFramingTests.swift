@@ -68,7 +68,7 @@ struct StreamFramingTests {
   func status() throws {
     let harness = try EdgeHarness()
     let client = try harness.connect(sending: request("/v1/cluster/events"))
-    harness.edge.publishStatus(Bytes("{\"nodes\":[]}"))
+    harness.pages.respondToAll("{\"nodes\":[]}")
     harness.settle()
     #expect(client.chunks.map(text).last == "data: {\"nodes\":[]}\n\n")
   }

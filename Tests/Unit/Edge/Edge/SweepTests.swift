@@ -1,4 +1,5 @@
 import Core
+import EdgeKit
 import Feeds
 import Hosting
 import Linux
@@ -89,13 +90,13 @@ struct SweepTests {
   func report() throws {
     let harness = try EdgeHarness()
     let clients = try subscribers(ClientGauges.maximumClientsPerReport + 1, harness, topics: 1)
-    var counted: Int { harness.edge.report().clients.connections[Transport.sse.rawValue] }
+    var counted: Int { harness.edge.report()["sse"]?.connections ?? 0 }
     #expect(counted == 0)
     for _ in 0..<40 { harness.advance(by: .milliseconds(50)) }
     #expect(counted == clients.count)
     for client in clients { client.close() }
     harness.settle()
-    #expect(harness.edge.report().clients.connections.reduce(0, +) == 0)
+    #expect(harness.edge.report().transports.allSatisfy { $0.connections == 0 })
   }
 
   @Test("A client that subscribes to many topics one by one leaves no large audiences behind")

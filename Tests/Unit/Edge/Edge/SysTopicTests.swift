@@ -1,12 +1,15 @@
 import Core
+import EdgeKit
 import Testing
 
 @testable import Edge
+@testable import MQTTServer
 
 @Suite("$SYS") struct SysTopicTests {
   static func makeValues(uptime: Int = 12, clients: Int = 3) -> SysTopicValues {
-    var facts = SysTopicValues(version: "1.2.3", node: "here", uptime: .milliseconds(uptime * 1000 + 999), clients: clients, maximumClients: 9)
-    facts.cluster.versions = ["1.2.2", "1.2.3"]
+    var facts = SysTopicValues(version: "1.2.3", node: "here", clients: clients, maximumClients: 9)
+    facts.summary.uptime = .milliseconds(uptime * 1000 + 999)
+    facts.summary.versions = ["1.2.2", "1.2.3"]
     return facts
   }
 
@@ -17,18 +20,20 @@ import Testing
   @Test("Values use the topics and formats of Mosquitto")
   func names() {
     var facts = Self.makeValues()
-    facts.subscriptions = 4
-    facts.retained = 5
-    facts.heapBytes = 6
-    facts.traffic.packetsReceived = 10
-    facts.traffic.packetsSent = 11
-    facts.traffic.publishesReceived = 12
-    facts.traffic.publishesSent = 13
-    facts.traffic.publishesDropped = 14
-    facts.traffic.payloadBytesReceived = 15
-    facts.traffic.payloadBytesSent = 16
-    facts.traffic.bytesReceived = 17
-    facts.traffic.bytesSent = 18
+    var report = MQTTReport(subscriptions: 4)
+    facts.summary.currentValues = 5
+    facts.summary.allocatedBytes = 6
+    report.traffic.packetsReceived = 10
+    report.traffic.packetsSent = 11
+    report.traffic.publishesReceived = 12
+    report.traffic.publishesSent = 13
+    report.traffic.publishesDropped = 14
+    report.traffic.payloadBytesReceived = 15
+    report.traffic.payloadBytesSent = 16
+    report.traffic.bytesReceived = 17
+    report.traffic.bytesSent = 18
+    facts.summary.reports = [PluginReport()]
+    facts.summary.reports[0].values = [report]
     let values = values(facts).filter { $0.key.hasPrefix("$SYS/broker/") && !$0.key.contains("/load/") }
     #expect(
       values == [
@@ -47,16 +52,16 @@ import Testing
   @Test("The cluster has its own topics")
   func cluster() {
     var facts = Self.makeValues()
-    facts.cluster.state = "degraded"
-    facts.cluster.nodes.total = 5
-    facts.cluster.nodes.alive = 4
-    facts.cluster.brokers.total = 3
-    facts.cluster.edges.alive = 2
-    facts.cluster.shards = 16
-    facts.cluster.leaderlessShards = 1
-    facts.cluster.shortShards = 2
-    facts.cluster.clients = 70
-    facts.cluster.connections = 80
+    facts.summary.state = "degraded"
+    facts.summary.nodes.total = 5
+    facts.summary.nodes.alive = 4
+    facts.summary.brokers.total = 3
+    facts.summary.edges.alive = 2
+    facts.summary.shards = 16
+    facts.summary.leaderlessShards = 1
+    facts.summary.underReplicatedShards = 2
+    facts.summary.totals[MQTTReport.clientsName] = 70
+    facts.summary.connections = 80
     #expect(
       values(facts).filter { $0.key.hasPrefix("$SYS/cluster/") } == [
         "$SYS/cluster/state": "degraded", "$SYS/cluster/nodes/total": "5", "$SYS/cluster/nodes/alive": "4", "$SYS/cluster/brokers/total": "3",
@@ -87,7 +92,8 @@ import Testing
     #expect(abs(load[.packetsReceived, .one] - 507.889) < 1)
     #expect(load[.packetsSent, .one] == 0)
     var facts = Self.makeValues()
-    facts.load = load
+    facts.summary.reports = [PluginReport()]
+    facts.summary.reports[0].values = [MQTTReport(load: load)]
     #expect(values(facts)["$SYS/broker/load/messages/received/1min"]?.hasPrefix("507.8") == true)
     #expect(values(facts)["$SYS/broker/load/sockets/1min"] == "0.00")
   }
@@ -112,7 +118,7 @@ import Testing
     #expect(harness.pages.sysTopicRequests == 0)
     #expect(hand.subscribe([("$SYS/broker/+", 1)]) == [[0x90, 4, 0, 1, 0, 1]])
     #expect(harness.pages.sysTopicRequests == 1)
-    harness.edge.publishSysTopics(Self.makeValues())
+    harness.mqtt.systemTopics.publish(Self.makeValues())
     #expect(
       hand.packets() == [
         RawMQTTClient.publish("$SYS/broker/version", retain: true, "tidings version 1.2.3"),
@@ -123,7 +129,7 @@ import Testing
     #expect(harness.pages.sysTopicRequests == 1)
     harness.advance(by: .seconds(2))
     #expect(harness.pages.sysTopicRequests == 2)
-    harness.edge.publishSysTopics(Self.makeValues(uptime: 22, clients: 4))
+    harness.mqtt.systemTopics.publish(Self.makeValues(uptime: 22, clients: 4))
     #expect(hand.packets() == [RawMQTTClient.publish("$SYS/broker/uptime", "22 seconds")])
     // A new subscriber receives the last values without another request.
     let late = try RawMQTTClient(harness, "late")
@@ -134,7 +140,7 @@ import Testing
     hand.client.send(RawMQTTClient.packet(0xa2, [0, 9, 0] + RawMQTTClient.text("$SYS/broker/+")))
     #expect(hand.packets() == [[0xb0, 4, 0, 9, 0, 0]])
     harness.advance(by: .seconds(11))
-    harness.edge.publishSysTopics(Self.makeValues(uptime: 32))
+    harness.mqtt.systemTopics.publish(Self.makeValues(uptime: 32))
     #expect(hand.packets().isEmpty)
     let requestCount = harness.pages.sysTopicRequests
     harness.advance(by: .seconds(30))
@@ -147,7 +153,7 @@ import Testing
     let hand = try RawMQTTClient(harness)
     let said = hand.subscribe([("#", 0), ("$SYS/broker/node", 2), ("+/broker/version", 0), ("$SYSTEM/x", 1)])
     #expect(said == [[0x90, 7, 0, 1, 0, 0, 2, 0, 1]])
-    harness.edge.publishSysTopics(Self.makeValues())
+    harness.mqtt.systemTopics.publish(Self.makeValues())
     #expect(hand.packets() == [RawMQTTClient.publish("$SYS/broker/node", retain: true, "here")])
     harness.publish("x/broker/version", "x")
     #expect(topics(hand.packets()) == ["x/broker/version": 0x30])
@@ -161,14 +167,14 @@ import Testing
     _ = first.subscribe([("$SYS/broker/uptime", 0x28)], properties: [0x0b, 7])
     let second = try RawMQTTClient(harness, "second")
     _ = second.subscribe([("$SYS/#", 0), ("$SYS/broker/uptime", 0)])
-    harness.edge.publishSysTopics(Self.makeValues())
+    harness.mqtt.systemTopics.publish(Self.makeValues())
     #expect(first.packets().isEmpty)
     let names = second.packets().map { String(decoding: $0, as: UTF8.self) }
     #expect(names.count == Self.makeValues().topics.count && Set(names).count == names.count)
     // Retain handling 1 for an existing subscription.
     #expect(second.subscribe([("$SYS/#", 0x10)], identifier: 2) == [[0x90, 4, 0, 2, 0, 0]])
     harness.advance(by: .seconds(11))
-    harness.edge.publishSysTopics(Self.makeValues(uptime: 22))
+    harness.mqtt.systemTopics.publish(Self.makeValues(uptime: 22))
     #expect(first.packets() == [RawMQTTClient.publish("$SYS/broker/uptime", properties: [0x0b, 7], retain: true, "22 seconds")])
     #expect(second.packets() == [RawMQTTClient.publish("$SYS/broker/uptime", "22 seconds")])
   }
@@ -180,23 +186,23 @@ import Testing
     let alone = try RawMQTTClient(harness, "alone")
     _ = shared.subscribe([("t", 0)])
     _ = alone.subscribe([("t", 1)])
-    let before = harness.edge.report()
-    #expect(before.clients.mqttSubscriptions == 2)
+    let before = try #require(harness.edge.report().plugins.values.first as? MQTTReport)
+    #expect(before.subscriptions == 2)
     let publish = RawMQTTClient.publish("t", identifier: 3, "four")
     shared.client.send(publish)
     let heard = shared.packets() + alone.packets()
-    let after = harness.edge.report().mqtt
-    #expect(after.packetsReceived - before.mqtt.packetsReceived == 1)
-    #expect(after.publishesReceived - before.mqtt.publishesReceived == 1 && after.payloadBytesReceived - before.mqtt.payloadBytesReceived == 4)
-    #expect(after.publishesSent - before.mqtt.publishesSent == 2 && after.payloadBytesSent - before.mqtt.payloadBytesSent == 8)
-    #expect(after.packetsSent - before.mqtt.packetsSent == 3, "two messages and a PUBACK")
-    #expect(after.bytesReceived - before.mqtt.bytesReceived == publish.count)
-    #expect(after.bytesSent - before.mqtt.bytesSent == heard.map(\.count).reduce(0, +))
+    let after = harness.mqtt.totals
+    #expect(after.packetsReceived - before.traffic.packetsReceived == 1)
+    #expect(after.publishesReceived - before.traffic.publishesReceived == 1 && after.payloadBytesReceived - before.traffic.payloadBytesReceived == 4)
+    #expect(after.publishesSent - before.traffic.publishesSent == 2 && after.payloadBytesSent - before.traffic.payloadBytesSent == 8)
+    #expect(after.packetsSent - before.traffic.packetsSent == 3, "two messages and a PUBACK")
+    #expect(after.bytesReceived - before.traffic.bytesReceived == publish.count)
+    #expect(after.bytesSent - before.traffic.bytesSent == heard.map(\.count).reduce(0, +))
     #expect(after.sockets == 2 && after.connects == 2)
-    #expect(harness.loop.clientCounts[.mqttClients] == 2)
+    #expect(harness.mqtt.clients.current == 2)
     alone.client.close()
     harness.settle()
-    #expect(harness.loop.clientCounts[.mqttClients] == 1)
+    #expect(harness.mqtt.clients.current == 1)
   }
 
   @Test("A subscriber that does not read is skipped, and receives all values later")
@@ -204,18 +210,18 @@ import Testing
     let harness = try EdgeHarness(shards: 1)
     let hand = try RawMQTTClient(harness)
     _ = hand.subscribe([("$SYS/broker/node", 0), ("big", 1)])
-    harness.edge.publishSysTopics(Self.makeValues())
+    harness.mqtt.systemTopics.publish(Self.makeValues())
     #expect(hand.packets().count == 1)
     hand.client.isStalled = true
     harness.publish("big", String(repeating: "x", count: 900_000))
     var moved = Self.makeValues()
     moved.node = "there"
     harness.advance(by: .seconds(11))
-    harness.edge.publishSysTopics(moved)
+    harness.mqtt.systemTopics.publish(moved)
     hand.client.isStalled = false
     #expect(!hand.packets().contains { $0[0] >> 4 == 3 && $0.count < 1000 })
     harness.advance(by: .seconds(11))
-    harness.edge.publishSysTopics(moved)
+    harness.mqtt.systemTopics.publish(moved)
     #expect(hand.packets() == [RawMQTTClient.publish("$SYS/broker/node", "there")])
   }
 }

@@ -5,6 +5,7 @@ import SharedSubscriptions
 import Testing
 
 @testable import Edge
+@testable import EdgeKit
 
 @Suite("Answers reach the client that asked")
 struct TicketTests {

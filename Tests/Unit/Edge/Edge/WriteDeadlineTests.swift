@@ -1,10 +1,12 @@
 import Core
+import EdgeKit
 import Feeds
 import HTTP
 import Hosting
 import Linux
 import Testing
 
+@testable import API
 @testable import Edge
 
 @Suite("Clients that do not read")
@@ -73,7 +75,7 @@ struct WriteDeadlineTests {
     #expect(harness.edge.report().clients.queuedBytes > 40 << 20)
     // Fifty copies would need 50 MiB. Other tests allocate memory at the same time.
     #expect(SystemResources.allocatedBytes() - before < 25 << 20)
-    #expect(harness.edge.http.sharedValues.count == 1)
+    #expect(harness.edge.registry.service(TopicReads.self).sharedValueCount == 1)
     harness.publish("a", "new " + Self.large, retain: true)
     let late = try harness.connect(sending: request("/v1/topics/a"))
     #expect(late.body.starts(with: Array("new ".utf8)) && isLarge(Array(late.body.dropFirst(4))))
@@ -81,7 +83,7 @@ struct WriteDeadlineTests {
     harness.settle()
     for client in clients { #expect(isLarge(client.body)) }
     harness.advance(by: .seconds(2))
-    #expect(harness.edge.http.sharedValues.count == 0)
+    #expect(harness.edge.registry.service(TopicReads.self).sharedValueCount == 0)
   }
 
   @Test("Responses after a large value follow it")

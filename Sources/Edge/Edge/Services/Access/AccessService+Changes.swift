@@ -1,5 +1,6 @@
 internal import Access
 internal import Core
+internal import EdgeKit
 internal import Feeds
 internal import Security
 
@@ -12,11 +13,11 @@ extension AccessService {
 
   /// The operator has changed the rules. They apply at once to clients that sign in, and to the connected ones in the steps of a `Sweep`.
   func setControl(_ new: AccessControl?) {
-    control = new
+    (control, edge.isAccessEnforced) = (new, new != nil)
     rulesVersion += 1
     everybody = ClientAccess(.anonymous, new?.policy.permissions(of: .anonymous) ?? .everything)
     // The timer of an unfinished sweep serves the new one.
-    let hasTimer = !exchange(&rulesSweep, with: Sweep(0..<connections.slotCount, used: connections.count)).isFinished
+    let hasTimer = !exchange(&rulesSweep, with: edge.makeSweep()).isFinished
     if !hasTimer {
       rulesSweepEnd = now + Self.longestRulesSweep
       continueApplyingRules()
@@ -28,11 +29,11 @@ extension AccessService {
   func continueApplyingRules() {
     for slot in now < rulesSweepEnd ? rulesSweep.removeStep() : rulesSweep.removeAll() {
       guard let connection = connections[slot: slot], !connection.isClosed else { continue }
-      if connection.access.identity.isSignedIn { applyRules(to: connection.access) } else { connection.access = everybody }
+      if connection.access.identity.isSignedIn { applyRules(to: connection.access) } else { connection.setAccess(everybody) }
       let user = connection.access.identity.user
       if enforce(on: connection) { revokedByRules.add(user) }
     }
-    guard rulesSweep.isFinished else { return edge.schedule(EdgeReactor.nextRulesStep, after: Sweep.pause) }
+    guard rulesSweep.isFinished else { return edge.schedule(maintenance: EdgeReactor.nextRulesStep, after: Sweep.pause) }
     record(exchange(&revokedByRules, with: Revocations()))
   }
 
@@ -71,12 +72,9 @@ extension AccessService {
 
   /// Ends what a connection may no longer receive. Returns whether there was anything.
   @discardableResult func enforce(on connection: Connection) -> Bool {
-    let (client, isOver) = (connection.client, connection.access.isOver)
-    let mayContinue = !isOver && client.mayContinue(connection)
+    let mayContinue = !connection.access.isOver && connection.session.mayContinue(connection)
     if mayContinue, connection.usesOnlyAllowedTopics { return false }
-    let continues =
-      mayContinue
-      && connection.subscriptions?.continueWithAllowedTopics() ?? (client as? any NotifyingProtocol)?.continueWithAllowedTopics(connection) ?? false
+    let continues = mayContinue && (connection.subscriptionSet?.continueWithAllowedTopics() ?? connection.continueWithAllowedTopics())
     if !continues { connection.notify(.accessEnded(.revoked)) }
     return true
   }
@@ -106,7 +104,7 @@ extension AccessService {
       if end <= time {
         // The client's will still needs the permission that it had.
         connection.notify(.accessEnded(.expired))
-        connection.access = everybody
+        connection.setAccess(everybody)
       } else if !connection.isExpiryAnnounced, end.milliseconds - time.milliseconds <= Int64(Self.warningTime.milliseconds) {
         connection.isExpiryAnnounced = true
         connection.notify(.accessExpires(at: end))
@@ -121,17 +119,4 @@ struct Revocations {
   fileprivate var user: String?
 
   fileprivate mutating func add(_ name: String?) { (count, user) = (count + 1, name ?? user) }
-}
-
-/// Why a connection has lost its access.
-enum AccessEnd {
-  case revoked
-  case expired
-
-  var explanation: String {
-    switch self {
-    case .revoked: "You may no longer read one of your topics. Connect again to continue with the others."
-    case .expired: "Your token or certificate has expired. Connect again with a new one."
-    }
-  }
 }

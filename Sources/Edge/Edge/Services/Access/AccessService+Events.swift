@@ -1,5 +1,6 @@
 internal import Access
 internal import Core
+internal import EdgeKit
 internal import Feeds
 
 /// Refusals, changes and commands: as counters, in the node's log, and on a topic for administrators.
@@ -32,19 +33,13 @@ extension AccessService {
     refusedRequests.removeAll()
   }
 
-  /// An administrator has used a command.
-  func recordCommand(_ command: String, by connection: Connection) { record(.command, user: connection.access.identity.user, command) }
-
   /// Publishes an event. The node's log contains what matters if no shard can store it.
   func record(_ kind: AccessEvent.Kind, count: Int = 1, user: String? = nil, _ detail: String) {
     guard isEnforced, !settings.isForming else { return }
     let event = AccessEvent(kind, node: settings.nodeName, count: count, user: user, detail: detail)
-    var draft = EventDraft()
-    draft.topic = AccessEvent.topic
-    draft.type = kind.rawValue
-    draft.contentType = "application/json"
-    draft.isJSON = true
-    draft.payload = event.payload
-    edge.publishing.enqueue(draft, Ticket.none, wantsAnswer: false)
+    NewMessage.with(topic: Bytes(AccessEvent.topic), type: Bytes(kind.rawValue), contentType: Bytes("application/json"), payload: event.payload) {
+      $0.draft.flags = [.text, .json]
+      edge.publishing.enqueue($0, owner: .implicit, .none)
+    }
   }
 }

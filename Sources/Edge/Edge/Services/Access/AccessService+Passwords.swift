@@ -1,5 +1,6 @@
 internal import Access
 internal import Core
+internal import EdgeKit
 internal import Feeds
 
 /// A password that has passed the node's `PasswordGate`, which must be told the result.

@@ -1,6 +1,7 @@
 internal import Access
 internal import Clocks
 internal import Core
+internal import EdgeKit
 internal import Security
 
 /// Who the clients are, and what they may do. Without access control, everybody may do everything.
@@ -15,7 +16,7 @@ final class AccessService: EdgeService {
   var control: AccessControl?
   /// For clients that have not signed in.
   var everybody = ClientAccess(.anonymous, .everything)
-  /// Credentials that were accepted before. Without this, each HTTP request would need another check.
+  /// Credentials that were accepted before. Without this, each request would need another check.
   var known: [CredentialDigest: ClientAccess] = [:]
   /// Counts the changes of the rules. An element of `known` can have an older number; see `knownAccess`.
   var rulesVersion = 0
@@ -37,7 +38,7 @@ final class AccessService: EdgeService {
   private var questionsToRepeat = PriorityQueue<RepeatedQuestion>()
   /// Event streams that were told that their token expires, by their number, and the new token if it has not been checked yet.
   private var renewals: [UInt64: (connection: SlotKey, token: Bytes?)] = [:]
-  /// MQTT clients that publish more than they may. Their input waits.
+  /// Clients that publish more than they may. Their input waits.
   var throttled: [SlotKey] = []
 
   /// Beyond this number, the credentials of clients that are not connected are forgotten.
@@ -51,14 +52,14 @@ final class AccessService: EdgeService {
   init(_ edge: EdgeReactor) {
     self.edge = edge
     var key = ByteBuffer(capacity: 32)
-    for _ in 0..<4 { key.append(littleEndian: edge.generator.next()) }
+    for _ in 0..<4 { key.append(littleEndian: edge.randomNumber()) }
     digestKey = key.freeze()
     control = edge.settings.access
     if let control { everybody = ClientAccess(.anonymous, control.policy.permissions(of: .anonymous)) }
   }
 
   /// Whether clients are restricted at all.
-  var isEnforced: Bool { control != nil }
+  var isEnforced: Bool { edge.isAccessEnforced }
 
   // MARK: Signing in
 
@@ -180,7 +181,7 @@ final class AccessService: EdgeService {
         return "You already have \(access.limits.connections ?? 0) connections to this node, and may not have more. Close one first."
       }
     }
-    connection.access = access
+    connection.setAccess(access)
     return nil
   }
 
@@ -275,7 +276,11 @@ final class AccessService: EdgeService {
   private func resumeThrottled() {
     let clients = throttled
     throttled.removeAll()
-    for key in clients { if let connection = connections[key], !connection.isClosed { connection.notify(.mayPublishAgain) } }
+    for key in clients {
+      guard let connection = connections[key], !connection.isClosed else { continue }
+      connection.isThrottled = false
+      connection.notify(.mayPublishAgain)
+    }
   }
 }
 

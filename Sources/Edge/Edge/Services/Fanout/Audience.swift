@@ -1,4 +1,5 @@
 internal import Core
+internal import EdgeKit
 internal import Reading
 
 /// The subscribers on one reactor that have the same filters and the same format.

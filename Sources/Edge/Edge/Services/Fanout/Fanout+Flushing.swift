@@ -1,4 +1,5 @@
 internal import Core
+internal import EdgeKit
 
 /// Sends the streams of audiences to their members.
 extension Fanout {
@@ -26,7 +27,7 @@ extension Fanout {
   private func flush(_ audience: Audience, budget: inout Int, _ outcome: (MemberEvent) -> Void) {
     let end = audience.stream.end
     let bytesBefore = counters.bytes
-    defer { counters.sharedBytes[self[audience.format].transport.rawValue] += counters.bytes - bytesBefore }
+    defer { self[audience.format].transport.sharedBytes += counters.bytes - bytesBefore }
     var gatheredAt = UInt64.max
     var gathered = (count: 0, bytes: 0)
     while audience.passRemaining > 0, budget > 0 {
@@ -93,7 +94,7 @@ extension Fanout {
     audience.isDirty = false
     if let oldest = audience.stream.oldestUnsent {
       audience.stream.oldestUnsent = nil
-      latencies[self[audience.format].transport.rawValue].record(from: oldest, to: wallTime, times: audience.members.count)
+      self[audience.format].transport.latency.record(from: oldest, to: wallTime, times: audience.members.count)
     }
     // All members have been visited since the last bytes were appended, so every member that is not stalled has
     // everything.

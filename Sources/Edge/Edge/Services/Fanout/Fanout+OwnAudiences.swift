@@ -1,4 +1,5 @@
 internal import Core
+internal import EdgeKit
 internal import Feeds
 internal import Reading
 

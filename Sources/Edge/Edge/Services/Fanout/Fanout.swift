@@ -1,5 +1,6 @@
 internal import Clocks
 internal import Core
+internal import EdgeKit
 internal import Feeds
 internal import Reading
 
@@ -29,14 +30,14 @@ final class Fanout {
   private var audiencesOfSeveralShards = 0
   private var trie = FilterTrie()
   private var matched: [UInt32] = []
-  private let formats: [RenderedMessages]
+  private var formats = [RenderedMessages(NoEventEncoder(), Transport("", index: 0))]
   private let singleShards: [Audience.ShardList]
   private var recordNumber: UInt64 = 0
   private var scratch = ByteBuffer(capacity: 4096)
   let vectors = UnsafeMutableBufferPointer<OutputPart>.allocate(capacity: FanoutLimits.partsPerWrite)
 
   var dirty: [Int] = []
-  /// Audiences whose long-polls can be answered.
+  /// Audiences whose waiting polls can be answered.
   var audiencesToAnswer: [Int] = []
   /// Audiences whose readers can continue.
   var audiencesToWake: [Audience] = []
@@ -47,8 +48,6 @@ final class Fanout {
   /// Audiences with readers that have not joined yet.
   private var audiencesWithReaders: [Int] = []
   var counters = FanoutCounters()
-  /// The time from the acceptance of a message by its shard's leader until it was written, by transport.
-  var latencies: [LatencyHistogram]
 
   init(host: EdgeSockets, cluster: ClusterID, shardCount: Int, limits: FanoutLimits) {
     self.host = host
@@ -58,11 +57,12 @@ final class Fanout {
     feedClients = FeedClients(shardCount: shardCount, cacheBytes: limits.recentCacheBytes)
     clocks = (0..<shardCount).map { _ in ShardClock(at: .zero) }
     singleShards = (0..<shardCount).map { Audience.ShardList([ShardID($0)], among: shardCount) }
-    formats = EventFormat.allCases.map { [renderer] in RenderedMessages($0.makeEncoder(renderer)) }
-    latencies = Transport.allCases.map { _ in LatencyHistogram() }
   }
 
-  subscript(format: EventFormat) -> RenderedMessages { formats[Int(format.rawValue)] }
+  /// The formats must be added in the order of the registry.
+  func addFormat(_ encoder: any EventEncoder, of transport: Transport) { formats.append(RenderedMessages(encoder, transport)) }
+
+  subscript(format: EventFormat) -> RenderedMessages { formats[Int(format.index)] }
 
   var audienceCount: Int { audiences.count - vacantAudiences.count }
   var renderings: Int { formats.reduce(0) { $0 + $1.count } }
@@ -222,8 +222,8 @@ final class Fanout {
         audience.hasResponsesDue = true
         audiencesToAnswer.append(audience.index)
       }
-      counters.deliveries[rendered.transport.rawValue] += audience.members.count
-      counters.payloadBytes[rendered.transport.rawValue] += record.payload.count * audience.members.count
+      rendered.transport.deliveries += audience.members.count
+      rendered.transport.payloadBytes += record.payload.count * audience.members.count
       if audience.stream.oldestUnsent == nil { audience.stream.oldestUnsent = record.time }
       audience.lastSent = now
       if rendered.carriesCursor { recordAnnouncedCursor(of: audience, now: now) }
@@ -288,5 +288,19 @@ final class Fanout {
     audience.stream.mark(shard: -1, offset: .zero)
     audience.lastSent = now
     markDirty(audience)
+  }
+}
+
+struct FanoutCounters {
+  var writes = 0
+  var bytes = 0
+  /// Filters that were added to audiences, or removed from them.
+  var filterChanges = 0
+}
+
+/// For clients that are served individually.
+private final class NoEventEncoder: EventEncoder {
+  func appendMessage(_ record: RecordView, _ shard: ShardID, at time: WallTime, isCurrent: Bool, into buffer: inout ByteBuffer) {
+    preconditionFailure("individually served clients have no shared stream")
   }
 }

@@ -1,10 +1,11 @@
 internal import Core
+internal import EdgeKit
 
 /// The messages of one format, each rendered once for all audiences of an event loop.
 final class RenderedMessages {
   let encoder: any EventEncoder
-  // The encoder's answers, which each message needs.
   let transport: Transport
+  /// The encoder's answer, which each message needs.
   let carriesCursor: Bool
   /// Each format has its own, so that consecutive messages of an audience are adjacent in memory.
   var arena = RenderArena()
@@ -15,9 +16,9 @@ final class RenderedMessages {
   /// The message that is being delivered. `whole` includes the head for audiences of a single shard.
   private var last: (number: UInt64, body: RenderArena.Piece, whole: RenderArena.Piece?)?
 
-  init(_ encoder: any EventEncoder) {
+  init(_ encoder: any EventEncoder, _ transport: Transport) {
     self.encoder = encoder
-    transport = encoder.transport
+    self.transport = transport
     carriesCursor = encoder.carriesCursor
   }
 

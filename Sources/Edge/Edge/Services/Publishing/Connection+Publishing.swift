@@ -1,27 +1,33 @@
+internal import Access
 internal import Core
+internal import EdgeKit
 internal import Feeds
-internal import HTTP
 internal import Security
 
 extension Connection {
-  /// Publishes a message of the client. The client's protocol receives the result in `publishFinished`, with the returned number.
-  func publish(_ event: EventDraft) -> UInt32 {
-    let number = edge.requestNumbers.next()
-    edge.publishing.enqueue(event, sender: sender(of: event), owner: owner, edge.ticket(number, of: self))
-    return number
-  }
-
-  /// The name with which the message is stamped; empty if it gets none.
-  func sender(of event: EventDraft) -> Bytes {
-    var topic = event.topic
-    return topic.withUTF8 { access.sender(on: UnsafeRawBufferPointer($0)) }
-  }
-
-  /// Returns why the client may not publish this message, or nil.
-  func refusal(of event: EventDraft) -> Problem? {
-    if event.topic.utf8.first == UInt8(ascii: "$") {
-      return Problem(.forbidden, "Topics that begin with '$' are reserved for the system. Publish to another topic.")
+  func publish(_ message: inout NewMessage) -> Problem? {
+    if Topic.isSystem(message.topic) || !access.permissions.allows(message.grant, message.topic) {
+      edge.counters.publishErrors += 1
+      return refusal(ofTopic: message.topic, for: message.grant)
     }
-    return access.permissions.allows(.publish, event.topic) ? nil : accessProblem("You may not publish to this topic.")
+    if !message.isCounted, access.limits.messages != nil, let problem = countPublishes(1) { return problem }
+    if access.publicName != nil { message.draft.sender = access.sender(on: message.topic) }
+    let ticket = if let number = message.number { edge.ticket(number, of: self) } else { Ticket.none }
+    edge.publishing.enqueue(message, owner: message.owner ?? owner, ticket)
+    return nil
+  }
+
+  func countPublishes(_ count: Int) -> Problem? {
+    guard let limit = access.limits.messages, let usage = access.usage else { return nil }
+    guard !usage.update({ $0.publish(count, perSecond: limit, at: edge.now) }) else { return nil }
+    edge.counters.publishErrors += 1
+    return Problem(.tooManyRequests, "You may publish \(limit) messages per second. Try again in a second.")
+  }
+
+  func throttle(after count: Int) {
+    guard let limit = access.limits.messages, let usage = access.usage else { return }
+    guard usage.update({ $0.mustWait(after: count, perSecond: limit, at: edge.now) }), !isThrottled else { return }
+    isThrottled = true
+    edge.access.throttled.append(key)
   }
 }

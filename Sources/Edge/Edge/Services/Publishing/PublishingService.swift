@@ -1,6 +1,6 @@
 internal import Core
+internal import EdgeKit
 internal import Feeds
-internal import JSON
 
 /// Collects the messages that clients publish, in batches for each shard. They are sent at the end of the turn, unless more are about to arrive.
 ///
@@ -59,63 +59,28 @@ final class PublishingService {
     }
   }
 
-  /// Adds an event that was received as JSON to its shard's batch.
-  func enqueue(_ event: EventDraft, sender: Bytes = Bytes(), owner: @autoclosure () -> Owner = .implicit, _ ticket: Ticket, wantsAnswer: Bool = true)
-  {
-    var draft = RecordDraft()
-    draft.flags = RecordFlags(payload: event.payload.bytes, isJSON: event.isJSON)
-    if event.retain { draft.flags.insert(.retain) }
-    if event.clearsValue { draft.flags = [.clear, .text] }
-    let hasMessage = event.retain || event.clearsValue || event.payload.count > 0 || !event.type.isEmpty
-    if event.closesTopic { draft.close(hasMessage: hasMessage) }
-    if let lease = event.lease { draft.renew(lease, hasMessage: hasMessage) }
-    draft.sender = sender
-    draft.timeToLiveMilliseconds = event.timeToLive
-    let parts = Bytes(event.topic + event.type + event.contentType + event.key)
-    let a = event.topic.utf8.count
-    let b = a + event.type.utf8.count
-    let c = b + event.contentType.utf8.count
-    parts.withUnsafeBytes { bytes in
-      event.payload.withUnsafeBytes { payload in
-        enqueue(
-          draft, topic: UnsafeRawBufferPointer(rebasing: bytes[0..<a]), type: UnsafeRawBufferPointer(rebasing: bytes[a..<b]),
-          contentType: UnsafeRawBufferPointer(rebasing: bytes[b..<c]), key: UnsafeRawBufferPointer(rebasing: bytes[c...]), owner: owner(),
-          payload: payload,
-          PublishEntry(ticket: ticket, length: 0, expectedHead: event.expectedHead, wantsAnswer: wantsAnswer))
-      }
-    }
-  }
-
   /// Encodes the message into its shard's batch. It is not encoded again later. Only a key and a current value need the `owner`.
-  func enqueue(
-    _ draft: RecordDraft, topic: UnsafeRawBufferPointer, type: UnsafeRawBufferPointer, contentType: UnsafeRawBufferPointer,
-    key: UnsafeRawBufferPointer, owner: @autoclosure () -> Owner = .implicit,
-    properties: UnsafeRawBufferPointer = UnsafeRawBufferPointer(start: nil, count: 0),
-    payload: UnsafeRawBufferPointer, _ entry: PublishEntry
-  ) {
-    let shard = Topic.shard(of: topic, among: batches.count)
-    let isOwned = !key.isEmpty || draft.flags.contains(.retain)
-    if !key.isEmpty {
-      owner().qualify(key, into: &ownedKey)
+  @inline(__always) func enqueue(_ message: NewMessage, owner: @autoclosure () -> Owner, _ ticket: Ticket) {
+    let shard = Topic.shard(of: message.topic, among: batches.count)
+    let isOwned = !message.key.isEmpty || message.draft.flags.contains(.retain)
+    if !message.key.isEmpty {
+      owner().qualify(message.key, into: &ownedKey)
     } else if isOwned {
       let owner = owner()
-      edgeKey.withNext(followsOtherShard: followsOtherShard(shard, entry.ticket)) { owner.qualify($0, into: &ownedKey) }
+      edgeKey.withNext(followsOtherShard: followsOtherShard(shard, ticket)) { owner.qualify($0, into: &ownedKey) }
     }
-    let keyLength = isOwned ? ownedKey.count : EdgeKey.length
-    let length =
-      RecordLayout.headerSize + topic.count + type.count + contentType.count + keyLength + properties.count + draft.addedLength + payload.count
+    let parts = message.topic.count + message.type.count + message.contentType.count + message.properties.count + message.payload.count
+    let length = RecordLayout.headerSize + parts + (isOwned ? ownedKey.count : EdgeKey.length) + message.draft.addedLength
+    var entry = PublishEntry(
+      ticket: ticket, length: 0, expectedHead: message.expectedHead, wantsAnswer: message.number != nil && message.endsRequest,
+      continuesRequest: message.continuesRequest)
     let batch = batch(for: shard, adding: length, entry)
     let before = batch.records.count
     if isOwned {
-      ownedKey.withUnsafeBytes {
-        draft.encode(topic: topic, type: type, contentType: contentType, key: $0, properties: properties, payload: payload, into: &batch.records)
-      }
+      ownedKey.withUnsafeBytes { message.encode(key: $0, into: &batch.records) }
     } else {
-      edgeKey.withNext(followsOtherShard: followsOtherShard(shard, entry.ticket)) {
-        draft.encode(topic: topic, type: type, contentType: contentType, key: $0, properties: properties, payload: payload, into: &batch.records)
-      }
+      edgeKey.withNext(followsOtherShard: followsOtherShard(shard, ticket)) { message.encode(key: $0, into: &batch.records) }
     }
-    var entry = entry
     entry.length = batch.records.count - before
     batch.entries.append(entry)
   }
@@ -130,26 +95,10 @@ final class PublishingService {
     return receiving.at - previous.at < PushSequencer.longestWait
   }
 
-  /// Adds a record whose parts are kept elsewhere.
-  func enqueue(
-    _ draft: RecordDraft, topic: Bytes, type: Bytes = Bytes(), contentType: Bytes, properties: Bytes = Bytes(), payload: Bytes, _ entry: PublishEntry
-  ) {
-    let nothing = UnsafeRawBufferPointer(start: nil, count: 0)
-    topic.withUnsafeBytes { topic in
-      type.withUnsafeBytes { type in
-        contentType.withUnsafeBytes { contentType in
-          properties.withUnsafeBytes { properties in
-            payload.withUnsafeBytes { payload in
-              enqueue(draft, topic: topic, type: type, contentType: contentType, key: nothing, properties: properties, payload: payload, entry)
-            }
-          }
-        }
-      }
-    }
-  }
-
   /// Adds a record that is already encoded.
-  func enqueue(encoded record: UnsafeRawBufferPointer, to shard: ShardID, _ entry: PublishEntry) {
+  func enqueue(encoded record: UnsafeRawBufferPointer, _ ticket: Ticket) {
+    let shard = Topic.shard(of: RecordView(trusting: record.baseAddress.unsafelyUnwrapped).topic, among: batches.count)
+    let entry = PublishEntry(ticket: ticket, length: record.count)
     let batch = batch(for: shard, adding: record.count, entry)
     batch.records.append(record)
     batch.entries.append(entry)
@@ -193,12 +142,4 @@ final class PublishingService {
 
   /// The shard has answered, so the publisher's next message cannot overtake this one.
   func finish(_ ticket: Ticket) { if lastPublish?.ticket == ticket { lastPublish = nil } }
-}
-
-extension RecordFlags {
-  /// Determines once whether a payload is text or JSON, for all later renderings.
-  init(payload: RawSpan, isJSON: Bool) {
-    let isText = payload.withUnsafeBytes { UTF8Validator.isValid($0) }
-    self = !isText ? [] : isJSON && JSONValidator.validate(payload) == nil ? [.text, .json] : .text
-  }
 }

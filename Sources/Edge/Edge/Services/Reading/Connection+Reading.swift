@@ -1,6 +1,71 @@
 internal import Core
+internal import EdgeKit
 internal import Feeds
 internal import Reading
+
+/// The commands of a protocol that reads.
+extension Connection {
+  var subscriptions: any SubscriptionCommands {
+    guard let subscriptionSet else { preconditionFailure("the protocol has no subscriber") }
+    return subscriptionSet
+  }
+
+  func subscribe(to query: ReadQuery, as format: EventFormat, advancing cursor: StoredCursor?) -> Problem? {
+    guard readingState == .nothing else { return Problem(.conflict, "This connection has a subscription.") }
+    if let problem = refusal(of: query.filters) ?? budgetProblem(of: query.filters) { return problem }
+    let reader = Reader(goal: .subscribe(format), cursors: [edge.makeCursor(for: query)])
+    // A client that resumes with a cursor knows its start.
+    if case .cursor = query.start { reader.hasAnnouncedStart = true }
+    reader.storedCursor = cursor
+    edge.reading.start(reader, on: self, format: format)
+    return nil
+  }
+
+  func poll(_ request: PollRequest, then: @escaping (Result<PollResult, ShardError>) -> Void) -> Problem? {
+    if let problem = refusal(of: request.query.filters) ?? budgetProblem(of: request.query.filters) { return problem }
+    let poll = Poll(request, at: edge.now, then: then)
+    edge.reading.start(Reader(goal: .poll(poll), cursors: [edge.makeCursor(for: request.query)]), on: self, format: poll.waits ? poll.format : nil)
+    return nil
+  }
+
+  func finishPoll() { edge.polls.finishWaiting(self) }
+
+  func findStart(of query: ReadQuery, then: @escaping (Result<Cursor, ShardError>) -> Void) {
+    edge.reading.start(Reader(goal: .resolveStart(then), cursors: [edge.makeCursor(for: query)]), on: self, format: nil)
+  }
+
+  func budgetProblem(of filters: [Filter]) -> Problem? { edge.memory.refusal(ofFilters: FilterLoad(filters), self) }
+
+  func stopReading() {
+    edge.reading.leaveAudience(self)
+    _ = edge.polls.stopWaiting(self)
+    guard let reader = reader.take() else { return }
+    edge.reading.release(reader, of: self)
+    reader.isReplaced = true
+  }
+
+  func continueReading() { if reader?.isParked == false { edge.reading.scheduleReader(of: self) } }
+
+  var readingState: ReadingState { audience != nil ? .shared : reader != nil ? .individual : .nothing }
+
+  func positions(onlyKnown: Bool) -> [Position] {
+    guard let reader else { return [] }
+    guard onlyKnown else { return reader.positions }
+    var least: [ShardID: Offset] = [:]
+    for known in reader.cursors.lazy.flatMap(\.shardCursors) where known.phase == .ready {
+      least[known.shard] = min(least[known.shard] ?? known.offset, known.offset)
+    }
+    return least.keys.sorted().compactMap { shard in least[shard].map { Position(shard, $0) } }
+  }
+
+  func countDelivery(of record: RecordView) {
+    let transport = session.transport
+    transport.deliveries += 1
+    transport.payloadBytes += record.payload.count
+    // Once the client has caught up, its latency counts like that of any other subscriber.
+    if reader?.isInParkedList == true { transport.latency.record(from: record.time, to: edge.wallTime, times: 1) }
+  }
+}
 
 /// Connects the reader of a client with the shards, the feeds, and the client's protocol.
 extension Connection: ReaderClient {
@@ -15,33 +80,105 @@ extension Connection: ReaderClient {
 
   func deliver(_ record: RecordView, _ cursors: LogReader.AlignedCursors) -> Bool {
     guard let reader else { return false }
-    return client.deliver(record, cursors, for: reader, self)
+    if let poll = reader.poll { return edge.polls.add(record, cursors.shard, isCurrent: false, to: poll, reader, self) }
+    return deliversItself ? session.deliver(record, cursors.shard, isCurrent: false, self) : deliverAll(record.encoded, cursors)
   }
 
+  /// While a client catches up, it gets the same messages as its audience, in its own output.
   func deliverAll(_ records: UnsafeRawBufferPointer, _ cursors: LogReader.AlignedCursors) -> Bool {
-    reader.map { client.deliverAll(records, cursors, for: $0, self) } ?? false
+    guard let reader, let format = reader.format, !deliversItself else { return false }
+    guard let start = records.baseAddress, !records.isEmpty else { return true }
+    if !reader.hasOutput, !reader.hasSubscriptions {
+      beginOutput(of: reader)
+      _ = announceStart()
+    }
+    let shard = cursors.shard
+    let (rendered, time) = (edge.fanout[format], edge.time(of: RecordView(trusting: start), shard))
+    if output.own.isEmpty, records.count > edge.spareOutput.capacity / 8, output.own.capacity < edge.spareOutput.capacity {
+      swap(&output.own, &edge.spareOutput)
+    }
+    precondition(!rendered.carriesCursor || reader.cursors.count == 1, "a cursor in each message requires a single subscription")
+    let (encoder, renderer) = (rendered.encoder, edge.renderer)
+    let shardCursors = reader.cursors[0].shardCursors
+    var (count, last) = (0, Offset.zero)
+    for record in RecordSequence(trusting: records) {
+      (count, last) = (count + 1, record.offset)
+      guard rendered.carriesCursor else {
+        encoder.appendMessage(record, shard, at: time, isCurrent: false, into: &output.own)
+        continue
+      }
+      let cursor = renderer.cursor(shards: shardCursors.count) {
+        Position(shardCursors[$0].shard, shardCursors[$0].shard == shard ? last : shardCursors[$0].offset)
+      }
+      rendered.append(record, shard, at: time, cursor: cursor, to: &output.own)
+    }
+    _ = consume shardCursors
+    reader.move(cursors, to: last)
+    rendered.transport.deliveries += count
+    scheduleWrite()
+    return true
   }
 
+  /// A current value has no position in the log, so a stream that breaks here starts again from the beginning.
   func deliverCurrent(_ record: RecordView, _ shard: ShardID) -> Bool {
-    reader.map { client.deliverCurrent(record, shard, for: $0, self) } ?? false
+    guard let reader else { return false }
+    if let poll = reader.poll { return edge.polls.add(record, shard, isCurrent: true, to: poll, reader, self) }
+    guard let format = reader.format, !deliversItself else { return session.deliver(record, shard, isCurrent: true, self) }
+    beginOutput(of: reader)
+    let (encoder, time) = (edge.fanout[format].encoder, edge.time(of: record, shard))
+    write { encoder.appendMessage(record, shard, at: time, isCurrent: true, into: &$0) }
+    return true
   }
 
   func report(_ gap: SubscriptionGap) {
     guard let reader, !reader.onlyFindsStart else { return }
     edge.counters.gaps += 1
-    if let subscriptions { subscriptions.report(.gap(gap, reader)) } else { notify(.gap(gap), of: reader) }
+    if let poll = reader.poll { return poll.add(gap) }
+    guard let format = reader.format, !deliversItself else { return report(SubscriptionEvent.gap(gap)) }
+    beginOutput(of: reader)
+    let (encoder, before) = (edge.fanout[format].encoder, output.own.count)
+    write { encoder.appendGap(gap, reader.positions, into: &$0) }
+    if output.own.count == before { closeWhenSent() }
   }
 
   func announceStart() -> Bool {
-    guard let reader, !reader.onlyFindsStart else { return false }
+    guard let reader, reader.format != nil else { return false }
     guard reader.hasSubscriptions else {
-      notify(.mayStart, of: reader)
+      guard !reader.hasAnnouncedStart, reader.isResolved else { return false }
+      // A client that starts at the newest message only learns where that is. It need not, if no message can follow.
+      guard reader.hasOutput || !edge.fanout.areClosed(reader.filters) else { return false }
+      reader.hasAnnouncedStart = true
+      beginOutput(of: reader)
+      report(.started([]))
       return false
     }
     let started = reader.announceStarts()
-    if !started.isEmpty { subscriptions?.report(.started(started.map { reader.cursors[$0] }, reader)) }
+    if !started.isEmpty { report(.started(started.map { reader.cursors[$0] })) }
     return !started.isEmpty
   }
 
-  func continueReading() { edge.reading.scheduleReader(of: self) }
+  private var deliversItself: Bool { session.traits.contains(.deliversItself) }
+
+  private func beginOutput(of reader: Reader) {
+    guard !reader.hasOutput, !reader.hasSubscriptions else { return }
+    reader.hasOutput = true
+    report(.outputBegins)
+  }
+
+  /// The only subscription of the client has delivered everything that exists.
+  func caughtUp(_ reader: Reader) {
+    if reader.format == .individual {
+      report(.caughtUp)
+      if self.reader === reader { edge.reading.park(reader, self) }
+    } else if !edge.fanout.areClosed(reader.filters) {
+      beginOutput(of: reader)
+      edge.reading.joinAudience(reader, self)
+      report(.caughtUp)
+    } else if reader.storedCursor?.acknowledgesAutomatically != true || output.isEmpty {
+      // Messages count as acknowledged when they have been sent. Then the reader continues.
+      edge.storedCursors.acknowledge(&reader.storedCursor, at: reader.positions)
+      stopReading()
+      report(.closed(""))
+    }
+  }
 }

@@ -1,4 +1,5 @@
 internal import Core
+internal import EdgeKit
 internal import Feeds
 internal import Reading
 
@@ -7,12 +8,10 @@ final class Reader: LogReader {
   enum Goal {
     /// Catch up, and then join an audience's stream.
     case subscribe(EventFormat)
-    /// One response with the available messages, up to a limit. With `waits`, it waits for the first message.
-    case poll(limit: Int, waits: Bool)
-    /// One page as it is: the current value of a topic, or names of topics.
-    case currentValue((ReadReply.Page, ShardID) -> Void)
+    /// Collect the messages for one response.
+    case poll(Poll)
     /// Only find out the start, as a cursor.
-    case resolveStart((EdgeReactor, Connection, Result<Cursor, ShardError>) -> Void)
+    case resolveStart((Result<Cursor, ShardError>) -> Void)
   }
 
   let goal: Goal
@@ -23,8 +22,8 @@ final class Reader: LogReader {
   /// Whether the reader is in `readersWithPages`, and its progress when it was last checked there.
   var isPageWatched = false
   var watchedProgress: UInt64 = 0
-  /// The durable consumer whose cursor this reader advances.
-  var consumer: ConsumerBinding?
+  /// Only for the only subscription of a client.
+  var storedCursor: StoredCursor?
   /// Whether the reader has everything and is served individually. Its audience then keeps its offsets.
   var isParked = false
   /// Whether the reader is in its audience's list of parked readers, which are woken by matching messages.
@@ -33,15 +32,8 @@ final class Reader: LogReader {
   var isInReaderList = false
   /// Whether the start cursor has been sent.
   var hasAnnouncedStart = false
-
-  // Only for responses.
-  var events = ByteBuffer()
-  var eventCount = 0
-  var gap: SubscriptionGap?
-  /// Whether all topics are closed, and the response contains their last messages.
-  var hasEnded = false
-  /// Whether a page came from a broker that is cut off.
-  var isBehind = false
+  /// Whether the protocol has had the event `outputBegins`.
+  var hasOutput = false
 
   init(goal: Goal, cursors: [SubscriptionCursor]) {
     self.goal = goal
@@ -50,6 +42,8 @@ final class Reader: LogReader {
   }
 
   var format: EventFormat? { if case .subscribe(let format) = goal { format } else { nil } }
+
+  var poll: Poll? { if case .poll(let poll) = goal { poll } else { nil } }
 
   var positions: [Position] { zip(shards, offsets(of: shards)).map { Position($0, $1) } }
 }

@@ -1,4 +1,5 @@
 internal import Core
+internal import EdgeKit
 internal import Reading
 
 /// Creates and removes audiences. Their filters take memory here and in the shards, so they count against a budget.

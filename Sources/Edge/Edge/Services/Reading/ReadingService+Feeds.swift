@@ -1,5 +1,6 @@
 internal import Clocks
 internal import Core
+internal import EdgeKit
 internal import Feeds
 internal import Reading
 
@@ -98,7 +99,7 @@ extension ReadingService {
     unpark(audience)
     for key in audience.members.map(\.connection) { if let connection = connections[key] { fallBehind(connection) } }
     for key in audience.waiters.map(\.connection) {
-      if let connection = connections[key] { connection.notify(.streamInterrupted) }
+      if let connection = connections[key] { connection.finishPoll() }
     }
   }
 }

@@ -1,5 +1,6 @@
 internal import Clocks
 internal import Core
+internal import EdgeKit
 internal import Feeds
 internal import Reading
 
@@ -15,7 +16,10 @@ extension ReadingService {
     if audience.members.isEmpty, fanout[audience.format].carriesCursor { fanout.recordAnnouncedCursor(of: audience, now: now) }
     let isHeld = !connection.output.isEmpty
     connection.memberIndex = audience.join(connection.key, socket: connection.socket, stalled: isHeld)
-    if let consumer = reader.consumer { edge.consumers.bind(consumer, to: connection) }
+    if let stored = reader.storedCursor {
+      connection.storedCursor = stored
+      if stored.acknowledgesAutomatically { edge.storedCursors.watch(connection) }
+    }
     if isHeld { edge.scheduleWrite(connection) }
   }
 
@@ -24,7 +28,7 @@ extension ReadingService {
     connection.audience = nil
     audience.leave(at: connection.memberIndex) { key, index in connections[key]?.memberIndex = index }
     if audience.stream.byteCount > 0 { fanout.markDirty(audience) }
-    connection.subscriptions?.report(.leftStream)
+    if connection.session.subscriber != nil { connection.report(.leftStream) }
   }
 
   /// The member's socket accepted only part of a message. The rest of that message becomes the connection's own output,
@@ -38,7 +42,8 @@ extension ReadingService {
     if end > position {
       audience.stream.forEachPiece(in: position..<end) { piece in
         fanout[audience.format].arena.retain(piece.chunk)
-        connection.output.sharedSegments.append(OutputQueue.SharedSegment(piece, of: audience.format))
+        connection.output.sharedSegments.append(
+          OutputQueue.SharedSegment(start: piece.start, count: piece.count, owner: .arena(audience.format, chunk: piece.chunk)))
       }
       audience.members[index].position = end
     }
@@ -72,34 +77,36 @@ extension ReadingService {
   /// The member leaves the stream, and keeps only a cursor.
   func readIndividually(_ connection: Connection) {
     guard let audience = connection.audience else { return }
-    let member = audience.members[connection.memberIndex]
-    let hasAll = audience.stream.isEmpty || member.position == audience.stream.end
-    let cursor = hasAll ? fanout.cursor(of: audience) : audience.stream.cursor(at: member.position)
-    var cursors: [Reader.SubscriptionCursor]
-    if let subscriptions = connection.subscriptions {
-      (cursors, subscriptions.stored) = (subscriptions.stored, [])
+    let cursor = offsets(ofMember: connection, in: audience)
+    var cursors: [SubscriptionCursor]
+    if let subscriptions = connection.subscriptionSet {
+      (cursors, subscriptions.resting) = (subscriptions.resting, [])
       for index in cursors.indices { cursors[index].move(to: cursor, of: audience) }
     } else {
       let shardCursors = audience.shards.indices.map { index in
         let shard = audience.shards[index]
         return Reader.ShardCursor(shard: shard, filters: audience.filters.matching(shard, among: settings.shardCount), offset: cursor[index])
       }
-      cursors = [Reader.SubscriptionCursor(filters: audience.filters, subscriptionID: "", shardCursors: shardCursors)]
+      cursors = [SubscriptionCursor(filters: audience.filters, subscriptionID: "", shardCursors: shardCursors)]
     }
     for index in cursors.indices { cursors[index].isAnnounced = true }
     let reader = Reader(goal: .subscribe(audience.format), cursors: cursors)
-    reader.hasAnnouncedStart = true
+    (reader.hasAnnouncedStart, reader.hasOutput) = (true, true)
     leaveAudience(connection)
-    reader.consumer = edge.consumers.unbind(from: connection)
+    reader.storedCursor = exchange(&connection.storedCursor, with: nil)
     start(reader, on: connection, format: audience.format)
   }
 
+  /// What a member has received, in the order of the audience's shards.
+  func offsets(ofMember connection: Connection, in audience: Audience) -> [Offset] {
+    let position = audience.members[connection.memberIndex].position
+    return audience.stream.isEmpty || position == audience.stream.end ? fanout.cursor(of: audience) : audience.stream.cursor(at: position)
+  }
+
   /// Returns the cursors of a connection, advanced to what it has received from its audience's stream.
-  func cursorsInAudience(_ cursors: [Reader.SubscriptionCursor], _ connection: Connection) -> [Reader.SubscriptionCursor] {
+  func cursorsInAudience(_ cursors: [SubscriptionCursor], _ connection: Connection) -> [SubscriptionCursor] {
     guard let audience = connection.audience else { return cursors }
-    let member = audience.members[connection.memberIndex]
-    let hasAll = audience.stream.isEmpty || member.position == audience.stream.end
-    let offsets = hasAll ? fanout.cursor(of: audience) : audience.stream.cursor(at: member.position)
+    let offsets = offsets(ofMember: connection, in: audience)
     var cursors = cursors
     for index in cursors.indices where cursors[index].isAnnounced { cursors[index].move(to: offsets, of: audience) }
     return cursors
@@ -135,10 +142,10 @@ extension ReadingService {
   }
 }
 
-extension LogReader.SubscriptionCursor {
+extension SubscriptionCursor {
   /// What a subscription must keep while its client is a member of an audience, which knows the offsets. `move` restores the rest.
   func reduced(for audience: Audience?) -> Self {
-    guard let audience, isAnnounced, consumer == nil, index == nil else { return self }
+    guard let audience, isAnnounced, storedCursor == nil, index == nil else { return self }
     var cursor = self
     cursor.shardCursors = []
     // Equal filters share their memory.

@@ -1,4 +1,5 @@
 internal import Core
+internal import EdgeKit
 internal import Reading
 
 /// Readers of individually served clients that have everything. They are parked until a message arrives that matches
@@ -6,7 +7,7 @@ internal import Reading
 extension ReadingService {
   func park(_ reader: Reader, _ connection: Connection) {
     guard let audience = reader.audience, !reader.isParked else { return }
-    if reader.cursors.count > 1 { reader.cursors = [Reader.SubscriptionCursor(merging: reader.cursors)] }
+    if reader.cursors.count > 1 { reader.cursors = [SubscriptionCursor(merging: reader.cursors)] }
     reader.isParked = true
     if reader.isInReaderList {
       audience.remove(reader: connection.key)
@@ -46,9 +47,9 @@ extension ReadingService {
   }
 }
 
-extension LogReader.SubscriptionCursor {
+extension SubscriptionCursor {
   /// Merges several cursors that have all caught up.
-  init(merging cursors: [Reader.SubscriptionCursor]) {
+  init(merging cursors: [SubscriptionCursor]) {
     self = cursors[0]
     guard cursors.count > 1 else { return }
     for cursor in cursors.dropFirst() {

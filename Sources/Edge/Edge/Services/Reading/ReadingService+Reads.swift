@@ -1,4 +1,5 @@
 internal import Core
+internal import EdgeKit
 internal import Feeds
 internal import Reading
 
@@ -74,22 +75,16 @@ extension ReadingService {
   }
 
   private func deliverReadReply(_ reply: ReadReply) {
-    guard let connection = edge.connection(of: reply.ticket), !connection.client.answered(.read(reply), connection), let reader = connection.reader,
+    guard let connection = edge.connection(of: reply.ticket), !connection.answer(reply.ticket.number, with: .read(reply)),
+      let reader = connection.reader,
       reader.waits(forRead: reply.ticket.number)
     else { return }
     switch reply.result {
     case .failure(let error):
       reader.abandonReads()
-      if reader.hasSubscriptions, let subscriptions = connection.subscriptions { return subscriptions.report(.failed(error)) }
-      guard case .resolveStart(let then) = reader.goal else { return connection.notify(.failed(error), of: reader) }
-      connection.reader = nil
-      then(edge, connection, .failure(error))
+      fail(reader, error, connection)
     case .success(let page):
-      if case .currentValue(let then) = reader.goal {
-        connection.reader = nil
-        return then(page, reply.shard)
-      }
-      if page.isBehind { reader.isBehind = true }
+      if page.isBehind { reader.poll?.result.isBehind = true }
       reader.receive(page, forRead: reply.ticket.number, connection)
       if reader.heldBytes > 0 { watchPages(of: reader, connection) }
       edge.memory.count(connection)

@@ -1,7 +1,6 @@
 internal import Core
+internal import EdgeKit
 internal import Feeds
-internal import HTTP
-internal import Security
 internal import Reading
 
 /// The subscriptions of all clients. A new subscriber reads from the log, at its own pace, until it can join a live stream.
@@ -42,30 +41,12 @@ final class ReadingService: EdgeService {
 }
 
 extension ReadingService {
-  /// Creates the cursor of a subscription, with the start in each of its shards.
-  func makeCursor(for query: ReadQuery, subscription: String = "") -> Reader.SubscriptionCursor {
-    Reader.SubscriptionCursor(query, subscriptionID: subscription, in: settings.cluster, shardCount: settings.shardCount)
-  }
-
   // MARK: Starting and advancing readers
 
-  /// Returns why a client may not subscribe to these filters, or nil.
-  func refusal(of filters: [Filter], _ connection: Connection) -> Problem? {
-    filters.first { !connection.allows(.subscribe, $0.bytes) }.map { connection.accessProblem("You may not subscribe to '\($0)'.") }
-  }
-
-  /// Subscribes a client that has no subscription yet.
-  func subscribe(_ connection: Connection, to query: ReadQuery, as format: EventFormat) {
-    start(Reader(goal: .subscribe(format), cursors: [makeCursor(for: query)]), on: connection, format: format)
-  }
-
   /// Attaches the reader to the connection. It starts at the end of the turn, so that many changes of subscriptions create only one audience.
-  func start(_ reader: Reader, on connection: Connection, format: EventFormat) {
-    connection.reader = reader
-    switch reader.goal {
-    case .subscribe, .poll(_, waits: true): reader.wantedFormat = format
-    case .poll, .currentValue, .resolveStart: break
-    }
+  /// Without a format, it keeps no filters alive.
+  func start(_ reader: Reader, on connection: Connection, format: EventFormat?) {
+    (connection.reader, reader.wantedFormat) = (reader, format)
     scheduleReader(of: connection)
   }
 
@@ -115,13 +96,12 @@ extension ReadingService {
   /// Advances the reader as far as possible without waiting.
   private func advance(_ reader: Reader, of connection: Connection) {
     if let format = reader.wantedFormat, !findAudience(format, for: reader, connection) {
-      if let subscriptions = connection.subscriptions { return subscriptions.report(.overBudget) }
-      return connection.notify(.failed(.overloaded), of: reader)
+      return reader.poll == nil ? connection.report(.overBudget) : fail(reader, .overloaded, connection)
     }
     // Nothing is read for a connection with a full socket. The reader keeps its cursor and continues when the socket
     // drains.
     guard !reader.isWaitingForPages, !reader.isParked, !connection.isBlocked, !connection.isFull else { return }
-    if reader.hasSubscriptions, connection.client.subscriber?.canRead(connection) == false { return }
+    if reader.hasSubscriptions, connection.session.subscriber?.canRead(connection) == false { return }
     let own = reader.audience?.own
     reader.isFeedLive = own != nil ? reader.areFiltersLive(in: fanout.feedClients) : reader.audience.map { fanout.isLive($0) } ?? false
     if let own { reader.indexLevelCursors(keepingNames: own.countsRepetitions, fanout.feedClients) }
@@ -129,16 +109,29 @@ extension ReadingService {
     counters.cacheReads += reader.cacheReads
     reader.cacheReads = 0
     // What was delivered may have ended the connection, or have changed its subscriptions.
-    if reader.hasSubscriptions, connection.reader !== reader { return }
+    guard connection.reader === reader else { return }
     if let own { reader.indexLevelCursors(keepingNames: own.countsRepetitions, fanout.feedClients) }
     switch outcome {
     case .waiting: if reader.isInParkedList { waitForFeed(reader, connection) }
-    case .responseFull: connection.notify(.responseFull, of: reader)
+    case .responseFull: if let poll = reader.poll { edge.polls.finish(poll, reader, connection) }
     case .caughtUp:
-      if reader.hasSubscriptions, let subscriptions = connection.subscriptions { return subscriptions.caughtUp(reader) }
-      guard case .resolveStart(let then) = reader.goal else { return connection.notify(.caughtUp, of: reader) }
+      switch reader.goal {
+      case .subscribe: if let subscriptions = connection.subscriptionSet { subscriptions.caughtUp(reader) } else { connection.caughtUp(reader) }
+      case .poll(let poll): edge.polls.caughtUp(poll, reader, connection)
+      case .resolveStart(let then):
+        connection.reader = nil
+        then(.success(reader.cursor(of: 0, in: settings.cluster)))
+      }
+    }
+  }
+
+  func fail(_ reader: Reader, _ error: ShardError, _ connection: Connection) {
+    switch reader.goal {
+    case .subscribe: connection.report(.failed(error))
+    case .poll(let poll): edge.polls.finish(poll, reader, connection, error: error)
+    case .resolveStart(let then):
       connection.reader = nil
-      then(edge, connection, .success(reader.cursor(of: 0, in: settings.cluster)))
+      then(.failure(error))
     }
   }
 }

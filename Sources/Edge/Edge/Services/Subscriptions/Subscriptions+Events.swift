@@ -1,24 +1,24 @@
 internal import Core
+internal import EdgeKit
 internal import Feeds
 internal import Reading
 internal import Security
 
 /// What happens to subscriptions without a command.
 extension Subscriptions {
-  func report(_ event: SubscriptionEvent) { subscriber.handle(event, connection) }
-
   /// The reader has delivered everything that exists.
   func caughtUp(_ reader: Reader) {
     guard reader.format != .individual else { return edge.reading.park(reader, connection) }
-    // The subscriptions of consumers end when their messages have been sent and acknowledged.
-    let mustBeSent = reader.cursors.contains { $0.consumer?.acknowledgesAutomatically == true && edge.fanout.areClosed($0.filters) }
+    // Subscriptions with stored cursors end when their messages have been sent and acknowledged.
+    let mustBeSent = reader.cursors.contains { $0.storedCursor?.acknowledgesAutomatically == true && edge.fanout.areClosed($0.filters) }
     if mustBeSent, !connection.output.isEmpty { return }
     edge.reading.joinAudience(reader, connection)
-    let cursors = subscriber.namesSubscriptions ? reader.cursors : [Reader.SubscriptionCursor(merging: reader.cursors)]
-    stored = cursors.map { $0.reduced(for: connection.audience) }
-    if cursors.contains(where: { $0.consumer?.acknowledgesAutomatically == true }) { edge.consumers.scheduleAcknowledgements(for: connection) }
+    let cursors = subscriber.namesSubscriptions ? reader.cursors : [SubscriptionCursor(merging: reader.cursors)]
+    resting = cursors.map { $0.reduced(for: connection.audience) }
+    connection.report(.joinedStream(connection.audience?.filters ?? []))
+    if cursors.contains(where: { $0.storedCursor?.acknowledgesAutomatically == true }) { edge.storedCursors.watch(connection) }
     if subscriber.namesSubscriptions { endClosed(among: cursors) }
-    if connection.reader == nil { report(.caughtUp) }
+    if connection.reader == nil { connection.report(.caughtUp) }
   }
 
   /// Ends the subscriptions whose topics are all closed, and continues with the others.
@@ -30,9 +30,9 @@ extension Subscriptions {
     }
     let ended = candidates.filter { edge.fanout.areClosed($0.filters) }.map(\.name).distinct
     guard !ended.isEmpty else { return }
-    edge.consumers.acknowledgeWritten(connection)
+    edge.storedCursors.acknowledgeWritten(connection)
     remove(ended)
-    for name in ended { report(.closed(name)) }
+    for name in ended { connection.report(.closed(name)) }
   }
 
   // MARK: Access
@@ -44,25 +44,25 @@ extension Subscriptions {
   func continueWithAllowedTopics() -> Bool {
     let all = filters.distinct
     let lost = all.filter { !connection.allows(.subscribe, $0.bytes) }
-    let isPaused = reader == nil && connection.audience == nil && !stored.isEmpty
+    let isPaused = reader == nil && connection.audience == nil && !resting.isEmpty
     guard lost.count < all.count, !isPaused, cursors.canContinue(without: lost) else { return false }
     unsubscribe(from: lost)
     // The topics that remain of a subscription may all be closed.
     if let own = connection.ownAudience?.own, own.countsRepetitions { own.possiblyClosed = Set(own.all) }
-    report(.revoked(lost + connection.leaveForbiddenPresenceTopics().map { Filter($0) }))
+    connection.reportRevoked(lost)
     return true
   }
 }
 
-extension [LogReader.SubscriptionCursor] {
-  /// A consumer would acknowledge what it has not received. A page that cannot be read again may contain the lost topics.
+extension [SubscriptionCursor] {
+  /// A stored cursor would pass what the client has not received. A page that cannot be read again may contain the lost topics.
   func canContinue(without lost: [Filter]) -> Bool {
     let lost = Set(lost)
     return allSatisfy { cursor in
       guard cursor.filters.contains(where: lost.contains) else { return true }
       var cursor = cursor
       cursor.dropPages()
-      return cursor.consumer == nil && cursor.shardCursors.allSatisfy { $0.heldPage == nil }
+      return cursor.storedCursor == nil && cursor.shardCursors.allSatisfy { $0.heldPage == nil }
     }
   }
 }

@@ -1,6 +1,6 @@
 internal import Core
+internal import EdgeKit
 internal import Feeds
-internal import HTTP
 internal import Reading
 internal import Security
 
@@ -12,13 +12,13 @@ internal import Security
 ///
 /// A client with few filters has a cursor for each subscription, and shares its audience. One with many has an audience of its own, and those of its
 /// subscriptions that have caught up are in a `SubscriptionIndex`. So no command takes longer because there are many.
-struct Subscriptions {
-  typealias Cursors = [Reader.SubscriptionCursor]
+struct Subscriptions: SubscriptionCommands {
+  typealias Cursors = [SubscriptionCursor]
 
   /// How often a client can subscribe to the same filter before it has caught up. Each time, the node holds current values for it.
   private static let maximumRepetitions = 32
-  /// Each consumer keeps a cursor of its own.
-  static let maximumConsumers = 256
+  /// Subscriptions with a stored cursor cannot be in the index.
+  static let maximumStoredCursors = 256
   /// The subscriptions with the same filter. They are searched one by one.
   static let maximumWithSameFilter = 256
 
@@ -29,21 +29,19 @@ struct Subscriptions {
 
   var edge: EdgeReactor { connection.edge }
 
-  /// A client can also have a reader that finds the start of a new consumer.
+  /// A client can also have a reader that finds the start of a new stored cursor.
   var reader: Reader? { connection.reader?.format == nil ? nil : connection.reader }
 
   /// The cursors while there is no reader.
-  var stored: Cursors {
-    get { subscriber.storedCursors.all }
-    nonmutating set { subscriber.storedCursors.all = newValue }
+  var resting: Cursors {
+    get { subscriber.subscriptionMemory.all }
+    nonmutating set { subscriber.subscriptionMemory.all = newValue }
   }
 
-  /// Their offsets may be old or missing; see `currentCursors`.
-  var cursors: Cursors { reader?.cursors ?? stored }
+  var cursors: Cursors { reader?.cursors ?? resting }
 
-  /// The cursors at what the client has been sent.
   var currentCursors: Cursors {
-    guard let reader else { return edge.reading.cursorsInAudience(stored, connection) }
+    guard let reader else { return edge.reading.cursorsInAudience(resting, connection) }
     guard reader.isParked, let audience = reader.audience else { return reader.cursors }
     var cursors = reader.cursors
     cursors[0].advance(toAtLeast: edge.reading.parkedOffsets(of: audience), of: audience)
@@ -52,28 +50,16 @@ struct Subscriptions {
 
   // MARK: Subscribing
 
-  /// Filters that have passed the checks, each with its start. Only these can be subscribed to.
-  struct Request {
-    fileprivate var queries: [ReadQuery] = []
-    fileprivate let before: FilterLoad
-    fileprivate var after: FilterLoad
-    /// The filters that add nothing to the load, apart from those of an own audience.
-    fileprivate var known: Set<Filter>
-
-    var isEmpty: Bool { queries.isEmpty }
-  }
-
-  func makeRequest() -> Request {
-    if let own = connection.ownAudience?.own { return Request(before: own.load, after: own.load, known: []) }
+  func makeRequest() -> SubscriptionRequest {
+    if let own = connection.ownAudience?.own { return SubscriptionRequest(load: own.load, known: []) }
     let filters = cursors.flatMap(\.filters)
     let known = subscriber.namesSubscriptions ? [] : Set(filters)
     let load = subscriber.namesSubscriptions ? FilterLoad(filters) : FilterLoad(known)
-    return Request(before: load, after: load, known: known)
+    return SubscriptionRequest(load: load, known: known)
   }
 
-  /// Adds a filter to the request, unless it is refused. Filters with the same start are read together.
-  func add(_ filter: Filter, from start: ReadQuery.Start, to request: inout Request) -> SubscriptionRefusal? {
-    if let problem = edge.reading.refusal(of: [filter], connection) { return .forbidden(problem) }
+  func add(_ filter: Filter, from start: ReadQuery.Start, to request: inout SubscriptionRequest) -> SubscriptionRefusal? {
+    if let problem = connection.refusal(of: [filter]) { return .forbidden(problem) }
     if !subscriber.namesSubscriptions, request.known.contains(filter) || connection.ownAudience?.has(filter) == true {
       guard cursors.count < Self.maximumRepetitions || cursors.count(where: { $0.filters.contains(filter) }) < Self.maximumRepetitions else {
         return .tooMany(Problem(.tooManyRequests, "Wait until your earlier subscriptions to this filter have caught up."))
@@ -93,15 +79,13 @@ struct Subscriptions {
     return nil
   }
 
-  /// `started` follows for each start of the request.
-  func subscribe(_ request: Request, as name: String) { add(request.queries.map { edge.reading.makeCursor(for: $0, subscription: name) }) }
+  func subscribe(_ request: SubscriptionRequest, as name: String) { add(request.queries.map { edge.makeCursor(for: $0, subscription: name) }) }
 
-  /// Returns why `subscribe` would refuse these filters now, or nil.
-  func refusal(of filters: [Filter], as name: String, isConsumer: Bool) -> SubscriptionRefusal? {
-    if let problem = edge.reading.refusal(of: filters, connection) { return .forbidden(problem) }
+  func refusal(of filters: [Filter], as name: String, hasStoredCursor: Bool) -> SubscriptionRefusal? {
+    if let problem = connection.refusal(of: filters) { return .forbidden(problem) }
     if cursors.contains(subscription: name) { return .nameInUse }
-    if isConsumer, cursors.count(where: { $0.consumer != nil }) >= Self.maximumConsumers {
-      return .tooMany(Problem(.badRequest, "A connection can read as at most \(Self.maximumConsumers) consumers."))
+    if hasStoredCursor, cursors.count(where: { $0.storedCursor != nil }) >= Self.maximumStoredCursors {
+      return .tooMany(Problem(.badRequest, "A connection can advance at most \(Self.maximumStoredCursors) stored cursors."))
     }
     if let own = connection.ownAudience?.own, filters.contains(where: { own.count(of: $0) >= Self.maximumWithSameFilter }) {
       return .tooMany(Problem(.badRequest, "At most \(Self.maximumWithSameFilter) subscriptions of a connection can have the same filter."))
@@ -111,16 +95,14 @@ struct Subscriptions {
     return edge.memory.refusal(ofFilters: request.after, insteadOf: request.before, connection).map { .tooMany($0) }
   }
 
-  /// Subscribes to all filters of the query, or to none.
-  func subscribe(to query: ReadQuery, as name: String, consumer: (binding: ConsumerBinding, isNew: Bool)? = nil) -> SubscriptionRefusal? {
-    if let refusal = refusal(of: query.filters, as: name, isConsumer: consumer != nil) { return refusal }
-    var cursor = edge.reading.makeCursor(for: query, subscription: name)
-    if let consumer { (cursor.consumer, cursor.isResumed) = (consumer.binding, !consumer.isNew) }
+  func subscribe(to query: ReadQuery, as name: String, advancing stored: (cursor: StoredCursor, isNew: Bool)?) -> SubscriptionRefusal? {
+    if let refusal = refusal(of: query.filters, as: name, hasStoredCursor: stored != nil) { return refusal }
+    var cursor = edge.makeCursor(for: query, subscription: name)
+    if let stored { (cursor.storedCursor, cursor.isResumed) = (stored.cursor, !stored.isNew) }
     add([cursor])
     return nil
   }
 
-  /// Continues the subscriptions of an earlier connection, as far as the client may still read them.
   func restore(_ cursors: Cursors) {
     var cursors = cursors
     cursors.remove(cursors.flatMap(\.filters).filter { !connection.allows(.subscribe, $0.bytes) })
@@ -137,15 +119,13 @@ struct Subscriptions {
 
   // MARK: Unsubscribing
 
-  /// Returns false if there is no subscription with this name.
   func unsubscribe(_ name: String) -> Bool {
     guard cursors.contains(subscription: name) else { return false }
-    edge.consumers.acknowledgeWritten(connection)
+    edge.storedCursors.acknowledgeWritten(connection)
     remove([name])
     return true
   }
 
-  /// Removes the filters from all subscriptions.
   func unsubscribe(from filters: [Filter]) {
     change { cursors in
       cursors.remove(filters)
@@ -164,8 +144,7 @@ struct Subscriptions {
 
   // MARK: Changing
 
-  /// Delivers nothing until the next command.
-  func pause() { stored = stopReading() }
+  func pause() { resting = stopReading() }
 
   func resume() { change { _ in } }
 
@@ -202,7 +181,7 @@ struct Subscriptions {
     var cursors = currentCursors
     // With another subscription, a page could contain messages that belong to both.
     for index in cursors.indices { cursors[index].dropPages() }
-    stored = []
+    resting = []
     edge.reading.leaveAudience(connection)
     if let reader {
       edge.reading.release(reader, of: connection)
@@ -215,5 +194,5 @@ struct Subscriptions {
 
 extension Connection {
   /// Nil if the client's protocol has one subscription at most.
-  var subscriptions: Subscriptions? { client.subscriber.map { Subscriptions(of: $0, self) } }
+  var subscriptionSet: Subscriptions? { session.subscriber.map { Subscriptions(of: $0, self) } }
 }

@@ -4,7 +4,7 @@
 #include <stddef.h>
 #include <stdint.h>
 
-/// A file from Sources/Edge/Edge/Web. As arrays in Swift, these files would take half a minute to compile.
+/// A file from Sources/Protocols/Admin/Web. As arrays in Swift, these files would take half a minute to compile.
 typedef struct {
   const uint8_t *_Nonnull start;
   size_t count;

@@ -1,7 +1,9 @@
 import Core
+import EdgeKit
 import Feeds
 import Testing
 
+@testable import API
 @testable import Edge
 @testable import Hosting
 @testable import Linux
@@ -13,7 +15,11 @@ final class FanoutTests {
   private var offset = Offset.zero
   private let time = WallTime(milliseconds: 1000)
 
-  init() throws { fanout = Fanout(host: EdgeSockets(try FakeLoop()), cluster: ClusterID(1), shardCount: 2, limits: FanoutLimits()) }
+  init() throws {
+    fanout = Fanout(host: EdgeSockets(try FakeLoop()), cluster: ClusterID(1), shardCount: 2, limits: FanoutLimits())
+    fanout.addFormat(ServerSentEventEncoder(fanout.renderer, isJSON: false, isChunked: false), of: Transport("sse", index: 0))
+    fanout.addFormat(JSONLineEncoder(fanout.renderer, isChunked: false), of: Transport("ndjson", index: 1))
+  }
 
   deinit {
     for client in clients {
@@ -70,7 +76,7 @@ final class FanoutTests {
   func renderedOnce() throws {
     #expect(try subscribe("a") === subscribe("a"))
     for filter in ["#", "+"] { try subscribe(filter) }
-    try subscribe("a", as: .webSocket)
+    try subscribe("a", as: .ndjsonUntilClose)
     push("a", "x")
     #expect(fanout.renderings == 2)
   }
@@ -117,4 +123,9 @@ final class FanoutTests {
     #expect(fanout.feeds.map(\.heldFilters) == [0, 0])
     #expect(try subscribe("#") !== audience)
   }
+}
+
+extension EventFormat {
+  fileprivate static let sseUntilClose = EventFormat(index: 1)
+  fileprivate static let ndjsonUntilClose = EventFormat(index: 2)
 }

@@ -1,9 +1,9 @@
 import Core
 import Feeds
-import Presence
 import Testing
 
 @testable import Edge
+@testable import Presence
 
 @Suite("Presence, without an edge")
 struct PresenceRegistryTests {

@@ -1,4 +1,5 @@
 import Core
+import EdgeKit
 import Testing
 
 @testable import Edge
@@ -16,7 +17,16 @@ struct PublishingServiceTests {
 
   private func publish(_ number: UInt32, in shard: Int, from client: UInt32 = 0, at time: Instant = .zero, key: String = "") {
     service.beginInput(of: SlotKey(index: client, generation: 0), at: time)
-    service.enqueue(EventDraft(topic: topic(in: shard), key: key, payload: Bytes("\(number)")), ticket(number))
+    enqueue(Bytes("\(number)"), in: shard, key: key, ticket(number))
+  }
+
+  private func enqueue(
+    _ payload: Bytes, in shard: Int = 0, key: String = "", owner: Owner = .implicit, _ ticket: Ticket, _ change: (inout NewMessage) -> Void = { _ in }
+  ) {
+    NewMessage.with(topic: Bytes(topic(in: shard)), key: Bytes(key), payload: payload) { message in
+      change(&message)
+      service.enqueue(message, owner: owner, ticket)
+    }
   }
 
   /// What `read` finds in each record that is sent, by shard.
@@ -43,7 +53,7 @@ struct PublishingServiceTests {
 
   @Test("A batch is freed as soon as its receiver no longer needs it")
   func largeBatch() {
-    service.enqueue(EventDraft(topic: topic(in: 0), payload: Bytes([UInt8](repeating: 1, count: 100_000))), ticket(1))
+    enqueue(Bytes([UInt8](repeating: 1, count: 100_000)), ticket(1))
     weak var sent: PublishBatch?
     service.flush(at: .zero) {
       sent = $1
@@ -56,7 +66,7 @@ struct PublishingServiceTests {
   func limit() {
     let sizes = [1, 3 << 20, 2 << 20, 1, 5 << 20, 1, 1]
     for (number, size) in sizes.enumerated() {
-      service.enqueue(EventDraft(topic: topic(in: 0), payload: Bytes([UInt8](repeating: 0xff, count: size))), ticket(UInt32(number)))
+      enqueue(Bytes([UInt8](repeating: 0xff, count: size)), ticket(UInt32(number)))
     }
     #expect(service.isFull)
     var sent: [[UInt32]] = []
@@ -72,8 +82,7 @@ struct PublishingServiceTests {
   func requests() {
     let payload = Bytes([UInt8](repeating: 0xff, count: 1 << 20))
     for number: UInt32 in 0..<5 {
-      let entry = PublishEntry(ticket: ticket(number), length: 0, continuesRequest: number > 2)
-      service.enqueue(RecordDraft(), topic: Bytes(topic(in: 0)), contentType: Bytes(), payload: payload, entry)
+      enqueue(payload, ticket(number)) { $0.continuesRequest = number > 2 }
     }
     var sent: [[UInt32]] = []
     service.flush(at: .zero) { _, batch in
@@ -93,10 +102,7 @@ struct PublishingServiceTests {
   @Test("A current value names its owner, and is retried and ordered like every other message")
   func owners() throws {
     for (key, retain, owner) in [("", true, "user:ann"), ("", false, "user:ann"), ("mine", true, "user:bob"), ("", true, "")] {
-      var event = EventDraft(topic: topic(in: 0), key: key, payload: Bytes("x"))
-      event.retain = retain
-      let owner = try #require(Owner(owner))
-      service.enqueue(event, owner: owner, .none)
+      enqueue(Bytes("x"), key: key, owner: try #require(Owner(owner)), .none) { $0.draft.flags = retain ? .retain : [] }
     }
     let found = flush { "\(Bytes(copying: $0.owner).text) \(EdgeKey.parts(of: $0.messageKey)?.number ?? 0) \(PublishOrder($0).number)" }
     #expect(found == [0: ["user:ann 1 1", " 2 2", "user:bob 0 0", " 3 3"]])
@@ -116,9 +122,7 @@ struct PublishingServiceTests {
 
   @Test("A payload counts as text or JSON only if it is")
   func payloads() {
-    for payload in [Bytes("{}"), Bytes("{"), Bytes([0xff])] {
-      service.enqueue(EventDraft(topic: topic(in: 0), payload: payload, isJSON: true), .none)
-    }
-    #expect(flush(\.flags) == [0: [[.text, .json], .text, []]])
+    let flags = [Bytes("{}"), Bytes("{"), Bytes([0xff])].map { RecordFlags(payload: $0.bytes, isJSON: true) }
+    #expect(flags == [[.text, .json], .text, []])
   }
 }

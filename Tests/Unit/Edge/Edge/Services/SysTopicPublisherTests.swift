@@ -2,6 +2,7 @@ import Core
 import Testing
 
 @testable import Edge
+@testable import MQTTServer
 
 @Suite("Status topics, without an edge")
 struct SysTopicPublisherTests {

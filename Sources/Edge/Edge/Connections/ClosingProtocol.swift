@@ -1,0 +1,23 @@
+internal import Core
+internal import EdgeKit
+
+/// Accepts nothing more. The connection closes as soon as its output is sent.
+final class ClosingProtocol: ClientProtocol {
+  let transport: Transport
+  let traits = ClientTraits.discardsInput
+
+  init(_ transport: Transport) { self.transport = transport }
+
+  func receive(_ input: UnsafeMutableRawBufferPointer, from client: Client) -> Int { input.count }
+  func isInputPaused(_ client: Client) -> Bool { false }
+
+  func handle(_ event: ClientEvent, _ client: Client) {
+    switch event {
+    case .drain: break
+    case .timer:
+      let connection = client.connection
+      if connection.edge.isMakingProgress(connection) { client.setTimer(after: .seconds(1)) } else { client.close() }
+    default: client.handleByDefault(event)
+    }
+  }
+}

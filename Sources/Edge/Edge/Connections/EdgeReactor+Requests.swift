@@ -1,0 +1,66 @@
+public import Core
+internal import EdgeKit
+public import Feeds
+internal import Security
+
+/// A request of one client to a shard.
+struct Question {
+  let number: UInt32
+  let then: (ShardReply) -> Void
+}
+
+extension Connection {
+  func ask(_ shard: ShardID, _ operation: ShardRequest.Operation, checksGrants: Bool, then: @escaping (Result<ShardReply, Problem>) -> Void) {
+    if checksGrants, let problem = refusal(of: operation) { return then(.failure(problem)) }
+    let question = Question(number: edge.requestNumbers.next()) { [unowned self] reply in
+      // The rules may have changed meanwhile.
+      then((checksGrants ? refusal(of: operation) : nil).map { .failure($0) } ?? .success(reply))
+    }
+    changeExtras { $0.questions.append(question) }
+    if case .read = operation { edge.counters.reads += 1 }
+    edge.ask(shard, edge.ticket(question.number, of: self), operation)
+  }
+
+  private func refusal(of operation: ShardRequest.Operation) -> Problem? {
+    switch operation {
+    case .read(let request): refusal(of: request.filters)
+    case .history(let request): refusal(of: [Filter(request.topic)])
+    case .stream(let topic): allows(.publish, topic.bytes) ? nil : refusal(of: [Filter(topic)])
+    case .publish, .interest, .owned, .feature: isAdministrator ? nil : accessProblem("This requires the grant 'admin'.")
+    }
+  }
+
+  /// Returns false if the connection has no question with this number.
+  @discardableResult func answer(_ number: UInt32, with reply: ShardReply) -> Bool {
+    guard let index = extras?.questions.index(ofRequest: number, { $0.number }) else { return false }
+    var question: Question?
+    changeExtras { question = $0.questions.remove(at: index) }
+    question?.then(reply)
+    return true
+  }
+}
+
+extension EdgeReactor {
+  /// Sends a request to a shard. The reply comes to the owner of the ticket.
+  public func ask(_ shard: ShardID, _ request: ShardRequest) {
+    hasLateRequests = true
+    shards.send(request, to: shard)
+  }
+
+  /// The ticket of a request that `connection` sends with this number.
+  func ticket(_ number: UInt32, of connection: Connection) -> Ticket { Ticket(.connection(connection.key.index), number) }
+
+  /// The connection that sent the request with this ticket, if it still exists.
+  func connection(of ticket: Ticket) -> Connection? {
+    guard let slot = ticket.owner.connectionSlot, let key = connections.key(at: slot), let connection = connections[key],
+      requestNumbers.wasSent(ticket.number, after: connection.earlierRequests)
+    else { return nil }
+    return connection
+  }
+
+  /// Whether this connection is still open, and has sent the request with this ticket.
+  @inline(__always) func isFor(_ connection: Connection, _ ticket: Ticket) -> Bool {
+    ticket.owner.connectionSlot == connection.key.index && !connection.isClosed
+      && requestNumbers.wasSent(ticket.number, after: connection.earlierRequests)
+  }
+}

@@ -1,0 +1,87 @@
+internal import Access
+internal import Clocks
+internal import Core
+internal import EdgeKit
+
+/// The sockets of the event loop, and the carried ones, which have negative numbers.
+final class EdgeSockets: EdgeHost {
+  private let host: any EdgeHost
+  private var carried = SlotTable<(socket: any CarriedSocket, carrier: Connection)>()
+
+  init(_ host: any EdgeHost) { self.host = host }
+
+  var instant: Instant { host.instant }
+  var wallTime: WallTime { host.wallTime }
+  func schedule(_ timer: TimerKey, at deadline: Instant) -> TimerID { host.schedule(timer, at: deadline) }
+  func cancel(_ timer: TimerID) { host.cancel(timer) }
+  func requestImmediateTurn() { host.requestImmediateTurn() }
+  func requestTurn(at deadline: Instant) { host.requestTurn(at: deadline) }
+  func changeClientCount(_ count: ClientCount, by change: Int) -> Int { host.changeClientCount(count, by: change) }
+  func randomNumber() -> UInt64 { host.randomNumber() }
+  func applicationProtocol(of socket: ClientSocket) -> String? { socket.isCarried ? nil : host.applicationProtocol(of: socket) }
+
+  func add(_ socket: any CarriedSocket, within carrier: Connection) -> ClientSocket {
+    ClientSocket(-1 - Int32(carried.insert((socket, carrier)).index))
+  }
+
+  private func key(of socket: ClientSocket) -> SlotKey? { carried.key(at: UInt32(-1 - socket.rawValue)) }
+  private subscript(socket: ClientSocket) -> (any CarriedSocket)? { key(of: socket).flatMap { carried[$0]?.socket } }
+
+  /// The socket of the event loop that the client uses; nil if it is closed.
+  private func outer(_ socket: ClientSocket) -> ClientSocket? {
+    guard socket.isCarried else { return socket }
+    return key(of: socket).flatMap { carried[$0]?.carrier }.flatMap { $0.isClosed ? nil : $0.socket }
+  }
+
+  func credentials(of socket: ClientSocket) -> Credentials? { outer(socket).flatMap(host.credentials) }
+  func isEncrypted(_ socket: ClientSocket) -> Bool { outer(socket).map(host.isEncrypted) ?? false }
+
+  func source(of socket: ClientSocket, forwardedFor: String?) -> ClientSource {
+    outer(socket).map { host.source(of: $0, forwardedFor: forwardedFor) } ?? .unknown
+  }
+
+  func watch(_ socket: ClientSocket, for connection: PollToken) -> Bool {
+    guard socket.isCarried else { return host.watch(socket, for: connection) }
+    self[socket]?.client = connection.slot
+    return true
+  }
+
+  func receive(from socket: ClientSocket, into target: UnsafeMutableRawBufferPointer) -> ClientInput {
+    socket.isCarried ? self[socket]?.receive(into: target) ?? .failed : host.receive(from: socket, into: target)
+  }
+
+  func send(_ bytes: UnsafeRawPointer, count: Int, to socket: ClientSocket) -> IOResult {
+    guard socket.isCarried else { return host.send(bytes, count: count, to: socket) }
+    guard let accepted = self[socket]?.send(UnsafeRawBufferPointer(start: bytes, count: count)) else { return .closed }
+    return accepted == 0 && count > 0 ? .wouldBlock : .bytes(accepted)
+  }
+
+  func send(parts: UnsafePointer<OutputPart>, count: Int, to socket: ClientSocket) -> IOResult {
+    guard socket.isCarried else { return host.send(parts: parts, count: count, to: socket) }
+    var sent = 0
+    for index in 0..<count {
+      switch send(parts[index].start, count: parts[index].count, to: socket) {
+      case .bytes(let accepted):
+        sent += accepted
+        if accepted < parts[index].count { return .bytes(sent) }
+      case let other: return sent > 0 ? .bytes(sent) : other
+      }
+    }
+    return .bytes(sent)
+  }
+
+  func finishSending(_ socket: ClientSocket) { if socket.isCarried { self[socket]?.finishSending() } else { host.finishSending(socket) } }
+
+  func unacknowledgedBytes(of socket: ClientSocket) -> Int {
+    socket.isCarried ? self[socket]?.unsentBytes ?? 0 : host.unacknowledgedBytes(of: socket)
+  }
+
+  func close(_ socket: ClientSocket, discardsOutput: Bool) {
+    guard socket.isCarried else { return host.close(socket, discardsOutput: discardsOutput) }
+    key(of: socket).flatMap { carried.remove($0) }?.socket.close()
+  }
+}
+
+extension ClientSocket {
+  var isCarried: Bool { rawValue < 0 }
+}

@@ -1,0 +1,73 @@
+internal import Access
+internal import Core
+internal import EdgeKit
+internal import Feeds
+internal import Reading
+internal import Security
+
+extension Connection {
+  var isEncrypted: Bool { edge.host.isEncrypted(socket) }
+  var socketCredentials: Credentials? { edge.host.credentials(of: socket) }
+  var isAccessCurrent: Bool { edge.access.isCurrent(access) }
+
+  func signIn(with credentials: Credentials, forwardedFor: @autoclosure () -> String?) -> SignInResult? {
+    edge.access.signIn(self, with: credentials, forwardedFor: forwardedFor())
+  }
+
+  func use(_ access: ClientAccess?) -> String? { edge.access.apply(access ?? edge.access.everybody, to: self) }
+  func renew(with result: SignInResult) -> String? { edge.access.renew(self, with: result) }
+  func enforceAccess() { edge.access.enforce(on: self) }
+  func expectToken() -> UInt64 { edge.access.expectToken(for: self) }
+  func discardToken() { edge.access.discardToken(of: self) }
+  func recordCommand(_ command: String) { edge.access.record(.command, user: access.identity.user, command) }
+
+  /// A client that has not signed in can do so and try again.
+  func accessProblem(_ detail: String) -> Problem {
+    edge.access.requestRefused(detail, self)
+    guard edge.isAccessEnforced, !access.identity.isSignedIn else { return Problem(.forbidden, detail) }
+    return Problem(.unauthorized, "\(detail) Sign in first, with a token or with a name and a password.")
+  }
+
+  /// `AccessService.apply` counts the connection for its new user.
+  func setAccess(_ new: ClientAccess) {
+    let old = exchange(&access, with: new)
+    old.usage?.update { $0.disconnect() }
+    if old.digest != nil { old.connections.remove(key) }
+    if new.digest != nil { new.connections.insert(key) }
+    if new.identity.expiresAt != old.identity.expiresAt { isExpiryAnnounced = false }
+  }
+
+  /// Whether the client may still receive everything that it has subscribed to.
+  var usesOnlyAllowedTopics: Bool {
+    let filters = subscriptionSet?.filters ?? audience?.filters ?? (reader ?? waitingPoll)?.filters ?? []
+    return filters.allSatisfy { allows(.subscribe, $0.bytes) } && edge.registry.attachments.allSatisfy { $0.forbiddenTopics(of: self).isEmpty }
+  }
+
+  /// Tells the client that it has lost these filters, and ends what features may no longer keep for it.
+  func reportRevoked(_ filters: [Filter]) {
+    var lost = filters
+    for attachment in edge.registry.attachments {
+      let topics = attachment.forbiddenTopics(of: self)
+      attachment.remove(topics, of: self)
+      lost += topics.map { Filter($0) }
+    }
+    report(.revoked(lost))
+  }
+
+  /// `Subscriptions.continueWithAllowedTopics` for the only subscription of a client.
+  func continueWithAllowedTopics() -> Bool {
+    edge.reading.readIndividually(self)
+    guard let old = reader, let format = old.format else { return false }
+    let lost = old.filters.filter { !allows(.subscribe, $0.bytes) }
+    guard old.storedCursor == nil || lost.isEmpty, old.cursors.canContinue(without: lost) else { return false }
+    let reader = Reader(goal: old.goal, cursors: old.cursors)
+    reader.dropPages()
+    reader.cursors.remove(lost)
+    guard !reader.cursors.isEmpty else { return false }
+    (reader.hasAnnouncedStart, reader.hasOutput, reader.storedCursor) = (old.hasAnnouncedStart, old.hasOutput, old.storedCursor)
+    edge.reading.release(old, of: self)
+    edge.reading.start(reader, on: self, format: format)
+    reportRevoked(lost)
+    return true
+  }
+}

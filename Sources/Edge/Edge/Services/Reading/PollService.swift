@@ -1,0 +1,127 @@
+internal import Core
+internal import EdgeKit
+internal import Feeds
+internal import Reading
+
+/// One response with the available messages, which may wait for the first one.
+final class Poll {
+  let format: EventFormat
+  let limit: Int
+  /// Nil if it does not wait.
+  fileprivate var deadline: Instant?
+  let result = PollResult()
+  fileprivate let then: (Result<PollResult, ShardError>) -> Void
+
+  init(_ request: PollRequest, at now: Instant, then: @escaping (Result<PollResult, ShardError>) -> Void) {
+    (format, limit, self.then) = (request.format, request.limit, then)
+    deadline = request.wait > .zero ? now + request.wait : nil
+  }
+
+  var waits: Bool { deadline != nil }
+
+  func add(_ gap: SubscriptionGap) {
+    var gap = gap
+    if let earlier = result.gap {
+      (gap.from, gap.reason) = (earlier.from, earlier.reason)
+      gap.skipped = earlier.skipped.flatMap { first in gap.skipped.map { first &+ $0 } }
+    }
+    result.gap = gap
+  }
+}
+
+/// Completes polls. Those that find no message wait in their audience, and the next turn that brings one completes them all.
+final class PollService: EdgeService {
+  unowned(unsafe) let edge: EdgeReactor
+
+  init(_ edge: EdgeReactor) { self.edge = edge }
+
+  // MARK: Reading
+
+  /// Returns false if the result is full. Current values are limited only by their size.
+  func add(_ record: RecordView, _ shard: ShardID, isCurrent: Bool, to poll: Poll, _ reader: Reader, _ connection: Connection) -> Bool {
+    let result = poll.result
+    let isTooLarge = result.count > 0 && result.events.count + record.length > RequestLimits.bytesPerResponse
+    reader.limitReached = isTooLarge || (!isCurrent && result.count >= poll.limit)
+    guard !reader.limitReached else { return false }
+    fanout[poll.format].encoder.appendMessage(record, shard, at: edge.time(of: record, shard), isCurrent: isCurrent, into: &result.events)
+    result.count += 1
+    if !isCurrent { connection.session.transport.deliveries += 1 }
+    return true
+  }
+
+  func caughtUp(_ poll: Poll, _ reader: Reader, _ connection: Connection) {
+    let result = poll.result
+    result.hasEnded = poll.waits ? fanout.areClosed(reader.filters) : reader.cursors[0].shardCursors.allSatisfy(\.isLast)
+    // The rules may have changed since the request was checked.
+    guard result.count == 0, result.gap == nil, !result.hasEnded, let audience = reader.audience, let deadline = poll.deadline, deadline > now,
+      !edge.isDraining, connection.usesOnlyAllowedTopics
+    else { return finish(poll, reader, connection) }
+    audience.remove(reader: connection.key)
+    audience.waiters.append((connection.key, audience.stream.end))
+    (connection.reader, connection.waitingPoll) = (nil, reader)
+    connection.setTimer(after: deadline - now)
+  }
+
+  func finish(_ poll: Poll, _ reader: Reader, _ connection: Connection, error: ShardError? = nil) {
+    connection.stopReading()
+    (poll.result.positions, poll.result.valuesPosition) = (reader.positions, reader.valuesPosition)
+    poll.then(error.map { .failure($0) } ?? .success(poll.result))
+  }
+
+  // MARK: Waiting
+
+  /// Returns the reader of the poll, if one was waiting.
+  func stopWaiting(_ connection: Connection) -> Reader? {
+    guard let reader = connection.waitingPoll else { return nil }
+    connection.waitingPoll = nil
+    reader.audience?.remove(waiter: connection.key)
+    return reader
+  }
+
+  /// The poll waits no longer.
+  func finishWaiting(_ connection: Connection) {
+    // If a message has arrived in this turn, the result at the end of the turn contains it.
+    guard connection.waitingPoll?.audience?.hasMessages(for: connection.key) == false, let reader = stopWaiting(connection), let poll = reader.poll
+    else { return }
+    for (index, shard) in reader.shards.enumerated() { reader.cursors[0].shardCursors[index].offset = fanout.feeds[shard.index].upTo }
+    finish(poll, reader, connection)
+  }
+
+  /// Completes all polls that have new messages. Those that have waited for the same ones get the same result.
+  func answerWaiters() {
+    while let index = fanout.audiencesToAnswer.popLast() {
+      guard let audience = fanout.audiences[index] else { continue }
+      audience.hasResponsesDue = false
+      let (end, transport) = (audience.stream.end, fanout[audience.format].transport)
+      let due = audience.waiters.filter { $0.position < end }
+      audience.waiters.removeAll { $0.position < end }
+      if let oldest = audience.stream.oldestUnsent { transport.latency.record(from: oldest, to: host.wallTime, times: due.count) }
+      var shared: (position: UInt64, result: PollResult)?
+      for waiter in due {
+        guard let connection = connections[waiter.connection], let reader = connection.waitingPoll, let poll = reader.poll else { continue }
+        connection.waitingPoll = nil
+        if shared?.position != waiter.position { shared = (waiter.position, result(of: audience, from: waiter.position)) }
+        if let result = shared?.result, result.count <= poll.limit {
+          transport.deliveries += result.count
+          poll.then(.success(result))
+        } else {
+          // The reader takes as many as it may from the recent pushes.
+          (connection.reader, poll.deadline) = (reader, now)
+          fanout.addReader(to: audience, connection.key)
+          edge.reading.scheduleReader(of: connection)
+        }
+      }
+    }
+  }
+
+  private func result(of audience: Audience, from position: UInt64) -> PollResult {
+    let result = PollResult()
+    audience.stream.forEachPiece(in: position..<audience.stream.end) {
+      result.events.append(UnsafeRawBufferPointer(start: $0.start, count: $0.count))
+    }
+    result.count = audience.stream.messages(from: position)
+    result.positions = zip(audience.shards, fanout.cursor(of: audience)).map { Position($0, $1) }
+    (result.hasEnded, result.isLive) = (fanout.areClosed(audience.filters), true)
+    return result
+  }
+}

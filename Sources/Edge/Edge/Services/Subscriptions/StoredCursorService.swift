@@ -1,0 +1,43 @@
+internal import Core
+internal import EdgeKit
+internal import Feeds
+internal import Reading
+
+/// Advances the stored cursors that are acknowledged automatically. A message counts as acknowledged when it has been written to the socket.
+final class StoredCursorService: EdgeService {
+  unowned(unsafe) let edge: EdgeReactor
+  /// The members of audiences that have such a cursor.
+  private var members: [SlotKey] = []
+
+  init(_ edge: EdgeReactor) { self.edge = edge }
+
+  func watch(_ connection: Connection) { if !members.contains(connection.key) { members.append(connection.key) } }
+
+  /// Runs once a second.
+  func acknowledgeAll() { members.removeAll { connections[$0].map(acknowledgeWritten) != true } }
+
+  /// Acknowledges what a member of an audience was sent. Returns false if it has no stored cursor.
+  @discardableResult func acknowledgeWritten(_ connection: Connection) -> Bool {
+    guard let audience = connection.audience else { return false }
+    var subscriptions = connection.subscriptionSet?.resting ?? []
+    guard connection.storedCursor != nil || subscriptions.contains(where: { $0.storedCursor != nil }) else { return false }
+    // Output that still waits for the socket has not been sent.
+    guard connection.output.isEmpty else { return true }
+    let offsets = edge.reading.offsets(ofMember: connection, in: audience)
+    acknowledge(&connection.storedCursor, at: zip(audience.shards, offsets).map { Position($0, $1) })
+    for index in subscriptions.indices where subscriptions[index].storedCursor != nil {
+      let positions = subscriptions[index].shardCursors.map { Position($0.shard, offsets[Int(audience.shardIndices[$0.shard.index])]) }
+      acknowledge(&subscriptions[index].storedCursor, at: positions)
+    }
+    if !subscriptions.isEmpty { connection.subscriptionSet?.resting = subscriptions }
+    return true
+  }
+
+  func acknowledge(_ stored: inout StoredCursor?, at positions: [Position]) {
+    guard let known = stored, known.acknowledgesAutomatically else { return }
+    let cursor = Cursor(cluster: settings.cluster, positions: positions)
+    guard known.acknowledged != cursor else { return }
+    stored?.acknowledged = cursor
+    edge.registry.storeCursor?(known.name, cursor)
+  }
+}

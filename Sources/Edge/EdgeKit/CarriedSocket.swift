@@ -1,0 +1,39 @@
+public import Core
+
+/// A socket that exists only within the connection of another client. To the edge, it is a client of its own, so a slow one is handled like a slow
+/// connection.
+public protocol CarriedSocket: AnyObject {
+  /// The edge sets it before any other call. Report events for it with `socketReady`.
+  var client: SlotKey? { get set }
+  var unsentBytes: Int { get }
+
+  func receive(into target: UnsafeMutableRawBufferPointer) -> ClientInput
+  /// Returns how many bytes were accepted; nil if the socket has ended.
+  func send(_ bytes: UnsafeRawBufferPointer) -> Int?
+  func finishSending()
+  func close()
+}
+
+/// The result of reading from a client's socket.
+public enum ClientInput: Hashable, Sendable {
+  /// The number of bytes. Unless more input may be there, the poller reports the next.
+  case bytes(Int, mayHaveMore: Bool)
+  case wouldBlock
+  /// The client sends nothing more.
+  case closed
+  case failed
+}
+
+/// What happened to a socket. The bits are those of epoll.
+public struct SocketEvents: OptionSet, Sendable {
+  public let rawValue: UInt32
+  public init(rawValue: UInt32) { self.rawValue = rawValue }
+
+  public static let readable = SocketEvents(rawValue: 0x1)
+  public static let writable = SocketEvents(rawValue: 0x4)
+  public static let error = SocketEvents(rawValue: 0x8)
+  /// Both directions are closed.
+  public static let hangup = SocketEvents(rawValue: 0x10)
+  /// The client sends nothing more. Its last bytes may still be unread.
+  public static let peerFinished = SocketEvents(rawValue: 0x2000)
+}

@@ -1,0 +1,200 @@
+public import Access
+public import Core
+public import Feeds
+public import Reading
+public import Security
+
+/// A connected client, as its protocol sees it. The commands check grants, limits and budgets themselves, so a protocol cannot forget them.
+public typealias Client = any ClientCommands
+
+public protocol ClientCommands: ConnectionCommands, AccessCommands, PublishingCommands, ReadingCommands {
+  var context: EdgeContext { get }
+}
+
+/// The part of a client that is read without a call. Small properties stand together, so that the object needs no padding.
+open class ClientState {
+  /// Finds the client again, see `EdgeCommands.client`.
+  public let key: SlotKey
+  /// The protocol that the client speaks.
+  public package(set) final var session: any ClientProtocol
+  /// Append to it, and call `scheduleWrite`.
+  public final var output = OutputQueue()
+  /// Who the client is, and what it may do.
+  public package(set) final var access: ClientAccess
+  /// When the client last sent something.
+  public package(set) final var lastActive: Instant
+
+  public package(set) final var isClosed = false
+  public package(set) final var isWriteScheduled = false
+  /// The socket has accepted less than it was given, and is not writable yet.
+  public package(set) final var isBlocked = false
+  /// The client has closed its sending side. Its last bytes may still be in the socket.
+  public package(set) final var peerHasShutDown = false
+  /// The node is full, and has accepted the client only for a health check.
+  public package(set) final var isFromReserve = false
+  /// See `throttle`.
+  public package(set) final var isThrottled = false
+  /// The connection ends after the next complete write. Unlike after `closeWhenSent`, the protocol continues until then.
+  public final var closesWhenSent = false
+
+  package init(key: SlotKey, session: any ClientProtocol, access: ClientAccess, now: Instant) {
+    self.key = key
+    self.session = session
+    self.access = access
+    lastActive = now
+  }
+}
+
+public protocol ConnectionCommands: ClientState {
+  /// Sends the output at the end of this turn.
+  func scheduleWrite()
+  /// Call this when the protocol no longer pauses the input, or with `evenIfEmpty` when it can continue without further input.
+  func resumeInput(evenIfEmpty: Bool)
+  /// The input that `receive` has not consumed.
+  var undecodedBytes: Int { get }
+  /// Call this when `heldBytes` has changed.
+  func countMemory()
+
+  /// Replaces the client's timer.
+  func setTimer(after span: TimeSpan)
+  func clearTimer()
+
+  /// From now on, the client speaks another protocol.
+  func speak(_ session: any ClientProtocol)
+  /// The protocol that the client has chosen in its TLS handshake (ALPN).
+  var applicationProtocol: String? { get }
+  /// Whether this is a `CarriedSocket`.
+  var isCarried: Bool { get }
+
+  /// Closes the connection after its output has been sent. No more input is read.
+  func closeWhenSent()
+  func close()
+  /// Closes a connection from the reserve as if the listener had refused it.
+  func refuse(as listener: ListenerProtocol)
+}
+
+public protocol AccessCommands: ClientState {
+  var isEncrypted: Bool { get }
+  /// How the client has identified itself when it connected, for example with a certificate.
+  var socketCredentials: Credentials? { get }
+
+  /// Finds out who the client is. If the result is nil, the event `signedIn` follows. `forwardedFor` counts only if a trusted proxy has sent it.
+  func signIn(with credentials: Credentials, forwardedFor: @autoclosure () -> String?) -> SignInResult?
+  /// Uses the result for all further requests, or with nil signs the client out. Returns why that is not possible.
+  @discardableResult func use(_ access: ClientAccess?) -> String?
+  /// Continues with new credentials of the same user. Returns why that is not possible.
+  func renew(with result: SignInResult) -> String?
+  /// Ends what the client may no longer receive. Call it when a client with subscriptions has been told about its new access.
+  func enforceAccess()
+  /// Whether `signIn` would immediately give the same result for the same credentials.
+  var isAccessCurrent: Bool { get }
+
+  /// For a client that cannot send: returns the secret number with which another one can pass on a new token, see `NodeControl.replaceToken`.
+  func expectToken() -> UInt64
+  /// That token was refused. Another one can follow.
+  func discardToken()
+
+  /// Records that the client may not make a request, and returns the problem for it.
+  func accessProblem(_ detail: String) -> Problem
+  /// Records what an administrator has done.
+  func recordCommand(_ command: String)
+}
+
+public protocol PublishingCommands: ClientState {
+  /// Returns why the message is refused, or nil. Its parts must be within `RequestLimits`, and its topic must be valid.
+  func publish(_ message: inout NewMessage) -> Problem?
+  /// Counts messages for the user's rate limit. Returns why they must be refused, or nil.
+  func countPublishes(_ count: Int) -> Problem?
+  /// Counts messages that are accepted in any case. If they were too many, the client `isThrottled` until the event `mayPublishAgain`.
+  func throttle(after count: Int)
+}
+
+public protocol ReadingCommands: ClientState {
+  /// The commands for a protocol that has a `subscriber`.
+  var subscriptions: any SubscriptionCommands { get }
+  /// Starts the only subscription of a client. Returns why it is refused, or nil.
+  func subscribe(to query: ReadQuery, as format: EventFormat, advancing cursor: StoredCursor?) -> Problem?
+  /// Collects the available messages for one response. Returns why that is refused, or nil.
+  func poll(_ request: PollRequest, then: @escaping (Result<PollResult, ShardError>) -> Void) -> Problem?
+  /// Completes a poll that waits for its first message now.
+  func finishPoll()
+  /// Finds out where a query starts, and reads nothing. The subscriptions must be paused.
+  func findStart(of query: ReadQuery, then: @escaping (Result<Cursor, ShardError>) -> Void)
+  /// Returns why the budgets do not cover a subscription to these filters alone, or nil.
+  func budgetProblem(of filters: [Filter]) -> Problem?
+
+  /// Ends the only subscription.
+  func stopReading()
+  /// Call this when the client accepts messages again.
+  func continueReading()
+  var readingState: ReadingState { get }
+  /// What a client outside of a shared stream has been sent. With `onlyKnown`, subscriptions that do not know their start yet are left out.
+  func positions(onlyKnown: Bool) -> [Position]
+  /// Counts a message that the protocol has delivered itself.
+  func countDelivery(of record: RecordView)
+
+  /// Sends a request to a shard. `then` gets the reply, unless the client has gone. Messages need the grant `subscribe`, and what other clients own
+  /// needs `admin`, unless the protocol `checksGrants` itself.
+  func ask(_ shard: ShardID, _ operation: ShardRequest.Operation, checksGrants: Bool, then: @escaping (Result<ShardReply, Problem>) -> Void)
+}
+
+/// Shorter forms.
+extension ClientCommands {
+  public func write(_ content: (inout ByteBuffer) -> Void) {
+    content(&output.own)
+    scheduleWrite()
+  }
+
+  public func resumeInput() { resumeInput(evenIfEmpty: false) }
+  public func signIn(with credentials: Credentials) -> SignInResult? { signIn(with: credentials, forwardedFor: nil) }
+
+  public func allows(_ action: Permissions.Action, _ text: UnsafeRawBufferPointer) -> Bool { access.permissions.allows(action, text) }
+  public func allows(_ action: Permissions.Action, _ text: Bytes) -> Bool { text.withUnsafeBytes { allows(action, $0) } }
+  public var isAdministrator: Bool { access.permissions.allows(.admin) }
+
+  /// The owner of what the client creates now.
+  public var owner: Owner { context.isAccessEnforced ? access.owner : .implicit }
+
+  /// Why the client may not change what others rely on; nil if it may. Reading alone needs no user.
+  public func problem(unlessUser detail: String) -> Problem? { context.isAccessEnforced && !access.identity.isSignedIn ? accessProblem(detail) : nil }
+
+  /// Why `publish` would refuse this topic, or nil.
+  public func refusal(ofTopic topic: UnsafeRawBufferPointer, for grant: Permissions.Action = .publish) -> Problem? {
+    if Topic.isSystem(topic) { return Problem(.forbidden, "Topics that begin with '$' are reserved for the system. Publish to another topic.") }
+    return allows(grant, topic) ? nil : accessProblem("You may not publish to this topic.")
+  }
+
+  /// Why the client may not subscribe to these filters, or nil.
+  public func refusal(of filters: [Filter]) -> Problem? {
+    filters.first { !allows(.subscribe, $0.bytes) }.map { accessProblem("You may not subscribe to '\($0)'.") }
+  }
+
+  /// Publishes a plain message, and checks everything. The result comes to `publishFinished` with the returned number.
+  public func publish(_ payload: Bytes, to topic: Bytes) throws(Problem) -> UInt32 {
+    if let error = topic.withUnsafeBytes(Topic.validationError) { throw Problem(.badRequest, "Invalid topic: \(error.description).") }
+    let limit = context.settings.maximumMessage
+    guard payload.count <= limit else { throw Problem(.contentTooLarge, "A message can have at most \(limit) bytes.") }
+    let number = context.requestNumbers.next()
+    let problem = NewMessage.with(topic: topic, payload: payload) { message in
+      (message.draft.flags, message.number) = (RecordFlags(payload: payload.bytes, isJSON: false), number)
+      return publish(&message)
+    }
+    if let problem { throw problem }
+    return number
+  }
+
+  public func read(_ request: ReadRequest, from shard: ShardID, checksGrants: Bool = true, then: @escaping (Result<ReadReply.Page, Problem>) -> Void)
+  {
+    ask(shard, .read(request), checksGrants: checksGrants) { result in
+      then(result.flatMap { if case .read(let reply) = $0 { reply.result.mapError { Problem($0) } } else { .failure(Problem(.unknownOutcome)) } })
+    }
+  }
+
+  /// Sends a request to a feature, whose service has checked the grants.
+  public func ask<Answer: FeatureValue>(_ shard: ShardID, _ operation: ShardRequest.Operation, then: @escaping (Result<Answer, ShardError>) -> Void) {
+    ask(shard, operation, checksGrants: false) { result in
+      guard case .success(let reply) = result, let answer = FeatureAnswer<Answer>(reply) else { return then(.failure(.unknownOutcome)) }
+      then(answer.result)
+    }
+  }
+}

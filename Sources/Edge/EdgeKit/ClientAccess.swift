@@ -1,0 +1,108 @@
+public import Access
+public import Core
+public import Feeds
+public import Security
+
+/// Who a client is and what it may do. All connections with the same credentials use the same object.
+public final class ClientAccess {
+  /// Changes only if the operator's application says something new about the same credentials.
+  public private(set) var identity: Identity
+  /// They change with the rules.
+  public private(set) var permissions: Permissions
+  public private(set) var limits: UserLimits
+  /// The version of the rules when they were determined.
+  package var rulesVersion = 0
+  package private(set) var isOver = false
+  /// The user of an identity never changes.
+  public private(set) lazy var owner = Owner(identity: identity)
+  public let publicName: Bytes?
+  /// Counts what the user does on this node; nil for clients without a name.
+  package let usage: (any SharedUserUsage)?
+  /// The password that the client has signed in with, if the node has checked it.
+  public let password: PasswordCheck?
+  /// Identifies the credentials; nil for clients without any.
+  package var digest: CredentialDigest?
+  /// The connections that use these credentials.
+  package var connections: Set<SlotKey> = []
+  /// Only for answers of the operator's application: it is asked again with these credentials at this time.
+  package var renewal: (credentials: Credentials, at: Instant)?
+
+  package init(
+    _ identity: Identity, _ permissions: Permissions, _ limits: UserLimits = UserLimits(), usage: (any SharedUserUsage)? = nil,
+    password: PasswordCheck? = nil
+  ) {
+    self.identity = identity
+    publicName = identity.publicName
+    self.permissions = permissions
+    self.limits = limits
+    self.usage = usage
+    self.password = password
+  }
+
+  package func isExpired(at now: WallTime) -> Bool { identity.expiresAt.map { $0 <= now } ?? false }
+
+  /// The name with which a message on this topic is stamped; empty if it gets none.
+  @inline(__always) public func sender(on topic: UnsafeRawBufferPointer) -> Bytes {
+    guard let publicName, permissions.stamps(topic) else { return Bytes() }
+    return publicName
+  }
+
+  public func sender(on topic: Bytes) -> Bytes { topic.withUnsafeBytes { sender(on: $0) } }
+
+  /// Applies the current rules.
+  package func update(_ identity: Identity, by policy: AccessPolicy) {
+    self.identity = identity
+    permissions = policy.permissions(of: identity)
+    limits = policy.limits(of: identity)
+  }
+
+  package func withdraw() { permissions = .nothing }
+
+  /// The application has taken the access back. Changed rules do not return it.
+  package func end() {
+    isOver = true
+    withdraw()
+  }
+
+  package func allowEverything() { (permissions, limits) = (.everything, UserLimits()) }
+}
+
+/// The answer to a client's credentials.
+public enum SignInResult {
+  case accepted(ClientAccess)
+  case refused(String)
+  /// Nobody can tell at the moment whether the credentials are right.
+  case unavailable(String)
+}
+
+extension Owner {
+  /// The owner of what a client of a node with access control creates.
+  init(identity: Identity) {
+    let text = identity.user.map { "user:" + Owner.escaped($0) } ?? identity.tokenDigest.map { "token:" + $0 } ?? "anonymous"
+    guard let owner = Owner(text) ?? Owner("long-name:" + Identity.digest(of: Array(text.utf8))) else {
+      preconditionFailure("a digest is short and printable")
+    }
+    self = owner
+  }
+
+  /// Percent-encodes all bytes that are not printable ASCII.
+  private static func escaped(_ name: String) -> String {
+    name.utf8.map { byte in
+      if byte > 0x20, byte < 0x7f, byte != UInt8(ascii: "%") { return String(Unicode.Scalar(byte)) }
+      return (byte < 16 ? "%0" : "%") + String(byte, radix: 16, uppercase: true)
+    }.joined()
+  }
+}
+
+/// Why a connection has lost its access.
+public enum AccessEnd {
+  case revoked
+  case expired
+
+  public var explanation: String {
+    switch self {
+    case .revoked: "You may no longer read one of your topics. Connect again to continue with the others."
+    case .expired: "Your token or certificate has expired. Connect again with a new one."
+    }
+  }
+}

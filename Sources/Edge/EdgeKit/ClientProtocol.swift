@@ -1,0 +1,143 @@
+public import Core
+public import Feeds
+public import Reading
+
+/// A protocol that clients speak. Each client has an object of its own, unless the protocol keeps no state.
+///
+/// It is called with input, events and results, and answers with the commands of the `Client`. It has no socket and no clock.
+///
+/// ```
+///   socket ─▶ receive ─▶ ClientProtocol ─ publish, subscribe, … ─▶ Client ─▶ shards
+///   socket ◀─ output ◀───┘      ▲─ publishFinished, events ◀───────┘
+/// ```
+public protocol ClientProtocol: AnyObject {
+  /// What status and metrics call its clients.
+  var transport: Transport { get }
+  var traits: ClientTraits { get }
+  /// Nil if a client has one subscription at most.
+  var subscriber: (any Subscriber)? { get }
+
+  /// Handles input, and returns how many bytes it has consumed. The rest is passed again, with newer input after it.
+  func receive(_ input: UnsafeMutableRawBufferPointer, from client: Client) -> Int
+  /// Pass the events that need nothing special to `handleByDefault`.
+  func handle(_ event: ClientEvent, _ client: Client)
+  func handle(_ event: SubscriptionEvent, _ client: Client)
+  /// The result of a message that was published with this number.
+  func publishFinished(_ number: UInt32, _ shard: ShardID, _ outcome: PublishResult.Outcome, _ client: Client)
+  /// Only with `deliversItself`. Returns false, and writes nothing, if the client accepts no more until `continueReading`.
+  func deliver(_ record: RecordView, _ shard: ShardID, isCurrent: Bool, _ client: Client) -> Bool
+
+  /// Whether further input must wait, for example for a response.
+  func isInputPaused(_ client: Client) -> Bool
+  /// Whether the client waits for nothing and can be disconnected without notice.
+  func isIdle(_ client: Client) -> Bool
+  /// The memory that it holds for the client besides the output, where that can be much more than the client has sent.
+  var heldBytes: Int { get }
+  /// Whether the client may still do what the protocol does for it outside of subscriptions. The edge checks those itself.
+  func mayContinue(_ client: Client) -> Bool
+}
+
+public struct ClientTraits: OptionSet, Sendable {
+  public let rawValue: UInt8
+  public init(rawValue: UInt8) { self.rawValue = rawValue }
+
+  /// Input is not passed to `receive`.
+  public static var discardsInput: ClientTraits { ClientTraits(rawValue: 1) }
+  /// The client keeps the memory of its output for the next response.
+  public static var keepsOutputMemory: ClientTraits { ClientTraits(rawValue: 2) }
+  /// Outside of a shared stream, the protocol gets each message and gap. Otherwise the edge writes them with the encoder of the format.
+  public static var deliversItself: ClientTraits { ClientTraits(rawValue: 4) }
+}
+
+/// What most protocols do.
+extension ClientProtocol {
+  public var traits: ClientTraits { [] }
+  public var subscriber: (any Subscriber)? { nil }
+
+  public func handle(_ event: ClientEvent, _ client: Client) { client.handleByDefault(event) }
+  public func handle(_ event: SubscriptionEvent, _ client: Client) { client.handleByDefault(event) }
+  public func publishFinished(_ number: UInt32, _ shard: ShardID, _ outcome: PublishResult.Outcome, _ client: Client) {}
+  public func deliver(_ record: RecordView, _ shard: ShardID, isCurrent: Bool, _ client: Client) -> Bool { false }
+
+  public func isInputPaused(_ client: Client) -> Bool { client.output.pendingBytes > RequestLimits.queuedResponseBytes }
+  public func isIdle(_ client: Client) -> Bool { false }
+  public var heldBytes: Int { 0 }
+  public func mayContinue(_ client: Client) -> Bool { true }
+}
+
+/// What happens to a client.
+public enum ClientEvent {
+  case started
+  /// Everything that has arrived has been passed to `receive`.
+  case inputHandled
+  /// The client has received all output, and accepts more.
+  case outputSent
+  case timer
+  /// A feature tells the client something that is not a message of a topic.
+  case notice(Notice)
+
+  /// The answer to the client's credentials, if `signIn` could not give it immediately.
+  case signedIn(SignInResult)
+  /// The client's credentials expire soon.
+  case accessExpires(at: WallTime)
+  /// The client may no longer do what it is doing.
+  case accessEnded(AccessEnd)
+  /// A second has passed since `throttle`.
+  case mayPublishAgain
+
+  /// The client should connect to another node.
+  case drain
+  /// The client sends nothing more.
+  case inputEnded
+  /// The client has closed the connection completely.
+  case disconnected
+  /// Nothing can be sent or received any longer.
+  case socketFailed
+  /// The connection closes when its output is sent. The protocol appends what must come last.
+  case closing
+  /// The connection ends. Its subscriptions still exist.
+  case ended
+}
+
+/// What happens to the subscriptions of a client.
+public enum SubscriptionEvent {
+  /// The starts of these subscriptions are known, see `Client.positions`. The only subscription of a client is not listed.
+  case started([SubscriptionCursor])
+  /// The edge is about to write the first thing for the only subscription of a client.
+  case outputBegins
+  /// Some messages no longer exist, or a cursor is not valid here. Only with `deliversItself`.
+  case gap(SubscriptionGap)
+  /// From now on, a `Subscriber` receives a stream that it shares with others who have these filters, and the heartbeats of that stream.
+  case joinedStream([Filter])
+  case leftStream
+  /// No subscription is behind.
+  case caughtUp
+  /// The subscription with this name has ended, because all its topics are closed.
+  case closed(String)
+  /// The client may no longer receive these filters. Its other ones continue.
+  case revoked([Filter])
+  /// A read has failed. `continueReading` repeats it.
+  case failed(ShardError)
+  /// The budget of the user does not cover the subscriptions. Nothing is delivered.
+  case overBudget
+}
+
+extension ClientCommands {
+  /// Ends the connection if it cannot or may not continue, and ignores all other events.
+  @inline(__always) public func handleByDefault(_ event: ClientEvent) {
+    switch event {
+    case .inputEnded, .socketFailed: close()
+    case .drain, .accessEnded: closeWhenSent()
+    default: break
+    }
+  }
+
+  /// A client that is not told what it misses is disconnected, so that it misses nothing unnoticed.
+  public func handleByDefault(_ event: SubscriptionEvent) {
+    switch event {
+    case .gap, .revoked, .failed, .overBudget: closeWhenSent()
+    case .closed: if session.subscriber == nil { closeWhenSent() }
+    case .started, .outputBegins, .joinedStream, .leftStream, .caughtUp: break
+    }
+  }
+}

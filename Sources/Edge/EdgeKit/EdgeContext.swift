@@ -1,0 +1,112 @@
+public import Access
+public import Clocks
+public import Core
+public import Feeds
+public import Reading
+
+/// The edge of one event loop, as the services of protocols and features see it. Its commands act for the node, and check no grants.
+public typealias EdgeContext = any EdgeCommands
+
+/// The part of an edge that is read without a call.
+open class EdgeState {
+  public let id: EdgeReactorID
+  public let settings: EdgeSettings
+  public let renderer: EventRenderer
+  /// What only the whole node knows and can do.
+  public unowned(unsafe) let node: any NodeControl
+  public final var counters = EdgeCounters()
+  public final var requestNumbers = RequestNumbers()
+  /// For building output whose length is needed first. Never used across calls.
+  public final var scratch = ByteBuffer(capacity: 4096)
+  /// Whether clients are restricted at all.
+  public package(set) final var isAccessEnforced: Bool
+  public package(set) final var isDraining = false
+
+  package init(id: EdgeReactorID, settings: EdgeSettings, node: any NodeControl) {
+    self.id = id
+    self.settings = settings
+    self.node = node
+    renderer = EventRenderer(cluster: settings.cluster)
+    isAccessEnforced = settings.access != nil
+  }
+}
+
+public protocol EdgeClock: AnyObject {
+  /// The monotonic time and the time of day of the current turn.
+  var now: Instant { get }
+  var wallTime: WallTime { get }
+  /// The current time by the clock of the record's shard. It decides whether the record has expired.
+  func time(of record: RecordView, _ shard: ShardID) -> WallTime
+  /// The key is from `Registry.addTimer`.
+  func schedule(_ timer: TimerKey, after span: TimeSpan)
+  /// Requests another turn without sleeping.
+  func requestImmediateTurn()
+  /// A number that reveals nothing about the others. It is the only source of randomness.
+  func randomNumber() -> UInt64
+}
+
+public protocol EdgeCommands: EdgeState, EdgeClock {
+  /// The current rules; nil if everybody may do everything.
+  var accessControl: AccessControl? { get }
+
+  /// Nil if the client has gone.
+  func client(_ key: SlotKey) -> Client?
+  func client(inSlot slot: Int) -> Client?
+  /// All slots, divided into steps.
+  func makeSweep() -> Sweep
+
+  /// The reply comes to `Registry.receive`.
+  func ask(_ shard: ShardID, _ request: ShardRequest)
+  /// Publishes a record that is already encoded. The result comes to `Registry.receive`.
+  func publish(encoded record: UnsafeRawBufferPointer, _ ticket: Ticket)
+  /// Whether records of this size join the shard's earlier ones in one batch. A shard refuses each batch on its own.
+  func hasRoom(for bytes: Int, in shard: ShardID) -> Bool
+
+  /// Accepts a client within the connection of another one.
+  func accept(_ socket: any CarriedSocket, within carrier: Client, speaking listener: ListenerProtocol)
+  func socketReady(of client: SlotKey, _ events: SocketEvents)
+}
+
+extension EdgeCommands {
+  public func ask(_ shard: ShardID, _ ticket: Ticket, _ operation: ShardRequest.Operation) {
+    ask(shard, ShardRequest(edge: id, ticket: ticket, operation))
+  }
+
+  /// Returns a number in `0 ..< bound`.
+  public func randomNumber(below bound: Int) -> Int { Int((randomNumber() >> 11) % UInt64(bound)) }
+
+  /// A random delay, so that clients that are disconnected together do not reconnect together.
+  public func reconnectMilliseconds() -> Int { settings.reconnectMilliseconds / 2 + randomNumber(below: max(1, settings.reconnectMilliseconds)) }
+
+  /// The cursor of a new subscription, with the start in each of its shards.
+  public func makeCursor(for query: ReadQuery, subscription: String = "") -> SubscriptionCursor {
+    SubscriptionCursor(query, subscriptionID: subscription, in: settings.cluster, shardCount: settings.shardCount)
+  }
+
+  public func shard(of topic: Bytes) -> ShardID { topic.withUnsafeBytes { Topic.shard(of: $0, among: settings.shardCount) } }
+}
+
+/// What one edge reactor has counted since it started.
+public struct EdgeCounters: Sendable {
+  public var accepted = 0
+  public var refused = 0
+  /// Clients with a wrong password, or a token that is not valid.
+  public var signInsRefused = 0
+  /// Requests that no rule allows.
+  public var requestsRefused = 0
+  public var requests = 0
+  public var published = 0
+  public var publishErrors = 0
+  public var pushes = 0
+  public var gaps = 0
+  public var fellBehind = 0
+  /// Clients that were disconnected because they received nothing for `writeTimeout`.
+  public var writeTimeouts = 0
+  public var reads = 0
+  public var cacheReads = 0
+  /// Reads that were answered by an identical read of another subscriber.
+  public var sharedReads = 0
+  public var protocolErrors = 0
+
+  public init() {}
+}

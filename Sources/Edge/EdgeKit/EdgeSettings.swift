@@ -1,0 +1,65 @@
+public import Access
+public import Reading
+public import Core
+
+/// The configuration of the edge, with defaults for limits and timeouts.
+public struct EdgeSettings: Sendable {
+  public var cluster: ClusterID
+  public var node: NodeID
+  public var nodeName: String
+  public var version: String
+  public var shardCount: Int
+  public var fanout = FanoutLimits()
+  public var reading = ReadingLimits()
+  /// nil: everybody may do everything.
+  public var access: AccessControl?
+  /// Whether the node is not part of a cluster yet. It then reports what it waits for, and serves nothing else.
+  public var isForming = false
+
+  /// The maximum size of a message, and of a request that contains several.
+  public var maximumMessage = 1 << 20
+  /// The maximum number of connections of the node. Further ones are refused.
+  public var maximumConnections = 1_000_000
+  /// The memory for the filters of one user's clients on this node, and again for their unsent output; see `MemoryBudgets`.
+  public var userMemory = 128 << 20
+  /// The filters of all subscriptions of one connection.
+  public var maximumFilters = 100_000
+  public var heartbeat = TimeSpan.seconds(15)
+  /// How long an audience without subscribers keeps its filters, so that reconnecting clients find a warm cache.
+  public var audienceLinger = TimeSpan.seconds(30)
+  /// The average reconnect delay that clients are asked to use. The actual delay is 50 % to 150 % of it.
+  public var reconnectMilliseconds = 2000
+  /// A client that receives nothing of its queued output for this long is disconnected.
+  public var writeTimeout = TimeSpan.seconds(60)
+  /// The same limit for a connection that is already closing.
+  public var closeTimeout = TimeSpan.seconds(10)
+
+  public init(cluster: ClusterID, node: NodeID, nodeName: String, version: String, shardCount: Int) {
+    self.cluster = cluster
+    self.node = node
+    self.nodeName = nodeName
+    self.version = version
+    self.shardCount = shardCount
+  }
+}
+
+/// The limits of a single client.
+public enum RequestLimits {
+  /// The weight of all filters of one connection, beyond `Filter.leastWeight` for each. It also keeps a read with all of them within one frame.
+  public static var filterBytes: Int { 16 << 20 }
+  /// Filters of one request.
+  public static var filters: Int { 1024 }
+  /// Bytes of events in the response to a poll.
+  public static var bytesPerResponse: Int { 1 << 20 }
+  /// Bytes that may be queued for a connection that does not receive its responses. Beyond this, no more requests are
+  /// read.
+  public static var queuedResponseBytes: Int { 1 << 20 }
+  /// Bytes of records that one client has published without a result. Beyond this, its input waits.
+  public static var unansweredBytes: Int { 2 << 20 }
+  /// Bytes of an event type, a content type, and an idempotency key.
+  public static var typeLength: Int { 256 }
+  public static var contentTypeLength: Int { 256 }
+  public static var keyLength: Int { 256 }
+  /// The longest time to live. The record stores milliseconds in 32 bits, which is about 49 days.
+  public static var timeToLive: TimeSpan { TimeSpan(nanoseconds: Int64(UInt32.max) * 1_000_000) }
+}

@@ -1,0 +1,65 @@
+public import Core
+public import Reading
+
+/// The wire format of messages, see `Registry.addFormat`.
+public struct EventFormat: Hashable, Sendable {
+  package let index: UInt8
+  package init(index: UInt8) { self.index = index }
+
+  /// For clients that have no shared stream, and a protocol that `deliversItself`.
+  public static var individual: EventFormat { EventFormat(index: 0) }
+}
+
+/// Encodes the stream that the subscribers of one format share. A record is rendered once for each format that has subscribers.
+public protocol EventEncoder: AnyObject {
+  /// Whether each message begins with the subscriber's whole cursor, see `appendHead`.
+  var carriesCursor: Bool { get }
+  /// Whether a subscription ends when its topics are closed.
+  var endsWithTopics: Bool { get }
+  var hasHeartbeats: Bool { get }
+
+  /// Appends the part of a message that is the same for all subscribers. A current value has no head.
+  func appendMessage(_ record: RecordView, _ shard: ShardID, at time: WallTime, isCurrent: Bool, into buffer: inout ByteBuffer)
+  /// Appends what precedes a message of `length` bytes.
+  func appendHead(cursor: UnsafeRawBufferPointer, before length: Int, into buffer: inout ByteBuffer)
+  /// Appends head and message in one step, if the length is known in advance. Returns the length of the message, or nil if nothing was appended.
+  func appendSimple(_ record: RecordView, cursor: UnsafeRawBufferPointer, into buffer: inout ByteBuffer) -> Int?
+  /// `positions` is the subscribers' cursor, if they should be told it.
+  func appendHeartbeat(_ positions: [Position]?, into buffer: inout ByteBuffer)
+  /// `positions` is where the stream continues. If nothing is appended, the client is disconnected.
+  func appendGap(_ gap: SubscriptionGap, _ positions: [Position], into buffer: inout ByteBuffer)
+}
+
+extension EventEncoder {
+  public var carriesCursor: Bool { false }
+  public var endsWithTopics: Bool { true }
+  public var hasHeartbeats: Bool { false }
+
+  public func appendHead(cursor: UnsafeRawBufferPointer, before length: Int, into buffer: inout ByteBuffer) {}
+  public func appendSimple(_ record: RecordView, cursor: UnsafeRawBufferPointer, into buffer: inout ByteBuffer) -> Int? { nil }
+  public func appendHeartbeat(_ positions: [Position]?, into buffer: inout ByteBuffer) {}
+
+  public func appendGap(_ gap: SubscriptionGap, _ positions: [Position], into buffer: inout ByteBuffer) {}
+}
+
+/// What a record tells its subscribers.
+public enum EventKind {
+  case message
+  case currentValue
+  /// The current value was removed.
+  case cleared
+  /// No message follows in this topic.
+  case closed
+
+  /// The event type, unless the publisher chooses it.
+  public var reservedType: StaticString? { self == .cleared ? EventType.cleared : self == .closed ? EventType.closed : nil }
+}
+
+extension RecordView {
+  /// A message that closes its topic is two events.
+  @inline(__always) public func forEachEvent(isCurrent: Bool, _ body: (EventKind) -> Void) {
+    let flags = flags
+    if !flags.contains(.noMessage) { body(flags.contains(.clear) ? .cleared : isCurrent ? .currentValue : .message) }
+    if flags.contains(.close), !isCurrent { body(.closed) }
+  }
+}

@@ -1,0 +1,25 @@
+public import Core
+
+/// The limits of message delivery, with their defaults.
+public struct FanoutLimits: Sendable {
+  /// The maximum number of parts in one vectored write. The kernel handles this many efficiently.
+  package static let partsPerWrite = 64
+
+  /// Bytes that may wait for one subscriber. Beyond this, only its cursor is kept.
+  public var readerBuffer = 256 << 10
+  /// Bytes of recently pushed messages that are kept for reconnecting subscribers, per shard and reactor.
+  public var recentCacheBytes = 2 << 20
+  /// Writes to subscribers in one turn. A low number means that messages published in the meantime are included, so
+  /// that one round through all subscribers delivers everything that has arrived since it began.
+  public var writesPerTurn = 64
+
+  /// The minimum interval at which an idle SSE stream receives its cursor again. Some clients report each one as an
+  /// event without data. If the cursor were never sent, it could expire although the subscriber has not missed
+  /// anything.
+  public var cursorRefresh = TimeSpan.seconds(60)
+
+  /// A client with more filters than this gets an audience of its own when it adds more. Up to here, each change finds a shared one.
+  public var sharedFilters = 64
+
+  public init() {}
+}

@@ -1,0 +1,73 @@
+public import Core
+public import Feeds
+internal import JSON
+public import Security
+
+/// A message that a client publishes. Its parts stay where they are, and need to be valid only during `publish`.
+public struct NewMessage {
+  public var draft = RecordDraft()
+  public var topic, payload: UnsafeRawBufferPointer
+  public var type, contentType, key, properties: UnsafeRawBufferPointer
+  /// From `requestNumbers`. Without it, no result follows.
+  public var number: UInt32?
+  /// The message is stored only if this is the newest offset of its topic.
+  public var expectedHead: Offset?
+  /// The shard stores the messages of one request together or not at all. Only the last one has a result.
+  public var continuesRequest = false
+  public var endsRequest = true
+  /// Whether the protocol has counted it with `countPublishes` or `throttle`.
+  public var isCounted = false
+  /// A record that only notes a read needs no more than `subscribe`.
+  public var grant = Permissions.Action.publish
+  /// Whose key and current value it is, if not that of the client's present user.
+  public var owner: Owner?
+
+  @inline(__always) public init(topic: UnsafeRawBufferPointer, payload: UnsafeRawBufferPointer) {
+    let nothing = UnsafeRawBufferPointer(start: nil, count: 0)
+    (self.topic, self.payload, type, contentType, key, properties) = (topic, payload, nothing, nothing, nothing, nothing)
+  }
+
+  /// Calls `body` with a message of these parts.
+  public static func with<Result>(
+    topic: Bytes, type: Bytes = Bytes(), contentType: Bytes = Bytes(), key: Bytes = Bytes(), properties: Bytes = Bytes(), payload: Bytes,
+    _ body: (inout NewMessage) -> Result
+  ) -> Result {
+    func part(_ bytes: Bytes) -> UnsafeRawBufferPointer { UnsafeRawBufferPointer(start: bytes.isEmpty ? nil : bytes.readPointer, count: bytes.count) }
+    var message = NewMessage(topic: part(topic), payload: part(payload))
+    (message.type, message.contentType, message.key, message.properties) = (part(type), part(contentType), part(key), part(properties))
+    return withExtendedLifetime((topic, type, contentType, key, properties, payload)) { body(&message) }
+  }
+
+  @inline(__always) public func encode(key: UnsafeRawBufferPointer, into buffer: inout ByteBuffer) {
+    draft.encode(topic: topic, type: type, contentType: contentType, key: key, properties: properties, payload: payload, into: &buffer)
+  }
+}
+
+extension RecordFlags {
+  /// Determines once whether a payload is text or JSON, for all later renderings.
+  public init(payload: RawSpan, isJSON: Bool) {
+    let isText = payload.withUnsafeBytes { UTF8Validator.isValid($0) }
+    self = !isText ? [] : isJSON && JSONValidator.validate(payload) == nil ? [.text, .json] : .text
+  }
+}
+
+/// The rules for event types, in all protocols.
+public enum EventType {
+  /// The prefix of the event types that Tidings uses itself, for example in server-sent events.
+  public static let reserved: StaticString = "tidings."
+  public static let cleared: StaticString = "tidings.cleared"
+  public static let closed: StaticString = "tidings.closed"
+  public static let interrupted: StaticString = "tidings.interrupted"
+
+  /// Returns what is wrong with an event type, or nil. It must be a single line, because server-sent events send it as
+  /// one.
+  public static func problem(_ type: UnsafeRawBufferPointer) -> String? {
+    guard type.count <= RequestLimits.typeLength, isOneLine(type) else {
+      return "An event type must be a single line of at most \(RequestLimits.typeLength) bytes."
+    }
+    let isReserved = reserved.withUTF8Buffer { type.starts(with: $0) }
+    return isReserved ? "Event types that begin with 'tidings.' are reserved." : nil
+  }
+
+  public static func isOneLine(_ text: UnsafeRawBufferPointer) -> Bool { text.allSatisfy { $0 >= 0x20 && $0 != 0x7f } }
+}

@@ -1,0 +1,87 @@
+public import Core
+
+/// What only the whole node knows and can do. Each closure is called once, on the event loop that has passed it.
+public protocol NodeControl: AnyObject {
+  /// Why the node is not ready; nil if it is.
+  var notReadyReason: String? { get }
+
+  /// The status of the cluster, as JSON.
+  func status(then: @escaping (Bytes) -> Void)
+  /// The metrics, in Prometheus' text format.
+  func metrics(then: @escaping (Bytes) -> Void)
+  func summary(then: @escaping (NodeSummary) -> Void)
+
+  /// The result is a JSON object. The command is then being carried out.
+  func run(_ command: AdminCommand, on node: String, then: @escaping (Result<Bytes, Problem>) -> Void)
+  /// Waits until a broker can be stopped safely. If that takes longer than `wait`, `then` gets the reason.
+  func awaitMaintenance(within wait: TimeSpan, then: @escaping (Problem?) -> Void)
+
+  /// Passes a new token to the client that has got this number from `expectToken`, on any event loop.
+  func replaceToken(ofStream number: UInt64, by token: Bytes)
+  /// Writes a warning to the node's log.
+  func warn(_ event: String, _ message: String, _ fields: KeyValuePairs<String, LogValue>)
+}
+
+/// A command of an operator for one node.
+public enum AdminCommand: String, Sendable, CaseIterable {
+  /// Move leadership and clients to other nodes. The node keeps running.
+  case drain
+  /// End draining.
+  case resume
+  /// Move everything to other nodes, and leave the cluster permanently.
+  case leave
+}
+
+/// The state of the node and its cluster, as far as the node knows it.
+public struct NodeSummary {
+  public struct Count {
+    public var total = 0
+    public var alive = 0
+  }
+
+  public var uptime = TimeSpan.zero
+  public var allocatedBytes = 0
+  /// Of all event loops of this node.
+  public var reports: [PluginReport] = []
+
+  /// As in the status.
+  public var state = ""
+  public var nodes = Count()
+  /// Nodes that store shards, and nodes that serve clients. A node that does both counts in both.
+  public var brokers = Count()
+  public var edges = Count()
+  public var shards = 0
+  public var leaderlessShards = 0
+  public var underReplicatedShards = 0
+  public var connections = 0
+  public var currentValues = 0
+  /// `PluginReport.totals` of all nodes.
+  public var totals: [String: Int] = [:]
+  /// Of the nodes that are alive, without duplicates.
+  public var versions: [String] = []
+
+  public init() {}
+}
+
+/// What the plug-ins of one event loop report.
+public struct PluginReport: Sendable {
+  public struct Counter: Sendable {
+    public let name: String
+    public let help: String
+    public let label: (name: String, value: String)?
+    public let value: Int
+  }
+
+  public private(set) var counters: [Counter] = []
+  /// Numbers that are added up over the whole cluster.
+  public var totals: [String: Int] = [:]
+  /// For the plug-in that has added them.
+  public var values: [any Sendable] = []
+
+  public init() {}
+
+  /// Adds a metric. Every event loop must add the same ones, in the same order.
+  public mutating func count(_ name: String, _ help: String, _ value: Int, label: (name: String, value: String)? = nil) {
+    counters.append(Counter(name: name, help: help, label: label, value: value))
+  }
+}

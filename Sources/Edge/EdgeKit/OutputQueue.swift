@@ -1,0 +1,103 @@
+public import Core
+
+/// Output that belongs to one connection: responses, and messages that a reader sends while it catches up.
+///
+/// Bytes that several clients receive come first. They are references, not copies: the rest of a message of the
+/// audience's stream that the socket accepted only partly, or a current value.
+public struct OutputQueue: ~Copyable {
+  /// The memory that an HTTP connection keeps between responses.
+  public static let keptCapacity = 4096
+  /// The memory that an event loop keeps for the next large output.
+  package static let largestSpare = 1 << 20
+
+  package struct SharedSegment {
+    package var start: UnsafeRawPointer
+    package var count: Int
+    package var owner: Owner
+
+    /// What keeps the bytes in memory.
+    package enum Owner {
+      case arena(EventFormat, chunk: Int)
+      case body(SharedBody)
+      /// The connection's own output, which a shared body follows.
+      case own(Bytes)
+    }
+
+    package init(start: UnsafeRawPointer, count: Int, owner: Owner) { (self.start, self.count, self.owner) = (start, count, owner) }
+
+    init(_ body: SharedBody) {
+      start = body.bytes.readPointer
+      count = body.bytes.count
+      owner = .body(body)
+    }
+
+    init(own bytes: Bytes) {
+      start = bytes.readPointer
+      count = bytes.count
+      owner = .own(bytes)
+    }
+  }
+
+  package var sharedSegments: [SharedSegment] = []
+  /// Where a protocol writes.
+  public var own = ByteBuffer()
+  package var sent = 0
+
+  public var isEmpty: Bool { own.count == sent && sharedSegments.isEmpty }
+  public var pendingBytes: Int {
+    var total = own.count - sent
+    for rest in sharedSegments { total += rest.count }
+    return total
+  }
+
+  /// The memory that no other client shares. A buffer of the size of the event loop's spare one counts only as far as it is used.
+  package var ownBytes: Int {
+    var total = own.capacity > Self.largestSpare ? own.capacity : own.count
+    for segment in sharedSegments { if case .own(let bytes) = segment.owner { total += bytes.count } }
+    return total
+  }
+
+  /// Queues a body after everything that is already queued.
+  public mutating func append(_ body: SharedBody) {
+    if own.count > sent {
+      own.removeFirst(sent)
+      var before = ByteBuffer()
+      swap(&before, &own)
+      sharedSegments.append(SharedSegment(own: before.freeze().compacted))
+    } else {
+      own.removeAll()
+    }
+    sent = 0
+    if body.bytes.count > 0 { sharedSegments.append(SharedSegment(body)) }
+  }
+
+  /// Moves the unsent bytes to the front once most of the buffer has been sent. A buffer that is filled as fast as it
+  /// drains would otherwise keep everything it ever sent.
+  package mutating func compact() {
+    guard sent > Self.keptCapacity, sent > own.count / 2 else { return }
+    own.removeFirst(sent)
+    sent = 0
+  }
+
+  /// Frees the bytes that have been sent. Idle connections keep no memory.
+  package mutating func releaseSent(keepingMemory: Bool, spare: inout ByteBuffer) {
+    if own.count == sent {
+      sent = 0
+      if own.capacity > max(Self.keptCapacity, spare.capacity), own.capacity <= Self.largestSpare {
+        own.removeAll()
+        swap(&own, &spare)
+      }
+      own.removeAll(keepingCapacity: keepingMemory && own.capacity <= Self.keptCapacity)
+    }
+  }
+}
+
+/// A body that several clients receive from the same memory, each at its own speed. It is confined to its reactor.
+public final class SharedBody {
+  /// Copying a smaller body costs less than sharing it.
+  public static var minimumBytes: Int { 4096 }
+
+  public let bytes: Bytes
+
+  public init(_ bytes: Bytes) { self.bytes = bytes }
+}

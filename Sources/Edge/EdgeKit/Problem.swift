@@ -1,0 +1,132 @@
+internal import Core
+public import Feeds
+
+/// Why a request was refused. The detail says what went wrong and what to do.
+public struct Problem: Error {
+  /// The numbers are those of HTTP. Other protocols choose the nearest code that they have.
+  public enum Kind: UInt16, Sendable {
+    case badRequest = 400, unauthorized = 401, forbidden = 403, notFound = 404, methodNotAllowed = 405, notAcceptable = 406, requestTimeout = 408
+    case conflict = 409, gone = 410, preconditionFailed = 412, contentTooLarge = 413, unsupportedMediaType = 415, tooManyRequests = 429
+    case internalError = 500, unavailable = 503, insufficientStorage = 507
+  }
+
+  public let kind: Kind
+  public let detail: String
+  public var retryAfterSeconds: Int?
+  /// The error of the shard, if it is one.
+  public var cause: ShardError?
+  /// Whether the answer comes from a broker that is cut off.
+  public var isBehind = false
+  /// Only for publishes.
+  public var outcome: PublishOutcome?
+
+  public init(_ kind: Kind, _ detail: String, cause: ShardError? = nil) {
+    (self.kind, self.detail, self.cause) = (kind, detail, cause)
+    if kind == .unavailable || kind == .tooManyRequests { retryAfterSeconds = 1 }
+    if kind == .insufficientStorage { retryAfterSeconds = 10 }
+  }
+}
+
+extension Problem {
+  public init(_ error: ShardError) {
+    switch error {
+    case .headMoved(let head):
+      self.init(
+        .preconditionFailed,
+        head == .zero
+          ? "If-Match does not match, because the topic has no messages yet. Read the topic and decide again."
+          : "If-Match does not match the topic's newest offset, which is \(head). Read the topic and decide again.")
+    case .topicClosed:
+      self.init(.conflict, "This topic is closed and accepts no more messages. Publish to another topic.")
+    case .streamRefused(let refusal): self.init(refusal)
+    case .diskFull:
+      self.init(.insufficientStorage, "The disk is full. Nothing was stored. Publishing resumes automatically when there is free space.")
+    case .retainedFull:
+      self.init(
+        .insufficientStorage,
+        "The current values of this shard have reached --max-retained, or yours have reached your share of it. Nothing was stored. Clear some of them."
+      )
+    case .journalFailed:
+      self.init(.unavailable, "This shard can no longer write to its disk. See the node's log, fix the disk, and restart the node.")
+      retryAfterSeconds = nil
+    case .damaged:
+      self.init(.internalError, "The requested messages are in a damaged part of the shard's log. See the node's log for details.")
+    case .invalid(let reason):
+      self.init(.badRequest, "The request cannot be stored: \(reason). Nothing was changed.")
+    case .overloaded:
+      self.init(.unavailable, "Too many messages are waiting to be written. Slow down and try again.")
+    case .notLeader, .electing:
+      self.init(.unavailable, "The shard is electing a leader. Try again in a moment.")
+    case .noQuorum:
+      self.init(.unavailable, "The shard has no majority of brokers, so it cannot store messages. Try again when more brokers are reachable.")
+    case .unknownOutcome, .retryTooLate:
+      self.init(
+        .unavailable, "A broker or its disk failed or is too slow, so the outcome is unknown. Try again; publish with the same Idempotency-Key.")
+    case .quotaExceeded:
+      self.init(.forbidden, "You have used your share of this shard, or the shard has no room for more. Delete what you no longer need.")
+    case .feature:
+      self.init(.conflict, "The shard has refused the request.")
+    }
+    cause = error
+  }
+}
+
+/// Whether a message that was not acknowledged may have been stored. Every failed publish contains it.
+public enum PublishOutcome: String, Sendable {
+  /// The message was not stored, and will not be.
+  case refused
+  /// The message may have been stored. Repeating it is safe only with an idempotency key.
+  case unknown
+}
+
+extension ShardError {
+  /// Whether retrying is pointless.
+  public var isPermanent: Bool {
+    switch self {
+    case .journalFailed, .damaged, .invalid: true
+    default: false
+    }
+  }
+
+  /// `refused` only if the message has certainly not been stored.
+  public var outcome: PublishOutcome {
+    switch self {
+    case .headMoved, .topicClosed, .streamRefused, .diskFull, .overloaded, .notLeader, .electing, .noQuorum, .feature, .quotaExceeded:
+      .refused
+    case .invalid, .retainedFull: .refused
+    // A failed write may have reached the disk.
+    case .unknownOutcome, .retryTooLate, .journalFailed, .damaged: .unknown
+    }
+  }
+}
+
+extension Problem {
+  public init(ofPublish error: ShardError) {
+    self.init(error)
+    outcome = error.outcome
+  }
+}
+
+extension Problem {
+  /// Why a durable stream was not changed.
+  public init(_ refusal: StreamRefusal) {
+    switch refusal {
+    case .notFound, .expired: self.init(.notFound, "This stream does not exist. Create it with PUT.")
+    case .deletedWithForks:
+      self.init(.gone, "This stream was deleted. To use its name again, delete its forks, or delete it with force=true.")
+    case .alreadyExists: self.init(.conflict, "This stream exists already, with other properties.")
+    case .closed: self.init(.conflict, "This stream is closed and accepts no more data.")
+    case .otherContentType: self.init(.conflict, "This stream has another Content-Type.")
+    case .sequenceTooLow: self.init(.conflict, "Stream-Seq must be greater than the last one of this stream.")
+    case .alreadyAppended: self.init(.conflict, "This request was sent before.")
+    case .newerEpoch(let epoch):
+      self.init(.forbidden, "Another instance of this producer writes with epoch \(epoch). To replace it, continue with a higher one.")
+    case .epochStartsAtZero: self.init(.badRequest, "The first request of a new Producer-Epoch must have Producer-Seq 0.")
+    case .sequenceGap(let expected): self.init(.conflict, "Producer-Seq \(expected) is missing. Send it first.")
+    case .tooManyStreams: self.init(.conflict, "There are too many streams. Delete some of yours first, or create them with Stream-TTL.")
+    case .tooManyProducers:
+      self.init(.tooManyRequests, "This stream has had too many producers within an hour. Use a Producer-Id again, with a higher epoch.")
+    case .incomplete: self.init(.unavailable, "The request has not reached its shard completely. Nothing was stored. Send it again.")
+    }
+  }
+}

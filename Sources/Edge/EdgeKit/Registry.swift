@@ -1,0 +1,135 @@
+public import Clocks
+public import Core
+public import Feeds
+
+/// A protocol, or the part of a feature that runs in the edge. One value serves all event loops of a node.
+public protocol Plugin: Sendable {
+  /// Creates what the plug-in needs on one event loop. The plug-ins that precede it in the node's list are installed already.
+  func install(in registry: Registry)
+}
+
+/// What the plug-ins of one event loop offer, and what they do in its turns. The edge runs it in the order of registration, and knows none of them.
+public final class Registry {
+  /// Work that collects during a turn.
+  public struct Batch {
+    package let isDue: () -> Bool
+    package let flush: () -> Void
+
+    public init(isDue: @escaping () -> Bool, flush: @escaping () -> Void) { (self.isDue, self.flush) = (isDue, flush) }
+  }
+
+  public struct Listener {
+    package let makeSession: () -> any ClientProtocol
+    package let refusal: () -> Bytes
+
+    /// `refusal` is what a client is told if the node has reached its connection limit.
+    public init(makeSession: @escaping () -> any ClientProtocol, refusal: @escaping () -> Bytes = { Bytes() }) {
+      (self.makeSession, self.refusal) = (makeSession, refusal)
+    }
+  }
+
+  public unowned(unsafe) let edge: EdgeContext
+  public var listeners: [ListenerProtocol: Listener] = [:]
+  /// Requests to the shards. They are sent before the publishes of the turn.
+  public var requests: [Batch] = []
+  /// Output of connections that carry other connections. It is written last.
+  public var carriedOutput: [Batch] = []
+  public var everySecond: [() -> Void] = []
+  /// Called every second, and soon after the status of the cluster has changed.
+  public var statusChanged: [() -> Void] = []
+  public var reports: [(inout PluginReport) -> Void] = []
+  /// Get what a feature sends to its service, and the results of tickets that the service owns. They return false if it is not valid.
+  public var receive: [Ticket.Owner: (ShardReply) -> Bool] = [:]
+  public var attachments: [any ClientAttachment] = []
+  /// Stores what has been sent for a subscription whose `StoredCursor` is acknowledged automatically.
+  public var storeCursor: ((_ name: String, Cursor) -> Void)?
+
+  package private(set) var transports: [Transport] = []
+  package private(set) var formats: [(encoder: any EventEncoder, transport: Transport)] = []
+  package private(set) var gauges: [Gauge] = []
+  package private(set) var timers: [() -> Void] = []
+  private var services: [AnyObject] = []
+
+  package static var timerKind: UInt8 { 9 }
+
+  package init(_ edge: EdgeContext) { self.edge = edge }
+
+  /// Keeps an object for as long as the edge exists, and offers it to later plug-ins.
+  @discardableResult public func add<Service: AnyObject>(_ service: Service) -> Service {
+    services.append(service)
+    return service
+  }
+
+  public func service<Service: AnyObject>(_ type: Service.Type = Service.self) -> Service {
+    guard let service = services.lazy.compactMap({ $0 as? Service }).first else { preconditionFailure("install the plug-in of \(type) first") }
+    return service
+  }
+
+  /// Plug-ins that use the same name get the same object.
+  public func transport(_ name: String) -> Transport {
+    if let known = transports.first(where: { $0.name == name }) { return known }
+    transports.append(Transport(name, index: transports.count))
+    return transports[transports.count - 1]
+  }
+
+  public func addFormat(_ encoder: any EventEncoder, of transport: Transport) -> EventFormat {
+    formats.append((encoder, transport))
+    return EventFormat(index: UInt8(formats.count))
+  }
+
+  /// Returns the key to schedule.
+  public func addTimer(_ fired: @escaping () -> Void) -> TimerKey {
+    timers.append(fired)
+    return TimerKey(PollToken(kind: Self.timerKind, SlotKey(index: UInt32(timers.count - 1), generation: 0)).rawValue)
+  }
+
+  public func addGauge(_ measure: @escaping (Client) -> Int) -> Gauge {
+    gauges.append(Gauge(measure))
+    return gauges[gauges.count - 1]
+  }
+}
+
+/// A protocol that clients speak from their first byte on. Each has its own addresses.
+public struct ListenerProtocol: Hashable, Sendable {
+  /// The names with which clients choose it on an encrypted connection (ALPN, RFC 7301). The first is preferred.
+  public let applicationProtocols: [String]
+  /// Whether an orchestrator checks the node through it. Some connections are reserved for that.
+  public let servesHealthChecks: Bool
+  /// What a client is told if the node has no file descriptor left for it.
+  public let busyResponse: String
+
+  public init(applicationProtocols: [String], servesHealthChecks: Bool = false, busyResponse: String = "") {
+    (self.applicationProtocols, self.servesHealthChecks, self.busyResponse) = (applicationProtocols, servesHealthChecks, busyResponse)
+  }
+}
+
+/// How clients are connected, as status and metrics call it, and what they have received from one event loop.
+public final class Transport {
+  public let name: String
+  package let index: Int
+  /// Messages, and the bytes of their payloads.
+  public package(set) var deliveries = 0
+  public package(set) var payloadBytes = 0
+  /// The bytes that were sent from memory that several clients share.
+  public package(set) var sharedBytes = 0
+  /// The time from the acceptance of a message by its shard's leader until it was written.
+  package var latency = LatencyHistogram()
+
+  package init(_ name: String, index: Int) { (self.name, self.index) = (name, index) }
+}
+
+/// A sum over all clients of an event loop. With many clients, it is up to two seconds old.
+public final class Gauge {
+  package let measure: (Client) -> Int
+  public package(set) var value = 0
+
+  init(_ measure: @escaping (Client) -> Int) { self.measure = measure }
+}
+
+/// A feature that keeps something for clients, for topics that they need a grant for.
+public protocol ClientAttachment: AnyObject {
+  /// The topics that the client uses, but could not now. It may also have become another user.
+  func forbiddenTopics(of client: Client) -> [Topic]
+  func remove(_ topics: [Topic], of client: Client)
+  func clientEnded(_ client: Client)
+}

@@ -1,0 +1,148 @@
+public import Core
+internal import Feeds
+public import Reading
+
+public typealias SubscriptionCursor = LogReader.SubscriptionCursor
+
+/// A protocol whose clients subscribe and unsubscribe while they are connected.
+public protocol Subscriber: AnyObject {
+  /// Memory for the edge. It is here, so that clients of other protocols need none.
+  var subscriptionMemory: CompactCursors { get set }
+  /// Whether each subscription keeps its name, and ends when its topics are closed. Otherwise the subscriptions are a set of filters, and a name only
+  /// identifies `started`.
+  var namesSubscriptions: Bool { get }
+  /// The shared stream that the client can join with its current subscriptions, or `individual`.
+  var format: EventFormat { get }
+  /// Filters that the protocol serves itself. They are revoked like the others.
+  var otherFilters: [Filter] { get }
+  /// Whether messages may be read for the client now. When that changes, call `continueReading`.
+  func canRead(_ client: Client) -> Bool
+}
+
+extension Subscriber {
+  public var otherFilters: [Filter] { [] }
+  public func canRead(_ client: Client) -> Bool { true }
+}
+
+/// The subscriptions of one `Subscriber`. No command takes longer because there are many.
+public protocol SubscriptionCommands {
+  /// Their offsets may be old or missing.
+  var cursors: [SubscriptionCursor] { get }
+  /// The cursors at what the client has been sent.
+  var currentCursors: [SubscriptionCursor] { get }
+
+  /// Subscribes to all filters of the query, or to none.
+  func subscribe(to query: ReadQuery, as name: String, advancing stored: (cursor: StoredCursor, isNew: Bool)?) -> SubscriptionRefusal?
+  /// Returns why `subscribe` would refuse these filters now, or nil.
+  func refusal(of filters: [Filter], as name: String, hasStoredCursor: Bool) -> SubscriptionRefusal?
+
+  /// For protocols that answer each filter of a request on its own.
+  func makeRequest() -> SubscriptionRequest
+  /// Adds a filter to the request, unless it is refused. Filters with the same start are read together.
+  func add(_ filter: Filter, from start: ReadQuery.Start, to request: inout SubscriptionRequest) -> SubscriptionRefusal?
+  /// `started` follows for each start of the request.
+  func subscribe(_ request: SubscriptionRequest, as name: String)
+  /// Continues the subscriptions of an earlier connection, as far as the client may still read them.
+  func restore(_ cursors: [SubscriptionCursor])
+
+  /// Returns false if there is no subscription with this name.
+  func unsubscribe(_ name: String) -> Bool
+  /// Removes the filters from all subscriptions.
+  func unsubscribe(from filters: [Filter])
+
+  /// Delivers nothing until the next command.
+  func pause()
+  func resume()
+}
+
+public enum SubscriptionRefusal {
+  case forbidden(Problem)
+  case nameInUse
+  /// A limit or a budget.
+  case tooMany(Problem)
+}
+
+/// Filters that have passed the checks, each with its start. Only these can be subscribed to.
+public struct SubscriptionRequest {
+  package var queries: [ReadQuery] = []
+  package let before: FilterLoad
+  package var after: FilterLoad
+  /// The filters that add nothing to the load, apart from those of an own audience.
+  package var known: Set<Filter>
+
+  package init(load: FilterLoad, known: Set<Filter>) { (before, after, self.known) = (load, load, known) }
+
+  public var isEmpty: Bool { queries.isEmpty }
+}
+
+public enum ReadingState {
+  /// The client has no subscriptions, or they are paused.
+  case nothing
+  /// The edge reads for this client alone.
+  case individual
+  /// The client receives a shared stream.
+  case shared
+}
+
+/// The subscriptions of a client. Most idle clients have one, in one shard, whose offset their audience knows. That needs no memory of its own.
+public enum CompactCursors {
+  case single(id: String, filters: [Filter], start: Offset)
+  case list([SubscriptionCursor])
+
+  public init(_ cursors: [SubscriptionCursor] = []) {
+    // Only `reduced(for:)` removes the cursors of the shards.
+    let isSingle = cursors.count == 1 && cursors[0].shardCursors.isEmpty && cursors[0].startOffsets.count == 1
+    self = isSingle ? .single(id: cursors[0].subscriptionID, filters: cursors[0].filters, start: cursors[0].startOffsets[0]) : .list(cursors)
+  }
+
+  package var all: [SubscriptionCursor] {
+    get {
+      switch self {
+      case .list(let cursors): return cursors
+      case .single(let id, let filters, let start):
+        var cursor = SubscriptionCursor(filters: filters, subscriptionID: id, shardCursors: [])
+        (cursor.startOffsets, cursor.isAnnounced) = ([start], true)
+        return [cursor]
+      }
+    }
+    set { self = CompactCursors(newValue) }
+  }
+}
+
+// MARK: Polls
+
+public struct PollRequest {
+  public let query: ReadQuery
+  public let format: EventFormat
+  /// The most messages in the result.
+  public let limit: Int
+  /// How long it waits for the first message. Meanwhile, the edge uses the client's timer.
+  public let wait: TimeSpan
+
+  public init(_ query: ReadQuery, as format: EventFormat, limit: Int, wait: TimeSpan) {
+    (self.query, self.format, self.limit, self.wait) = (query, format, limit, wait)
+  }
+}
+
+/// Clients that wait for the same messages get the same object.
+public final class PollResult {
+  /// The messages in the format of the request.
+  public package(set) var events = ByteBuffer()
+  public package(set) var count = 0
+  /// Where the next poll continues.
+  public package(set) var positions: [Position] = []
+  /// Set if further current values follow after this one.
+  public package(set) var valuesPosition: Position?
+  /// From the start of the first gap to the end of the last one.
+  public package(set) var gap: SubscriptionGap?
+  /// Whether all topics are closed, and the result contains their last messages.
+  public package(set) var hasEnded = false
+  /// Whether a page came from a broker that is cut off.
+  public package(set) var isBehind = false
+  /// Whether the messages arrived while the poll was waiting.
+  public package(set) var isLive = false
+  /// For the protocol, so that it renders a result once.
+  public var rendered: (cursor: Bytes, body: SharedBody)?
+
+  package init() {}
+}

@@ -1,0 +1,104 @@
+public import Core
+public import EdgeKit
+public import Feeds
+public import Reading
+
+public struct ConsumerPlugin: Plugin {
+  public init() {}
+
+  public func install(in registry: Registry) {
+    let service = registry.add(ConsumerService(registry.edge))
+    registry.storeCursor = { name, cursor in
+      service.edge.ask(service.shard(of: name), .none, .consumer(.acknowledge(name: name, cursor: cursor, reset: false)))
+    }
+  }
+}
+
+/// Finds and creates durable consumers for the clients of one event loop.
+public final class ConsumerService {
+  public typealias Opened = Result<(consumer: Consumer, isNew: Bool), Problem>
+
+  fileprivate unowned(unsafe) let edge: EdgeContext
+
+  init(_ edge: EdgeContext) { self.edge = edge }
+
+  /// A consumer is stored in the shard that its name selects, whatever topics it reads.
+  fileprivate func shard(of name: String) -> ShardID { Bytes(name).withUnsafeBytes { ShardID(storing: $0, among: edge.settings.shardCount) } }
+
+  /// Sends a request about the consumer with this stored name. The caller has checked that the client may use it.
+  public func request(_ operation: ConsumerOperation, named name: String, _ client: Client, then: @escaping (Result<Consumer, Problem>) -> Void) {
+    client.ask(shard(of: name), .consumer(operation)) { (result: Result<Consumer, ShardError>) in then(result.mapError(Problem.init(ofConsumer:))) }
+  }
+
+  /// Why the client may not use consumers at all, or nil.
+  public func refusal(_ client: Client) -> Problem? { client.problem(unlessUser: "Only users can be durable consumers.") }
+
+  public func isFromThisCluster(_ cursor: Cursor) -> Bool {
+    cursor.cluster == edge.settings.cluster && cursor.positions.allSatisfy { $0.shard.index < edge.settings.shardCount }
+  }
+
+  /// Finds the client's own consumer with this name, or creates it from the query. The client's subscriptions must be paused.
+  public func open(_ name: String, _ query: ReadQuery, _ client: Client, then: @escaping (Opened) -> Void) {
+    if let problem = refusal(client) { return then(.failure(problem)) }
+    let name = client.owner.qualify(name)
+    request(.show(name: name), named: name, client) { [self] result in
+      switch result {
+      case .success(let consumer):
+        let differs = !query.filters.isEmpty && Set(query.filters) != Set(consumer.filters)
+        let problem = client.refusal(of: consumer.filters) ?? (differs ? Problem(ofConsumer: .consumerDiffers) : nil)
+        then(problem.map { .failure($0) } ?? .success((consumer, false)))
+      case .failure(let problem) where problem.cause == .noSuchConsumer: create(name, query, client, then: then)
+      case .failure(let problem): then(.failure(problem))
+      }
+    }
+  }
+
+  private func create(_ name: String, _ query: ReadQuery, _ client: Client, then: @escaping (Opened) -> Void) {
+    if let problem = Self.problem(ofNew: query) { return then(.failure(problem)) }
+    client.findStart(of: query) { [self] start in
+      switch start {
+      case .failure(let error): then(.failure(Problem(error)))
+      case .success(let cursor):
+        request(.open(name: name, filters: query.filters, cursor: cursor), named: name, client) { result in
+          // The rules or the client's token may have changed since its request.
+          then(result.flatMap { consumer in client.refusal(of: consumer.filters).map { .failure($0) } ?? .success((consumer, true)) })
+        }
+      }
+    }
+  }
+
+  private static func problem(ofNew query: ReadQuery) -> Problem? {
+    if query.filters.isEmpty {
+      return Problem(.notFound, "There is no consumer with this name. To create it, add topic=FILTER.", cause: .noSuchConsumer)
+    }
+    switch query.start {
+    case .last, .current, .remainingValues:
+      return Problem(.badRequest, "A new consumer can start at since=… or at a cursor, but not with last or retained.")
+    default:
+      guard query.filters.count > Consumer.maximumFilters else { return nil }
+      return Problem(.invalid("a consumer can have at most \(Consumer.maximumFilters) filters; use wildcards or several consumers"))
+    }
+  }
+}
+
+extension Consumer {
+  /// How a client continues as this consumer.
+  public var query: ReadQuery { ReadQuery(filters: filters, start: .cursor(cursor)) }
+
+  public func storedCursor(acknowledgingAutomatically: Bool) -> StoredCursor {
+    StoredCursor(name: name, acknowledgesAutomatically: acknowledgingAutomatically, acknowledged: cursor)
+  }
+}
+
+extension Problem {
+  public init(ofConsumer error: ShardError) {
+    switch error {
+    case .noSuchConsumer: self.init(.notFound, "There is no consumer with this name.", cause: error)
+    case .consumerDiffers: self.init(.conflict, "A consumer with this name reads other topics. Delete it first, or use another name.", cause: error)
+    case .quotaExceeded:
+      let detail = "You have as many consumers as you may, or the shard has no room for more. Delete consumers that you no longer need."
+      self.init(.forbidden, detail, cause: error)
+    default: self.init(error)
+    }
+  }
+}

@@ -1,0 +1,37 @@
+internal import Consumers
+internal import Core
+public import EdgeKit
+internal import HTTP
+internal import HTTPServer
+internal import Presence
+
+/// The routes with which applications read messages, publish batches, and use consumers and presence.
+public struct APIPlugin: Plugin {
+  public init() {}
+
+  public func install(in registry: Registry) {
+    let http: HTTPService = registry.service()
+    let (events, topics, consumers) = (Events(registry), TopicReads(registry), ConsumerRoutes(consumers: registry.service()))
+    http.add([.post], "/v1/publish", .isPipelined, Batch.publish)
+    http.add([.get, .head, .post, .query], "/v1/events", .isLongLived, events.read)
+    http.add([.get, .head], "/v1/topics/*", [], topics.readCurrentValue)
+    http.add([.get, .head], "/v1/topics", [], topics.listTopics)
+    http.add([.get, .head], "/v1/history", [], topics.readHistory)
+    http.add([.get, .head], "/v1/presence", [], PresenceQuery.run)
+    http.add([.get, .head, .delete], "/v1/consumers/*", [], consumers.showOrDelete)
+    http.add([.post], "/v1/consumers/*/ack", [], consumers.acknowledge)
+  }
+}
+
+extension RequestLimits {
+  /// Events in the response to a poll.
+  static let eventsPerResponse = 1000
+  /// Messages in one batch.
+  static let batch = 10_000
+  /// The largest N in `last=N`.
+  static let last = 10_000
+  /// The longest `wait` of a long-poll, in seconds.
+  static let waitSeconds = 60
+  /// The largest `limit` of a history query.
+  static let history = 1000
+}

@@ -1,0 +1,100 @@
+public import Consumers
+public import Core
+public import EdgeKit
+internal import Feeds
+internal import HTTP
+internal import HTTPServer
+public import JSON
+
+/// `/v1/consumers/{name}`.
+struct ConsumerRoutes {
+  let consumers: ConsumerService
+
+  /// Calls `then` with the stored name of the consumer that the request names, if the client may use it.
+  private func withConsumer(_ request: Request, then: @escaping (String) -> Void) throws(Problem) {
+    let (name, client) = (try request.nameAsText(), request.client)
+    var owner = client.owner
+    try request.parameters { parameter, value in
+      guard parameter == "owner" else { return Problem(unknownParameter: parameter) }
+      guard let named = Owner(value) else { return .invalidOwner }
+      owner = named
+      return nil
+    }
+    let isAdministrator = !request.edge.isAccessEnforced || client.isAdministrator
+    if !isAdministrator, let problem = consumers.refusal(client) { throw problem }
+    guard isAdministrator || owner == client.owner else { throw client.accessProblem("The consumers of other users require the grant 'admin'.") }
+    guard ReadParameters.isConsumerName(name) else { throw Problem(ofConsumer: .noSuchConsumer) }
+    let stored = owner.qualify(name)
+    if isAdministrator { return then(stored) }
+    // A user can have tokens with different grants. Only one that may read the consumer's topics may use it.
+    send(.show(name: stored), stored, request) { consumer throws(Problem) in
+      if let problem = client.refusal(of: consumer.filters) { throw problem }
+      then(stored)
+    }
+  }
+
+  private func send(_ operation: ConsumerOperation, _ name: String, _ request: Request, then: @escaping (Consumer) throws(Problem) -> Void) {
+    consumers.request(operation, named: name, request.client, then: request.onSuccess(then))
+  }
+
+  func showOrDelete(_ request: Request) throws(Problem) {
+    try withConsumer(request) { stored in
+      guard request.head.method == .delete else {
+        return send(.show(name: stored), stored, request) { consumer in request.respond(json: { $0.members(of: consumer) }) }
+      }
+      send(.delete(name: stored), stored, request) { _ in
+        let (name, owner) = (Owner.unqualify(Bytes(stored)).text, Owner(of: Bytes(stored)))
+        if request.client.isAdministrator { request.client.recordCommand("delete consumer \(name) of \(owner)") }
+        request.respond(.noContent)
+      }
+    }
+  }
+
+  /// The body is `{"cursor":"…"}`. With `"reset":true` the cursor may move backwards.
+  func acknowledge(_ request: Request) throws(Problem) {
+    let body = request.body
+    if let error = JSONValidator.validate(body.bytes) { throw Problem(.badRequest, "The body is not JSON: \(error.description).") }
+    var text: String?
+    var reset = false
+    do throws(JSONError) {
+      var members = JSONObjectReader(body.bytes)
+      while let member = try members.next() {
+        switch try JSONText.name(of: member, in: body.bytes) {
+        case "cursor" where member.kind == .string: text = try JSONText.string(body.bytes, member.value)
+        case "reset" where member.kind == .boolean: reset = body[member.value.lowerBound] == UInt8(ascii: "t")
+        default: break
+        }
+      }
+    } catch { throw Problem(.badRequest, "The body is not a JSON object: \(error.description).") }
+    guard let text else { throw Problem(.badRequest, "The body must be {\"cursor\":\"…\"}.") }
+    let cursor: Cursor
+    do throws(CursorError) { cursor = try Cursor(parsing: text) } catch { throw Problem(.badRequest, "\(error.description).") }
+    guard consumers.isFromThisCluster(cursor) else { throw Problem(.conflict, "This cursor belongs to another cluster. Nothing was acknowledged.") }
+    try withConsumer(request) { [reset] stored in
+      send(.acknowledge(name: stored, cursor: cursor, reset: reset), stored, request) { consumer in
+        request.respond(json: { $0.members(of: consumer) })
+      }
+    }
+  }
+}
+
+extension Problem {
+  public static var invalidOwner: Problem { Problem(.badRequest, "'owner' must be written as in the lists, for example user:ann or anonymous.") }
+}
+
+extension JSONBuilder {
+  /// The members `name` and `owner`. The implicit owner is left out.
+  public mutating func members(ofStoredName stored: Bytes) {
+    member("name", Owner.unqualify(stored).text)
+    let owner = Owner(of: stored)
+    if !owner.isImplicit { member("owner", owner.description) }
+  }
+
+  public mutating func members(of consumer: Consumer) {
+    members(ofStoredName: Bytes(consumer.name))
+    array("topics") { json in for filter in consumer.filters { json.member(nil, filter.description) } }
+    member("cursor", consumer.cursor.description)
+    member("created", consumer.created)
+    member("updated", consumer.updated)
+  }
+}

@@ -1,0 +1,177 @@
+public import Core
+public import EdgeKit
+internal import HTTP
+internal import HTTPServer
+internal import JSON
+
+/// A message to publish that was received as JSON, in a batch or over a WebSocket.
+public struct EventDraft {
+  var topic = ""
+  var type = ""
+  var contentType = ""
+  var key = ""
+  public var payload = Bytes()
+  var isJSON = false
+  var retain = false
+  /// Whether the message is the last one of its topic. Without data, it only closes the topic.
+  var closesTopic = false
+  /// Whether the event clears the topic's current value. It then has no data.
+  var clearsValue = false
+  var timeToLive: UInt32 = 0
+  var expectedHead: Offset?
+  /// Without data and type, the event only renews this lease.
+  var lease: Lease?
+
+  /// Decodes the object in `range` of `input`. It ignores unknown members, and members that a received event contains
+  /// but publishing does not need (`position`, `time`, `sender`, `id`, `source`). A client can therefore publish a received event
+  /// again.
+  public static func decode(_ input: RawSpan, _ range: Range<Int>, isLine: Bool) -> Result<EventDraft, Problem> {
+    var event = EventDraft()
+    var hasTopic = false
+    var hasData = false
+    // A string exactly as in the input. It becomes the payload if the content type is JSON.
+    var quoted: Bytes?
+    do throws(JSONError) {
+      if isLine, let error = JSONValidator.validate(input.extracting(range)) {
+        return .failure(Problem(.badRequest, "This line is not JSON: \(error.description)."))
+      }
+      guard firstKind(input, range) == .object else { return .failure(Problem(.badRequest, "An event must be a JSON object.")) }
+      var members = JSONObjectReader(input, in: range)
+      while let member = try members.next() {
+        switch try JSONText.name(of: member, in: input) {
+        case "topic":
+          guard member.kind == .string else { return .failure(Problem(.badRequest, "'topic' must be a string.")) }
+          event.topic = try JSONText.string(input, member.value)
+          hasTopic = true
+        case "specversion":
+          let version = member.kind == .string ? try JSONText.string(input, member.value) : input.text(member.value)
+          guard version == "1.0" else {
+            return .failure(Problem(.badRequest, "Version '\(version.prefix(16))' is not supported. 'specversion' must be \"1.0\" or omitted."))
+          }
+        case "type":
+          guard member.kind == .string else { return .failure(Problem(.badRequest, "'type' must be a string.")) }
+          event.type = try JSONText.string(input, member.value)
+        case "datacontenttype":
+          guard member.kind == .string else { return .failure(Problem(.badRequest, "'datacontenttype' must be a string.")) }
+          event.contentType = try JSONText.string(input, member.value)
+        case "key":
+          guard member.kind == .string else { return .failure(Problem(.badRequest, "'key' must be a string.")) }
+          event.key = try JSONText.string(input, member.value)
+        case "retain":
+          guard member.kind == .boolean else { return .failure(Problem(.badRequest, "'retain' must be true or false.")) }
+          event.retain = input.byte(at: member.value.lowerBound) == UInt8(ascii: "t")
+        case "close":
+          guard member.kind == .boolean else { return .failure(Problem(.badRequest, "'close' must be true or false.")) }
+          event.closesTopic = input.byte(at: member.value.lowerBound) == UInt8(ascii: "t")
+        case "ttl":
+          guard member.kind == .string else { return .failure(Problem(.badRequest, "'ttl' must be a string such as \"30s\".")) }
+          switch RequestValueParser.timeToLive(try JSONText.string(input, member.value)) {
+          case .success(let milliseconds): event.timeToLive = milliseconds
+          case .failure(let error): return .failure(Problem(.badRequest, "'ttl': \(error.description)"))
+          }
+        case "lease":
+          guard member.kind == .string, let lease = RequestValueParser.lease(try JSONText.string(input, member.value)) else {
+            return .failure(Problem(.badRequest, RequestValueParser.leaseRule("'lease'")))
+          }
+          event.lease = lease
+        case "ifMatch":
+          guard
+            let head = RequestValueParser.expectedHead(member.kind == .string ? try JSONText.string(input, member.value) : input.text(member.value))
+          else {
+            return .failure(Problem(.badRequest, "'ifMatch' must be the topic's newest offset."))
+          }
+          event.expectedHead = head
+        case "data":
+          guard !hasData else { return .failure(Problem(.badRequest, "An event can have 'data' or 'data_base64', but not both.")) }
+          hasData = true
+          if member.kind == .string {
+            event.payload = Bytes(try JSONText.string(input, member.value))
+            quoted = Bytes(copying: input.extracting(member.value))
+          } else {
+            event.payload = Bytes(copying: input.extracting(member.value))
+            event.isJSON = true
+          }
+        case "data_base64":
+          guard !hasData else { return .failure(Problem(.badRequest, "An event can have 'data' or 'data_base64', but not both.")) }
+          hasData = true
+          var buffer = ByteBuffer()
+          guard member.kind == .string else { return .failure(Problem(.badRequest, "'data_base64' must be a string.")) }
+          let text = Bytes(try JSONText.string(input, member.value))
+          guard text.withUnsafeBytes({ Base64.append(decoded: $0, into: &buffer) }) else {
+            return .failure(Problem(.badRequest, "'data_base64' is not valid base64."))
+          }
+          event.payload = buffer.freeze()
+        default:
+          break
+        }
+      }
+    } catch {
+      return .failure(Problem(.badRequest, "The event is not JSON: \(error.description)."))
+    }
+    guard hasTopic else { return .failure(Problem(.badRequest, "The event has no 'topic'.")) }
+    if let quoted, event.hasJSONContentType { event.payload = quoted }
+    return event.validated()
+  }
+
+  /// Returns why the client may not publish the event, or nil.
+  public func publish(by client: Client, as number: UInt32, isCounted: Bool = false) -> Problem? {
+    NewMessage.with(topic: Bytes(topic), type: Bytes(type), contentType: Bytes(contentType), key: Bytes(key), payload: payload) { message in
+      message.draft.flags = clearsValue ? [.clear, .text] : RecordFlags(payload: payload.bytes, isJSON: isJSON).union(retain ? .retain : [])
+      let hasMessage = retain || clearsValue || payload.count > 0 || !type.isEmpty
+      if closesTopic { message.draft.close(hasMessage: hasMessage) }
+      if let lease { message.draft.renew(lease, hasMessage: hasMessage) }
+      message.draft.timeToLiveMilliseconds = timeToLive
+      (message.number, message.expectedHead, message.isCounted) = (number, expectedHead, isCounted)
+      return client.publish(&message)
+    }
+  }
+
+  private var hasJSONContentType: Bool {
+    let value = Bytes(contentType)
+    return !contentType.isEmpty && MediaType.isJSON(0..<value.count, in: value.bytes)
+  }
+
+  private func validated() -> Result<EventDraft, Problem> {
+    let name = Bytes(topic)
+    if let problem = name.withUnsafeBytes(Topic.validationError) {
+      return .failure(Problem(.badRequest, "Invalid topic: \(problem.description)."))
+    }
+    var event = self
+    if let problem = event.applyType() { return .failure(Problem(.badRequest, "'type': \(problem)")) }
+    if event.contentType.isEmpty {
+      // JSON that is not a string is published as JSON.
+      if isJSON { event.contentType = "application/json" }
+    } else {
+      let value = Bytes(contentType)
+      guard contentType.utf8.count <= RequestLimits.contentTypeLength, MediaType.isWellFormed(0..<value.count, in: value.bytes) else {
+        return .failure(Problem(.badRequest, "'datacontenttype' is not a valid media type. Example: application/json."))
+      }
+      event.isJSON = MediaType.isJSON(0..<value.count, in: value.bytes)
+    }
+    guard !key.utf8.contains(0) else { return .failure(Problem(.badRequest, "'key' must not contain U+0000.")) }
+    guard key.utf8.count <= RequestLimits.keyLength else {
+      return .failure(Problem(.badRequest, "'key' can have at most \(RequestLimits.keyLength) bytes."))
+    }
+    return .success(event)
+  }
+
+  /// Returns what is wrong with the type, or nil. The reserved types that a publisher can cause have their effect, so that they can be published again.
+  private mutating func applyType() -> String? {
+    let type = Bytes(self.type)
+    func isType(_ name: StaticString) -> Bool { type.withUnsafeBytes { bytes in name.withUTF8Buffer { bytes.elementsEqual($0) } } }
+    guard isType(EventType.closed) || isType(EventType.cleared) || isType(EventType.interrupted) else {
+      return type.withUnsafeBytes(EventType.problem)
+    }
+    guard payload.isEmpty, !retain else { return "An event of type '\(self.type)' can have neither data nor 'retain'." }
+    if isType(EventType.interrupted) { return nil }
+    if isType(EventType.closed) { closesTopic = true } else { clearsValue = true }
+    (self.type, contentType, timeToLive) = ("", "", 0)
+    return nil
+  }
+
+  private static func firstKind(_ input: RawSpan, _ range: Range<Int>) -> JSONKind? {
+    var at = range.lowerBound
+    while at < range.upperBound, input.byte(at: at) <= 0x20 { at += 1 }
+    return at < range.upperBound && input.byte(at: at) == UInt8(ascii: "{") ? .object : nil
+  }
+}

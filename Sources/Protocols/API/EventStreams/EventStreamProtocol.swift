@@ -1,0 +1,93 @@
+internal import Core
+public import EdgeKit
+internal import HTTP
+public import HTTPServer
+internal import JSON
+internal import SSE
+public import Security
+
+/// An endless response: server-sent events or NDJSON. It keeps no state, so all clients with the same format share one object.
+///
+/// In HTTP/1.1 each message is one chunk. A shared stream consists of complete chunks, and a chunk contains nothing that is specific to one
+/// subscriber. So a client always joins or leaves it between two chunks.
+public final class EventStreamProtocol: ClientProtocol {
+  /// Anything that the client still sends is discarded.
+  public let traits = ClientTraits.discardsInput
+  public let transport: Transport
+  public let isChunked: Bool
+  private let isLines: Bool
+  private let privilege: Permissions.Privilege?
+
+  /// The stream ends when the client loses the `privilege`.
+  public init(_ registry: Registry, isLines: Bool = false, isChunked: Bool, for privilege: Permissions.Privilege? = nil) {
+    transport = registry.transport(isLines ? "ndjson" : "sse")
+    (self.isLines, self.isChunked, self.privilege) = (isLines, isChunked, privilege)
+  }
+
+  public func receive(_ input: UnsafeMutableRawBufferPointer, from client: Client) -> Int { input.count }
+  public func isInputPaused(_ client: Client) -> Bool { false }
+  public func mayContinue(_ client: Client) -> Bool { privilege.map(client.access.permissions.allows) ?? true }
+
+  /// Sends the head of the response, and turns the connection into a stream.
+  public func begin(_ request: Request) {
+    request.beginStream { buffer in
+      HTTPResponseEncoder.contentType(isLines ? "application/x-ndjson" : "text/event-stream", into: &buffer)
+      buffer.appendNoStoreField()
+      request.options.appendCrossOrigin(into: &buffer)
+    }
+    guard !request.options.isHead else { return request.client.closeWhenSent() }
+    request.client.speak(self)
+    sendRetryDelay(request.client)
+  }
+
+  public func handle(_ event: ClientEvent, _ client: Client) {
+    switch event {
+    case .timer:
+      // Only a stream without a subscription has a timer. The others get the heartbeats of the shared stream.
+      if client.output.isEmpty { client.write(asChunk: isChunked) { $0.append(":\n") } }
+      client.setTimer(after: client.context.settings.heartbeat)
+    case .notice(let notice): send(notice, client)
+    case .signedIn(.refused): client.discardToken()
+    case .accessExpires(let time): send(.expires(at: time, stream: client.expectToken()), client)
+    case .drain:
+      sendRetryDelay(client)
+      client.closeWhenSent()
+    case .closing: if isChunked { HTTPChunkEncoder.lastChunk(into: &client.output.own) }
+    default: client.handleByDefault(event)
+    }
+  }
+
+  /// By default, the response ends with its topics. A client that reconnects is then told that nothing follows, see `StartingStream`.
+  public func handle(_ event: SubscriptionEvent, _ client: Client) {
+    switch event {
+    case .started where !isLines:
+      // With an event that contains only an ID, the client can resume before it has received a message.
+      let cursor = client.context.renderer.cursor(client.positions(onlyKnown: false))
+      client.write(asChunk: isChunked) { buffer in
+        ServerSentEventEncoder.appendID(cursor, into: &buffer)
+        buffer.append(UInt8(ascii: "\n"))
+      }
+    case .revoked(let filters): send(.revoked(filters.map(\.bytes)), client)
+    default: client.handleByDefault(event)
+    }
+  }
+
+  /// Sends the delay after which an SSE client should reconnect when the stream ends.
+  private func sendRetryDelay(_ client: Client) {
+    guard !isLines else { return }
+    let delay = client.context.reconnectMilliseconds()
+    client.write(asChunk: isChunked) { SSEEncoder.append(retryMilliseconds: delay, into: &$0) }
+  }
+
+  private func send(_ notice: Notice, _ client: Client) {
+    client.write(asChunk: isChunked) { buffer in
+      if isLines {
+        buffer.appendObject { $0.member(notice.name, json: notice.object) }
+      } else {
+        buffer.append(text: "event: tidings.\(notice.name)\ndata: ")
+        buffer.append(notice.object)
+      }
+      buffer.append(isLines ? "\n" : "\n\n")
+    }
+  }
+}

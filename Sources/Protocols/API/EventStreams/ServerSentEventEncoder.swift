@@ -1,0 +1,108 @@
+internal import Core
+internal import EdgeKit
+internal import HTTP
+internal import HTTPServer
+internal import JSON
+internal import Reading
+internal import SSE
+
+/// Encodes messages as server-sent events. The ID of each is the subscriber's cursor.
+final class ServerSentEventEncoder: EventEncoder {
+  let carriesCursor = true
+  let hasHeartbeats = true
+  private let renderer: EventRenderer
+  /// Whether the data is the whole event as JSON, instead of the payload.
+  private let isJSON: Bool
+  private let isChunked: Bool
+
+  init(_ renderer: EventRenderer, isJSON: Bool, isChunked: Bool) {
+    self.renderer = renderer
+    self.isJSON = isJSON
+    self.isChunked = isChunked
+  }
+
+  @inline(__always) static func appendID(_ cursor: UnsafeRawBufferPointer, into buffer: inout ByteBuffer) {
+    buffer.append("id: ")
+    buffer.append(cursor)
+    buffer.append(UInt8(ascii: "\n"))
+  }
+
+  /// The head begins a chunk, and the message ends it.
+  @inline(__always) func appendHead(cursor: UnsafeRawBufferPointer, before length: Int, into buffer: inout ByteBuffer) {
+    let count = "id: \n".utf8.count + cursor.count + length - HTTPChunkEncoder.chunkEnd.utf8CodeUnitCount
+    if isChunked { HTTPChunkEncoder.chunkStart(count: count, into: &buffer) }
+    Self.appendID(cursor, into: &buffer)
+  }
+
+  func appendMessage(_ record: RecordView, _ shard: ShardID, at time: WallTime, isCurrent: Bool, into buffer: inout ByteBuffer) {
+    buffer.append(asChunk: isChunked && isCurrent) { buffer in
+      record.forEachEvent(isCurrent: isCurrent) { appendEvent($0, record, shard, into: &buffer) }
+    }
+    if isChunked, !isCurrent { buffer.append(HTTPChunkEncoder.chunkEnd) }
+  }
+
+  /// One line of text without an event type.
+  func appendSimple(_ record: RecordView, cursor: UnsafeRawBufferPointer, into buffer: inout ByteBuffer) -> Int? {
+    let payload = record.payload
+    guard !isJSON, record.flags.subtracting([.json, .retain]) == .text, record.type.isEmpty, SSEEncoder.isOneLine(payload) else { return nil }
+    let length = "data: \n\n".utf8.count + payload.count + HTTPChunkEncoder.chunkEnd.utf8CodeUnitCount
+    appendHead(cursor: cursor, before: length, into: &buffer)
+    let start = buffer.reserve(length)
+    Self.store("data: ", at: start)
+    UnsafeMutableRawBufferPointer(start: start + "data: ".utf8.count, count: payload.count).copyMemory(from: payload)
+    Self.store("\n\n\r\n", at: start + (length - 4))
+    let used = isChunked ? length : length - HTTPChunkEncoder.chunkEnd.utf8CodeUnitCount
+    buffer.advance(used)
+    return used
+  }
+
+  @inline(__always) private static func store(_ text: StaticString, at target: UnsafeMutableRawPointer) {
+    target.copyMemory(from: text.utf8Start, byteCount: text.utf8CodeUnitCount)
+  }
+
+  private func appendEvent(_ kind: EventKind, _ record: RecordView, _ shard: ShardID, into buffer: inout ByteBuffer) {
+    let type = kind.reservedType.map { UnsafeRawBufferPointer(start: $0.utf8Start, count: $0.utf8CodeUnitCount) } ?? record.type
+    if !type.isEmpty, EventType.isOneLine(type) {
+      buffer.append("event: ")
+      buffer.append(type)
+      buffer.append(UInt8(ascii: "\n"))
+    }
+    if !isJSON, !record.sender.isEmpty, EventType.isOneLine(record.sender) {
+      buffer.append("sender: ")
+      buffer.append(record.sender)
+      buffer.append(UInt8(ascii: "\n"))
+    }
+    if isJSON {
+      buffer.append("data: {")
+      renderer.appendEvent(kind, record, shard, into: &buffer)
+      buffer.append("}\n\n")
+    } else if kind == .closed {
+      SSEEncoder.append(data: record.topic, into: &buffer)
+    } else if record.flags.contains(.text) || record.payload.isEmpty {
+      SSEEncoder.append(data: record.payload, into: &buffer)
+    } else {
+      buffer.append("data: ")
+      Base64.append(encoded: record.payload, into: &buffer)
+      buffer.append("\n\n")
+    }
+  }
+
+  func appendHeartbeat(_ positions: [Position]?, into buffer: inout ByteBuffer) {
+    buffer.append(asChunk: isChunked) { buffer in
+      buffer.append(":\n")
+      // The empty line must be omitted without an ID: some clients treat it as an event without data.
+      guard let positions else { return }
+      Self.appendID(renderer.cursor(positions), into: &buffer)
+      buffer.append(UInt8(ascii: "\n"))
+    }
+  }
+
+  func appendGap(_ gap: SubscriptionGap, _ positions: [Position], into buffer: inout ByteBuffer) {
+    buffer.append(asChunk: isChunked) { buffer in
+      Self.appendID(renderer.cursor(positions), into: &buffer)
+      buffer.append("event: tidings.gap\ndata: ")
+      buffer.appendObject { $0.members(of: gap) }
+      buffer.append("\n\n")
+    }
+  }
+}

@@ -1,0 +1,98 @@
+internal import Consumers
+internal import Core
+internal import EdgeKit
+internal import Feeds
+internal import HTTP
+internal import HTTPServer
+internal import Presence
+internal import Reading
+
+/// `/v1/events`: the header `Accept` selects a stream, a poll or a long-poll.
+final class Events {
+  /// A kind of endless response, for HTTP/1.0 and with chunks.
+  private typealias Streams = (untilClose: EventStream, chunked: EventStream)
+
+  private let consumers: ConsumerService
+  private let presence: PresenceService
+  private let payloads, wholeEvents, lines: Streams
+  private let polls: Polls
+
+  init(_ registry: Registry) {
+    consumers = registry.service()
+    presence = registry.service()
+    let renderer = registry.edge.renderer
+    func streams(isLines: Bool, _ makeEncoder: (_ isChunked: Bool) -> any EventEncoder) -> Streams {
+      let both = [false, true].map { isChunked in
+        let session = EventStreamProtocol(registry, isLines: isLines, isChunked: isChunked)
+        return EventStream(session: session, format: registry.addFormat(makeEncoder(isChunked), of: session.transport))
+      }
+      return (both[0], both[1])
+    }
+    payloads = streams(isLines: false) { ServerSentEventEncoder(renderer, isJSON: false, isChunked: $0) }
+    wholeEvents = streams(isLines: false) { ServerSentEventEncoder(renderer, isJSON: true, isChunked: $0) }
+    lines = streams(isLines: true) { JSONLineEncoder(renderer, isChunked: $0) }
+    polls = Polls(registry)
+  }
+
+  func read(_ request: Request) throws(Problem) {
+    let (client, method) = (request.client, request.head.method)
+    var parameters = ReadParameters()
+    try request.parameters { parameters.apply($0, $1) }
+    let body = request.body
+    if method == .post || method == .query, let problem = parameters.parseBody(body.bytes) { throw problem }
+    if let problem = parameters.resolveStart(lastEventID: request.field(.lastEventID), now: request.edge.wallTime) { throw problem }
+    // No consumer is created for a request that is refused.
+    if let problem = client.refusal(of: parameters.filters) ?? client.budgetProblem(of: parameters.filters) { throw problem }
+    let stream = try stream(for: request, parameters)
+    // Browsers send such a request for an image of another site, without an origin that could be checked.
+    let isForeign = request.options.origin == nil && request.field(.secFetchSite) == "cross-site"
+    if isForeign, parameters.consumer != nil || !parameters.presence.topicsToEnter.isEmpty {
+      throw Problem(.forbidden, "Pages of other sites cannot be durable consumers or enter topics.")
+    }
+    if stream == nil, !parameters.presence.topicsToWatch.isEmpty {
+      throw Problem(.badRequest, "presence=TOPIC requires a stream. Accept text/event-stream, or query GET /v1/presence.")
+    }
+    if stream == nil, !parameters.presence.topicsToEnter.isEmpty, (parameters.waitSeconds ?? 0) == 0 {
+      throw Problem(.badRequest, "enter=TOPIC requires a connection that stays open. Add wait=SECONDS, or accept text/event-stream.")
+    }
+    if let problem = presence.refusal(of: parameters.presence, client) { throw problem }
+    guard let name = parameters.consumer else { return try start(parameters.query, nil, parameters, stream, request) }
+    let opened = request.onSuccess { [self, parameters] (opened: (consumer: Consumer, isNew: Bool)) throws(Problem) in
+      let cursor = opened.consumer.storedCursor(acknowledgingAutomatically: parameters.acknowledgesAutomatically)
+      try start(opened.consumer.query, cursor, parameters, stream, request)
+    }
+    consumers.open(name, parameters.query, client, then: opened)
+  }
+
+  /// Nil for a poll.
+  private func stream(for request: Request, _ parameters: ReadParameters) throws(Problem) -> EventStream? {
+    let fields = request.head.fields
+    let span = request.headSpan
+    let streams: Streams
+    if MediaPreference.explicitlyAccepts("text/event-stream", in: fields, span) {
+      streams = parameters.wantsWholeEvents ? wholeEvents : payloads
+    } else if MediaPreference.explicitlyAccepts("application/x-ndjson", in: fields, span) {
+      streams = lines
+    } else if MediaPreference.best(of: ["application/json"], for: fields, in: span) != nil {
+      return nil
+    } else {
+      throw Problem(.notAcceptable, "Accept must include text/event-stream, application/x-ndjson or application/json.")
+    }
+    return request.isChunked ? streams.chunked : streams.untilClose
+  }
+
+  private func start(_ query: ReadQuery, _ cursor: StoredCursor?, _ parameters: ReadParameters, _ stream: EventStream?, _ request: Request)
+    throws(Problem)
+  {
+    guard let stream else { return try polls.start(query, cursor, parameters, request) }
+    if request.options.isHead { return stream.session.begin(request) }
+    if let problem = request.client.subscribe(to: query, as: stream.format, advancing: cursor) { throw problem }
+    let starting = StartingStream(request, stream.session) { [presence] in presence.apply(parameters.presence, request.client) }
+    if query.filters.contains(where: \.hasWildcard) { starting.begin() } else { starting.wait() }
+  }
+}
+
+private struct EventStream {
+  let session: EventStreamProtocol
+  let format: EventFormat
+}

@@ -1,0 +1,25 @@
+internal import Core
+internal import EdgeKit
+internal import JSON
+
+/// Encodes messages as elements of the array in the response to a poll. A comma follows each.
+final class PollEventEncoder: EventEncoder {
+  private let renderer: EventRenderer
+
+  init(_ renderer: EventRenderer) { self.renderer = renderer }
+
+  func appendMessage(_ record: RecordView, _ shard: ShardID, at time: WallTime, isCurrent: Bool, into buffer: inout ByteBuffer) {
+    record.forEachEvent(isCurrent: isCurrent) { kind in
+      buffer.append(UInt8(ascii: "{"))
+      renderer.appendEvent(kind, record, shard, into: &buffer)
+      buffer.append("},")
+    }
+  }
+}
+
+extension JSONBuilder {
+  /// The member `events`, from the output of a `PollEventEncoder`.
+  mutating func member(events: UnsafeRawBufferPointer) {
+    array("events") { if !events.isEmpty { $0.value(nil) { $0.append(UnsafeRawBufferPointer(rebasing: events.dropLast())) } } }
+  }
+}

@@ -1,0 +1,98 @@
+internal import Consumers
+internal import Core
+internal import EdgeKit
+internal import Feeds
+internal import HTTP
+internal import HTTPServer
+internal import JSON
+internal import Presence
+internal import Reading
+
+/// Polls and long-polls: one response with the available messages. A long-poll waits for the first one.
+final class Polls {
+  private let consumers: ConsumerService
+  private let presence: PresenceService
+  private let transport: Transport
+  private let format: EventFormat
+
+  init(_ registry: Registry) {
+    consumers = registry.service()
+    presence = registry.service()
+    transport = registry.transport("longpoll")
+    format = registry.addFormat(PollEventEncoder(registry.edge.renderer), of: transport)
+  }
+
+  func start(_ query: ReadQuery, _ cursor: StoredCursor?, _ parameters: ReadParameters, _ request: Request) throws(Problem) {
+    let (client, wait) = (request.client, TimeSpan.seconds(parameters.waitSeconds ?? 0))
+    let problem = client.poll(PollRequest(query, as: format, limit: parameters.limit, wait: wait)) { [self] result in
+      presence.pause(client)
+      switch result {
+      case .failure(let error): request.respond(Problem(error))
+      case .success(let result): acknowledge(result, cursor, request) { Self.respond(with: result, waits: wait > .zero, request) }
+      }
+    }
+    if let problem { throw problem }
+    if wait > .zero { client.speak(LongPoll(request, transport)) }
+    presence.apply(parameters.presence, client)
+  }
+
+  /// A response with messages waits for the acknowledgement, which the client's next poll could otherwise overtake on another event loop or node.
+  /// If it fails, it may have been stored nevertheless, so the messages are sent in any case.
+  private func acknowledge(_ result: PollResult, _ stored: StoredCursor?, _ request: Request, then: @escaping () -> Void) {
+    guard let stored, stored.acknowledgesAutomatically else { return then() }
+    let cursor = Cursor(cluster: request.edge.settings.cluster, positions: result.positions)
+    let waits = result.count > 0 || result.gap != nil
+    consumers.request(.acknowledge(name: stored.name, cursor: cursor, reset: false), named: stored.name, request.client) { _ in if waits { then() } }
+    if !waits { then() }
+  }
+
+  private static func respond(with result: PollResult, waits: Bool, _ request: Request) {
+    let edge = request.edge
+    let (cursor, body) = result.rendered ?? render(result, edge.renderer)
+    result.rendered = (cursor, body)
+    let isEmpty = result.count == 0 && result.gap == nil && !result.hasEnded
+    let isUnchanged = !waits && result.gap == nil && request.knows(tag: cursor.text)
+    let status: HTTPStatus = isUnchanged ? .notModified : waits && isEmpty ? .noContent : .ok
+    func fields(_ buffer: inout ByteBuffer) {
+      HTTPFieldEncoder.field("Tidings-Cursor", bytes: cursor.bytes, into: &buffer)
+      buffer.appendBehindField(if: result.isBehind)
+      if waits {
+        buffer.appendNoStoreField()
+      } else {
+        HTTPFieldEncoder.field("ETag", text: "\"\(cursor.text)\"", into: &buffer)
+        HTTPFieldEncoder.field("Cache-Control", "private, no-cache", into: &buffer)
+      }
+      if !waits || edge.isDraining { HTTPFieldEncoder.field("Retry-After", decimal: 1, into: &buffer) }
+    }
+    // What only one client gets must be in its own output, which counts for its budget.
+    if result.isLive { request.respond(status, sharing: body, fields: fields) } else { request.respond(status, body.bytes, fields: fields) }
+  }
+
+  private static func render(_ result: PollResult, _ renderer: EventRenderer) -> (cursor: Bytes, body: SharedBody) {
+    var cursor = renderer.text(of: result.positions, namingAll: !result.isLive)
+    if let position = result.valuesPosition { cursor = Bytes(cursor.text + ReadQuery.Start.valuesMark + position.description) }
+    var body = ByteBuffer(capacity: result.events.count + cursor.count + 256)
+    body.appendObject { json in
+      result.events.withUnsafeBytes { json.member(events: $0) }
+      json.member("cursor", text: cursor)
+      if let gap = result.gap { json.object("gap") { $0.members(of: gap) } }
+      if result.hasEnded { json.member("closed", true) }
+    }
+    return (cursor, SharedBody(body.freeze()))
+  }
+}
+
+/// A client whose poll may wait.
+private final class LongPoll: RequestProtocol {
+  let request: Request
+  let transport: Transport
+
+  init(_ request: Request, _ transport: Transport) { (self.request, self.transport) = (request, transport) }
+
+  func handle(_ event: ClientEvent, _ client: Client) {
+    switch event {
+    case .drain, .accessEnded: client.finishPoll()
+    default: handleWhileWaiting(event, client)
+    }
+  }
+}

@@ -1,0 +1,126 @@
+internal import Core
+internal import EdgeKit
+internal import Feeds
+internal import HTTPServer
+internal import JSON
+internal import Presence
+internal import Reading
+internal import Security
+
+/// The parameters of `GET /v1/presence`.
+struct PresenceParameters {
+  static let defaultLimit = 100
+
+  var filters: [Filter] = []
+  var limit = PresenceParameters.defaultLimit
+  var after: Bytes?
+  var wantsCountOnly = false
+
+  /// The topic, if the query is for a single one.
+  var topic: Topic? { filters.count == 1 && !filters[0].hasWildcard ? Topic(trusting: filters[0].bytes) : nil }
+
+  mutating func apply(_ name: String, _ value: String) -> Problem? {
+    switch name {
+    case "topic", "topics":
+      guard filters.count < RequestLimits.filters else { return Problem(.badRequest, "A query can have at most \(RequestLimits.filters) filters.") }
+      do throws(TopicError) {
+        let filter = try Filter(value)
+        if !filters.contains(filter) { filters.append(filter) }
+      } catch { return Problem(.badRequest, "topic: \(error.description).") }
+    case "count":
+      guard value == "true" || value == "false" else { return Problem(.badRequest, "count must be 'true' or 'false'.") }
+      wantsCountOnly = value == "true"
+    case "limit":
+      guard let count = Int(value), (1...PresenceLimits.listed).contains(count) else {
+        return Problem(.badRequest, "limit must be a number from 1 to \(PresenceLimits.listed).")
+      }
+      limit = count
+    case "after":
+      guard let id = PresenceOptions.parseID(value) else { return Problem(.badRequest, PresenceOptions.idRule("after")) }
+      after = id
+    case "access_token", "_": break
+    default: return Problem(.badRequest, "Unknown parameter '\(name.prefix(64))'.")
+    }
+    return nil
+  }
+
+  /// Returns what is wrong with the combination of parameters.
+  var problem: Problem? {
+    if filters.isEmpty { return Problem(.badRequest, "Add topic=FILTER at least once. '+' matches one level, '#' all remaining levels.") }
+    if after != nil, topic == nil { return Problem(.badRequest, "after requires a single topic=TOPIC without wildcards.") }
+    return nil
+  }
+}
+
+extension PresenceList {
+  /// Reduces the combined result to the limit, because each shard has returned up to the limit.
+  fileprivate mutating func truncate(to limit: Int, showsMembers: Bool) {
+    let most = showsMembers ? PresenceLimits.listedTopics : limit
+    if topics.count > most {
+      topics.removeLast(topics.count - most)
+      isTruncated = true
+    }
+    var remaining = limit
+    for index in topics.indices {
+      let over = topics[index].members.count - remaining
+      if over > 0 {
+        topics[index].members.removeLast(over)
+        isTruncated = true
+      }
+      remaining -= topics[index].members.count
+    }
+  }
+}
+
+/// `GET /v1/presence`: asks the leaders of all shards that can contain matching topics.
+enum PresenceQuery {
+  static func run(_ request: Request) throws(Problem) {
+    var parameters = PresenceParameters()
+    try request.parameters { parameters.apply($0, $1) }
+    if let problem = parameters.problem { throw problem }
+    let (client, shardCount) = (request.client, request.edge.settings.shardCount)
+    for filter in parameters.filters where !client.allows(.subscribe, filter.bytes) {
+      throw client.accessProblem("You may not subscribe to '\(filter)' or see its members.")
+    }
+    let shards = ShardID.shards(of: parameters.filters, among: shardCount)
+    var (all, remaining) = (PresenceList(topics: [], count: 0), shards.count)
+    for shard in shards {
+      let query = PresenceListRequest(
+        filters: parameters.filters.matching(shard, among: shardCount), limit: parameters.limit, after: parameters.after,
+        wantsCountOnly: parameters.wantsCountOnly)
+      client.ask(shard, .presence(.query(query))) { (result: Result<PresenceReply.Answer, ShardError>) in
+        switch result {
+        case .failure(let error): request.respond(Problem(error))
+        case .success(.receipt): request.respond(Problem(.unknownOutcome))
+        case .success(.list(let list)):
+          all.topics += list.topics
+          all.count += list.count
+          (all.isTruncated, all.isPartial) = (all.isTruncated || list.isTruncated, all.isPartial || list.isPartial)
+          remaining -= 1
+          if remaining == 0 { respond(with: all, parameters, request) }
+        }
+      }
+    }
+  }
+
+  private static func respond(with list: PresenceList, _ parameters: PresenceParameters, _ request: Request) {
+    var list = list
+    list.topics.sort { $0.topic.description < $1.topic.description }
+    list.truncate(to: parameters.limit, showsMembers: !parameters.wantsCountOnly)
+    func write(_ entry: PresenceList.Entry, _ json: inout JSONBuilder) {
+      json.member("topic", text: entry.topic.bytes)
+      json.member("count", entry.count)
+      if !parameters.wantsCountOnly { json.member("members", entry.members, withConnections: true) }
+    }
+    request.respond(json: { json in
+      if let topic = parameters.topic {
+        write(list.topics.first ?? PresenceList.Entry(topic: topic, count: 0), &json)
+      } else {
+        json.member("count", list.count)
+        json.array("topics") { json in for entry in list.topics { json.object { write(entry, &$0) } } }
+      }
+      if list.isTruncated { json.member("truncated", true) }
+      if list.isPartial { json.member("partial", true) }
+    })
+  }
+}

@@ -1,0 +1,193 @@
+internal import Consumers
+public import Core
+public import EdgeKit
+internal import Feeds
+internal import JSON
+public import Presence
+public import Reading
+
+/// The parameters of a read request, from the query or from a JSON body. Each one is validated as it is parsed, and
+/// errors name the parameter.
+public struct ReadParameters {
+  public static let presenceElsewhere =
+    "enter, member and presence are supported only at /v1/events. On a WebSocket, send {\"op\":\"presence\"}; to list members, GET /v1/presence."
+
+  public var filters: [Filter] = []
+  private(set) var weight = 0
+  var start = ReadQuery.Start.latest
+  public var consumer: String?
+  public var acknowledgesAutomatically = true
+  var waitSeconds: Int?
+  var limit = RequestLimits.eventsPerResponse
+  var wantsWholeEvents = false
+  var retained = false
+  var before: Cursor?
+  public var presence = PresenceOptions()
+
+  /// A duration counts back from the time of the request, which is only known at the end.
+  private enum Since: Equatable {
+    case start(ReadQuery.Start)
+    case ago(TimeSpan)
+  }
+
+  private var cursor: ReadQuery.Start?
+  private var since: Since?
+  private var last: Int?
+
+  public init() {}
+
+  public var query: ReadQuery { ReadQuery(filters: filters, start: start) }
+
+  /// Applies one parameter and returns a problem if it is invalid. Unknown names are rejected, because a misspelt
+  /// `cursor` must not silently start at the end.
+  public mutating func apply(_ name: String, _ value: String) -> Problem? {
+    switch name {
+    case "topic", "topics":
+      guard filters.count < RequestLimits.filters else {
+        return Problem(.badRequest, "A subscriber can have at most \(RequestLimits.filters) filters.")
+      }
+      if value.utf8.starts(with: "$share/".utf8) {
+        return Problem(.badRequest, "Shared subscriptions ('$share/…') are supported only over MQTT. For a stored cursor, use consumer=NAME.")
+      }
+      do throws(TopicError) {
+        let filter = try Filter(value)
+        guard !filters.contains(filter) else { return nil }
+        filters.append(filter)
+        weight += filter.weight
+        guard weight <= RequestLimits.filterBytes else { return .tooManyFilters }
+      } catch {
+        return Problem(.badRequest, "topic: \(error.description).")
+      }
+    case "cursor", "lastEventId", "lastEventID", "last-event-id":
+      if value.isEmpty { return nil }
+      do throws(CursorError) { cursor = try ReadQuery.Start(cursor: value) } catch { return Problem(.badRequest, "\(error.description).") }
+    case "since":
+      switch value {
+      case "latest": since = .start(.latest)
+      case "earliest": since = .start(.earliest)
+      default:
+        if let time = WallTime(timestamp: value) {
+          since = .start(.time(time))
+        } else if let span = try? TimeSpan(reading: value) {
+          since = .ago(span)
+        } else {
+          return Problem(
+            .badRequest, "since must be 'latest', 'earliest', a duration such as 5m, or an RFC 3339 time, but it is '\(value.prefix(64))'.")
+        }
+      }
+    case "last":
+      guard let count = Int(value), count >= 0, count <= RequestLimits.last else {
+        return Problem(.badRequest, "last must be a number from 0 to \(RequestLimits.last).")
+      }
+      last = count
+    case "consumer":
+      guard ReadParameters.isConsumerName(value) else {
+        return Problem(.badRequest, "A consumer name must have 1 to 128 characters: letters, digits, '.', '_', '-' and ':'.")
+      }
+      consumer = value
+    case "ack":
+      guard value == "auto" || value == "explicit" else { return Problem(.badRequest, "ack must be 'auto' or 'explicit'.") }
+      acknowledgesAutomatically = value == "auto"
+    case "wait":
+      guard let seconds = Int(value.hasSuffix("s") ? String(value.dropLast()) : value), seconds >= 0 else {
+        return Problem(.badRequest, "wait must be a number of seconds.")
+      }
+      // Longer values are reduced to the maximum. They may not fit into a `TimeSpan`.
+      waitSeconds = min(seconds, RequestLimits.waitSeconds)
+    case "limit":
+      guard let count = Int(value), count >= 1 else { return Problem(.badRequest, "limit must be a number of at least 1.") }
+      limit = min(count, RequestLimits.eventsPerResponse)
+    case "format":
+      guard value == "json" || value == "raw" else { return Problem(.badRequest, "format must be 'json' or 'raw'.") }
+      wantsWholeEvents = value == "json"
+    case "retained":
+      guard value == "true" || value == "false" else { return Problem(.badRequest, "retained must be 'true' or 'false'.") }
+      retained = value == "true"
+    case "before":
+      do throws(CursorError) { before = try Cursor(parsing: value) } catch { return Problem(.badRequest, "before: \(error.description).") }
+    case "enter": return presence.addTopicToEnter(value)
+    case "presence": return presence.addTopicToWatch(value)
+    case "member": return presence.setMemberID(value)
+    case "memberData": return presence.setMemberData(Bytes(value).bytes)
+    case "access_token", "_":
+      break
+    default:
+      return Problem(.badRequest, "Unknown parameter '\(name.prefix(64))'.")
+    }
+    return nil
+  }
+
+  public static func isConsumerName(_ text: String) -> Bool {
+    (1...Consumer.maximumChosenNameLength).contains(text.utf8.count)
+      && text.utf8.allSatisfy {
+        $0.isDigit || ($0 | 0x20 >= UInt8(ascii: "a") && $0 | 0x20 <= UInt8(ascii: "z")) || $0 == UInt8(ascii: ".") || $0 == UInt8(ascii: "_")
+          || $0 == UInt8(ascii: "-") || $0 == UInt8(ascii: ":")
+      }
+  }
+
+  /// Parses the members of a JSON object. Topics can be arrays.
+  mutating func parseBody(_ body: RawSpan) -> Problem? {
+    if let error = JSONValidator.validate(body) { return Problem(.badRequest, "The body is not JSON: \(error.description).") }
+    do throws(JSONError) {
+      var members = JSONObjectReader(body)
+      while let member = try members.next() {
+        let name = try JSONText.name(of: member, in: body)
+        if name == "memberData" {
+          if let problem = presence.setMemberData(body.extracting(member.value)) { return problem }
+          continue
+        }
+        if member.kind == .array, name == "topic" || name == "topics" || name == "enter" || name == "presence" {
+          var elements = JSONArrayReader(body, in: member.value)
+          while let element = try elements.next() {
+            guard element.kind == .string else { return Problem(.badRequest, "'\(name)' must be an array of strings.") }
+            if let problem = apply(name, try JSONText.string(body, element.range)) { return problem }
+          }
+          continue
+        }
+        let value: String
+        switch member.kind {
+        case .string: value = try JSONText.string(body, member.value)
+        case .number, .boolean: value = body.text(member.value)
+        case .null: continue
+        default: return Problem(.badRequest, "'\(name.prefix(64))' must not be an array or an object.")
+        }
+        if let problem = apply(name, value) { return problem }
+      }
+    } catch {
+      return Problem(.badRequest, "The body is not a JSON object: \(error.description).")
+    }
+    return nil
+  }
+
+  /// Determines the start after all parameters have been parsed. A cursor takes precedence, because reconnecting
+  /// clients add it to their original URL.
+  public mutating func resolveStart(lastEventID: String?, now: WallTime) -> Problem? {
+    if let problem = presence.problem { return problem }
+    if filters.isEmpty, consumer == nil {
+      return Problem(.badRequest, "Add topic=FILTER at least once. '+' matches one level, '#' all remaining levels.")
+    }
+    if let lastEventID, !lastEventID.isEmpty {
+      do throws(CursorError) { cursor = try ReadQuery.Start(cursor: lastEventID) } catch {
+        return Problem(.badRequest, "Last-Event-ID: \(error.description).")
+      }
+    }
+    if let cursor {
+      start = cursor
+      return nil
+    }
+    if [since != nil, last != nil, retained].filter({ $0 }).count > 1, !(retained && since == .start(.latest)) {
+      return Problem(.badRequest, "since, last and retained cannot be combined. Use only one of them.")
+    }
+    if retained {
+      start = .current
+    } else if let last {
+      start = .last(last)
+    } else if let since {
+      switch since {
+      case .start(let position): start = position
+      case .ago(let span): start = .time(WallTime(milliseconds: now.milliseconds - Int64(span.milliseconds)))
+      }
+    }
+    return nil
+  }
+}

@@ -1,0 +1,154 @@
+internal import Core
+internal import EdgeKit
+internal import Feeds
+internal import HTTP
+internal import HTTPServer
+internal import JSON
+internal import Presence
+internal import Reading
+internal import Security
+
+/// The requests that one page of one shard answers.
+final class TopicReads {
+  private var sharedValues = SharedValues()
+  private let encoder: PollEventEncoder
+
+  /// The large values that are being sent.
+  var sharedValueCount: Int { sharedValues.count }
+
+  init(_ registry: Registry) {
+    encoder = PollEventEncoder(registry.edge.renderer)
+    registry.add(self)
+    registry.everySecond.append { [self] in sharedValues.removeUnused() }
+  }
+
+  private func read(
+    _ filters: [Filter], _ start: ReadStart, from shard: ShardID, _ request: Request, then: @escaping (ReadReply.Page) throws(Problem) -> Void
+  ) {
+    let read = ReadRequest(filters: filters, start: start, maximumBytes: request.edge.settings.reading.pageBytes)
+    request.client.read(read, from: shard, then: request.onSuccess(then))
+  }
+
+  /// `GET /v1/topics/{topic}`: the current value, as it was published.
+  func readCurrentValue(_ request: Request) throws(Problem) {
+    let topic = try request.name()
+    if let problem = topic.withUnsafeBytes(Topic.validationError) { throw Problem(.badRequest, "Invalid topic: \(problem.description).") }
+    guard request.client.allows(.subscribe, topic) else { throw request.client.accessProblem("You may not read this topic.") }
+    let shard = request.edge.shard(of: topic)
+    read([Filter(Topic(trusting: topic))], .current, from: shard, request) { [self] page throws(Problem) in
+      guard let value = page.pieces.first(where: { $0.count > 0 }) else {
+        var problem = Problem(.notFound, "This topic has no current value. Set one with PUT, or read its messages at /v1/events or /v1/history.")
+        problem.isBehind = page.isBehind
+        throw problem
+      }
+      value.withUnsafeBytes { respond(with: RecordView(trusting: $0.baseAddress.unsafelyUnwrapped), in: value, page, shard, request) }
+    }
+  }
+
+  private func respond(with record: RecordView, in value: Bytes, _ page: ReadReply.Page, _ shard: ShardID, _ request: Request) {
+    let (position, options, payload) = (Position(shard, record.offset), request.options, record.payload)
+    let isUnchanged = request.knows(tag: position.description)
+    let hasBody = !isUnchanged && !options.isHead
+    var body: SharedBody?
+    if hasBody, payload.count >= SharedBody.minimumBytes {
+      body = sharedValues.body(at: position, value.slice(record.length - payload.count..<record.length))
+    }
+    request.respond(
+      followedBy: body,
+      raw: { buffer in
+        HTTPResponseEncoder.start(isUnchanged ? .notModified : .ok, date: request.http.date(), into: &buffer)
+        if !isUnchanged {
+          if record.contentType.isEmpty {
+            HTTPResponseEncoder.contentType("application/octet-stream", into: &buffer)
+          } else {
+            HTTPFieldEncoder.field("Content-Type", bytes: record.contentType.bytes, into: &buffer)
+          }
+          HTTPResponseEncoder.contentLength(payload.count, into: &buffer)
+        }
+        HTTPFieldEncoder.field("ETag", text: "\"\(position)\"", into: &buffer)
+        HTTPFieldEncoder.field("Cache-Control", "no-cache", into: &buffer)
+        buffer.appendBehindField(if: page.isBehind)
+        buffer.append("Last-Modified: ")
+        buffer.append(httpDate: record.time)
+        buffer.append("\r\n")
+        HTTPFieldEncoder.field("Tidings-Position", text: position.description, into: &buffer)
+        HTTPFieldEncoder.field("Tidings-Cursor", text: request.edge.renderer.text(of: [Position(shard, page.upTo)]).text, into: &buffer)
+        if !record.type.isEmpty { HTTPFieldEncoder.field("Tidings-Event", bytes: record.type.bytes, into: &buffer) }
+        if !record.sender.isEmpty {
+          // Clients remove the spaces around a header's value, which would turn one user into another.
+          buffer.append("Tidings-Sender: ")
+          PercentCoding.encode(path: record.sender.bytes, into: &buffer)
+          buffer.append("\r\n")
+        }
+        // A browser must not run published content as a page of this origin.
+        HTTPFieldEncoder.field("X-Content-Type-Options", "nosniff", into: &buffer)
+        HTTPFieldEncoder.field("Content-Security-Policy", "sandbox", into: &buffer)
+        HTTPResponseEncoder.connection(options.connection, into: &buffer)
+        options.appendCrossOrigin(into: &buffer)
+        HTTPResponseEncoder.end(into: &buffer)
+        if hasBody, body == nil { buffer.append(payload) }
+      })
+  }
+
+  /// `GET /v1/topics`: the names of the stored topics that match. Each response has a page from one shard.
+  func listTopics(_ request: Request) throws(Problem) {
+    var parameters = ReadParameters()
+    try request.parameters { parameters.apply($0, $1) }
+    if let problem = parameters.resolveStart(lastEventID: nil, now: request.edge.wallTime) ?? request.client.refusal(of: parameters.filters) {
+      throw problem
+    }
+    let (cluster, shardCount) = (request.edge.settings.cluster, request.edge.settings.shardCount)
+    let shards = ShardID.shards(of: parameters.filters, among: shardCount)
+    var start = shards.first.map { Position($0, .zero) }
+    if case .cursor(let cursor) = parameters.start { start = cursor.cluster == cluster ? cursor.positions.first : nil }
+    guard let start, let index = shards.firstIndex(of: start.shard) else {
+      throw Problem(.badRequest, "Add topic=FILTER, and as the cursor only the one from the previous response for these filters.")
+    }
+    read(parameters.filters.matching(start.shard, among: shardCount), .topics(after: start.offset), from: start.shard, request) { page in
+      let next = page.upTo < page.committed ? Position(start.shard, page.upTo) : shards.dropFirst(index + 1).first.map { Position($0, .zero) }
+      request.respond(json: { json in
+        json.array("topics") { json in
+          for piece in page.pieces {
+            piece.withUnsafeBytes { for record in RecordSequence(trusting: $0) { json.member(nil, String(decoding: record.topic, as: UTF8.self)) } }
+          }
+        }
+        if let next { json.member("cursor", Cursor(cluster: cluster, positions: [next]).description) }
+      })
+    }
+  }
+
+  /// `GET /v1/history`: the messages of one topic, newest first.
+  func readHistory(_ request: Request) throws(Problem) {
+    let edge = request.edge
+    var parameters = ReadParameters()
+    try request.parameters { parameters.apply($0, $1) }
+    guard parameters.presence.isEmpty else { throw Problem(.badRequest, ReadParameters.presenceElsewhere) }
+    guard parameters.filters.count == 1, let filter = parameters.filters.first, let shard = filter.shard(among: edge.settings.shardCount),
+      !filter.hasWildcard
+    else { throw Problem(.badRequest, "History requires exactly one topic=TOPIC without wildcards.") }
+    if let before = parameters.before, before.cluster != edge.settings.cluster {
+      throw Problem(.badRequest, "before is a cursor of another cluster. Omit it to start at the newest message.")
+    }
+    let limit = min(parameters.limit, RequestLimits.history)
+    let respond = request.onSuccess { [encoder] (reply: ShardReply) throws(Problem) in
+      guard case .history(let reply) = reply else { throw Problem(.unknownOutcome) }
+      let records = try reply.result.mapError { Problem($0) }.get()
+      var events = ByteBuffer(capacity: 4096)
+      var before: Offset?
+      for record in records {
+        record.withUnsafeBytes { bytes in
+          let view = RecordView(trusting: bytes.baseAddress.unsafelyUnwrapped)
+          encoder.appendMessage(view, shard, at: edge.time(of: view, shard), isCurrent: false, into: &events)
+          before = view.previous > .zero ? view.offset : nil
+        }
+      }
+      let body = Bytes.object { json in
+        events.withUnsafeBytes { json.member(events: $0) }
+        if let before, records.count == limit { json.member("before", text: edge.renderer.text(of: [Position(shard, before)])) }
+      }
+      request.respond(.ok, body) { $0.appendBehindField(if: reply.isBehind) }
+    }
+    let history = HistoryRequest(topic: Topic(trusting: filter.bytes), before: parameters.before.map { $0[shard] }, limit: limit)
+    request.client.ask(shard, .history(history), checksGrants: true, then: respond)
+  }
+}

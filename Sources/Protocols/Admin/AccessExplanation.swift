@@ -1,0 +1,52 @@
+internal import Access
+internal import Core
+internal import EdgeKit
+internal import HTTPServer
+internal import JSON
+
+/// The parameters of `GET /v1/access`, which explains whether a client may do something.
+private struct ExplainParameters {
+  var identity = Identity.anonymous
+  var action: String?
+  var topic: String?
+
+  mutating func apply(_ name: String, _ value: String) -> Problem? {
+    switch name {
+    case "user": identity.user = value.isEmpty ? nil : value
+    case "claim":
+      guard identity.addClaim(value) else { return Problem(.badRequest, "claim must be NAME=VALUE.") }
+    case "action": action = value
+    case "topic": topic = value
+    case "_": break
+    default: return Problem(unknownParameter: name)
+    }
+    return nil
+  }
+}
+
+/// `GET /v1/access`: tells the client who it is. With an action, it tells administrators whether some client may do it, and why.
+enum AccessExplanation {
+  static func respond(_ request: Request) throws(Problem) {
+    let (client, control) = (request.client, request.edge.accessControl)
+    var parameters = ExplainParameters()
+    try request.parameters { parameters.apply($0, $1) }
+    guard let action = parameters.action else {
+      return request.respond(json: { json in
+        json.member("enforced", control != nil)
+        if let user = client.access.identity.user { json.member("user", user) }
+        json.member("admin", client.isAdministrator)
+      })
+    }
+    guard client.isAdministrator else { throw client.accessProblem("This requires the grant 'admin'.") }
+    let asked: AccessPolicy.Request
+    do throws(AccessRequestError) { asked = try AccessPolicy.Request(action, parameters.topic) } catch { throw Problem(.badRequest, "\(error)") }
+    let explanation = control?.policy.explain(asked, by: parameters.identity)
+    var reason = explanation?.description ?? "this node has no access rules, so everybody may do everything"
+    if explanation == .nothing, control?.asksApplication == true { reason += " (this does not include what your application allows in its answers)" }
+    request.respond(json: { json in
+      json.member("enforced", control != nil)
+      json.member("allowed", explanation?.isAllowed ?? true)
+      json.member("reason", reason)
+    })
+  }
+}

@@ -1,0 +1,69 @@
+internal import Core
+public import EdgeKit
+internal import HTTP
+internal import HTTPServer
+internal import Security
+
+/// The routes for operators: health, status, metrics, commands, backups, what clients own, and the dashboard.
+public struct AdminPlugin: Plugin {
+  /// The longest `wait` at `/readyz/cluster`, in seconds.
+  private static let maintenanceWaitSeconds = 600
+
+  public init() {}
+
+  public func install(in registry: Registry) {
+    let http: HTTPService = registry.service()
+    let status = StatusRoutes(registry)
+    let forPeople: Route.Traits = [.isForPeople, .needsNoCluster]
+    let health: Route.Traits = [.isPublic, .isHealthCheck, .acceptsAnyHost, .needsNoCluster, .isPipelined]
+    http.add([.get, .head], "/healthz", health) { $0.respond(text: "alive") }
+    http.add([.get, .head], "/readyz", health, Self.checkReadiness)
+    http.add([.get, .head], "/readyz/cluster", [.isPublic, .needsNoCluster], Self.awaitMaintenance)
+    http.add([.get, .head], "/metrics", forPeople.union(.isHealthCheck), for: .status) { request in
+      request.edge.node.metrics { request.respond(.ok, type: "text/plain; version=0.0.4; charset=utf-8", $0) { $0.appendNoStoreField() } }
+    }
+    http.add([.get, .head], "/v1/cluster", forPeople, for: .status, status.show)
+    http.add([.get, .head], "/v1/cluster/events", forPeople.union(.isLongLived), for: .status, status.subscribe)
+    for command in AdminCommand.allCases {
+      http.add([.post], "/v1/cluster/nodes/*/\(command.rawValue)", .needsNoCluster, for: .admin) { request throws(Problem) in
+        let node = try request.nameAsText()
+        request.client.recordCommand("\(command.rawValue) \(node)")
+        request.edge.node.run(command, on: node, then: request.onSuccess { request.respond(.accepted, $0) })
+      }
+    }
+    http.add([.get, .head], "/v1/access", .needsNoCluster, AccessExplanation.respond)
+    http.add([.get, .head], "/v1/backup", for: .admin, Backup.readPage)
+    http.add([.get, .head], "/v1/consumers", for: .admin) { request throws(Problem) in try OwnedRoutes.list(request, asConsumers: true) }
+    http.add([.get, .head], "/v1/owned", for: .admin) { request throws(Problem) in try OwnedRoutes.list(request, asConsumers: false) }
+    http.add([.delete], "/v1/owned", for: .admin, OwnedRoutes.remove)
+    for (path, page) in WebPage.paths {
+      let file = WebFile(page)
+      let traits = forPeople.union(page == .index ? .isPipelined : [.isPipelined, .isPublic])
+      http.add([.get, .head], path, traits, for: page == .index ? .status : nil, file.respond)
+    }
+  }
+
+  private static func checkReadiness(_ request: Request) throws(Problem) {
+    if let reason = request.edge.node.notReadyReason { throw Problem(.unavailable, reason) }
+    request.respond(text: "ready")
+  }
+
+  /// Responds when a broker can be stopped safely, or when `wait` is over.
+  private static func awaitMaintenance(_ request: Request) throws(Problem) {
+    var seconds = 0
+    try request.parameters { name, value in
+      guard name == "wait" else { return Problem(.badRequest, "Unknown parameter '\(name.prefix(64))'. Only wait is supported.") }
+      guard let wanted = Int(value.hasSuffix("s") ? String(value.dropLast()) : value), (0...maintenanceWaitSeconds).contains(wanted)
+      else { return Problem(.badRequest, "wait must be a number of seconds from 0 to \(maintenanceWaitSeconds).") }
+      seconds = wanted
+      return nil
+    }
+    request.edge.node.awaitMaintenance(within: .seconds(seconds)) { problem in
+      if let problem { request.respond(problem) } else { request.respond(text: "safe to continue") }
+    }
+  }
+}
+
+extension Request {
+  fileprivate func respond(text: String) { respond(.ok, type: "text/plain; charset=utf-8", Bytes(text + "\n")) { $0.appendNoStoreField() } }
+}

@@ -1,0 +1,57 @@
+internal import Core
+public import EdgeKit
+internal import Feeds
+internal import HTTP
+internal import HTTPServer
+internal import Security
+
+/// The Durable Streams protocol: another view of the same topics. What is written here is read over every other protocol, and the reverse.
+public struct DurableStreamsPlugin: Plugin {
+  public init() {}
+
+  public func install(in registry: Registry) {
+    let (http, service): (HTTPService, StreamService) = (registry.service(), StreamService(registry))
+    // The protocol's own examples use `/v1/stream/`.
+    for pattern in ["/v1/streams/*", "/v1/stream/*"] { http.add([.get, .head, .post, .put, .delete], pattern, [], service.handle) }
+    http.allowedHeaders += [
+      "Stream-Closed", "Stream-Expires-At", "Stream-Fork-Offset", "Stream-Fork-Sub-Offset", "Stream-Forked-From", "Stream-Seq", "Stream-TTL",
+      "Producer-Epoch", "Producer-Id", "Producer-Seq",
+    ]
+  }
+}
+
+/// What the requests of an event loop share.
+final class StreamService {
+  let forkMemory = ForkMemory()
+  let longPolls, events: Transport
+
+  init(_ registry: Registry) { (longPolls, events) = (registry.transport("longpoll"), registry.transport("sse")) }
+
+  fileprivate func handle(_ http: Request) throws(Problem) {
+    let request = StreamRequest(http, self, topic: try http.name())
+    do throws(Problem) { try start(request, http) } catch { request.respond(error) }
+  }
+
+  private func start(_ request: StreamRequest, _ http: Request) throws(Problem) {
+    let (head, client, topic) = (http.head, http.client, request.topic)
+    if let problem = topic.withUnsafeBytes(Topic.validationError) { throw Problem(.badRequest, "Invalid name of a stream: \(problem.description).") }
+    if head.method == .get || head.method == .head {
+      guard client.allows(.subscribe, topic) else { throw client.accessProblem("You may not read this stream.") }
+      return head.method == .get ? request.get(StreamQuery(head.query, http.headSpan)) : request.describe()
+    }
+    if topic.withUnsafeBytes(Topic.isSystem) { throw Problem(.forbidden, "Names that begin with '$' are reserved for the system.") }
+    guard client.allows(.publish, topic) else { throw client.accessProblem("You may not write to this stream.") }
+    // The messages of other requests are counted when their number is known.
+    if let problem = client.countPublishes(head.method == .delete ? 1 : 0) { throw problem }
+    if head.method == .delete { return request.delete(isForced: StreamQuery(head.query, http.headSpan).isForced) }
+    let headers = try StreamHeaders.read(head, http.headSpan).get()
+    if head.method == .post { return request.append(headers, http.body) }
+    if let source = headers.forkedFrom, !client.allows(.subscribe, source) {
+      throw client.accessProblem("You may not read the stream that you want to fork.")
+    }
+    // The address of the stream, as the client knows it.
+    let scheme = http.field(.xForwardedProto) ?? (client.isEncrypted ? "https" : "http")
+    request.create(
+      headers, http.body, url: "\(scheme)://\(head.authority.map { http.headSpan.text($0) } ?? "localhost")\(http.headSpan.text(head.path))")
+  }
+}

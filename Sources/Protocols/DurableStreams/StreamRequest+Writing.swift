@@ -1,0 +1,151 @@
+internal import Core
+internal import EdgeKit
+internal import Feeds
+internal import HTTP
+
+/// Creating, extending and closing durable streams.
+extension StreamRequest {
+  /// Why the client may not write this, or nil. It counts the messages for the client's rate limit.
+  private func problem(of write: StreamWrite) -> Problem? {
+    guard write.fits(in: topic, sender: client.access.sender(on: topic)) else { return StreamWrite.tooLarge }
+    return client.countPublishes(max(1, write.messages.count))
+  }
+
+  // MARK: Appending
+
+  /// `POST`: appends data, closes the stream, or both.
+  func append(_ headers: StreamHeaders, _ body: Bytes) {
+    if body.isEmpty, !headers.closes {
+      return respond(Problem(.badRequest, "The body is empty. Send data, or Stream-Closed: true to close the stream."))
+    }
+    if !body.isEmpty, headers.contentType.isEmpty { return respond(Problem(.badRequest, "Content-Type is missing. Send the type of the stream.")) }
+    var request = StreamWrite(StreamChange(.append, producer: headers.producer, sequence: headers.sequence))
+    (request.contentType, request.closes) = (headers.contentType, headers.closes)
+    if headers.producer != nil { request.change.owner = owner }
+    if let problem = request.add(body: body) { return respond(problem) }
+    let isClosingOnly = request.messages.isEmpty
+    if isClosingOnly, !body.isEmpty { return respond(Problem(.badRequest, "The array is empty. Send at least one message.")) }
+    if let problem = problem(of: request) { return respond(problem) }
+    write(request, to: topic) { [unowned self] outcome in
+      // Only the stream's shard knows how the stream began, which is a part of its offsets.
+      findStatus(of: topic) { [unowned self] status in finishAppend(headers, isClosingOnly, outcome, status) }
+    }
+  }
+
+  private func finishAppend(_ headers: StreamHeaders, _ isClosingOnly: Bool, _ outcome: PublishResult.Outcome, _ status: StreamStatus?) {
+    let end = status?.end ?? .start
+    switch outcome {
+    case .accepted(let offset, _), .duplicate(let offset, _):
+      let position = isClosingOnly ? end : StreamPosition(part: status?.ownPart ?? 0, offset: offset)
+      respond(headers.producer == nil || isClosingOnly ? .noContent : .ok, type: nil) { buffer in
+        buffer.append(nextOffset: position)
+        if headers.closes { buffer.appendStreamClosed() }
+        if let producer = headers.producer { buffer.append(producer, lastSequence: producer.sequence) }
+      }
+    case .refused(.streamRefused(.alreadyAppended(let last))):
+      respond(.noContent) { buffer in
+        buffer.append(nextOffset: end)
+        if status?.isClosed == true { buffer.appendStreamClosed() }
+        if let producer = headers.producer { buffer.append(producer, lastSequence: last) }
+      }
+    case .refused(.streamRefused(.closed)) where isClosingOnly && headers.producer == nil:
+      respond(.noContent) { buffer in
+        buffer.append(nextOffset: end)
+        buffer.appendStreamClosed()
+      }
+    case .refused(.streamRefused(.deletedWithForks)): respondToDeleted(status)
+    case .refused(let error):
+      respond(Problem(ofPublish: error)) { buffer in
+        guard case .streamRefused(let refusal) = error else { return }
+        switch refusal {
+        case .closed:
+          buffer.append(nextOffset: end)
+          buffer.appendStreamClosed()
+        case .newerEpoch(let epoch): HTTPFieldEncoder.field("Producer-Epoch", decimal: Int(clamping: epoch), into: &buffer)
+        case .sequenceGap(let expected):
+          HTTPFieldEncoder.field("Producer-Expected-Seq", decimal: Int(clamping: expected), into: &buffer)
+          if let producer = headers.producer { HTTPFieldEncoder.field("Producer-Received-Seq", decimal: Int(producer.sequence), into: &buffer) }
+        default: break
+        }
+      }
+    }
+  }
+
+  // MARK: Creating
+
+  /// `PUT`: creates the stream, or confirms that it exists.
+  func create(_ headers: StreamHeaders, _ body: Bytes, url: String) {
+    if let source = headers.forkedFrom { return fork(source, headers, body, url: url) }
+    let type = headers.contentType.isEmpty ? StreamRequest.defaultType : headers.contentType
+    let properties = StreamProperties(contentType: type, timeToLive: headers.timeToLive, expiresAt: headers.expiresAt)
+    create(properties, beginningWith: [], headers, body) { [unowned self] status in respond(created: status, url: url) }
+  }
+
+  /// Creates the stream with the `first` messages and those of the body. If it does not create it, the request ends.
+  func create(
+    _ properties: StreamProperties, beginningWith first: [StreamMessage], _ headers: StreamHeaders, _ body: Bytes,
+    then: @escaping (StreamStatus) -> Void
+  ) {
+    var request = StreamWrite(StreamChange(.create(properties)))
+    (request.contentType, request.closes, request.messages) = (properties.contentType, headers.closes, first)
+    request.change.owner = owner
+    if let problem = request.add(body: body) ?? problem(of: request) { return respond(problem) }
+    let count = UInt64(request.messages.count)
+    writeCreation(request) { last in
+      let start = Offset(last.value - min(count, last.value))
+      then(StreamStatus(properties: properties, isClosed: headers.closes, start: start, newest: count > 0 ? last : .zero))
+    }
+  }
+
+  /// Writes the request, after removing what an earlier stream with this name has left. `then` receives the offset of the last record.
+  private func writeCreation(_ request: StreamWrite, then: @escaping (Offset) -> Void) {
+    write(request, to: topic) { [unowned self] outcome in
+      switch outcome {
+      case .accepted(let offset, _), .duplicate(let offset, _): then(offset)
+      case .refused(.streamRefused(.alreadyExists(isSame: true))): confirm()
+      case .refused(.streamRefused(.expired)): purge(before: request, then: then)
+      case .refused(.streamRefused(.deletedWithForks)):
+        findStatus(of: topic) { [unowned self] status in
+          findFork(of: topic, status) { [unowned self] exists in
+            guard exists else { return purge(before: request, then: then) }
+            respond(Problem(.conflict, Problem(StreamRefusal.deletedWithForks).detail))
+          }
+        }
+      case .refused(let error): respond(Problem(ofPublish: error))
+      }
+    }
+  }
+
+  private func purge(before request: StreamWrite, then: @escaping (Offset) -> Void) {
+    write(.purge, to: topic) { [unowned self] outcome in
+      // Another request may have removed it first.
+      if case .refused(let error) = outcome, error != .streamRefused(.notFound) { return respond(Problem(ofPublish: error)) }
+      writeCreation(request, then: then)
+    }
+  }
+
+  func respond(created status: StreamStatus, url: String) {
+    respond(.created, type: status.properties?.contentType) { buffer in
+      HTTPFieldEncoder.field("Location", text: url, into: &buffer)
+      buffer.append(nextOffset: status.end)
+      if status.isClosed { buffer.appendStreamClosed() }
+    }
+  }
+
+  /// The stream exists already, as the request describes it.
+  func confirm() {
+    requireStatus { [unowned self] status in
+      respond(.ok, type: status.properties?.contentType ?? StreamRequest.defaultType) { buffer in
+        buffer.append(nextOffset: status.end)
+        if status.isClosed { buffer.appendStreamClosed() }
+      }
+    }
+  }
+}
+
+extension ByteBuffer {
+  fileprivate mutating func append(_ producer: StreamProducer, lastSequence: UInt64) {
+    HTTPFieldEncoder.field("Producer-Epoch", decimal: Int(producer.epoch), into: &self)
+    HTTPFieldEncoder.field("Producer-Seq", decimal: Int(clamping: lastSequence), into: &self)
+  }
+}

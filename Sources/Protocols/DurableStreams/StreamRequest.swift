@@ -1,0 +1,131 @@
+internal import Core
+internal import EdgeKit
+internal import Feeds
+internal import HTTP
+internal import HTTPServer
+internal import JSON
+internal import Security
+
+/// One request to a durable stream. It lives from the request until its response, and waits for one answer of the shards at a time.
+///
+/// ```
+///   status, read, write ─▶ shards
+///         then { … } ◀──── receive
+/// ```
+///
+/// The question that waits for its answer keeps the object alive, so the closures do not retain it.
+final class StreamRequest {
+  let http: Request
+  let service: StreamService
+  let topic: Bytes
+  /// Counts the questions. Only the answer to the last one counts.
+  private var number = 0
+
+  /// What to do with an error if the response has begun already. Otherwise the error is the response.
+  var reportFailure: ((Problem) -> Void)?
+
+  var edge: EdgeContext { http.edge }
+  var client: Client { http.client }
+
+  init(_ http: Request, _ service: StreamService, topic: Bytes) { (self.http, self.service, self.topic) = (http, service, topic) }
+
+  // MARK: Asking the shards
+
+  private func waiting<Value>(_ then: @escaping (Value) -> Void) -> (Result<Value, Problem>) -> Void {
+    number += 1
+    return { [self, asked = number] result in
+      guard asked == number else { return }
+      switch result {
+      case .success(let value): withExtendedLifetime(self) { then(value) }
+      case .failure(let problem): fail(problem)
+      }
+    }
+  }
+
+  /// Requests the status of a stream; nil means that it does not exist. Only that of this stream is shown to the client.
+  func findStatus(of topic: Bytes, then: @escaping (StreamStatus?) -> Void) {
+    let answer = waiting(then)
+    client.ask(edge.shard(of: topic), .stream(Topic(trusting: topic)), checksGrants: false) { result in
+      answer(result.flatMap { if case .stream(let reply) = $0 { reply.result.mapError { Problem($0) } } else { .failure(Problem(.unknownOutcome)) } })
+    }
+  }
+
+  func read(_ topic: Bytes, after offset: Offset, maximumBytes: Int, then: @escaping (ReadReply.Page) -> Void) {
+    let request = ReadRequest(filters: [Filter(Topic(trusting: topic))], start: .after(offset), maximumBytes: maximumBytes)
+    client.read(request, from: edge.shard(of: topic), then: waiting(then))
+  }
+
+  /// Writes the messages of one request, all or none of them. `then` receives the result of the last one.
+  func write(_ write: StreamWrite, to topic: Bytes, with grant: Permissions.Action = .publish, then: @escaping (PublishResult.Outcome) -> Void) {
+    let (number, answer) = (edge.requestNumbers.next(), waiting(then))
+    var problem: Problem?
+    write.forEachRecord { draft, properties, payload, index, isLast in
+      guard problem == nil else { return }
+      problem = NewMessage.with(topic: topic, contentType: write.contentType, properties: properties, payload: payload) { message in
+        (message.draft, message.number, message.isCounted, message.grant) = (draft, number, true, grant)
+        (message.continuesRequest, message.endsRequest) = (index > 0, isLast)
+        return client.publish(&message)
+      }
+    }
+    if let problem { return fail(problem) }
+    http.awaitPublishes(from: number, count: 1) { _, _, outcome in
+      answer(.success(outcome))
+      return false
+    }
+  }
+
+  /// Writes a change without a message.
+  func write(_ action: StreamChange.Action, to topic: Bytes, then: @escaping (PublishResult.Outcome) -> Void) {
+    let grant: Permissions.Action = if case .renew = action { .subscribe } else { .publish }
+    write(StreamWrite(StreamChange(action)), to: topic, with: grant, then: then)
+  }
+
+  /// Whose quotas the client uses for new streams and producers.
+  var owner: Bytes { client.owner.bytes }
+
+  func fail(_ problem: Problem) { if let reportFailure { reportFailure(problem) } else { respond(problem) } }
+
+  // MARK: Responding
+
+  /// Ends the request with a response.
+  func respond(
+    _ status: HTTPStatus, type: Bytes? = nil, body: Bytes = Bytes(), isCacheable: Bool = false, _ fields: (inout ByteBuffer) -> Void = { _ in }
+  ) {
+    let options = http.options
+    http.respond(raw: { buffer in
+      HTTPResponseEncoder.start(status, date: http.http.date(), into: &buffer)
+      if let type { HTTPFieldEncoder.field("Content-Type", bytes: type.bytes, into: &buffer) }
+      if !status.hasNoBody { HTTPResponseEncoder.contentLength(body.count, into: &buffer) }
+      HTTPResponseEncoder.connection(options.connection, into: &buffer)
+      StreamRequest.appendSecurity(options, into: &buffer)
+      if !isCacheable { buffer.appendNoStoreField() }
+      fields(&buffer)
+      HTTPResponseEncoder.end(into: &buffer)
+      if !options.isHead, !status.hasNoBody { buffer.append(body) }
+    })
+  }
+
+  func respond(_ problem: Problem, _ fields: (inout ByteBuffer) -> Void = { _ in }) {
+    respond(problem.status, type: Bytes("application/problem+json"), body: .object { $0.members(of: problem) }) { buffer in
+      if let seconds = problem.retryAfterSeconds { HTTPFieldEncoder.field("Retry-After", decimal: seconds, into: &buffer) }
+      fields(&buffer)
+    }
+  }
+
+  /// A browser must not run the content of a stream as a page, whatever its type.
+  static func appendSecurity(_ options: ResponseOptions, into buffer: inout ByteBuffer) {
+    options.appendCrossOrigin(
+      exposing: """
+        ETag, Location, Retry-After, Stream-Closed, Stream-Cursor, Stream-Expires-At, Stream-Next-Offset, Stream-SSE-Data-Encoding, Stream-TTL, \
+        Stream-Up-To-Date, Producer-Epoch, Producer-Seq, Producer-Expected-Seq, Producer-Received-Seq, Tidings-Gap
+        """, into: &buffer)
+    HTTPFieldEncoder.field("X-Content-Type-Options", "nosniff", into: &buffer)
+    HTTPFieldEncoder.field("Cross-Origin-Resource-Policy", "cross-origin", into: &buffer)
+    HTTPFieldEncoder.field("Content-Security-Policy", "sandbox", into: &buffer)
+  }
+}
+
+extension ByteBuffer {
+  mutating func append(nextOffset position: StreamPosition) { HTTPFieldEncoder.field("Stream-Next-Offset", text: position.description, into: &self) }
+  mutating func appendStreamClosed() { HTTPFieldEncoder.field("Stream-Closed", "true", into: &self) }
+}

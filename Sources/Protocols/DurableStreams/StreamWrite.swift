@@ -1,0 +1,91 @@
+internal import Core
+internal import EdgeKit
+internal import Feeds
+internal import HTTP
+internal import JSON
+
+/// A message for a durable stream.
+struct StreamMessage {
+  var payload: Bytes
+  var flags: RecordFlags
+  /// Whether it is the last one of what was appended together. The last message of a request always is.
+  var isLast = false
+  /// Its position in the source of a fork.
+  var inherited: StreamPosition?
+
+  init(_ payload: Bytes, flags: RecordFlags) {
+    self.payload = payload
+    self.flags = flags
+  }
+
+  init(_ payload: Bytes, isJSON: Bool) { self.init(payload, flags: RecordFlags(payload: payload.bytes, isJSON: isJSON)) }
+}
+
+/// What one request writes to a stream. The shard stores all of it or nothing.
+struct StreamWrite {
+  var change: StreamChange
+  var contentType = Bytes()
+  var messages: [StreamMessage] = []
+  var closes = false
+
+  /// The size of a part's record without its topic, type and payload: the header, the key and the change.
+  private static let recordOverhead = RecordLayout.headerSize + EdgeKey.length + 15
+  /// The change in the last record is not longer. It has up to three names and the source of a fork.
+  private static let longestChange = 2048
+
+  init(_ change: StreamChange) { self.change = change }
+
+  static var tooLarge: Problem {
+    Problem(
+      .contentTooLarge,
+      "A request can have at most \(StreamLimits.messages) messages and \(StreamLimits.requestBytes >> 20) MiB. The name and the type of the stream "
+        + "count for each message, and a fork includes what it inherits. Send fewer messages at once.")
+  }
+
+  /// Whether the records fit into one batch. A single message can be as large as any other.
+  func fits(in topic: Bytes, sender: Bytes) -> Bool {
+    let overhead = StreamWrite.recordOverhead + topic.count + contentType.count + (sender.isEmpty ? 0 : sender.count + 1)
+    let size = messages.reduce(StreamWrite.longestChange) { $0 + overhead + $1.payload.count }
+    return messages.count <= 1 || (messages.count <= StreamLimits.messages && size <= StreamLimits.requestBytes)
+  }
+
+  /// Adds the messages of a body. Each element of a JSON array is one. Returns why the body is refused, or nil.
+  mutating func add(body: Bytes) -> Problem? {
+    guard !body.isEmpty else { return nil }
+    guard StreamFormat(contentType) == .json else {
+      messages.append(StreamMessage(body, isJSON: false))
+      return nil
+    }
+    if let error = JSONValidator.validate(body.bytes) { return Problem(.badRequest, "The body is not JSON: \(error.description).") }
+    let start = (0..<body.count).first { body[$0] > 0x20 } ?? 0
+    guard body[start] == UInt8(ascii: "[") else {
+      let end = (0..<body.count).last { body[$0] > 0x20 } ?? start
+      messages.append(StreamMessage(body.slice(start..<end + 1), isJSON: true))
+      return nil
+    }
+    do throws(JSONError) {
+      var elements = JSONArrayReader(body.bytes)
+      while let element = try elements.next() {
+        guard messages.count < StreamLimits.messages else { return StreamWrite.tooLarge }
+        messages.append(StreamMessage(body.slice(element.range), isJSON: true))
+      }
+    } catch { return Problem(.badRequest, "The body is not JSON: \(error.description).") }
+    return nil
+  }
+
+  /// Passes the draft, the properties, the payload and the number of each record, and whether it is the last one. That one contains the change.
+  func forEachRecord(_ body: (RecordDraft, Bytes, Bytes, Int, Bool) -> Void) {
+    let all = messages.isEmpty ? [StreamMessage(Bytes(), flags: .noMessage)] : messages
+    for (index, message) in all.enumerated() {
+      let isLast = index == all.count - 1
+      var own = isLast ? change : StreamChange(.part, isLast: message.isLast)
+      own.index = UInt16(index)
+      own.inherited = message.inherited
+      var properties = ByteBuffer(capacity: 64)
+      own.encode(into: &properties)
+      var draft = RecordDraft()
+      draft.flags = isLast && closes ? message.flags.union(.close) : message.flags
+      body(draft, properties.freeze(), message.payload, index, isLast)
+    }
+  }
+}

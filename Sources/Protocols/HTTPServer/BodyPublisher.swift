@@ -1,0 +1,347 @@
+internal import Core
+internal import EdgeKit
+internal import Feeds
+internal import HTTP
+internal import JSON
+internal import SSE
+internal import Security
+
+/// Publishes the body of one request as messages, while it arrives. At its end the topic is closed.
+///
+/// ```
+///   body, piece by piece ─▶ receive ─▶ lines, events or chunks ─ flush, once per turn ─▶ messages
+///                           finish ──▶ close the topic ─▶ response
+///                           interrupt ▶ the event tidings.interrupted
+/// ```
+///
+/// The producer may pause for any time. While its connection is open, the node renews the topic's lease for it. So the topic also ends if this
+/// node fails.
+final class BodyPublisher {
+  enum Split: String {
+    case lines, events, chunks
+  }
+
+  /// The maximum number of turns whose messages are not stored yet. Then no more of the body is read.
+  private static let maximumWaiting = 16
+  /// The most that a record has besides its topic and its payload.
+  private static let largestOverhead =
+    RecordLayout.headerSize + RequestLimits.typeLength + RequestLimits.contentTypeLength + EdgeKey.length + RecordLayout.longestSender + 1
+  /// The event type that tells subscribers that the producer has gone before the end.
+  static let interruptedType = Bytes(EventType.interrupted.description)
+
+  private let split: Split
+  private let topic: Bytes
+  private let shard: ShardID
+  private let type: Bytes
+  private let contentType: Bytes
+  private let isJSON: Bool
+  private let timeToLive: UInt32
+  private let closesTopic: Bool
+  private let lease: Lease?
+  /// The number of the newest renewal.
+  private var renewal: UInt32?
+  /// Chunks are divided if they are larger than a message may be.
+  private let largestChunk: Int
+  private unowned(unsafe) let edge: EdgeContext
+  let response: UInt32
+
+  /// The beginning of a line, or what arrived in this turn.
+  private var pending = ByteBuffer()
+  /// Input that waits until earlier messages are stored. A single line feed becomes a record with the whole topic.
+  private var unsplit = Bytes()
+  private var events = SSEDecoder()
+  /// The message that is published next. One message is kept, because only the last one of a batch needs an answer.
+  private var next: (type: Bytes, payload: Bytes)?
+  /// The messages that wait for an answer, each with the bytes of the records that its answer covers.
+  private var waiting = Queue<(number: UInt32, bytes: Int)>()
+  /// The bytes of all records without an answer, and of those that follow the last one in `waiting`.
+  private var unansweredBytes = 0
+  private var uncoveredBytes = 0
+  private(set) var messages = 0
+  private(set) var problem: Problem?
+  private(set) var hasEnded = false
+  /// Where the newest message is stored.
+  private(set) var newest: (shard: ShardID, offset: Offset, time: WallTime)?
+
+  init(
+    _ edge: EdgeContext, _ split: Split, to topic: Bytes, _ headers: PublishHeaders, closes: Bool, _ head: RawSpan, response: UInt32
+  ) {
+    self.edge = edge
+    self.split = split
+    self.topic = topic
+    shard = edge.shard(of: topic)
+    self.response = response
+    type = Bytes(copying: head.extracting(headers.type))
+    let sent = headers.contentType
+    let isLines = MediaType.matches("application/x-ndjson", sent, in: head) || MediaType.matches("application/jsonl", sent, in: head)
+    // The type of the whole body is not the type of one line or event.
+    contentType = isLines ? Bytes("application/json") : split == .events ? Bytes() : Bytes(copying: head.extracting(sent))
+    isJSON = isLines || headers.isJSON
+    timeToLive = headers.timeToLive
+    closesTopic = closes
+    lease = headers.lease ?? (closes ? Lease.standard : nil)
+    largestChunk = max(4, edge.settings.maximumMessage)
+  }
+
+  /// Whether the rest of the body must wait.
+  var isFull: Bool { !hasRoom || !unsplit.isEmpty }
+  private var hasRoom: Bool { waiting.count < BodyPublisher.maximumWaiting && unansweredBytes < RequestLimits.unansweredBytes }
+  var isComplete: Bool { hasEnded && waiting.isEmpty }
+
+  // MARK: Splitting
+
+  func receive(_ piece: RawSpan, _ client: Client) {
+    guard problem == nil else { return }
+    var offset = 0
+    switch split {
+    case .chunks:
+      if pending.count + piece.byteCount > largestChunk { publishChunk(client) }
+      pending.append(piece)
+      offset = piece.byteCount
+    case .lines:
+      piece.withUnsafeBytes { bytes in
+        while offset < bytes.count, problem == nil, hasRoom {
+          let end = bytes[offset...].firstIndex(of: UInt8(ascii: "\n")) ?? bytes.count
+          pending.append(UnsafeRawBufferPointer(rebasing: bytes[offset..<end]))
+          offset = min(end + 1, bytes.count)
+          if end < bytes.count { publishLine(client) }
+        }
+      }
+    case .events:
+      piece.withUnsafeBytes { bytes in
+        while problem == nil, hasRoom {
+          switch events.next(bytes, &offset) {
+          case .needMore:
+            offset = bytes.count
+            return
+          case .retry: continue
+          case .event: events.withEvent { _, type, data in publish(Bytes(copying: data), type: Bytes(copying: type), client) }
+          case .tooBig: fail(Problem(.contentTooLarge, "An event is larger than --max-message."))
+          }
+        }
+      }
+    }
+    unsplit = Bytes(copying: piece.extracting(offset..<piece.byteCount))
+    if split == .lines, pending.count > edge.settings.maximumMessage { fail(Self.lineTooLarge) }
+  }
+
+  private static var lineTooLarge: Problem { Problem(.contentTooLarge, "A line is larger than --max-message.") }
+
+  /// Continues with the input that waits.
+  func resume(_ client: Client) {
+    guard !unsplit.isEmpty, hasRoom else { return }
+    let rest = unsplit
+    receive(rest.bytes, client)
+    flush(client)
+  }
+
+  private func publishLine(_ client: Client) {
+    if pending.count > 0, pending.bytes.byte(at: pending.count - 1) == UInt8(ascii: "\r") { pending.truncate(to: pending.count - 1) }
+    guard pending.count <= edge.settings.maximumMessage else { return fail(Self.lineTooLarge) }
+    publish(Bytes(copying: pending.bytes), type: type, client)
+    pending.removeAll()
+  }
+
+  /// Publishes what has arrived, except an incomplete character at its end.
+  private func publishChunk(_ client: Client) {
+    while !pending.isEmpty, problem == nil {
+      let available = min(pending.count, largestChunk)
+      let isLast = hasEnded && available == pending.count
+      let length =
+        isLast ? available : pending.withUnsafeBytes { UTF8Validator.completeLength(of: UnsafeRawBufferPointer(rebasing: $0[..<available])) }
+      guard length > 0 else { return }
+      publish(Bytes(copying: pending.bytes.extracting(0..<length)), type: type, client)
+      pending.removeFirst(length)
+    }
+  }
+
+  /// Publishes what has arrived in this turn. Small chunks that arrive together become one message.
+  func flush(_ client: Client) {
+    if split == .chunks { publishChunk(client) }
+    publishNext(client, wantsAnswer: true)
+  }
+
+  // MARK: Publishing
+
+  private func publish(_ payload: Bytes, type: Bytes, _ client: Client) {
+    if type.withUnsafeBytes(EventType.problem) != nil { return fail(Problem(.badRequest, "An event has an invalid type.")) }
+    guard checkAccess(client) else { return }
+    if let problem = client.countPublishes(1) { return fail(problem) }
+    // If the two messages get into different batches, the shard can refuse the first one alone.
+    let both = 2 * (topic.count + Self.largestOverhead) + payload.count + (next?.payload.count ?? 0)
+    publishNext(client, wantsAnswer: !edge.hasRoom(for: both, in: shard))
+    next = (type, payload)
+    messages += 1
+  }
+
+  private func checkAccess(_ client: Client) -> Bool {
+    if client.allows(.publish, topic) { return true }
+    fail(client.accessProblem("You may no longer publish to this topic."))
+    return false
+  }
+
+  /// Starts or renews the lease, and sets the timer for the next renewal.
+  func renewLease(_ client: Client) {
+    client.setTimer(after: (lease ?? Lease.standard).renewalInterval)
+    guard let lease, !hasEnded, checkAccess(client) else { return }
+    // Otherwise silent requests with short leases could write more than their user may. The request itself has counted for the first renewal.
+    if renewal != nil, lease.milliseconds < Lease.standard.milliseconds, client.countPublishes(1) != nil { return }
+    var draft = RecordDraft()
+    draft.renew(lease, hasMessage: false)
+    let number = edge.requestNumbers.next()
+    renewal = number
+    enqueue(draft, type: Bytes(), Bytes(), Bytes(), as: number, client)
+  }
+
+  private func publishNext(_ client: Client, wantsAnswer: Bool) {
+    guard let message = next else { return }
+    next = nil
+    var draft = RecordDraft()
+    let isJSON = isJSON || split == .events
+    draft.flags = RecordFlags(payload: message.payload.bytes, isJSON: isJSON)
+    let contentType = split == .events && draft.flags.contains(.json) ? Bytes("application/json") : contentType
+    send(draft, type: message.type, contentType, message.payload, client, wantsAnswer: wantsAnswer)
+  }
+
+  private func send(_ draft: RecordDraft, type: Bytes, _ contentType: Bytes, _ payload: Bytes, _ client: Client, wantsAnswer: Bool) {
+    var draft = draft
+    draft.timeToLiveMilliseconds = timeToLive
+    let bytes = RecordLayout.headerSize + topic.count + type.count + contentType.count + client.access.sender(on: topic).count + payload.count
+    unansweredBytes += bytes
+    uncoveredBytes += bytes
+    let number = wantsAnswer ? edge.requestNumbers.next() : nil
+    if let number { waiting.append((number, exchange(&uncoveredBytes, with: 0))) }
+    enqueue(draft, type: type, contentType, payload, as: number, client)
+  }
+
+  private func enqueue(_ draft: RecordDraft, type: Bytes, _ contentType: Bytes, _ payload: Bytes, as number: UInt32?, _ client: Client) {
+    let problem = NewMessage.with(topic: topic, type: type, contentType: contentType, payload: payload) { message in
+      (message.draft, message.number, message.isCounted) = (draft, number, true)
+      return client.publish(&message)
+    }
+    if let problem { fail(problem) }
+  }
+
+  // MARK: The end
+
+  /// The body is complete.
+  func finish(_ client: Client) {
+    hasEnded = true
+    if split == .lines, !pending.isEmpty { publishLine(client) }
+    flush(client)
+    guard closesTopic, problem == nil else { return }
+    var draft = RecordDraft()
+    draft.close(hasMessage: false)
+    send(draft, type: Bytes(), Bytes(), Bytes(), client, wantsAnswer: true)
+  }
+
+  /// The producer has gone. Subscribers are told, and the topic stays open for the time of the lease, so that the producer can continue.
+  func interrupt(_ client: Client) {
+    guard !hasEnded else { return }
+    hasEnded = true
+    flush(client)
+    var draft = RecordDraft()
+    draft.flags = .text
+    send(draft, type: BodyPublisher.interruptedType, Bytes(), Bytes(), client, wantsAnswer: false)
+  }
+
+  func fail(_ problem: Problem) {
+    if self.problem == nil { self.problem = problem }
+    next = nil
+  }
+
+  /// Handles the result of a message. Returns false if it belongs to another request.
+  func receive(_ outcome: PublishResult.Outcome, _ number: UInt32, _ shard: ShardID) -> Bool {
+    if number == renewal {
+      // The next renewal makes up for one that has failed for another reason.
+      if case .refused(let error) = outcome, case .topicClosed = error { fail(Problem(ofPublish: error)) }
+      return true
+    }
+    guard let index = waiting.index(ofRequest: number, { $0.number }) else { return false }
+    unansweredBytes -= waiting.remove(at: index).bytes
+    switch outcome {
+    case .accepted(let offset, let time), .duplicate(let offset, let time): newest = (shard, offset, time)
+    case .refused(let error): fail(Problem(ofPublish: error))
+    }
+    return true
+  }
+}
+
+extension HTTPSession {
+  func publishBody(_ piece: RawSpan, _ client: Client) {
+    guard let publisher = bodyPublisher ?? beginPublishingBody(client) else { return }
+    publisher.receive(piece, client)
+    if publisher.problem != nil { finishPublishingBody(client) }
+  }
+
+  func publishEndOfBody(_ client: Client) {
+    guard let publisher = bodyPublisher ?? beginPublishingBody(client) else { return }
+    publisher.finish(client)
+    finishPublishingBody(client)
+  }
+
+  /// Checks the request before its body is published. Returns nil if the request has been refused. Then no more of it is read.
+  @discardableResult func beginPublishingBody(_ client: Client) -> BodyPublisher? {
+    guard let split = head.first(.tidingsSplit) else { return nil }
+    let span = headSpan
+    var (options, problem) = examineRequest(client)
+    options.connection = .close
+    guard route.handler == nil, head.method == .post else {
+      respondWithProblem(
+        client, reserveResponse(options), problem ?? Problem(.badRequest, "Tidings-Split can only be used with POST /v1/topics/{topic}."))
+      return nil
+    }
+    var facts = PublishHeaders()
+    let topicStart = topics.count
+    let kind = BodyPublisher.Split(rawValue: span.text(split))
+    if kind == nil { problem = problem ?? Problem(.badRequest, "Tidings-Split must be 'lines', 'events' or 'chunks'.") }
+    problem = problem ?? decodeTopic()
+    let topic = Bytes(copying: topics.bytes.extracting(topicStart..<topics.count))
+    problem = problem ?? topic.withUnsafeBytes { client.refusal(ofTopic: $0) } ?? client.countPublishes(1) ?? facts.parse(&head, span, http)
+    if problem == nil, facts.expectedHead != nil || !facts.key.isEmpty {
+      problem = Problem(.badRequest, "Tidings-Split cannot be combined with If-Match or Idempotency-Key, because the body becomes several messages.")
+    }
+    let response = reserveResponse(options)
+    if let problem {
+      respondWithProblem(client, response, problem)
+      return nil
+    }
+    let closes = head.first(.tidingsClose).map { span.text($0) != "false" } ?? true
+    let publisher = BodyPublisher(edge, kind ?? .lines, to: topic, facts, closes: closes, span, response: response)
+    bodyPublisher = publisher
+    publisher.renewLease(client)
+    return publisher
+  }
+
+  /// Handles the result of a message. Returns false if it belongs to another request.
+  func continueBody(after outcome: PublishResult.Outcome, _ number: UInt32, _ shard: ShardID, _ client: Client) -> Bool {
+    guard let publisher = bodyPublisher else { return false }
+    let wasFull = publisher.isFull
+    guard publisher.receive(outcome, number, shard) else { return false }
+    publisher.resume(client)
+    finishPublishingBody(client)
+    // The decoder may have stopped just before the end of the body, which needs no further input.
+    if wasFull, bodyPublisher != nil, !publisher.isFull { client.resumeInput(evenIfEmpty: true) }
+    return true
+  }
+
+  /// Responds when everything is stored, or when the rest of the body is no longer wanted.
+  func finishPublishingBody(_ client: Client) {
+    guard let publisher = bodyPublisher else { return }
+    if let problem = publisher.problem {
+      bodyPublisher = nil
+      return respondWithProblem(client, publisher.response, problem)
+    }
+    guard publisher.isComplete else { return client.resumeInput() }
+    bodyPublisher = nil
+    let body = Bytes.object { json in
+      json.member("messages", publisher.messages)
+      guard let newest = publisher.newest else { return }
+      json.member("cursor", text: edge.renderer.text(of: [Position(newest.shard, newest.offset)]))
+      json.member("time", newest.time)
+    }
+    sendResponse(client, publisher.response) { options, buffer in
+      body.withUnsafeBytes { http.appendResponse(.ok, "application/json", $0, options, into: &buffer) { $0.appendNoStoreField() } }
+    }
+  }
+}

@@ -1,0 +1,136 @@
+internal import Access
+internal import Core
+internal import EdgeKit
+internal import HTTP
+internal import Security
+
+/// Who sends a request, and whether it may be made. Each request can have other credentials, because a proxy sends the requests of many users over
+/// one connection.
+extension HTTPSession {
+  /// Finds out who has sent the request whose head has just arrived.
+  func signIn(_ client: Client) {
+    signInProblem = nil
+    guard edge.isAccessEnforced, !route.traits.contains(.isPublic) else { return }
+    switch credentials(client) {
+    case .success(let sent):
+      guard let found = sent ?? (isForeignPage ? nil : client.socketCredentials) else {
+        client.use(nil)
+        return
+      }
+      guard let result = client.signIn(with: found, forwardedFor: forwardedFor) else {
+        isSigningIn = true
+        return
+      }
+      use(result, client)
+    case .failure(let problem): signInProblem = problem
+    }
+  }
+
+  private func use(_ result: SignInResult, _ client: Client) {
+    switch result {
+    case .accepted(let access):
+      if let reason = client.use(access) { signInProblem = Problem(.tooManyRequests, reason) }
+    // Browsers keep sending a cookie that is no longer valid. What everybody may read must remain available.
+    case .refused where head.first(.authorization) == nil && head.first(.cookie) != nil: client.use(nil)
+    case .refused(let reason): signInProblem = Problem(.unauthorized, reason)
+    case .unavailable(let reason): signInProblem = Problem(.unavailable, reason)
+    }
+    if signInProblem != nil { client.use(nil) }
+  }
+
+  /// The password was checked. The request continues where it was interrupted.
+  func signedIn(_ result: SignInResult, _ client: Client) {
+    guard isSigningIn else { return }
+    isSigningIn = false
+    use(result, client)
+    // The request can be complete already, so there may be no further input.
+    client.resumeInput(evenIfEmpty: true)
+  }
+
+  /// All lines of `X-Forwarded-For`.
+  var forwardedFor: String? {
+    guard head.fields.contains(.xForwardedFor) else { return nil }
+    return head.fields.all(.xForwardedFor).map { headSpan.text($0) }.joined(separator: ",")
+  }
+
+  /// Whether a page has sent the request that may not act as the browser's user. Browsers add cookies, passwords and certificates by themselves.
+  private var isForeignPage: Bool {
+    guard let origin = head.first(.origin) else { return false }
+    return !http.settings.origins.allowsUserCredentials(origin: headSpan.text(origin), host: head.authority.map { headSpan.text($0) })
+  }
+
+  /// The credentials of the current request: the header `Authorization`, or else the cookie of `/v1/session`.
+  func credentials(_ client: Client) -> Result<Credentials?, Problem> {
+    let span = headSpan
+    if let field = head.first(.authorization) {
+      let text = span.text(field)
+      let scheme = text.prefix { $0 != " " }
+      let value = text.dropFirst(scheme.count).drop { $0 == " " }
+      switch scheme.lowercased() {
+      case "bearer": return .success(.token(Bytes(String(value))))
+      case "basic":
+        guard !isForeignPage else { return .success(nil) }
+        var decoded = ByteBuffer()
+        guard Array(value.utf8).withUnsafeBytes({ Base64.append(decoded: $0, into: &decoded) }) else { break }
+        let pair = decoded.freeze()
+        guard let colon = pair.withUnsafeBytes({ $0.firstIndex(of: UInt8(ascii: ":")) }) else { break }
+        return .success(.password(user: pair.slice(0..<colon).text, password: pair.slice(colon + 1..<pair.count)))
+      default: break
+      }
+      return .failure(Problem(.badRequest, "The header Authorization must be 'Bearer TOKEN' or 'Basic' with a name and a password."))
+    }
+    guard head.fields.contains(.cookie), !isForeignPage else { return .success(nil) }
+    // Behind a proxy, not every request shows that it came over HTTPS.
+    let token = cookieValue(SessionCookie.name(isSecure: true)) ?? (usesHTTPS(client) ? nil : cookieValue(SessionCookie.name(isSecure: false)))
+    return .success(token.map { .token($0) })
+  }
+
+  private func cookieValue(_ name: String) -> Bytes? {
+    guard let cookies = head.first(.cookie) else { return nil }
+    let start = Array("\(name)=".utf8)
+    for part in Array(headSpan.text(cookies).utf8).split(separator: UInt8(ascii: ";")) {
+      let cookie = part.drop { $0 == UInt8(ascii: " ") }
+      if cookie.count > start.count, cookie.starts(with: start) { return Bytes(Array(cookie.dropFirst(start.count))) }
+    }
+    return nil
+  }
+
+  /// Whether the request is known to have come over HTTPS, which a proxy may have decrypted.
+  func usesHTTPS(_ client: Client) -> Bool {
+    if client.isEncrypted { return true }
+    return [head.first(.origin), head.first(.xForwardedProto)].contains { field in
+      field.map { headSpan.text($0).utf8.starts(with: "https".utf8) } ?? false
+    }
+  }
+
+  /// Why the node does not answer to the name in `Host`; nil if it does.
+  func hostProblem(_ client: Client) -> Problem? {
+    guard let hosts = http.settings.hosts, let name = head.authority else { return nil }
+    let isAllowed = headBytes.withUnsafeBytes { hosts.allows(UnsafeRawBufferPointer(rebasing: $0[name]), isFromBrowser: { isFromBrowser }) }
+    // With TLS, the browser has checked the name against the certificate.
+    if isAllowed || client.isEncrypted || route.traits.contains(.acceptsAnyHost) { return nil }
+    return Problem(.forbidden, "This node does not answer to the name in the header Host. To allow the name, add it to --hosts.")
+  }
+
+  private var isFromBrowser: Bool {
+    let span = headSpan
+    guard let agent = head.fields.first(named: "user-agent", in: span) else { return head.fields.contains(.origin) }
+    return head.fields.contains(.origin) || span.text(agent).utf8.starts(with: "Mozilla/".utf8)
+  }
+
+  /// Why the current request is refused, whatever it contains; nil if it may be made.
+  func refusal(_ client: Client) -> Problem? {
+    if let signInProblem, !route.traits.contains(.isPublic) { return signInProblem }
+    guard let privilege = route.privilege, edge.isAccessEnforced, !client.access.permissions.allows(privilege) else { return nil }
+    return client.accessProblem("This requires the grant '\(privilege == .admin ? "admin" : "status")'.")
+  }
+
+  /// Says how to sign in. Browsers ask for a name and a password only if the answer says `Basic`. On other pages, that would disturb their users.
+  func appendChallenge(into buffer: inout ByteBuffer) {
+    if route.traits.contains(.isForPeople), edge.accessControl?.hasPasswords == true {
+      HTTPFieldEncoder.field("WWW-Authenticate", "Basic realm=\"Tidings\", charset=\"UTF-8\"", into: &buffer)
+    } else {
+      HTTPFieldEncoder.field("WWW-Authenticate", "Bearer realm=\"Tidings\"", into: &buffer)
+    }
+  }
+}

@@ -1,0 +1,144 @@
+internal import Clocks
+internal import Core
+internal import EdgeKit
+internal import Feeds
+internal import HTTP
+
+/// How HTTP reacts to what happens on its connection.
+extension HTTPSession: ClientProtocol {
+  var transport: Transport { http.transport }
+  var traits: ClientTraits { .keepsOutputMemory }
+
+  func handle(_ event: ClientEvent, _ client: Client) {
+    switch event {
+    case .started: connectionStarted(client)
+    case .inputHandled: inputHandled(client)
+    case .timer: timerFired(client)
+    case .signedIn(let result): signedIn(result, client)
+    // Each request is checked. One that is being answered was allowed when it was made.
+    case .accessEnded: break
+    // A client in the middle of a request receives its response first; the connection then closes.
+    case .drain: if isIdle(client) { client.closeWhenSent() }
+    case .inputEnded: inputEnded(client)
+    case .ended: connectionEnded(client)
+    default: client.handleByDefault(event)
+    }
+  }
+
+  /// The time in which a connection from the reserve must receive its response.
+  private static let reserveTimeout = TimeSpan.seconds(2)
+
+  // MARK: Input
+
+  func connectionStarted(_ client: Client) {
+    client.setTimer(after: client.isFromReserve ? Self.reserveTimeout : http.settings.idleTimeout)
+  }
+
+  func receive(_ input: UnsafeMutableRawBufferPointer, from client: Client) -> Int {
+    if !hasReceivedInput, input.count >= 4 {
+      hasReceivedInput = true
+      let isHTTP2 = client.applicationProtocol.map { $0 == "h2" } ?? input.starts(with: "PRI ".utf8)
+      if isHTTP2, !client.isCarried { return startHTTP2(input, client) }
+    }
+    return decode(UnsafeRawBufferPointer(input).bytes, client)
+  }
+
+  /// The client has chosen HTTP/2 with ALPN or, without that, has begun with its preface (RFC 9113, section 3).
+  private func startHTTP2(_ input: UnsafeMutableRawBufferPointer, _ client: Client) -> Int {
+    let session = HTTP2Session(http)
+    client.clearTimer()
+    client.speak(session)
+    session.handle(.started, client)
+    return session.receive(input, from: client)
+  }
+
+  func isInputPaused(_ client: Client) -> Bool {
+    isPaused || isSigningIn || (hasFinalRequest && bodyPublisher == nil) || bodyPublisher?.isFull == true
+      || client.output.pendingBytes + renderedBytes > RequestLimits.queuedResponseBytes
+  }
+
+  /// The fields of an HTTP/2 request can be much larger than their compressed form.
+  var heldBytes: Int { headBytes.count + renderedBytes }
+
+  func inputHandled(_ client: Client) {
+    if let bodyPublisher {
+      bodyPublisher.flush(client)
+      if bodyPublisher.problem != nil { finishPublishingBody(client) }
+      return
+    }
+    if client.undecodedBytes == 0, bodyStarted == nil {
+      unfinishedSince = nil
+    } else if !isInputPaused(client), !client.isFromReserve {
+      startRequestTimer(client)
+    }
+  }
+
+  func inputEnded(_ client: Client) {
+    if let publisher = bodyPublisher, !publisher.hasEnded { return client.close() }
+    if isRequestTruncated(client) { return rejectMalformedRequest(.truncated, client) }
+    // A client that only closed its sending side may still wait for responses.
+    if pendingResponses.isEmpty, client.output.isEmpty { return client.close() }
+    inputHasEnded = true
+    client.closesWhenSent = pendingResponses.isEmpty
+  }
+
+  /// Whether the input ended within a request. A single empty line after a request is allowed.
+  private func isRequestTruncated(_ client: Client) -> Bool {
+    let count = client.undecodedBytes
+    if bodyStarted == nil, count > 0, count <= 2, isAtEmptyLine { return false }
+    return decoder.isInsideMessage(pending: count)
+  }
+
+  // MARK: Closing
+
+  /// Discards the pending requests of a connection that closes.
+  func connectionEnded(_ client: Client) {
+    awaitedPublishes = []
+    bodyPublisher?.interrupt(client)
+    bodyPublisher = nil
+    pendingResponses.removeAll()
+    deferredRequest = nil
+  }
+
+  /// Whether the connection is between two requests.
+  func isIdle(_ client: Client) -> Bool {
+    pendingResponses.isEmpty && client.output.isEmpty && !decoder.isInsideMessage(pending: client.undecodedBytes)
+  }
+
+  // MARK: Timeouts
+
+  /// Starts the timeout of a request that has not arrived completely.
+  private func startRequestTimer(_ client: Client) {
+    if unfinishedSince == nil {
+      unfinishedSince = edge.now
+      client.setTimer(after: bodyStarted == nil ? http.settings.headTimeout : http.settings.bodyPauseTimeout)
+    }
+  }
+
+  func timerFired(_ client: Client) {
+    if client.isFromReserve { return client.refuse(as: .http) }
+    if let publisher = bodyPublisher {
+      publisher.renewLease(client)
+      return finishPublishingBody(client)
+    }
+    let isUnfinished = (bodyStarted != nil || client.undecodedBytes > 0) && !isInputPaused(client)
+    if isUnfinished {
+      let since = bodyStarted ?? unfinishedSince ?? edge.now
+      let hasStopped = edge.now - client.lastActive >= http.settings.bodyPauseTimeout
+      let allowed = bodyStarted == nil ? http.settings.headTimeout : http.settings.bodyTimeout
+      if edge.now - since >= allowed || hasStopped {
+        return respondWithProblem(
+          client, reserveResponse(ResponseOptions(connection: .close)),
+          Problem(.requestTimeout, "The request did not arrive completely in time. Send it again on a new connection."))
+      }
+      return client.setTimer(after: TimeSpan.seconds(1))
+    }
+    unfinishedSince = nil
+    let idle = edge.now - client.lastActive
+    if pendingResponses.isEmpty, client.output.isEmpty, idle >= http.settings.idleTimeout {
+      client.close()
+    } else {
+      client.setTimer(after: max(TimeSpan.seconds(1), TimeSpan(nanoseconds: http.settings.idleTimeout.nanoseconds - idle.nanoseconds)))
+    }
+  }
+}

@@ -1,0 +1,169 @@
+internal import Core
+internal import EdgeKit
+internal import Feeds
+internal import HTTP
+internal import JSON
+internal import Security
+
+/// What the headers of a publish have resulted in. It also applies to later requests with the same headers.
+struct RepeatablePublish {
+  let pattern: HTTPRequestPattern
+  let headers: PublishHeaders
+  let options: ResponseOptions
+}
+
+extension HTTPSession {
+  func publishFinished(_ number: UInt32, _ shard: ShardID, _ outcome: PublishResult.Outcome, _ client: Client) {
+    guard let index = pendingIndex(number) else {
+      if continueBody(after: outcome, number, shard, client) { return }
+      guard let awaited = awaitedPublishes.first(where: { Int(number &- $0.first) < $0.count }) else { return }
+      if !awaited.then(Int(number &- awaited.first), shard, outcome) { awaitedPublishes.removeAll { $0.first == awaited.first } }
+      return
+    }
+    // Nothing but the response is due for most publishes of a pipeline. The first of a turn has done the rest, see `sendReadyResponses`.
+    if index == 0, case .accepted(let offset, let time) = outcome, pendingResponses.count > 1, case .waiting = pendingResponses[1].state,
+      client.isWriteScheduled, !isPaused, !hasFinalRequest
+    {
+      appendPublishResponse(pendingResponses[0], Position(shard, offset), time, isDuplicate: false, client)
+      return removeFirstResponse()
+    }
+    switch outcome {
+    case .accepted(let offset, let time): pendingResponses[index].state = .published(shard, offset, time, isDuplicate: false)
+    case .duplicate(let offset, let time): pendingResponses[index].state = .published(shard, offset, time, isDuplicate: true)
+    case .refused(let refusal): return respondWithProblem(client, number, Problem(ofPublish: refusal))
+    }
+    if index == 0 { sendReadyResponses(client) }
+  }
+
+  @inline(__always) func appendPublishResponse(
+    _ response: PendingResponse, _ position: Position, _ time: WallTime, isDuplicate: Bool, _ client: Client
+  ) {
+    topics.withUnsafeBytes {
+      http.appendPublishResponse(
+        UnsafeRawBufferPointer(rebasing: $0[response.topic]), position, time, isDuplicate: isDuplicate, options(of: response),
+        into: &client.output.own)
+    }
+  }
+
+  /// `POST` and `PUT /v1/topics/{topic}`. It allocates no objects.
+  func publish(_ client: Client, _ options: ResponseOptions, body: RawSpan) {
+    let topicStart = topics.count
+    var headers = PublishHeaders(isRetained: head.method == .put)
+    if let problem = decodeTopic() ?? headers.parse(&head, headSpan, http) {
+      return refusePublish(problem, options, client)
+    }
+    lastPublish = HTTPRequestPattern(head, fixedPathBytes: Router.topicsPath.utf8CodeUnitCount).map {
+      RepeatablePublish(pattern: $0, headers: headers, options: options)
+    }
+    _ = enqueue(body, topic: topicStart..<topics.count, headers, options, client, edge)
+  }
+
+  /// Publishes the requests at the start of `input` that have the same headers as the last one. Returns the number of consumed bytes.
+  func publishRepeated(_ input: RawSpan, _ client: Client) -> Int {
+    let edge = edge
+    guard let last = lastPublish, !edge.isDraining, wasAccessEnforced == edge.isAccessEnforced,
+      !wasAccessEnforced || client.isAccessCurrent
+    else { return 0 }
+    let (pattern, headers, options) = (last.pattern, last.headers, last.options)
+    var offset = 0
+    // A topic is decoded once for all requests in a row that have it.
+    var known: (path: Range<Int>, topic: Range<Int>)?
+    while !isPaused {
+      let rest = input.extracting(offset..<input.byteCount)
+      guard let (path, body) = decoder.match(pattern, of: headSpan, in: rest) else { break }
+      let pathInInput = offset + path.lowerBound..<offset + path.upperBound
+      offset += body.upperBound
+      edge.counters.requests += 1
+      var problem: Problem?
+      let topic: Range<Int>
+      if let known,
+        input.withUnsafeBytes({ UnsafeRawBufferPointer(rebasing: $0[known.path]).isEqual(to: .init(rebasing: $0[pathInInput])) })
+      {
+        topic = known.topic
+      } else {
+        let topicStart = topics.count
+        problem = decodeTopic(path, in: rest)
+        topic = topicStart..<topics.count
+        known = (pathInInput, topic)
+      }
+      if let problem { refusePublish(problem, options, client) }
+      let isWaiting = problem == nil && enqueue(rest.extracting(body), topic: topic, headers, options, client, edge)
+      if pendingResponses.count >= Self.maximumPipelined { isPaused = true }
+      // After an immediate response, the caller checks whether the client accepts more.
+      if !isWaiting { break }
+    }
+    return offset
+  }
+
+  private func refusePublish(_ problem: Problem, _ options: ResponseOptions, _ client: Client) {
+    edge.counters.publishErrors += 1
+    respondWithProblem(client, reserveResponse(options), problem)
+  }
+
+  /// Returns whether the response waits for the shard.
+  @inline(__always) private func enqueue(
+    _ body: RawSpan, topic: Range<Int>, _ headers: PublishHeaders, _ options: ResponseOptions, _ client: Client, _ edge: EdgeContext
+  ) -> Bool {
+    let sequence = reserveResponse(edge.requestNumbers.next(), options, topic: topic)
+    let problem = body.withUnsafeBytes { payload in
+      var message = makeMessage(topic: topic, payload, headers)
+      if headers.isRetained { message.draft.flags.insert(.retain) }
+      message.draft.timeToLiveMilliseconds = headers.timeToLive
+      let hasMessage = headers.isRetained || payload.count > 0 || !headers.type.isEmpty
+      if headers.closesTopic { message.draft.close(hasMessage: hasMessage) }
+      if let lease = headers.lease { message.draft.renew(lease, hasMessage: hasMessage) }
+      message.draft.flags.formUnion(RecordFlags(payload: body, isJSON: headers.isJSON))
+      if headers.wantsCommit { message.number = sequence }
+      return client.publish(&message)
+    }
+    if problem == nil, headers.wantsCommit { return true }
+    respondAtOnce(sequence, problem, client)
+    return false
+  }
+
+  private func respondAtOnce(_ sequence: UInt32, _ problem: Problem?, _ client: Client) {
+    if let problem { return respondWithProblem(client, sequence, problem) }
+    sendResponse(client, sequence) { options, buffer in
+      Bytes.object { $0.member("accepted", true) }.withUnsafeBytes {
+        http.appendResponse(.accepted, "application/json", $0, options, into: &buffer) { _ in }
+      }
+    }
+  }
+
+  /// The message refers to `topics` and to the head.
+  @inline(__always) private func makeMessage(topic: Range<Int>, _ payload: UnsafeRawBufferPointer, _ headers: PublishHeaders) -> NewMessage {
+    let head = headBytes.readPointer
+    func part(_ range: Range<Int>) -> UnsafeRawBufferPointer { UnsafeRawBufferPointer(start: head + range.lowerBound, count: range.count) }
+    var message = NewMessage(topic: UnsafeRawBufferPointer(start: topics.readPointer + topic.lowerBound, count: topic.count), payload: payload)
+    (message.type, message.contentType, message.key) = (part(headers.type), part(headers.contentType), part(headers.key))
+    message.expectedHead = headers.expectedHead
+    return message
+  }
+
+  /// `DELETE /v1/topics/{topic}`: publishes a message that clears the current value.
+  func clearValue(_ request: Request) throws(Problem) {
+    let topicStart = topics.count
+    var headers = PublishHeaders()
+    if let problem = decodeTopic() ?? headers.parse(&head, headSpan, http) { throw problem }
+    (headers.type, headers.contentType) = (0..<0, 0..<0)
+    var message = makeMessage(topic: topicStart..<topics.count, UnsafeRawBufferPointer(start: nil, count: 0), headers)
+    (message.draft.flags, message.number) = ([.clear, .text], request.number)
+    if headers.closesTopic { message.draft.close(hasMessage: true) }
+    if let problem = request.client.publish(&message) { throw problem }
+    pendingResponses[pendingResponses.count - 1].topic = topicStart..<topics.count
+  }
+
+  /// Decodes the topic in the path, and appends it to the session's `topics`.
+  func decodeTopic() -> Problem? { decodeTopic(head.path.dropFirst(Router.topicsPath.utf8CodeUnitCount), in: headSpan) }
+
+  private func decodeTopic(_ range: Range<Int>, in span: RawSpan) -> Problem? {
+    let start = topics.count
+    guard PercentCoding.decode(range, in: span, into: &topics) else {
+      return Problem(.badRequest, "The topic in the path has invalid percent-encoding.")
+    }
+    let problem = topics.withUnsafeBytes { Topic.validationError(UnsafeRawBufferPointer(rebasing: $0[start...])) }
+    if let problem { return Problem(.badRequest, "Invalid topic: \(problem.description).") }
+    return nil
+  }
+
+}

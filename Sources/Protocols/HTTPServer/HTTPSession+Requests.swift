@@ -1,0 +1,260 @@
+internal import Core
+internal import EdgeKit
+internal import HTTP
+internal import Security
+
+extension HTTPSession {
+  /// Decodes requests until the input ends or too many are pending. Returns the number of consumed bytes.
+  func decode(_ input: RawSpan, _ client: Client) -> Int {
+    var offset = 0
+    while !isInputPaused(client) {
+      let rest = input.extracting(offset..<input.byteCount)
+      if rest.byteCount > 0, bodyStarted == nil, case let consumed = publishRepeated(rest, client), consumed > 0 {
+        unfinishedSince = nil
+        offset += consumed
+        guard !client.isClosed, client.session === self else { return offset }
+        continue
+      }
+      switch decoder.next(rest, head: &head) {
+      case .needMore:
+        isAtEmptyLine = rest.byteCount > 0 && rest.byte(at: 0) == UInt8(ascii: "\r")
+        // The first piece can take long, and its producer already needs the lease or the refusal.
+        if bodyStarted != nil, head.isBodyDivided, bodyPublisher == nil { beginPublishingBody(client) }
+        return offset
+      case .head(let consumed):
+        unfinishedSince = nil
+        lastPublish = nil
+        headBytes.removeAll()
+        headBytes.append(rest.extracting(0..<consumed))
+        body.removeAll()
+        if consumed > OutputQueue.keptCapacity { client.countMemory() }
+        offset += consumed
+        headArrived(client)
+        if client.isClosed { return offset }
+      case .body(let range, let consumed):
+        if head.isBodyDivided {
+          publishBody(rest.extracting(range), client)
+          if client.isClosed || client.session !== self { return offset }
+        } else if body.isEmpty, head.contentLength == range.count {
+          hasWholeBody = true
+          wholeBodyRange = offset + range.lowerBound..<offset + range.upperBound
+        } else {
+          body.append(rest.extracting(range))
+        }
+        offset += consumed
+      case .end(let consumed):
+        offset += consumed
+        edge.counters.requests += 1
+        bodyStarted = nil
+        unfinishedSince = nil
+        mustSendContinue = false
+        defer { discardBody() }
+        if head.isBodyDivided {
+          publishEndOfBody(client)
+        } else if hasWholeBody {
+          hasWholeBody = false
+          requestArrived(client, body: input.extracting(wholeBodyRange))
+        } else {
+          requestArrived(client, body: body.bytes)
+        }
+        guard !client.isClosed, client.session === self else { return offset }
+        if pendingResponses.count >= Self.maximumPipelined { isPaused = true }
+      case .failure(let failure):
+        rejectMalformedRequest(failure, client)
+        return input.byteCount
+      }
+    }
+    return offset
+  }
+
+  func headArrived(_ client: Client) {
+    let edge = edge
+    route = http.router.route(of: &head, headSpan)
+    if client.isFromReserve, !route.traits.contains(.isHealthCheck) { return client.refuse(as: .http) }
+    wasAccessEnforced = edge.isAccessEnforced
+    if wasAccessEnforced { signIn(client) }
+    if head.hasBody { bodyStarted = edge.now }
+    mustSendContinue = head.expectsContinue
+    if pendingResponses.isEmpty { sendContinueIfDue(client) }
+  }
+
+  /// Sends `100 Continue` to a client that waits for it, after all earlier responses.
+  func sendContinueIfDue(_ client: Client) {
+    guard mustSendContinue else { return }
+    mustSendContinue = false
+    HTTPResponseEncoder.continueResponse(into: &client.output.own)
+    client.scheduleWrite()
+  }
+
+  /// Rejects a request that violates the protocol. The connection closes after the response, which follows all earlier
+  /// ones.
+  func rejectMalformedRequest(_ failure: HTTPDecodeError, _ client: Client) {
+    edge.counters.protocolErrors += 1
+    let problem = Problem(Problem.Kind(rawValue: failure.status.rawValue) ?? .badRequest, "\(failure.explanation)")
+    if let publisher = bodyPublisher, !publisher.hasEnded {
+      publisher.fail(problem)
+      return finishPublishingBody(client)
+    }
+    respondWithProblem(client, reserveResponse(ResponseOptions(connection: .close)), problem, as: failure.status)
+  }
+
+  /// How the response to the current request must be sent, and why the request is refused before its operation begins, or nil.
+  func examineRequest(_ client: Client) -> (ResponseOptions, Problem?) {
+    let edge = edge
+    let span = headSpan
+    let traits = route.traits
+    var options = ResponseOptions(
+      connection: HTTPResponseEncoder.connection(for: head, closing: edge.isDraining || client.isFromReserve))
+    options.isHead = head.method == .head
+    if let problem = hostProblem(client) { return (options, problem) }
+    var isRefusedOrigin = false
+    if let origin = head.first(.origin) {
+      switch http.settings.origins.decide(origin: span.text(origin), host: head.authority.map { span.text($0) }) {
+      case .noOrigin: break
+      case .allowed(let value): options.origin = Bytes(value)
+      case .refused: isRefusedOrigin = true
+      }
+    }
+    if edge.isDraining, traits.contains(.isLongLived) {
+      return (options, Problem(.unavailable, "This node is draining and accepts no new subscribers. Connect to another node."))
+    }
+    if edge.settings.isForming, !traits.contains(.needsNoCluster) {
+      let reason = edge.node.notReadyReason ?? "This node is not part of a cluster yet."
+      var problem = Problem(.unavailable, reason)
+      if head.method != .get, head.method != .head { problem.outcome = .refused }
+      return (options, problem)
+    }
+    if isRefusedOrigin {
+      return (
+        options,
+        Problem(.forbidden, "This node does not accept requests from web pages of this origin. To allow it, add the origin to --origins.")
+      )
+    }
+    return (options, refusal(client))
+  }
+
+  func requestArrived(_ client: Client, body: RawSpan) {
+    let (options, problem) = examineRequest(client)
+    if let problem { return respondWithProblem(client, reserveResponse(options), problem) }
+    guard route.handler != nil else { return publish(client, options, body: body) }
+    let body = Bytes(copying: body)
+    guard !route.traits.contains(.isPipelined), !pendingResponses.isEmpty else { return dispatch(options, body: body, client) }
+    (isPaused, deferredRequest) = (true, (options, body))
+  }
+
+  private func dispatch(_ options: ResponseOptions, body: Bytes, _ client: Client) {
+    let request = Request(self, route, options, body: body, client)
+    // The response ends the pause.
+    if !route.traits.contains(.isPipelined) { isPaused = true }
+    do throws(Problem) { try route.handler?(request) } catch { request.respond(error) }
+    request.body = Bytes()
+  }
+
+  /// Reserves the next response in order, and returns its number. Every reserved response must be sent.
+  func reserveResponse(_ options: ResponseOptions) -> UInt32 { reserveResponse(edge.requestNumbers.next(), options, topic: 0..<0) }
+
+  @inline(__always) func reserveResponse(_ sequence: UInt32, _ options: ResponseOptions, topic: Range<Int>) -> UInt32 {
+    pendingResponses.append(PendingResponse(number: sequence, connection: options.connection, isHead: options.isHead, topic: topic))
+    if let origin = options.origin { pendingOrigins[sequence] = origin }
+    if options.closes { hasFinalRequest = true }
+    return sequence
+  }
+
+  /// Sends a response as soon as all earlier ones have been sent. `body` follows what `render` writes.
+  func sendResponse(
+    _ client: Client, _ sequence: UInt32, body: SharedBody? = nil,
+    _ render: (ResponseOptions, inout ByteBuffer) -> Void
+  ) {
+    guard let index = pendingIndex(sequence), case .waiting = pendingResponses[index].state else { return }
+    let options = options(of: pendingResponses[index])
+    let start = client.output.own.count
+    render(options, &client.output.own)
+    if index > 0 {
+      // The end of the output only served as memory.
+      if let body { client.output.own.append(body.bytes) }
+      pendingResponses[index].state = .rendered
+      renderedResponses[sequence] = client.output.own.withUnsafeBytes { Bytes(copying: UnsafeRawBufferPointer(rebasing: $0[start...])) }
+      renderedBytes += client.output.own.count - start
+      return client.output.own.truncate(to: start)
+    }
+    if let body { client.output.append(body) }
+    removeFirstResponse()
+    sendReadyResponses(client, closes: options.closes)
+  }
+
+  @inline(__always) func removeFirstResponse() {
+    let number = pendingResponses.removeFirst().number
+    if !pendingOrigins.isEmpty { pendingOrigins[number] = nil }
+  }
+
+  /// Sends the responses that waited only for earlier ones.
+  func sendReadyResponses(_ client: Client, closes: Bool = false) {
+    var closes = closes
+    sending: while var response = pendingResponses.first {
+      switch response.state {
+      case .waiting: break sending
+      case .rendered:
+        guard let bytes = renderedResponses.removeValue(forKey: response.number) else { break }
+        renderedBytes -= bytes.count
+        client.output.own.append(bytes)
+      case .published(let shard, let offset, let time, let isDuplicate):
+        // The request may have arrived before the draining began. Without the header, the client would send its next one into the closed connection.
+        if pendingResponses.count == 1, closesForDraining(client) { response.connection = .close }
+        let start = client.output.own.count
+        appendPublishResponse(response, Position(shard, offset), time, isDuplicate: isDuplicate, client)
+        // The other responses of a pipeline usually follow in this turn, and are as long.
+        if start == 0 { _ = client.output.own.reserve(min(client.output.own.count * (pendingResponses.count - 1), 64 << 10)) }
+      }
+      if response.connection == .close { closes = true }
+      removeFirstResponse()
+    }
+    discardAnsweredTopics()
+    if closes || (pendingResponses.isEmpty && closesForDraining(client)) {
+      client.closeWhenSent()
+      return
+    }
+    if pendingResponses.isEmpty {
+      topics.removeAll()
+      sendContinueIfDue(client)
+    }
+    if !client.isWriteScheduled { client.scheduleWrite() }
+    resumeRequests(client)
+  }
+
+  /// A draining node closes a connection after its last pending response, unless more requests have arrived.
+  @inline(__always) private func closesForDraining(_ client: Client) -> Bool {
+    edge.isDraining && deferredRequest == nil && client.undecodedBytes == 0
+  }
+
+  /// Resumes requests that waited for earlier responses.
+  func resumeRequests(_ client: Client) {
+    guard isPaused else {
+      if inputHasEnded, pendingResponses.isEmpty { client.closesWhenSent = true }
+      return
+    }
+    if let deferred = deferredRequest {
+      guard pendingResponses.isEmpty else { return }
+      deferredRequest = nil
+      isPaused = false
+      dispatch(deferred.options, body: deferred.body, client)
+      guard client.session === self else { return }
+    } else if pendingResponses.count <= Self.maximumPipelined / 2 {
+      isPaused = false
+    }
+    // Input that is already buffered is decoded after the responses have been written.
+    if inputHasEnded, pendingResponses.isEmpty, client.undecodedBytes == 0 { client.closesWhenSent = true }
+  }
+
+  func respondWithProblem(_ client: Client, _ sequence: UInt32, _ problem: Problem, as status: HTTPStatus? = nil) {
+    sendResponse(client, sequence) { options, buffer in append(problem, as: status, options, into: &buffer) { _ in } }
+  }
+
+  func append(
+    _ problem: Problem, as status: HTTPStatus? = nil, _ options: ResponseOptions, into buffer: inout ByteBuffer, fields: (inout ByteBuffer) -> Void
+  ) {
+    http.append(problem, as: status, options, into: &buffer) { buffer in
+      fields(&buffer)
+      if problem.kind == .unauthorized { appendChallenge(into: &buffer) }
+    }
+  }
+}

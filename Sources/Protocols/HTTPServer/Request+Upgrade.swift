@@ -1,0 +1,77 @@
+internal import Core
+public import EdgeKit
+internal import HTTP
+public import WebSocket
+
+extension Request {
+  /// All lines of `X-Forwarded-For`.
+  public var forwardedFor: String? { session.forwardedFor }
+
+  /// Turns the connection into a WebSocket. `accept` learns whether the client has offered one of the `protocols`, and how it compresses.
+  public func upgrade(
+    protocols: [StaticString], allowsCompression: Bool, _ accept: (_ isOffered: Bool, DeflateAgreement?) throws(Problem) -> any ClientProtocol
+  ) throws(Problem) {
+    var handshake = WebSocketHandshake(protocols: protocols, allowsCompression: allowsCompression)
+    session.headBytes.withUnsafeBytes { bytes in
+      for field in session.head.fields.lines {
+        handshake.addField(name: UnsafeRawBufferPointer(rebasing: bytes[field.name]), value: UnsafeRawBufferPointer(rebasing: bytes[field.value]))
+      }
+    }
+    let result = Result { () throws(WebSocketHandshakeError) in
+      guard session.head.minorVersion >= 1 else { throw .upgradeMissing }
+      return try handshake.makeResponse()
+    }
+    switch result {
+    case .success(let acceptance):
+      let next = try accept(acceptance.protocolIndex != nil, acceptance.compression)
+      client.write { buffer in
+        HTTPResponseEncoder.start(.switchingProtocols, into: &buffer)
+        handshake.append(fieldsOf: acceptance, into: &buffer)
+        HTTPResponseEncoder.end(into: &buffer)
+      }
+      client.clearTimer()
+      client.speak(next)
+      next.handle(.started, client)
+    case .failure(let error):
+      let closing = ResponseOptions(connection: .close, origin: options.origin)
+      client.write { buffer in
+        http.append(Problem(.badRequest, "\(error.reason)"), as: HTTPStatus(rawValue: UInt16(error.status)), closing, into: &buffer) {
+          if error.status == 426 { $0.append("Upgrade: websocket\r\nSec-WebSocket-Version: 13\r\n") }
+        }
+      }
+      client.closeWhenSent()
+    }
+  }
+
+  /// The parameters of `/v1/events` are unknown here too: a client that used them would wait for messages that never arrive.
+  public func refuseParametersOfWebSocket() throws(Problem) {
+    try parameters { name, _ in
+      if name == "access_token" || name == "_" { return nil }
+      return Problem(.badRequest, "Unknown parameter '\(name.prefix(64))'. On a WebSocket, subscribe with messages instead of parameters.")
+    }
+  }
+}
+
+/// Frames that every protocol over WebSocket sends.
+extension ClientCommands {
+  public func sendPong(_ payload: Slice<UnsafeMutableRawBufferPointer>) {
+    write { WebSocketEncoder.append(.pong, UnsafeRawBufferPointer(rebasing: payload), into: &$0) }
+  }
+
+  /// Replies to the close frame of the client, and closes the connection.
+  public func replyToClose(_ code: WebSocketCloseCode?) {
+    WebSocketEncoder.append(closeReply: code, into: &output.own)
+    closeWhenSent()
+  }
+
+  public func closeWebSocket(_ code: WebSocketCloseCode, _ reason: StaticString) {
+    WebSocketEncoder.append(close: code, reason: reason, into: &output.own)
+    closeWhenSent()
+  }
+
+  /// Closes the connection because the client violated the protocol.
+  public func closeForProtocolError(_ code: WebSocketCloseCode, _ reason: StaticString) {
+    context.counters.protocolErrors += 1
+    closeWebSocket(code, reason)
+  }
+}

@@ -1,0 +1,183 @@
+public import Core
+public import EdgeKit
+public import Feeds
+public import HTTP
+public import JSON
+
+/// One request, from the call of its route until its response.
+public final class Request {
+  let session: HTTPSession
+  public let client: Client
+  public let options: ResponseOptions
+  /// Empty after the route has returned.
+  public internal(set) var body: Bytes
+  /// The number of the response.
+  let number: UInt32
+  private let nameRange: Range<Int>
+
+  init(_ session: HTTPSession, _ route: Route, _ options: ResponseOptions, body: Bytes, _ client: Client) {
+    self.session = session
+    self.client = client
+    (self.options, self.body, number) = (options, body, session.reserveResponse(options))
+    nameRange = route.name(in: session.head.path, session.headSpan) ?? 0..<0
+  }
+
+  public var http: HTTPService { session.http }
+  public var edge: EdgeContext { session.edge }
+
+  // MARK: The head
+
+  /// The head is valid until the response, or for a route that `isPipelined` until it returns.
+  public var head: HTTPRequestHead { session.head }
+  public var headSpan: RawSpan { @_lifetime(immortal) get { session.headSpan } }
+
+  public func field(_ name: HTTPFieldName) -> String? { session.head.first(name).map { headSpan.text($0) } }
+
+  /// What the `*` of the route stands for.
+  public func name() throws(Problem) -> Bytes {
+    var name = ByteBuffer()
+    guard PercentCoding.decode(nameRange, in: headSpan, into: &name) else { throw Problem(.badRequest, "The path has invalid percent-encoding.") }
+    return name.freeze()
+  }
+
+  public func nameAsText() throws(Problem) -> String {
+    guard let text = try name().withUnsafeBytes({ String(validating: $0, as: UTF8.self) }) else {
+      throw Problem(.badRequest, "The path is not valid percent-encoded UTF-8.")
+    }
+    return text
+  }
+
+  /// Whether the header `If-None-Match` contains this entity tag, by weak comparison.
+  public func knows(tag: String) -> Bool {
+    guard let field = session.head.first(.ifNoneMatch) else { return false }
+    var tags = EntityTags(field)
+    while let element = tags.next(in: headSpan) {
+      switch element {
+      case .any: return true
+      case .tag(let range, _): if headSpan.text(range) == tag { return true }
+      }
+    }
+    return false
+  }
+
+  /// Decodes the parameters of the query and passes each one to `take`, until one returns a problem.
+  public func parameters(_ take: (_ name: String, _ value: String) -> Problem?) throws(Problem) {
+    let span = headSpan
+    var pairs = HTTPQuery(session.head.query)
+    while let pair = pairs.next(in: span) {
+      var name = ByteBuffer()
+      var value = ByteBuffer()
+      guard PercentCoding.decode(pair.name, in: span, plusIsSpace: true, into: &name),
+        pair.value == nil || Self.decodeValue(pair, span, &value),
+        let nameText = name.withUnsafeBytes({ String(validating: $0, as: UTF8.self) }),
+        let valueText = value.withUnsafeBytes({ String(validating: $0, as: UTF8.self) })
+      else { throw Problem(.badRequest, "The query is not valid percent-encoded UTF-8.") }
+      if Self.isFilter(pair, span), let value = pair.value, valueText.isEmpty || span.byte(at: value.upperBound - 1) == UInt8(ascii: "/") {
+        throw Self.missingWildcardProblem(nameText, valueText)
+      }
+      if let problem = take(nameText, valueText) { throw problem }
+    }
+  }
+
+  /// In a filter, an unencoded `+` is the wildcard, not a space: `topic=a/+/b` works as written.
+  private static func decodeValue(_ pair: HTTPQuery.Pair, _ span: RawSpan, _ buffer: inout ByteBuffer) -> Bool {
+    guard let value = pair.value else { return true }
+    return PercentCoding.decode(value, in: span, plusIsSpace: !isTopic(pair, span), into: &buffer)
+  }
+
+  private static func isTopic(_ pair: HTTPQuery.Pair, _ span: RawSpan) -> Bool {
+    isFilter(pair, span) || pair.isNamed("enter", in: span) || pair.isNamed("presence", in: span)
+  }
+
+  private static func isFilter(_ pair: HTTPQuery.Pair, _ span: RawSpan) -> Bool {
+    pair.isNamed("topic", in: span) || pair.isNamed("topics", in: span)
+  }
+
+  /// Clients cut off a URL at an unencoded `#`, so `topic=orders/#` arrives as `topic=orders/`, which matches almost
+  /// nothing.
+  private static func missingWildcardProblem(_ name: String, _ value: String) -> Problem {
+    Problem(
+      .badRequest,
+      "\(name)=\(value.prefix(64)) may have lost a '#', because clients cut off URLs there. Write the wildcard as %23: \(name)=\(value.prefix(64))%23."
+        + (value.isEmpty ? "" : " If the last level is intentionally empty, write its slash as %2F."))
+  }
+
+  // MARK: Waiting
+
+  /// `then` gets the result of each message with one of these numbers, and its index. It returns whether more will follow.
+  public func awaitPublishes(from first: UInt32, count: Int, then: @escaping (Int, ShardID, PublishResult.Outcome) -> Bool) {
+    session.awaitedPublishes.append(AwaitedPublishes(first: first, count: count, then: then))
+  }
+
+  /// Returns a closure that passes a value to `then`, and responds with any problem.
+  public func onSuccess<Value>(_ then: @escaping (Value) throws(Problem) -> Void) -> (Result<Value, Problem>) -> Void {
+    { [self] result in
+      do throws(Problem) { try then(try result.get()) } catch { respond(error) }
+    }
+  }
+
+  // MARK: Responding
+
+  /// Sends what `render` appends, and then `body`, as soon as all earlier responses have been sent. Only the first response counts.
+  public func respond(followedBy body: SharedBody? = nil, raw render: (inout ByteBuffer) -> Void) {
+    guard session.pendingIndex(number) != nil else { return }
+    if client.session !== session {
+      client.speak(session)
+      client.setTimer(after: http.settings.idleTimeout)
+    }
+    session.sendResponse(client, number, body: body) { _, buffer in render(&buffer) }
+  }
+
+  /// `fields` adds more headers.
+  public func respond(
+    _ status: HTTPStatus, type: StaticString = "application/json", _ body: Bytes = Bytes(), fields: (inout ByteBuffer) -> Void = { _ in }
+  ) {
+    respond(raw: { buffer in body.withUnsafeBytes { http.appendResponse(status, type, $0, options, into: &buffer, fields: fields) } })
+  }
+
+  /// The same for a body that other clients get too.
+  public func respond(_ status: HTTPStatus, type: StaticString = "application/json", sharing body: SharedBody, fields: (inout ByteBuffer) -> Void) {
+    guard body.bytes.count >= SharedBody.minimumBytes, !options.isHead, !status.hasNoBody else {
+      return respond(status, type: type, body.bytes, fields: fields)
+    }
+    var head = options
+    head.isHead = true
+    respond(
+      followedBy: body, raw: { buffer in body.bytes.withUnsafeBytes { http.appendResponse(status, type, $0, head, into: &buffer, fields: fields) } })
+  }
+
+  /// Sends a JSON object that no cache may store.
+  public func respond(json members: (inout JSONBuilder) -> Void) { respond(.ok, .object(members)) { $0.appendNoStoreField() } }
+
+  public func respond(_ problem: Problem, fields: (inout ByteBuffer) -> Void = { _ in }) {
+    respond(raw: { session.append(problem, options, into: &$0, fields: fields) })
+  }
+}
+
+/// The messages of one request, which have consecutive numbers.
+struct AwaitedPublishes {
+  let first: UInt32
+  let count: Int
+  let then: (Int, ShardID, PublishResult.Outcome) -> Bool
+}
+
+/// A protocol that serves a client while its request waits for the response, or for the rest of it. Responding returns the client to HTTP.
+public protocol RequestProtocol: ClientProtocol {
+  var request: Request { get }
+}
+
+extension RequestProtocol {
+  public var heldBytes: Int { request.session.heldBytes }
+  public func isInputPaused(_ client: Client) -> Bool { true }
+  public func receive(_ input: UnsafeMutableRawBufferPointer, from client: Client) -> Int { 0 }
+
+  public func handleWhileWaiting(_ event: ClientEvent, _ client: Client) {
+    switch event {
+    // A client that has only closed its sending side still waits for the response.
+    case .inputEnded: request.session.inputHasEnded = true
+    case .disconnected: client.close()
+    case .ended: request.session.connectionEnded(client)
+    default: client.handleByDefault(event)
+    }
+  }
+}

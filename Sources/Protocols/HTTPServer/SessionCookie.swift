@@ -1,0 +1,47 @@
+internal import Access
+internal import Core
+internal import EdgeKit
+internal import HTTP
+
+/// Keeps a token in a cookie, for `EventSource` and WebSockets of browsers, which cannot send headers.
+enum SessionCookie {
+  /// Browsers accept the prefix only from this host, and only over HTTPS. So no other host of the site can plant the token of another user.
+  static func name(isSecure: Bool) -> String { isSecure ? "__Host-tidings-token" : "tidings-token" }
+  /// Browsers ignore cookies of more than 4,096 bytes, with their name and attributes.
+  static let maximumBytes = 3900
+
+  /// `POST /v1/session`: stores the client's token. With `?stream=`, that event stream continues with this token.
+  static func start(_ request: Request) throws(Problem) {
+    let (edge, client) = (request.edge, request.client)
+    // Without access control, a page that signs in works as well.
+    guard edge.isAccessEnforced else { return end(request) }
+    guard case .success(.token(let token)) = request.session.credentials(client), client.access.identity.isSignedIn else {
+      throw Problem(.unauthorized, "Send the header 'Authorization: Bearer TOKEN'.")
+    }
+    guard token.count <= maximumBytes else {
+      throw Problem(.badRequest, "The token has \(token.count) bytes. Browsers store cookies of up to \(maximumBytes) bytes.")
+    }
+    var stream: UInt64?
+    try request.parameters { name, value in
+      stream = name == "stream" ? UInt64(value) : nil
+      return stream == nil ? Problem(.badRequest, "The only parameter is 'stream', with the value from the event 'auth-expires'.") : nil
+    }
+    if let stream { edge.node.replaceToken(ofStream: stream, by: token) }
+    send(token.text, maximumAge: client.access.identity.expiresAt.map { max(0, ($0.milliseconds - edge.wallTime.milliseconds) / 1000) }, request)
+  }
+
+  /// `DELETE /v1/session`: removes the cookie.
+  static func end(_ request: Request) { send("", maximumAge: 0, request) }
+
+  private static func send(_ value: String, maximumAge: Int64?, _ request: Request) {
+    // Scripts cannot read the cookie, and pages of other sites cannot make browsers send it.
+    let isSecure = request.session.usesHTTPS(request.client)
+    let cookie =
+      "\(name(isSecure: isSecure))=\(value); Path=/; HttpOnly; SameSite=Strict" + (isSecure ? "; Secure" : "")
+      + (maximumAge.map { "; Max-Age=\($0)" } ?? "")
+    request.respond(.noContent) {
+      HTTPFieldEncoder.field("Set-Cookie", text: cookie, into: &$0)
+      $0.appendNoStoreField()
+    }
+  }
+}

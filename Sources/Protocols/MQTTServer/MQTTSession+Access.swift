@@ -1,0 +1,121 @@
+internal import Access
+internal import Core
+internal import EdgeKit
+internal import Feeds
+internal import MQTT
+internal import Security
+internal import Sessions
+internal import SharedSubscriptions
+
+/// User names, passwords and tokens: in CONNECT, and while the client is connected.
+extension MQTTSession {
+  /// Clients without the packet AUTH publish a new token to this topic. It is not stored.
+  static var tokenTopic: StaticString { "$tidings/auth" }
+
+  /// Continues with the connection if the client may connect. A client that sends neither a password nor a certificate signs in as nobody.
+  func signIn(_ connect: MQTTConnect, _ client: Client) {
+    let forwardedFor = pending.forwardedFor.take()
+    guard edge.isAccessEnforced else { return mqtt.sessions.openSession(self, connect, client) }
+    guard let credentials = credentials(connect, client) else {
+      guard client.access.permissions != .nothing else {
+        return mqtt.sessions.rejectConnect(self, client, .notAuthorized, "Sign in with a user name and a password, or with a token as the password.")
+      }
+      return mqtt.sessions.openSession(self, connect, client)
+    }
+    pending.signIn = .connect(connect)
+    if let result = client.signIn(with: credentials, forwardedFor: forwardedFor) {
+      signedIn(result, client)
+    }
+  }
+
+  private func credentials(_ connect: MQTTConnect, _ client: Client) -> Credentials? {
+    if let token = connect.properties.authenticationData { return .token(token) }
+    if let password = connect.password { return .password(user: connect.userName?.text ?? "", password: password) }
+    // The request that opened a WebSocket has used the certificate already, if its page may do that.
+    return framing == nil ? client.socketCredentials : nil
+  }
+
+  /// Replaces the client's token.
+  func renew(_ token: Bytes, _ packet: PendingSignIn, _ client: Client) {
+    guard pending.signIn == nil else { return answer(packet, .unavailable("Wait for the answer to the previous token."), client) }
+    pending.signIn = packet
+    if let result = client.signIn(with: .token(token)) { signedIn(result, client) }
+  }
+
+  func signedIn(_ result: SignInResult, _ client: Client) {
+    if let packet = pending.signIn.take() { answer(packet, result, client) }
+  }
+
+  private func answer(_ packet: PendingSignIn, _ result: SignInResult, _ client: Client) {
+    if case .connect(let connect) = packet { return answer(connect, result, client) }
+    guard client.isMQTT else { return }
+    let refusal = client.renew(with: result)
+    if case .publish(let ticket) = packet {
+      completePublish(ticket, refusal.map { .refused(.notAuthorized, $0) } ?? .accepted, client)
+    } else if let refusal {
+      // [MQTT-4.12.1-2].
+      withChannel(client) { $0.end(.notAuthorized, refusal, at: edge.now, into: &$1) }
+    } else {
+      withChannel(client) { $0.reauthenticated(into: &$1) }
+    }
+    if client.isMQTT { client.enforceAccess() }
+  }
+
+  private func answer(_ connect: MQTTConnect, _ result: SignInResult, _ client: Client) {
+    switch result {
+    case .accepted(let access):
+      if let reason = client.use(access) { return mqtt.sessions.rejectConnect(self, client, .quotaExceeded, reason) }
+      // A user cannot publish more by connecting again.
+      countPublish(client, 0)
+      mqtt.sessions.openSession(self, connect, client)
+    case .refused(let reason): mqtt.sessions.rejectConnect(self, client, .badUserNameOrPassword, reason)
+    case .unavailable(let reason): mqtt.sessions.rejectConnect(self, client, .serverBusy, reason)
+    }
+  }
+
+  var otherFilters: [Filter] {
+    let sysFilters = subscriptions.totals.sysFilters > 0 ? subscriptions.all.map(\.filter).filter(\.isSysFilter) : []
+    return sysFilters + sharedSubscriptions.groups.map(\.name.filter)
+  }
+
+  func revoked(_ filters: [Filter], _ client: Client) {
+    let revoked = Set(filters)
+    // The client is told the filters as it has sent them.
+    let groups = sharedSubscriptions.groups.filter { revoked.contains($0.name.filter) }.compactMap { sharedSubscriptions[$0]?.filter }
+    let lost = filters.filter { subscriptions[$0] != nil }.map(\.bytes) + groups
+    guard send(.revoked(lost), client) else { return accessEnded(.revoked, client) }
+    // Unlike after UNSUBSCRIBE, a group keeps its messages for other members.
+    removeSubscriptions(lost, endsGroups: false, client)
+  }
+
+  func accessExpires(at time: WallTime, _ client: Client) {
+    if client.access.identity.isFromToken { send(.expires(at: time), client) }
+  }
+
+  @discardableResult private func send(_ notice: Notice, _ client: Client) -> Bool {
+    channel.isConnected && sendNotice(notice.object, to: Bytes("$tidings/\(notice.name)"), client)
+  }
+
+  /// Counts a message that was accepted. If the user has published too many, none is refused: the client's next messages wait.
+  func countPublish(_ client: Client, _ count: Int = 1) {
+    if client.access.limits.messages != nil { client.throttle(after: count) }
+  }
+
+  /// How much input is processed at once. The messages of a user with a limit are counted after each part.
+  func inputPart(of client: Client, _ count: Int) -> Int { client.access.limits.messages == nil ? count : min(count, 1024) }
+
+  /// How many seconds the last messages of a client that has gone can wait.
+  private static let longestLingering = 10
+
+  func mayPublishAgain(_ client: Client) {
+    // The end of the connection is behind the input that waits.
+    if client.peerHasShutDown { pending.lingering += 1 }
+    guard pending.lingering <= Self.longestLingering else { return client.close() }
+    client.throttle(after: 0)
+    if !client.isThrottled { resumeChannel(client) }
+  }
+
+  func accessEnded(_ end: AccessEnd, _ client: Client) {
+    withChannel(client) { $0.end(.notAuthorized, end.explanation, at: edge.now, into: &$1) }
+  }
+}

@@ -1,0 +1,224 @@
+internal import Access
+internal import Core
+internal import EdgeKit
+internal import Feeds
+internal import HTTP
+internal import MQTT
+internal import Security
+internal import Sessions
+
+/// Messages that MQTT clients publish.
+extension MQTTService {
+  /// Returns why a will is not allowed, or nil. A will for a system topic is accepted but not published, like any
+  /// message to such a topic.
+  func refusal(of will: MQTTWill, _ client: Client) -> (MQTTReasonCode, String)? {
+    if will.topic.withUnsafeBytes(Topic.isSystem) { return nil }
+    let properties = will.properties
+    return refusal(
+      of: will.topic, will.payload, properties.contentType, properties.responseTopic, properties.correlationData, MQTTRecordFields(properties),
+      client)
+  }
+
+  func setFlags(_ draft: inout RecordDraft, isRetained: Bool, _ payload: Bytes, _ contentType: Bytes?) {
+    // An empty retained message clears the topic's current value ([MQTT-3.3.1-6]).
+    if isRetained { draft.flags.insert(payload.isEmpty ? .clear : .retain) }
+    let isJSON = contentType.map { MediaType.isJSON(0..<$0.count, in: $0.bytes) } ?? false
+    draft.flags.formUnion(RecordFlags(payload: payload.bytes, isJSON: isJSON))
+  }
+
+  /// Converts an expiry interval. 0 s becomes 1 ms: the message expires immediately.
+  func milliseconds(_ seconds: UInt32) -> UInt32 {
+    seconds == 0 ? 1 : UInt32(clamping: min(UInt64(seconds) * 1000, UInt64(UInt32.max)))
+  }
+
+  /// The properties of the record for a message.
+  func recordProperties(_ qos: MQTTQoS, _ properties: MQTTProperties) -> Bytes {
+    var buffer = ByteBuffer()
+    MQTTRecordProperties.begin(qos, into: &buffer)
+    properties.append(into: &buffer)
+    return buffer.freeze()
+  }
+
+  func refusal(of request: MQTTPublishRequest, _ facts: MQTTRecordFields, _ client: Client) -> (MQTTReasonCode, String)? {
+    refusal(of: request.topic, request.payload, request.contentType, request.responseTopic, request.correlationData, facts, client)
+  }
+
+  func refusal(
+    of topic: Bytes, _ payload: Bytes, _ contentType: Bytes?, _ responseTopic: Bytes?, _ correlationData: Bytes?, _ facts: MQTTRecordFields,
+    _ client: Client
+  ) -> (MQTTReasonCode, String)? {
+    if topic.withUnsafeBytes(Topic.isSystem) {
+      return (.topicNameInvalid, "Topics that begin with '$' are reserved for the system. Publish to another topic.")
+    }
+    guard client.allows(.publish, topic) else {
+      _ = client.accessProblem("You may not publish to this topic.")
+      return (.notAuthorized, "You may not publish to this topic.")
+    }
+    if payload.count > edge.settings.maximumMessage {
+      return (.quotaExceeded, "A message can have at most \(edge.settings.maximumMessage) bytes.")
+    }
+    if let problem = facts.type.withUnsafeBytes(EventType.problem) { return (.implementationSpecificError, "tidings-event: \(problem)") }
+    if facts.key.count > RequestLimits.keyLength {
+      return (.implementationSpecificError, "tidings-key can have at most \(RequestLimits.keyLength) bytes.")
+    }
+    if let contentType, contentType.count > RequestLimits.contentTypeLength || !contentType.withUnsafeBytes(EventType.isOneLine) {
+      return (.implementationSpecificError, "A content type must be a single line of at most \(RequestLimits.contentTypeLength) bytes.")
+    }
+    let size = facts.properties.encodedSize + (responseTopic?.count ?? 0) + (correlationData?.count ?? 0)
+    guard size <= MQTTRecordProperties.maximumLength else {
+      return (.quotaExceeded, "The properties of a message can have at most \(MQTTRecordProperties.maximumLength) bytes in total.")
+    }
+    return nil
+  }
+}
+
+extension MQTTPublishOutcome {
+  init(_ outcome: PublishResult.Outcome) {
+    switch outcome {
+    case .accepted, .duplicate: self = .accepted
+    case .refused(let refusal):
+      switch refusal {
+      case .diskFull: self = .refusedTemporarily(.quotaExceeded, "The disk is full.")
+      case .invalid: self = .refused(.implementationSpecificError, "The message exceeds a limit.")
+      case .retainedFull: self = .refused(.quotaExceeded, "Your retained messages, or all together, have reached their limit. Remove some.")
+      case .topicClosed: self = .refused(.implementationSpecificError, "The topic is closed. Publish to another topic.")
+      case .streamRefused: self = .refused(.implementationSpecificError, "The durable stream of this topic refused the message.")
+      case .damaged, .headMoved, .feature, .quotaExceeded:
+        self = .refusedTemporarily(.unspecifiedError, "The message could not be stored.")
+      case .notLeader, .electing, .noQuorum, .unknownOutcome, .retryTooLate, .journalFailed, .overloaded: self = .retryLater
+      }
+    }
+  }
+}
+
+extension MQTTSession {
+  func publish(_ request: MQTTPublishRequest, _ client: Client) {
+    let edge = edge
+    mqtt.traffic.publishesReceived += 1
+    mqtt.traffic.payloadBytesReceived += request.payloadCount
+    if request.isPlain, persistence?.mayHold(request.qos) != true, publishPlain(request, client, edge) { return }
+    if request.topic.isEqual(to: Self.tokenTopic) { return renew(request.payload, .publish(request.ticket), client) }
+    let facts = MQTTRecordFields(request.userProperties)
+    if let (reason, text) = mqtt.refusal(of: request, facts, client) {
+      edge.counters.publishErrors += 1
+      return completePublish(request.ticket, .refused(reason, text), client)
+    }
+    countPublish(client)
+    guard let persistence = self.persistence, persistence.isDurable else { return send(request, facts, number: nil, client) }
+    switch persistence.handlePublish(request) {
+    case .forward(let number): send(request, facts, number: number, client)
+    case .hold(let owesSave): if owesSave { mqtt.sessions.requestSave(self, client) }
+    }
+  }
+
+  /// Publishes a message that needs none of the work for properties and current values. Returns false if it must be refused.
+  @inline(__always) private func publishPlain(_ request: MQTTPublishRequest, _ client: Client, _ edge: EdgeContext) -> Bool {
+    request.withTopicAndPayload { topic, payload in
+      guard !Topic.isSystem(topic), payload.count <= edge.settings.maximumMessage, client.allows(.publish, topic) else { return false }
+      countPublish(client)
+      var message = NewMessage(topic: topic, payload: payload)
+      (message.draft.publisher, message.draft.flags) = (publisher, RecordFlags(payload: payload.bytes, isJSON: false))
+      withUnsafeBytes(of: (MQTTRecordProperties.layout, request.qos.rawValue)) { properties in
+        message.properties = properties
+        publish(&message, request.ticket, packetIdentifier: 0, client, edge)
+      }
+      return true
+    }
+  }
+
+  /// Publishes a message that was checked and counted when it arrived.
+  @inline(__always) private func publish(
+    _ message: inout NewMessage, _ ticket: MQTTTicket, packetIdentifier: UInt16, _ client: Client, _ edge: EdgeContext
+  ) {
+    let sequence = edge.requestNumbers.next()
+    (message.number, message.isCounted) = (sequence, true)
+    if let problem = client.publish(&message) {
+      // The grant has ended while the message was held. It is not acknowledged, so the client sends it again over its next connection.
+      if client.isMQTT, !channel.isClosed { withChannel(client) { $0.end(.notAuthorized, problem.detail, at: edge.now, into: &$1) } }
+      return
+    }
+    if publishes == nil { publishes = Publishes() }
+    publishes?.pending.append(PendingPublish(sequence: sequence, ticket: ticket, packetIdentifier: packetIdentifier))
+  }
+
+  /// Sends a publish that was held until its number had been saved.
+  func send(_ held: MQTTSessionPersistence.HeldPublish, _ client: Client) {
+    send(held.request, MQTTRecordFields(held.request.userProperties), number: held.number, client)
+  }
+
+  func send(
+    _ request: MQTTPublishRequest, _ facts: MQTTRecordFields, number: UInt64?, _ client: Client
+  ) {
+    var draft = RecordDraft()
+    draft.publisher = publisher
+    if let seconds = request.messageExpiry { draft.timeToLiveMilliseconds = mqtt.milliseconds(seconds) }
+    mqtt.setFlags(&draft, isRetained: request.isRetained, request.payload, request.contentType)
+    if facts.closesTopic { draft.close(hasMessage: request.payload.count > 0 || request.isRetained) }
+    var properties = facts.properties
+    if request.isPayloadText { properties.isPayloadText = true }
+    properties.responseTopic = request.responseTopic
+    properties.correlationData = request.correlationData
+    var key = facts.key
+    if key.isEmpty, let number, let persistence = self.persistence { key = persistence.idempotencyKey(number) }
+    NewMessage.with(
+      topic: request.topic, type: facts.type, contentType: request.contentType ?? Bytes(), key: key,
+      properties: mqtt.recordProperties(request.qos, properties), payload: request.payload
+    ) { message in
+      (message.draft, message.owner) = (draft, key.isEmpty && !request.isRetained ? nil : owner)
+      publish(&message, request.ticket, packetIdentifier: number == nil ? 0 : request.packetIdentifier, client, edge)
+    }
+  }
+
+  /// Encodes a will as the record that will be published, followed by its sender if that has signed in; nil for a system topic.
+  func encodeWill(_ will: MQTTWill, of access: ClientAccess) -> SessionWill? {
+    if will.topic.withUnsafeBytes(Topic.isSystem) {
+      edge.counters.publishErrors += 1
+      return nil
+    }
+    var facts = MQTTRecordFields(will.properties)
+    var draft = RecordDraft()
+    draft.publisher = publisher
+    draft.sender = access.sender(on: will.topic)
+    if let seconds = will.properties.messageExpiry { draft.timeToLiveMilliseconds = mqtt.milliseconds(seconds) }
+    mqtt.setFlags(&draft, isRetained: will.isRetained, will.payload, will.properties.contentType)
+    facts.properties.isPayloadText = will.properties.isPayloadText
+    facts.properties.responseTopic = will.properties.responseTopic
+    facts.properties.correlationData = will.properties.correlationData
+    // The key ensures that the will is published only once, even if the shard sends it to an edge several times.
+    let key = owner.qualify(facts.key.isEmpty ? Bytes("\(edge.randomNumber().hexadecimal)\(edge.randomNumber().hexadecimal)") : facts.key)
+    var record = ByteBuffer(capacity: 256 + will.payload.count)
+    NewMessage.with(
+      topic: will.topic, type: facts.type, contentType: will.properties.contentType ?? Bytes(), key: key,
+      properties: mqtt.recordProperties(will.qos, facts.properties), payload: will.payload
+    ) { message in
+      message.draft = draft
+      message.encode(key: message.key, into: &record)
+    }
+    if access.identity.isSignedIn { WillSender(access.identity, password: access.password, topic: will.topic.text).encode(into: &record) }
+    return SessionWill(record: record.freeze(), delay: will.properties.willDelay ?? 0)
+  }
+
+  /// Handles the result of one of the client's publishes.
+  func publishFinished(_ number: UInt32, _ shard: ShardID, _ outcome: PublishResult.Outcome, _ client: Client) {
+    guard let publishes, let index = publishes.pending.index(ofRequest: number, { $0.sequence }) else { return }
+    let pending = publishes.pending.remove(at: index)
+    if pending.packetIdentifier != 0, case .refused(let refusal) = outcome, let persistence = self.persistence {
+      guard persistence.forgetNumber(pending.packetIdentifier, refused: refusal, in: channel.version) else {
+        return withChannel(client) {
+          $0.end(.serverBusy, "It is unknown whether a message was stored. Send it again.", at: edge.now, into: &$1)
+        }
+      }
+      mqtt.sessions.requestSave(self, client)
+    }
+    completePublish(pending.ticket, MQTTPublishOutcome(outcome), client)
+  }
+
+  func completePublish(_ ticket: MQTTTicket, _ outcome: MQTTPublishOutcome, _ client: Client) {
+    let wasPaused = channel.isPaused
+    withChannel(client) { $0.published(ticket, outcome, at: edge.now, into: &$1) }
+    guard wasPaused, client.isMQTT, !channel.isPaused else { return }
+    // While the channel was paused it had no deadline.
+    scheduleMQTTTimer(client)
+    resumeChannel(client)
+  }
+}

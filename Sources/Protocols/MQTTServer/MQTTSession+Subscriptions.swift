@@ -1,0 +1,186 @@
+internal import Core
+internal import EdgeKit
+internal import Feeds
+internal import MQTT
+internal import Reading
+internal import Security
+internal import Sessions
+
+/// Handles the SUBSCRIBE and UNSUBSCRIBE packets of MQTT clients.
+extension MQTTService {
+  func filter(_ bytes: Bytes) -> Filter? {
+    do throws(TopicError) { return try Filter(bytes) } catch { return nil }
+  }
+
+  /// Returns the cursor that an MQTT 5.0 client sent as a user property. It can come from a client of any transport.
+  func startCursor(of request: MQTTSubscribeRequest) -> Result<Cursor?, TextParseError> {
+    guard let text = request.properties.userProperty(MQTTRecordProperties.cursorName) else { return .success(nil) }
+    do { return .success(try Cursor(parsing: text.text)) } catch {
+      return .failure(TextParseError("tidings-cursor is not a valid cursor."))
+    }
+  }
+}
+
+extension MQTTSession: Subscriber {
+  /// These two kinds are not read from the log for the client, so no memory budget counts them.
+  static let maximumSysFilters = 1024
+  static let maximumSharedSubscriptions = 10_000
+
+  var subscriber: (any Subscriber)? { self }
+  var namesSubscriptions: Bool { false }
+
+  /// Adds the subscriptions. The SUBACK is sent when all of them are live, so that the client misses no message after it.
+  func subscribe(_ request: MQTTSubscribeRequest, _ client: Client) {
+    let cursor: Cursor?
+    let wantsPositions: Bool
+    switch mqtt.startCursor(of: request).flatMap({ cursor in mqtt.wantsPositions(request).map { (cursor, $0) } }) {
+    case .success(let found): (cursor, wantsPositions) = found
+    case .failure(let text):
+      // The request is rejected before anything changes, so existing subscriptions continue.
+      let codes = request.subscriptions.map { _ in MQTTReasonCode.implementationSpecificError }
+      return withChannel(client) { $0.subscribed(request.ticket, codes, text.description, at: edge.now, into: &$1) }
+    }
+    var codes: [MQTTReasonCode] = []
+    let set = client.subscriptions
+    var accepted = set.makeRequest()
+    // Nil without a subscription to `$SYS` topics. These are not stored in a log, and their values always follow the SUBACK.
+    var sysFilters: [Filter]?
+    defer { if let sysFilters { mqtt.systemTopics.subscribeToSysTopics(self, sysFilters, client) } }
+    var groups: [SharedGroup] = []
+    for subscription in request.subscriptions {
+      if let share = mqtt.groups.joinGroup(self, subscription, request.identifier, client) {
+        codes.append(share.code)
+        if let group = share.group { groups.append(group) }
+        continue
+      }
+      guard let filter = mqtt.filter(subscription.filter) else {
+        codes.append(.topicFilterInvalid)
+        continue
+      }
+      // Subscriptions without a SUBACK yet count as well.
+      let known = subscriptions[filter]
+      let wantsValues = subscription.retainHandling == .always || (subscription.retainHandling == .ifNew && known == nil)
+      let refusal: MQTTReasonCode? =
+        if known == nil, !mqtt.sessions.hasRoom(self, for: filter.bytes) {
+          .quotaExceeded
+        } else if filter.isSysFilter {
+          refusal(ofSysFilter: filter, client)
+        } else {
+          set.add(filter, from: cursor.map { .cursor($0) } ?? (wantsValues ? .current : .latest), to: &accepted).map { MQTTReasonCode($0) }
+        }
+      codes.append(refusal ?? MQTTReasonCode(granted: subscription.qos))
+      guard refusal == nil else { continue }
+      // It replaces the one with the same filter ([MQTT-3.8.4-3]).
+      if known != nil { subscriptions[filter] = nil }
+      subscriptions[filter] = MQTTSession.Subscription(
+        filter: filter, options: subscription, identifier: request.identifier, wantsPositions: wantsPositions,
+        isConfirmed: known?.isConfirmed ?? false)
+      if filter.isSysFilter { sysFilters = (sysFilters ?? []) + (wantsValues ? [filter] : []) }
+    }
+    guard !accepted.isEmpty || !groups.isEmpty else {
+      confirm(request.subscriptions.map(\.filter))
+      if sysFilters != nil { mqtt.sessions.subscriptionsChanged(self, client) }
+      return withChannel(client) { $0.subscribed(request.ticket, codes, at: edge.now, into: &$1) }
+    }
+    let name = nextSubscribeName()
+    var waiting = MQTTSession.PendingSubscribe(name: name, ticket: request.ticket, codes: codes)
+    waiting.groups = groups.filter { !$0.isLive }
+    for group in waiting.groups { group.waitingMembers.insert(client.key) }
+    waiting.filters = request.subscriptions.map(\.filter)
+    pending.subscribes.append(waiting)
+    if accepted.isEmpty { sendReadySubacks(client) } else { set.subscribe(accepted, as: name) }
+  }
+
+  private func refusal(ofSysFilter filter: Filter, _ client: Client) -> MQTTReasonCode? {
+    guard client.refusal(of: [filter]) == nil else { return .notAuthorized }
+    return subscriptions[filter] == nil && subscriptions.totals.sysFilters >= Self.maximumSysFilters ? .quotaExceeded : nil
+  }
+
+  func unsubscribe(_ request: MQTTUnsubscribeRequest, _ client: Client) {
+    let codes = removeSubscriptions(request.filters, endsGroups: true, client)
+    if client.isMQTT { withChannel(client) { $0.unsubscribed(request.ticket, codes, at: edge.now, into: &$1) } }
+  }
+
+  /// Returns the reason code for each filter.
+  @discardableResult func removeSubscriptions(_ filters: [Bytes], endsGroups: Bool, _ client: Client) -> [MQTTReasonCode] {
+    var codes: [MQTTReasonCode] = []
+    var removed: [Filter] = []
+    for bytes in filters {
+      if MQTTSharedFilter.isShared(bytes) {
+        codes.append(mqtt.groups.unsubscribeFromGroup(self, bytes, isPermanent: endsGroups, client) ? .success : .noSubscriptionExisted)
+        continue
+      }
+      guard let filter = mqtt.filter(bytes), subscriptions[filter] != nil else {
+        codes.append(.noSubscriptionExisted)
+        continue
+      }
+      subscriptions[filter] = nil
+      removed.append(filter)
+      codes.append(.success)
+    }
+    if !removed.isEmpty, client.isMQTT {
+      client.subscriptions.unsubscribe(from: removed)
+      // A pending SUBACK may have waited for these filters only.
+      sendReadySubacks(client)
+      if client.isMQTT { mqtt.sessions.subscriptionsChanged(self, client) }
+    }
+    return codes
+  }
+
+  /// Sends the SUBACKs whose subscriptions have started, and whose groups are ready.
+  func sendReadySubacks(_ client: Client) {
+    var starting: Set<String> = []
+    var lastToken: UInt64?
+    while let first = pending.subscribes.first {
+      // A SUBACK lets the channel pass on further packets. Each SUBSCRIBE among them takes a token.
+      if exchange(&lastToken, with: mqtt.lastToken) != mqtt.lastToken {
+        starting = Set(client.subscriptions.cursors.lazy.filter { !$0.isAnnounced }.map(\.subscriptionID))
+      }
+      guard first.groups.isEmpty, !starting.contains(first.name) else { return }
+      pending.subscribes.removeFirst()
+      confirm(first.filters)
+      mqtt.sessions.subscriptionsChanged(self, client)
+      withChannel(client) { $0.subscribed(first.ticket, first.codes, at: edge.now, into: &$1) }
+      if !client.isMQTT { return }
+      mqtt.groups.resumeSharedDelivery(self)
+      releaseIdleMemory()
+    }
+    guard pending.closesAt != nil else { return }
+    // The reader first delivers the current values that it holds, in this turn.
+    pending.closesAt = edge.now + .milliseconds(1)
+    scheduleMQTTTimer(client)
+  }
+
+  // MARK: Reading
+
+  func canRead(_ client: Client) -> Bool { pending.readRetryAt == nil && sendBacklog(client) }
+
+  func deliver(_ record: RecordView, _ shard: ShardID, isCurrent: Bool, _ client: Client) -> Bool {
+    guard isCurrent else { return deliverNow(record, shard, isCurrent: false, client) }
+    deliverCurrent(record, shard, client)
+    return true
+  }
+
+  func handle(_ event: SubscriptionEvent, _ client: Client) {
+    switch event {
+    case .started: sendReadySubacks(client)
+    case .gap(let gap):
+      if let shardGap = gap.shardGap { rememberGap(shardGap.gap, of: shardGap.shard, client) }
+      sendMQTTGap(gap, client)
+    case .joinedStream(let filters):
+      // Equal filters share their memory.
+      for filter in filters { subscriptions[filter]?.filter = filter }
+    case .outputBegins, .leftStream, .caughtUp, .closed: break
+    case .revoked(let filters): revoked(filters, client)
+    case .failed(let error): retryRead(client, error)
+    case .overBudget:
+      withChannel(client) {
+        $0.end(.quotaExceeded, "The filters of your connections have used up --user-memory.", at: edge.now, into: &$1)
+      }
+    }
+  }
+}
+
+extension MQTTReasonCode {
+  fileprivate init(_ refusal: SubscriptionRefusal) { if case .forbidden = refusal { self = .notAuthorized } else { self = .quotaExceeded } }
+}

@@ -1,0 +1,231 @@
+internal import Core
+internal import EdgeKit
+internal import Feeds
+internal import MQTT
+internal import Reading
+internal import Sessions
+internal import WebSocket
+
+/// One MQTT client: its channel, its subscriptions, and its publishes that wait for a result.
+final class MQTTSession {
+  struct Subscription {
+    var filter: Filter
+    /// The subscription identifier; nil if there is none.
+    let identifier: UInt32?
+    let qos: MQTTQoS
+    let noLocal: Bool
+    let retainAsPublished: Bool
+    private let retainHandling: MQTTRetainHandling
+    /// Whether each message contains its position.
+    let wantsPositions: Bool
+    /// Whether the client has received a SUBACK for this filter.
+    var isConfirmed: Bool
+
+    init(filter: Filter, options: MQTTSubscription, identifier: UInt32?, wantsPositions: Bool = false, isConfirmed: Bool = false) {
+      self.filter = filter
+      self.identifier = identifier
+      (qos, noLocal, retainAsPublished, retainHandling) = (options.qos, options.noLocal, options.retainAsPublished, options.retainHandling)
+      self.wantsPositions = wantsPositions
+      self.isConfirmed = isConfirmed
+    }
+
+    /// Whether its messages are the same for all clients.
+    var isPlain: Bool { qos == .atMostOnce && !noLocal && !retainAsPublished && identifier == nil && !wantsPositions }
+
+    var options: MQTTSubscription {
+      var options = MQTTSubscription(filter.bytes, qos)
+      (options.noLocal, options.retainAsPublished, options.retainHandling) = (noLocal, retainAsPublished, retainHandling)
+      return options
+    }
+  }
+
+  struct PendingPublish {
+    var sequence: UInt32
+    var ticket: MQTTTicket
+    /// For QoS 2 in a stored session; otherwise 0.
+    var packetIdentifier: UInt16
+  }
+
+  final class Publishes {
+    var pending = Queue<PendingPublish>()
+  }
+
+  /// A SUBSCRIBE that is answered when all its subscriptions are live. Messages that are published after the SUBACK are
+  /// then delivered.
+  struct PendingSubscribe {
+    /// The subscription ID of its cursors.
+    var name: String
+    var ticket: MQTTTicket
+    var codes: [MQTTReasonCode]
+    /// The groups that are not ready yet.
+    var groups: [SharedGroup] = []
+    var filters: [Bytes] = []
+
+    /// A shard accepts no more groups, so this filter is rejected.
+    mutating func reject(_ filter: Bytes) {
+      for index in filters.indices where filters[index] == filter { codes[index] = .quotaExceeded }
+    }
+  }
+
+  /// The packet whose credentials are being checked.
+  indirect enum PendingSignIn {
+    case connect(MQTTConnect)
+    case authentication
+    case publish(MQTTTicket)
+  }
+
+  /// What the client waits for, and what else an idle client does not have.
+  struct Pending: UsuallyUnused {
+    var signIn: PendingSignIn?
+    /// `X-Forwarded-For` of the request that has opened the WebSocket, until CONNECT arrives.
+    var forwardedFor: String?
+    var subscribes: [PendingSubscribe] = []
+    /// When to repeat a failed read.
+    var readRetryAt: Instant?
+    /// Current values that wait for the receive window.
+    var backlog = MQTTBacklog()
+    /// Messages that were acknowledged but not published since the last report, and the earliest time of the next report.
+    var dropped: (count: Int, nextReportAt: Instant)?
+    /// For how many seconds the client has been gone while its input waits.
+    var lingering: UInt8 = 0
+    /// Whether the connection ended without DISCONNECT, so that the will must be published.
+    var isWillDue = false
+    /// Set while the end of the connection waits for the start of the subscriptions that preceded DISCONNECT.
+    var closesAt: Instant?
+
+    var isUnused: Bool {
+      signIn == nil && subscribes.isEmpty && readRetryAt == nil && backlog.isEmpty && dropped == nil && lingering == 0 && !isWillDue
+        && closesAt == nil && forwardedFor == nil
+    }
+  }
+
+  /// Decodes the WebSocket frames around the MQTT packets; nil over TCP.
+  let framing: MQTTFraming?
+  /// Identifies the session in the cluster. It begins with the user, so that nobody can take over the session of another user.
+  var sessionName: CompactBytes?
+  /// The stored state of the session; nil for a client without identifier, will and session.
+  var persistence: MQTTSessionPersistence?
+  var subscriptions = MQTTSubscriptionTable()
+  /// Shared subscriptions. They are not in `subscriptions`.
+  @OnDemand var sharedSubscriptions: MQTTSharedSubscriptions
+  var subscriptionMemory = CompactCursors()
+  var publishes: Publishes?
+  @OnDemand var pending: Pending
+  unowned(unsafe) let mqtt: MQTTService
+  var edge: EdgeContext { mqtt.edge }
+  // The small properties fill the last word of the channel.
+  var channel: MQTTChannel
+  /// Whether the client is included in the node's client count.
+  var isCounted = false
+  /// Identifies the client's own messages in the log, for the option No Local.
+  var publisher: UInt32
+
+  init(_ mqtt: MQTTService, framing: MQTTFraming? = nil) {
+    self.mqtt = mqtt
+    channel = MQTTChannel(sharing: mqtt.channelSettings, at: mqtt.edge.now)
+    publisher = UInt32(truncatingIfNeeded: mqtt.edge.randomNumber()) | 1
+    self.framing = framing
+  }
+
+  /// The session's name without the owner. Empty until CONNECT has been accepted.
+  var clientIdentifier: Bytes { Owner.unqualify(sessionName?.bytes ?? Bytes()) }
+
+  /// The owner of the session, and of its keys and groups. It remains if the client replaces its token.
+  var owner: Owner { Owner(of: sessionName?.bytes ?? Bytes()) }
+
+  /// Frees what only a busy client needs.
+  func releaseIdleMemory() {
+    channel.releaseIdleMemory()
+    if publishes?.pending.isEmpty == true { publishes = nil }
+  }
+
+  /// The client is about to receive a SUBACK for these filters.
+  func confirm(_ filters: [Bytes]) {
+    for filter in filters.compactMap(mqtt.filter) { subscriptions[filter]?.isConfirmed = true }
+    sharedSubscriptions.confirm(filters)
+  }
+
+  /// What is stored with the session: all subscriptions that the client knows to have.
+  var savedSubscriptions: [MQTTSessionState.Subscription] {
+    subscriptions.all.filter(\.isConfirmed).map { MQTTSessionState.Subscription($0.options, identifier: $0.identifier ?? 0) }
+      + sharedSubscriptions.saved
+  }
+
+  func nextToken() -> UInt64 {
+    mqtt.lastToken += 1
+    return mqtt.lastToken
+  }
+
+  /// Returns a name for the cursors of one SUBSCRIBE.
+  func nextSubscribeName() -> String { "s\(nextToken())" }
+
+  /// The shared stream that the client can join. It contains only plain QoS 0 messages; a client that needs more is
+  /// served individually.
+  var format: EventFormat {
+    guard subscriptions.totals.individual == 0, !channel.usesTopicAliases, channel.maximumDeliverySize >= mqtt.settings.channel.maximumPacketSize
+    else {
+      return .individual
+    }
+    return mqtt.format(isV5: channel.version == .v5, isFramed: framing != nil)
+  }
+
+  /// How to send a message to this client; nil if none of its subscriptions match.
+  func delivery(of record: RecordView, isCurrent: Bool) -> MQTTDelivery? {
+    let topic = record.topic
+    let isOwn = record.publisher == publisher
+    var found: MQTTDelivery?
+    subscriptions.forEach(matching: topic) { subscription in
+      if isOwn, subscription.noLocal { return }
+      var delivery = found ?? MQTTDelivery(.atMostOnce)
+      delivery.qos = max(delivery.qos, subscription.qos)
+      if subscription.retainAsPublished, record.flags.contains(.retain) || record.flags.contains(.clear) { delivery.isRetained = true }
+      if let identifier = subscription.identifier { delivery.subscriptionIdentifiers.append(identifier) }
+      found = delivery
+    }
+    guard var delivery = found else { return nil }
+    delivery.qos = min(delivery.qos, MQTTRecordProperties.qos(of: record))
+    if isCurrent { delivery.isRetained = true }
+    return delivery
+  }
+}
+
+/// Current values for a new subscription that wait for the client's receive window. It contains the result of one read
+/// at most, because nothing more is read while any are waiting.
+struct MQTTBacklog {
+  private var records: [Bytes] = []
+  private var first = 0
+
+  var isEmpty: Bool { first == records.count }
+  var next: Bytes? { isEmpty ? nil : records[first] }
+
+  /// The tokens that identify the values in the stored session.
+  func tokens(among shards: Int) -> [UInt64] {
+    records[first...].map { record in
+      record.withUnsafeBytes { bytes in
+        let view = RecordView(trusting: bytes.baseAddress.unsafelyUnwrapped)
+        return MQTTDeliveryToken.make(Topic.shard(of: view.topic, among: shards), view.offset, isCurrent: true)
+      }
+    }
+  }
+
+  mutating func append(_ record: RecordView) { records.append(Bytes(copying: record.encoded)) }
+
+  mutating func removeFirst() {
+    first += 1
+    if isEmpty {
+      records.removeAll()
+      first = 0
+    }
+  }
+}
+
+/// Decodes MQTT over WebSocket. Packets can be split across WebSocket messages.
+final class MQTTFraming {
+  var receiver: WebSocketReceiver
+  /// Received bytes that the channel has not accepted yet.
+  var input = ByteBuffer()
+
+  init(maximumMessage: Int) {
+    receiver = WebSocketReceiver(role: .server, allowsCompression: false, maximumMessageSize: maximumMessage)
+  }
+}

@@ -1,0 +1,247 @@
+internal import Access
+internal import Clocks
+internal import Core
+internal import EdgeKit
+internal import Feeds
+internal import MQTT
+internal import Sessions
+
+/// Saves sessions: before any output that depends on the save, and otherwise periodically.
+extension MQTTSessionService {
+  // MARK: Saving
+
+  func saveUrgent() {
+    guard !registry.urgentSaves.isEmpty else { return }
+    for key in registry.removeUrgentSaves() {
+      guard let client = edge.client(key), let session = client.mqttSession, let persistence = session.persistence,
+        persistence.canBeginSave
+      else { continue }
+      saveSession(session, client, persistence)
+    }
+  }
+
+  func handleSaveResult(_ key: SlotKey, _ nonce: UInt64, _ result: Result<SessionReply.Answer, ShardError>) {
+    guard let client = edge.client(key), let session = client.mqttSession, let persistence = session.persistence,
+      persistence.nonce == nonce, !persistence.isLost
+    else { return }
+    switch result {
+    case .success:
+      let shared = session.sharedSubscriptions.finishSave()
+      if shared.isEmpty { releaseHeldOutput(session, client, persistence) } else { mqtt.groups.claimSaved(session, shared, client, persistence) }
+    case .failure(.sessionLost):
+      mqtt.groups.releaseUnsavedHoldings(session)
+      markLost(persistence)
+      takeOver(persistence.claim.client, upTo: persistence.epoch)
+    case .failure(.quotaExceeded):
+      persistence.saveFailed()
+      session.withChannel(client) {
+        $0.end(.quotaExceeded, "There is no room to store this session. Use fewer subscriptions, or fewer sessions.", at: edge.now, into: &$1)
+      }
+    case .failure:
+      // Output that depends on the save keeps waiting. If the client disconnects, its session resumes from the last
+      // successful save.
+      persistence.saveFailed()
+      persistence.savedAt = edge.now
+      registry.queueDeferredSave(key, persistence)
+    }
+  }
+
+  // MARK: Replies and notices
+
+  func receive(_ message: ShardReply) -> Bool {
+    if case .published(_, let results) = message {
+      results.forEach(willPublished)
+    } else if let reply = SessionReply(message) {
+      receive(reply)
+    } else if let notice = SessionNotice(message) {
+      receive(notice)
+    } else {
+      return false
+    }
+    return true
+  }
+
+  private func receive(_ reply: SessionReply) {
+    guard let call = registry.complete(reply.ticket) else { return }
+    switch call {
+    case .open(let key, let shard, let opening): handleOpenResult(key, shard, opening, reply.result)
+    case .save(let key, let nonce): handleSaveResult(key, nonce, reply.result)
+    case .close(let shard, let closing):
+      switch reply.result {
+      case .success: mqtt.groups.handleTransferResult(closing, isKept: true)
+      case .failure(.sessionLost): mqtt.groups.handleTransferResult(closing, isKept: false)
+      case .failure:
+        registry.retryClosing(shard, closing, at: edge.now)
+        // The timer has stopped if this was the last session.
+        scheduleTimer()
+      }
+    case .heartbeat(let shard): handleHeartbeatReply(shard, reply.result)
+    case .claim: if case .success(.lost(let claims)) = reply.result { for claim in claims { takeOver(claim.client, upTo: claim.epoch) } }
+    // The leader sends the will again until it has been forgotten.
+    case .will, .removeWill: break
+    }
+  }
+
+  private func receive(_ notice: SessionNotice) {
+    switch notice {
+    case .takenOver(_, let claim): takeOver(claim.client, upTo: claim.epoch)
+    case .willDue(let shard, let number, let record): publishWill(record, shard, number)
+    }
+  }
+
+  func handleHeartbeatReply(_ shard: ShardID, _ result: Result<SessionReply.Answer, ShardError>) {
+    registry.shardEntries[shard.index].hasPendingHeartbeat = false
+    guard case .success(.heartbeat(let term)) = result, registry.recordHeartbeatReply(shard, term, at: edge.now) else { return }
+    var claims: [SessionClaim] = []
+    var sweep = edge.makeSweep()
+    for slot in sweep.removeAll() {
+      guard let session = edge.client(inSlot: slot)?.mqttSession, let persistence = session.persistence, persistence.shard == shard,
+        persistence.epoch > 0
+      else { continue }
+      claims.append(persistence.claim)
+    }
+    for start in stride(from: 0, to: claims.count, by: SessionLimits.claimsPerRequest) {
+      request(shard, .claim(registry.owner, Array(claims[start...].prefix(SessionLimits.claimsPerRequest))), for: .claim(shard))
+    }
+  }
+
+  // MARK: Wills
+
+  /// Publishes a will that is due. The shard's leader sends it to the edge on its own node.
+  func publishWill(_ record: Bytes, _ shard: ShardID, _ number: UInt64) {
+    guard let length = record.withUnsafeBytes({ RecordView.draftLength($0) }) else { return }
+    let sender = length == record.count ? WillSender.anonymous : WillSender(decoding: record.slice(length..<record.count))
+    record.slice(0..<length).withUnsafeBytes { bytes in
+      let view = RecordView(trusting: bytes.baseAddress.unsafelyUnwrapped)
+      // The client may have lost the permission during the will's delay, or its node may have failed.
+      if let control = edge.accessControl, sender?.mayPublish(to: view.topic, by: control, at: edge.wallTime) != true {
+        edge.counters.requestsRefused += 1
+        return request(shard, .change(.removeWill(number)), for: .removeWill)
+      }
+      edge.publish(encoded: bytes, registry.ticket(for: .will(shard, number)))
+    }
+  }
+
+  func willPublished(_ result: PublishResult) {
+    guard case .will(let shard, let number)? = registry.complete(result.ticket) else { return }
+    // A will that its topic will never accept must go too: the wills of other clients wait behind it.
+    if case .refused(let refusal) = result.outcome, !refusal.isRefusedByTopic { return }
+    request(shard, .change(.removeWill(number)), for: .removeWill)
+  }
+
+  // MARK: Time
+
+  func scheduleTimer() {
+    guard !registry.isTicking else { return }
+    registry.isTicking = true
+    if registry.nextIdleSave == .zero { registry.nextIdleSave = edge.now + mqtt.settings.idleSaveInterval }
+    edge.schedule(timer, after: MQTTSessionRegistry<SlotKey>.tickInterval)
+  }
+
+  func timerFired() {
+    registry.isTicking = false
+    saveChanged()
+    sendHeartbeats()
+    for (shard, closing) in registry.removeDueClosings(at: edge.now) { close(shard, closing) }
+    if edge.now >= registry.nextIdleSave, idleSaves.isFinished {
+      registry.nextIdleSave = edge.now + mqtt.settings.idleSaveInterval
+      idleSaves = edge.makeSweep()
+    }
+    for slot in idleSaves.removeStep() {
+      if let client = edge.client(inSlot: slot), let session = client.mqttSession { progressChanged(session, client) }
+    }
+    if registry.isActive { scheduleTimer() }
+  }
+
+  func saveChanged() {
+    let due = registry.removeDueSaves(at: edge.now, every: mqtt.settings.saveInterval) { key in
+      if let session = edge.client(key)?.mqttSession { session.persistence } else { nil }
+    }
+    for key in due {
+      if let client = edge.client(key), let session = client.mqttSession, let persistence = session.persistence {
+        saveSession(session, client, persistence)
+      }
+    }
+  }
+
+  func sendHeartbeats() {
+    for index in registry.shardEntries.indices {
+      let entry = registry.shardEntries[index]
+      guard entry.sessions > 0, !entry.hasPendingHeartbeat, edge.now >= entry.nextHeartbeat else { continue }
+      registry.shardEntries[index].hasPendingHeartbeat = true
+      registry.shardEntries[index].nextHeartbeat = edge.now + SessionLimits.heartbeatInterval
+      request(ShardID(index), .heartbeat(registry.owner), for: .heartbeat(ShardID(index)))
+    }
+  }
+}
+
+extension ShardError {
+  fileprivate var isRefusedByTopic: Bool {
+    switch self {
+    case .topicClosed, .streamRefused, .retainedFull: true
+    default: false
+    }
+  }
+}
+
+extension MQTTSessionService {
+  /// Holds all further output until the session has been saved in its state at the end of this turn.
+  func requestSave(_ session: MQTTSession, _ client: Client) {
+    guard let persistence = session.persistence, persistence.isDurable, !persistence.isLost, !persistence.needsSave else { return }
+    persistence.requestSave()
+    registry.queueUrgentSave(client.key)
+  }
+
+  func subscriptionsChanged(_ session: MQTTSession, _ client: Client) {
+    session.persistence?.hasUnsavedSubscriptions = true
+    requestSave(session, client)
+  }
+
+  /// Notes that QoS 1 messages were sent or acknowledged. They are saved later, because losing this information only
+  /// repeats messages.
+  func progressChanged(_ session: MQTTSession, _ client: Client) {
+    guard let persistence = session.persistence, persistence.isDurable else { return }
+    persistence.hasUnsavedProgress = true
+    registry.queueDeferredSave(client.key, persistence)
+  }
+
+  /// Whether the session can have another subscription, and still fits into its storage.
+  func hasRoom(_ session: MQTTSession, for filter: Bytes) -> Bool {
+    let totals = session.subscriptions.totals
+    let count = totals.count + session.sharedSubscriptions.count
+    guard count < edge.settings.maximumFilters else { return false }
+    if MQTTSharedFilter.isShared(filter), session.sharedSubscriptions.count >= MQTTSession.maximumSharedSubscriptions { return false }
+    guard let persistence = session.persistence, persistence.isDurable else { return true }
+    return filter.count + session.sharedSubscriptions.filterBytes + totals.filterBytes + (count + 1) * 8 + 64 <= SessionChange.maximumPartLength
+  }
+
+  func saveSession(_ session: MQTTSession, _ client: Client, _ persistence: MQTTSessionPersistence) {
+    var save = SessionSave(persistence.claim, number: 0, subscriptions: nil, progress: nil)
+    fill(session, &save, client, persistence)
+    save.number = persistence.beginSave(at: edge.now)
+    session.sharedSubscriptions.beginSave()
+    guard save.isStorable else { return handleSaveResult(client.key, persistence.nonce, .failure(.quotaExceeded)) }
+    request(persistence.shard, .change(.save(save)), for: .save(client.key, persistence.nonce))
+  }
+
+  /// Fills in the current state of the session.
+  func fill(_ session: MQTTSession, _ save: inout SessionSave, _ client: Client, _ persistence: MQTTSessionPersistence) {
+    persistence.fill(
+      &save, of: session.channel, subscriptions: { session.savedSubscriptions },
+      backlog: session.pending.backlog.tokens(among: edge.settings.shardCount)
+    ) {
+      persistence.savedCursors(client.subscriptions.currentCursors, of: session)
+    }
+  }
+
+  /// Sends all output that waited for the save.
+  func releaseHeldOutput(_ session: MQTTSession, _ client: Client, _ persistence: MQTTSessionPersistence) {
+    var bytes = ByteBuffer()
+    let publishes = persistence.finishSave(into: &bytes)
+    session.write(bytes.bytes, client)
+    for held in publishes { session.send(held, client) }
+    if persistence.canBeginSave { registry.queueUrgentSave(client.key) }
+    client.continueReading()
+    mqtt.groups.resumeSharedDelivery(session)
+  }
+}

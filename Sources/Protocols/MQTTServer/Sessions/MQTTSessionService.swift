@@ -1,0 +1,250 @@
+internal import Clocks
+internal import Core
+internal import EdgeKit
+internal import Feeds
+internal import MQTT
+internal import Reading
+internal import Security
+internal import Sessions
+
+/// Sessions of clients. A session is opened in its shard when the client connects, and closed when it disconnects.
+///
+/// ```
+///   CONNECT ─▶ openSession ─ open ─▶ shard of the client identifier ─ stored session ─▶ handleOpenResult ─▶ CONNACK, resume
+///   end of the connection ─▶ leave ─ close, with the session's state ─▶ shard
+/// ```
+final class MQTTSessionService {
+  unowned(unsafe) var mqtt: MQTTService!
+  var edge: EdgeContext { mqtt.edge }
+  var registry: MQTTSessionRegistry<SlotKey>
+  /// Connected clients by client identifier.
+  var clients: [CompactBytes: SlotKey] = [:]
+  /// Sessions without changes are also saved from time to time, a few in each tick.
+  var idleSaves = Sweep()
+  var timer: TimerKey!
+
+  init(_ edge: EdgeContext) {
+    registry = MQTTSessionRegistry(
+      owner: SessionOwner(high: edge.randomNumber(), low: edge.randomNumber()), shards: edge.settings.shardCount)
+  }
+
+  // MARK: Opening
+
+  func shard(ofClient identifier: UnsafeRawBufferPointer) -> ShardID {
+    ShardID(storing: identifier, among: edge.settings.shardCount)
+  }
+
+  /// Handles the shard's reply to opening a session.
+  func handleOpenResult(_ key: SlotKey, _ shard: ShardID, _ opening: SessionOpening, _ result: Result<SessionReply.Answer, ShardError>) {
+    guard let client = edge.client(key), let session = client.mqttSession, let persistence = session.persistence,
+      persistence.nonce == opening.nonce
+    else {
+      // The client has disconnected in the meantime. The session is closed again, because it may have been taken over
+      // from another connection.
+      if case .success(.opened(let opened)) = result { closeUnusedSession(shard, opening, opened) }
+      return
+    }
+    switch result {
+    case .success(.opened(let opened)):
+      persistence.epoch = opened.epoch
+      persistence.identity = opened.identity
+      persistence.isDurable = opening.expiry > 0
+      persistence.expiry = opening.expiry
+      if persistence.isDurable { persistence.savedAt = edge.now }
+      registry.shardEntries[shard.index].sessions += 1
+      scheduleTimer()
+      // The same publisher ID for all connections of a session identifies the client's own messages.
+      if opening.expiry > 0 { session.publisher = UInt32(truncatingIfNeeded: opened.identity) | 1 }
+      resumeSession(session, opened.kept, client, persistence)
+    case .failure(.quotaExceeded), .failure(.overloaded):
+      // MQTT 3.1.1 has no code for a quota. This one indicates that the client can try again.
+      rejectConnect(session, client, session.channel.version == .v5 ? .quotaExceeded : .serverUnavailable, "The session limit has been reached.")
+    // Another node can send any kind of answer.
+    case .success, .failure:
+      rejectConnect(session, client, .serverUnavailable, "The session is not available at the moment. Try again.")
+    }
+  }
+
+  func closeUnusedSession(_ shard: ShardID, _ opening: SessionOpening, _ opened: SessionOpened) {
+    let claim = SessionClaim(client: opening.client, epoch: opened.epoch)
+    // The session was not resumed, so its stored state remains exact.
+    close(shard, SessionClosing(SessionSave(claim, number: 1, subscriptions: nil, progress: nil), expiry: opening.expiry, will: .discard))
+  }
+
+  // MARK: Resuming
+
+  /// Returns nil if the stored session cannot be decoded. The client then starts with an empty session, and CONNACK
+  /// reports it.
+  func decodeSession(of kept: SavedSession, _ persistence: MQTTSessionPersistence) -> (MQTTSessionState, MQTTSessionProgress)? {
+    do throws(MQTTSessionDecodeError) { return try persistence.resume(kept) } catch {
+      edge.counters.protocolErrors += 1
+      return nil
+    }
+  }
+
+  // MARK: Closing
+
+  /// Disconnects a client because another connection uses its client identifier ([MQTT-3.1.4-3]), or has done so since
+  /// `epoch`.
+  func takeOver(_ identifier: Bytes, upTo epoch: UInt64? = nil) {
+    let name = CompactBytes(identifier)
+    guard let key = clients[name], let client = edge.client(key), let session = client.mqttSession else { return }
+    if let epoch {
+      guard let persistence = session.persistence, persistence.epoch > 0, persistence.epoch <= epoch else { return }
+    }
+    clients[name] = nil
+    session.withChannel(client) { $0.end(.sessionTakenOver, "Another connection uses this client identifier.", at: edge.now, into: &$1) }
+    // The session must be closed first, so that the new connection receives its state.
+    endSession(session, client)
+  }
+
+  /// The session belongs to another connection. Nothing more is sent to its shard.
+  func markLost(_ persistence: MQTTSessionPersistence) {
+    guard !persistence.isLost else { return }
+    persistence.isLost = true
+    if persistence.epoch > 0 { registry.shardEntries[persistence.shard.index].sessions -= 1 }
+  }
+
+  func close(_ shard: ShardID, _ closing: SessionClosing) {
+    request(shard, .change(.close(closing)), for: .close(shard, closing))
+  }
+
+  func request(_ shard: ShardID, _ operation: SessionOperation, for call: MQTTSessionRegistry<SlotKey>.PendingRequest) {
+    edge.ask(shard, registry.ticket(for: call), .session(operation))
+  }
+}
+
+extension MQTTSessionService {
+  func openSession(_ session: MQTTSession, _ connect: MQTTConnect, _ client: Client) {
+    if let (reason, text) = connect.will.flatMap({ mqtt.refusal(of: $0, client) }) {
+      edge.counters.publishErrors += 1
+      if session.channel.version != .v5 { mqtt.reportRefusedConnect(of: connect.clientIdentifier, reason, Bytes("Will message: \(text)")) }
+      return rejectConnect(session, client, session.channel.version == .v5 ? reason : .notAuthorized, "Will message: \(text)")
+    }
+    let isAssigned = connect.clientIdentifier.isEmpty
+    let identifier = isAssigned ? Bytes("tidings-\(edge.randomNumber().hexadecimal)") : connect.clientIdentifier
+    let stored = client.owner.qualify(identifier)
+    guard stored.count <= SessionChange.maximumClientLength else {
+      return rejectConnect(session, client, .clientIdentifierNotValid, "The client identifier is too long.")
+    }
+    // An existing connection must close its session before this one opens it.
+    takeOver(stored)
+    let name = CompactBytes(stored)
+    session.sessionName = name
+    clients[name] = client.key
+    let expiry = mqtt.settings.channel.sessionExpiry(for: connect)
+    let will = connect.will.flatMap { session.encodeWill($0, of: client.access) }
+    guard !isAssigned || expiry > 0 || will != nil else {
+      var acceptance = MQTTConnectAcceptance()
+      acceptance.assignedClientIdentifier = identifier
+      return acceptConnect(session, acceptance, client)
+    }
+    let persistence = MQTTSessionPersistence(
+      client: name, shard: stored.withUnsafeBytes(shard(ofClient:)), nonce: edge.randomNumber())
+    persistence.hasAssignedIdentifier = isAssigned
+    session.persistence = persistence
+    let opening = SessionOpening(
+      client: stored, owner: registry.owner, nonce: persistence.nonce, isClean: connect.isCleanStart, expiry: expiry, will: will)
+    request(persistence.shard, .change(.open(opening)), for: .open(client.key, persistence.shard, opening))
+  }
+
+  /// `restore` runs after the CONNACK, and before the packets that the client has sent without waiting for it.
+  func acceptConnect(_ session: MQTTSession, _ acceptance: MQTTConnectAcceptance, _ client: Client, restore: () -> Void = {}) {
+    session.withChannel(client) { $0.accept(acceptance, at: edge.now, into: &$1) }
+    guard client.isMQTT else { return }
+    session.isCounted = true
+    mqtt.clients.change(by: 1)
+    mqtt.traffic.connects += 1
+    session.scheduleMQTTTimer(client)
+    restore()
+    if client.isMQTT { session.resumeChannel(client) }
+  }
+
+  func rejectConnect(_ session: MQTTSession, _ client: Client, _ reason: MQTTReasonCode, _ text: String) {
+    session.persistence = nil
+    session.withChannel(client) { $0.refuse(reason, text, at: edge.now, into: &$1) }
+  }
+
+  func resumeSession(_ session: MQTTSession, _ kept: SavedSession?, _ client: Client, _ persistence: MQTTSessionPersistence) {
+    var acceptance = MQTTConnectAcceptance()
+    if persistence.hasAssignedIdentifier { acceptance.assignedClientIdentifier = session.clientIdentifier }
+    guard let kept, let (state, progress) = decodeSession(of: kept, persistence) else {
+      return acceptConnect(session, acceptance, client)
+    }
+    let saved = state.subscriptions
+    acceptance.session = state
+    if !kept.isExact { persistence.possibleDuplicatesUntil = edge.wallTime }
+    for held in saved {
+      let identifier = held.identifier == 0 ? nil : held.identifier
+      if mqtt.groups.joinGroup(session, held.subscription, identifier, client) != nil { continue }
+      // The operator may have changed the rules since the client was connected.
+      guard let filter = mqtt.filter(held.subscription.filter), client.allows(.subscribe, filter.bytes) else { continue }
+      session.subscriptions[filter] = MQTTSession.Subscription(filter: filter, options: held.subscription, identifier: identifier)
+    }
+    session.confirm(saved.map(\.subscription.filter))
+    acceptConnect(session, acceptance, client) {
+      for (shard, gap) in persistence.gaps(of: progress) { session.sendMQTTGap(gap, of: shard, client) }
+      persistence.redeliveries += progress.backlog.map { MQTTRedelivery(token: $0, wasSent: false) }
+      if client.isMQTT { client.subscriptions.restore(restoreCursors(session, progress, saved)) }
+      if session.subscriptions.totals.sysFilters > 0 { mqtt.systemTopics.subscribeToSysTopics(session, [], client) }
+      mqtt.redelivery.continueRedelivery(session, client)
+    }
+  }
+
+  func restoreCursors(_ session: MQTTSession, _ progress: MQTTSessionProgress, _ saved: [MQTTSessionState.Subscription]) -> [SubscriptionCursor] {
+    // Shared subscriptions have no cursor in the session. Their position is stored in the shards.
+    let filters = saved.map { subscription -> Filter? in
+      guard !MQTTSharedFilter.isShared(subscription.subscription.filter) else { return nil }
+      return mqtt.filter(subscription.subscription.filter)
+    }
+    var cursors: [SubscriptionCursor] = []
+    var placed = Set<Int>()
+    for kept in progress.cursors {
+      let numbers = kept.subscriptions.filter { $0 < filters.count }
+      placed.formUnion(numbers)
+      let wanted = numbers.compactMap { filters[$0] }
+      var cursor = edge.makeCursor(for: ReadQuery(filters: wanted, start: .latest), subscription: session.nextSubscribeName())
+      cursor.isAnnounced = true
+      for saved in kept.shardCursors {
+        guard let index = cursor.shardCursors.firstIndex(where: { $0.shard.value == saved.shard }) else { continue }
+        cursor.shardCursors[index].offset = Offset(saved.offset)
+        cursor.shardCursors[index].phase = .ready
+        cursor.shardCursors[index].values = saved.valuesAfter.map { LogReader.PendingValues(after: Offset($0)) }
+        cursor.startOffsets[index] = Offset(saved.start)
+      }
+      if !cursor.filters.isEmpty { cursors.append(cursor) }
+    }
+    // QoS 0 subscriptions are not stored. They continue with new messages.
+    let rest = filters.indices.filter { !placed.contains($0) }.compactMap { filters[$0] }.filter { !$0.isSysFilter }
+    if !rest.isEmpty { cursors.append(edge.makeCursor(for: ReadQuery(filters: rest, start: .latest), subscription: session.nextSubscribeName())) }
+    return cursors
+  }
+
+  /// Closes the session of a connection that has ended, with its current state.
+  func endSession(_ session: MQTTSession, _ client: Client) {
+    guard let persistence = session.persistence, !persistence.isLost else { return }
+    for held in persistence.removeHeldPublishes() { session.send(held, client) }
+    guard persistence.epoch > 0 else { return }
+    let expiry = session.channel.sessionExpiry
+    var save = SessionSave(persistence.claim, number: persistence.nextSaveNumber(), subscriptions: nil, progress: nil)
+    if session.channel.hasReceivedDisconnect { persistence.discardPendingGaps() }
+    if session.channel.hasReceivedDisconnect, !session.pending.subscribes.isEmpty {
+      // The client does not wait for their SUBACKs, so it expects them in its session.
+      for subscribe in session.pending.subscribes { session.confirm(subscribe.filters) }
+      persistence.hasUnsavedSubscriptions = true
+    }
+    var isKept = persistence.isDurable && expiry > 0
+    if isKept { fill(session, &save, client, persistence) }
+    if !save.isStorable {
+      // The session remains as it was last saved.
+      (save.subscriptions, save.progress, isKept) = (nil, nil, false)
+      mqtt.groups.releaseUnsavedHoldings(session)
+    }
+    let willAction: SessionClosing.WillAction =
+      !session.pending.isWillDue ? .discard : edge.isDraining ? .delay(seconds: mqtt.settings.drainWillDelay) : .publish
+    markLost(persistence)
+    let closing = SessionClosing(save, expiry: expiry, will: willAction)
+    if isKept { mqtt.groups.transferHoldings(session, closing) }
+    close(persistence.shard, closing)
+  }
+}

@@ -1,0 +1,76 @@
+internal import Consumers
+internal import Core
+public import EdgeKit
+internal import HTTP
+internal import HTTPServer
+internal import Presence
+internal import WebSocket
+
+/// The protocol `tidings.v1` at `/v1/ws`.
+public struct WebSocketPlugin: Plugin {
+  private let hasEcho: Bool
+
+  /// `/v1/echo` returns what it gets, for tests of HTTP and WebSocket.
+  public init(hasEcho: Bool) { self.hasEcho = hasEcho }
+
+  public func install(in registry: Registry) {
+    let service = registry.add(WebSocketService(registry))
+    service.http.add([.get], "/v1/ws", .isLongLived) { [unowned service] request throws(Problem) in try service.open(request) }
+    guard hasEcho else { return }
+    service.http.add([.get, .head, .post], "/v1/echo", [.isPublic, .needsNoCluster]) { [unowned service] request throws(Problem) in
+      try service.echo(request)
+    }
+  }
+}
+
+/// What the WebSocket clients of an event loop share.
+final class WebSocketService {
+  unowned(unsafe) let edge: EdgeContext
+  let http: HTTPService
+  let consumers: ConsumerService
+  let presence: PresenceService
+  let transport: Transport
+  /// The same frames, as they are and compressed once for all subscribers.
+  let plain, compressed: EventFormat
+  private(set) lazy var echoDeflater = Deflater()
+  /// Decoders that no client is using, one of each kind.
+  var spareInputs = [WebSocketSession.Input?](repeating: nil, count: 4)
+
+  init(_ registry: Registry) {
+    edge = registry.edge
+    http = registry.service()
+    consumers = registry.service()
+    presence = registry.service()
+    transport = registry.transport("websocket")
+    plain = registry.addFormat(WebSocketEventEncoder(edge.renderer, isCompressed: false), of: transport)
+    compressed = registry.addFormat(WebSocketEventEncoder(edge.renderer, isCompressed: true), of: transport)
+  }
+
+  fileprivate func open(_ request: Request) throws(Problem) {
+    try request.upgrade(protocols: ["tidings.v1"], allowsCompression: true) { isOffered, compression throws(Problem) in
+      guard isOffered || request.field(.secWebSocketProtocol) == nil else {
+        throw Problem(.badRequest, "This address supports only the subprotocol tidings.v1. Request it, or none.")
+      }
+      try request.refuseParametersOfWebSocket()
+      return WebSocketSession(self, compression, isEcho: false)
+    }
+  }
+
+  fileprivate func echo(_ request: Request) throws(Problem) {
+    guard !request.head.requestsWebSocket else {
+      guard request.head.method == .get else {
+        return request.respond(Problem(.methodNotAllowed, "A WebSocket begins with GET.")) { HTTPFieldEncoder.field("Allow", "GET", into: &$0) }
+      }
+      return try request.upgrade(protocols: [], allowsCompression: true) { WebSocketSession(self, $1, isEcho: true) }
+    }
+    request.respond(raw: { buffer in
+      HTTPResponseEncoder.start(.ok, date: http.date(), into: &buffer)
+      HTTPFieldEncoder.field("Content-Type", text: request.field(.contentType) ?? "application/octet-stream", into: &buffer)
+      HTTPResponseEncoder.contentLength(request.body.count, into: &buffer)
+      HTTPResponseEncoder.connection(request.options.connection, into: &buffer)
+      request.options.appendCrossOrigin(into: &buffer)
+      HTTPResponseEncoder.end(into: &buffer)
+      if !request.options.isHead { buffer.append(request.body) }
+    })
+  }
+}

@@ -1,0 +1,59 @@
+internal import Access
+internal import Core
+internal import EdgeKit
+internal import HTTPServer
+internal import JSON
+internal import Reading
+internal import WebSocket
+
+/// Signing in with `{"op":"auth","token":"…"}`, at any time. So a client can replace a token that expires without a new connection.
+extension WebSocketSession {
+  func signIn(_ text: RawSpan, _ reference: Bytes?, _ client: Client) throws(JSONError) {
+    var token: String?
+    var members = JSONObjectReader(text)
+    while let member = try members.next() {
+      if member.kind == .string, JSONText.member(member, in: text, isNamed: "token") { token = try JSONText.string(text, member.value) }
+    }
+    guard edge.isAccessEnforced else { return confirmSignIn(reference, client) }
+    guard let token else {
+      return sendError(client, OperationError(code: "bad-message", detail: "'auth' requires a 'token'."), reference: reference)
+    }
+    (isSigningIn, pending.signInReference) = (true, reference)
+    if let result = client.signIn(with: .token(Bytes(token))) { finishSignIn(result, client) }
+  }
+
+  /// The operator's application has answered.
+  func signedIn(_ result: SignInResult, _ client: Client) {
+    guard isSigningIn else { return }
+    finishSignIn(result, client)
+    // Operations that have arrived meanwhile need no further input.
+    client.resumeInput(evenIfEmpty: true)
+  }
+
+  private func finishSignIn(_ result: SignInResult, _ client: Client) {
+    let reference = pending.signInReference
+    (isSigningIn, pending.signInReference) = (false, nil)
+    switch result {
+    case .accepted(let access):
+      if let reason = client.use(access) {
+        return sendError(client, OperationError(code: "too-many-connections", detail: reason), reference: reference)
+      }
+      confirmSignIn(reference, client)
+      client.enforceAccess()
+    case .refused(let reason): sendError(client, OperationError(code: "unauthorized", detail: reason), reference: reference)
+    case .unavailable(let reason): sendError(client, OperationError(code: "unavailable", detail: reason), reference: reference)
+    }
+  }
+
+  private func confirmSignIn(_ reference: Bytes?, _ client: Client) {
+    send("authenticated", reference: reference, client) { json in
+      if let user = client.access.identity.user { json.member("user", user) }
+      if let end = client.access.identity.expiresAt { json.member("expires", end) }
+    }
+  }
+
+  func accessEnded(_ end: AccessEnd, _ client: Client) {
+    sendError(client, OperationError(code: "unauthorized", detail: end.explanation))
+    client.closeWebSocket(.policyViolation, "access has ended")
+  }
+}

@@ -1,0 +1,176 @@
+internal import Consumers
+internal import Core
+internal import EdgeKit
+internal import Feeds
+internal import HTTPServer
+internal import JSON
+internal import WebSocket
+
+/// The limits of one WebSocket.
+enum WebSocketLimits {
+  static let pendingPublishes = 1024
+  static let pendingAcknowledgements = 1024
+  /// The subscription changes that wait for an earlier one. With this many, or this many bytes of them, no further one is accepted.
+  static let deferredOperations = 256
+  static let deferredBytes = 1 << 20
+  /// Bytes of an `id` or a `ref`.
+  static let nameLength = 256
+  /// The maximum message size on `/v1/echo`, which is for protocol tests. External test suites send up to 16 MiB.
+  static let echoMessage = 32 << 20
+}
+
+/// How `tidings.v1` reacts to what happens on its connection.
+extension WebSocketSession: ClientProtocol {
+  var transport: Transport { service.transport }
+
+  func handle(_ event: ClientEvent, _ client: Client) {
+    switch event {
+    case .started: connectionStarted(client)
+    case .timer: timerFired(client)
+    case .notice(let notice): send(notice, client)
+    case .signedIn(let result): signedIn(result, client)
+    case .accessExpires(let time): send(.expires(at: time), client)
+    case .accessEnded(let end): accessEnded(end, client)
+    case .drain: drain(client)
+    default: client.handleByDefault(event)
+    }
+  }
+
+  private func connectionStarted(_ client: Client) {
+    guard !isEcho else { return }
+    client.setTimer(after: edge.settings.heartbeat)
+    send("welcome", client) { json in
+      json.member("node", edge.settings.node.description)
+      json.member("cluster", edge.settings.cluster.description)
+      json.member("heartbeat", Int(edge.settings.heartbeat.milliseconds))
+    }
+  }
+
+  func receive(_ bytes: UnsafeMutableRawBufferPointer, from client: Client) -> Int {
+    let input = self.input ?? beginInput()
+    defer { endInput(input) }
+    var offset = 0
+    while true {
+      switch input.receiver.next(bytes, &offset, inflater: service.http.inflater) {
+      case .needMore:
+        return offset
+      case .message(let message):
+        if isEcho { echo(message, client) } else { handleOperation(message, client) }
+      case .ping(let range): client.sendPong(bytes[range])
+      case .pong: break
+      case .close(let close):
+        client.replyToClose(close.code)
+        return bytes.count
+      case .failed(let failure):
+        client.closeForProtocolError(failure.code, failure.reason)
+        return bytes.count
+      case .finished:
+        return bytes.count
+      }
+      guard !client.isClosed, client.session === self else { return bytes.count }
+      if isInputPaused(client) { return offset }
+    }
+  }
+
+  func isInputPaused(_ client: Client) -> Bool {
+    isSigningIn || isWaitingForResults || client.output.pendingBytes > RequestLimits.queuedResponseBytes
+  }
+
+  var heldBytes: Int { pending.deferredBytes }
+
+  private func echo(_ message: WebSocketMessage, _ client: Client) {
+    if isCompressed {
+      edge.scratch.removeAll()
+      service.echoDeflater.compress(message.bytes, into: &edge.scratch)
+      edge.scratch.withUnsafeBytes { WebSocketEncoder.append(message.kind.opcode, $0, isCompressed: true, into: &client.output.own) }
+    } else {
+      WebSocketEncoder.append(message.kind.opcode, message.bytes, into: &client.output.own)
+    }
+    client.scheduleWrite()
+  }
+
+  /// Sends a ping if the connection is idle and has no subscriptions. For subscribers, their shared stream does this.
+  func timerFired(_ client: Client) {
+    if client.output.isEmpty, edge.now - client.lastActive >= edge.settings.heartbeat {
+      WebSocketEncoder.append(header: .ping, payloadCount: 0, into: &client.output.own)
+      client.scheduleWrite()
+    }
+    client.setTimer(after: edge.settings.heartbeat)
+  }
+
+  func drain(_ client: Client) {
+    if !isEcho { send("drain", client) { $0.member("reconnectAfter", edge.reconnectMilliseconds()) } }
+    client.closeWebSocket(.goingAway, "this node is draining; connect to another node")
+  }
+
+  // MARK: Sending
+
+  /// Sends an operation to this client alone. `id` and `reference` are the client's own names of its request, as JSON.
+  func send(_ operation: StaticString, id: Bytes? = nil, reference: Bytes? = nil, _ client: Client, _ members: (inout JSONBuilder) -> Void = { _ in })
+  {
+    client.output.own.append(operation: operation) { json in
+      json.member("id", json: id ?? Bytes())
+      json.member("ref", json: reference ?? Bytes())
+      members(&json)
+    }
+    client.scheduleWrite()
+  }
+
+  func send(_ notice: Notice, _ client: Client) { send(notice.name, client) { $0.members(of: notice.object) } }
+
+  func sendError(_ client: Client, _ error: OperationError, id: Bytes? = nil, reference: Bytes? = nil) {
+    send("error", id: id, reference: reference, client) { json in
+      json.member("code", error.code.description)
+      json.member("detail", error.detail)
+      if let outcome = error.outcome { json.member("outcome", outcome.rawValue) }
+    }
+  }
+
+  // MARK: Results
+
+  func publishFinished(_ number: UInt32, _ shard: ShardID, _ outcome: PublishResult.Outcome, _ client: Client) {
+    guard let index = pending.publishes.index(ofRequest: number, { $0.sequence }) else { return }
+    let finished = pending.finishPublish(at: index)
+    let reference = finished.reference
+    // Reading resumes when the response has been sent.
+    if isWaitingForResults { isWaitingForResults = pending.isFull }
+    switch outcome {
+    case .accepted(let offset, let time), .duplicate(let offset, let time):
+      var isDuplicate = false
+      if case .duplicate = outcome { isDuplicate = true }
+      // This runs for each message, so it appends fixed pieces of JSON.
+      WebSocketEncoder.append(.text, sizeHint: 200, into: &client.output.own) { buffer in
+        buffer.append("{\"op\":\"published\"")
+        if !reference.isEmpty {
+          buffer.append(",\"ref\":")
+          buffer.append(reference)
+        }
+        edge.renderer.appendPosition(shard, offset, time, into: &buffer)
+        buffer.append(isDuplicate ? ",\"duplicate\":true}" : ",\"duplicate\":false}")
+      }
+      client.scheduleWrite()
+    case .refused(let error): sendError(client, OperationError(Problem(ofPublish: error)), reference: reference)
+    }
+  }
+}
+
+extension ShardError {
+  /// The error code in `tidings.v1`.
+  var code: StaticString {
+    switch self {
+    case .headMoved: "precondition-failed"
+    case .topicClosed: "topic-closed"
+    case .streamRefused: "conflict"
+    case .diskFull: "disk-full"
+    case .retainedFull: "retained-full"
+    case .journalFailed, .notLeader, .electing, .noQuorum, .unknownOutcome, .retryTooLate: "unavailable"
+    case .damaged: "damaged"
+    case .invalid: "bad-request"
+    case .overloaded: "overloaded"
+    case .quotaExceeded: "quota-exceeded"
+    case .noSuchConsumer: "no-such-consumer"
+    case .consumerDiffers: "consumer-differs"
+    case .feature: "unavailable"
+    }
+  }
+}

@@ -1,0 +1,167 @@
+internal import API
+internal import Consumers
+internal import Core
+internal import EdgeKit
+internal import Feeds
+internal import HTTPServer
+internal import JSON
+internal import Reading
+internal import WebSocket
+
+extension WebSocketSession {
+  /// Handles one message of a `tidings.v1` client: an operation as JSON text, or a publish as a binary frame.
+  func handleOperation(_ message: WebSocketMessage, _ client: Client) {
+    if message.kind == .binary { return handleBinaryPublish(message.bytes, client) }
+    let text = message.bytes.bytes
+    if let error = JSONValidator.validate(text) {
+      return sendError(client, OperationError(code: "bad-json", detail: "The message is not JSON: \(error.description)."))
+    }
+    do throws(JSONError) {
+      try handleOperation(text, client)
+    } catch {
+      sendError(client, OperationError(code: "bad-message", detail: "A message must be a JSON object with 'op': \(error.description)."))
+    }
+  }
+
+  func handleOperation(_ text: RawSpan, _ client: Client) throws(JSONError) {
+    var operation: String?
+    var id: Bytes?
+    var reference: Bytes?
+    var members = JSONObjectReader(text)
+    while let member = try members.next() {
+      if JSONText.member(member, in: text, isNamed: "op") {
+        operation = member.kind == .string ? try JSONText.string(text, member.value) : nil
+      } else if JSONText.member(member, in: text, isNamed: "id") {
+        id = Bytes(copying: text.extracting(member.value))
+      } else if JSONText.member(member, in: text, isNamed: "ref") {
+        reference = Bytes(copying: text.extracting(member.value))
+      }
+    }
+    guard isShort(id, "id", client), isShort(reference, "ref", client) else { return }
+    // Subscriptions change one at a time.
+    if client.readingState == .individual || isOpeningConsumer, operation == "subscribe" || operation == "unsubscribe" {
+      guard pending.deferredOperations.count < WebSocketLimits.deferredOperations, pending.deferredBytes < WebSocketLimits.deferredBytes else {
+        return client.closeWebSocket(.policyViolation, "too many operations at once")
+      }
+      pending.deferredOperations.append(Bytes(copying: text))
+      pending.deferredBytes += text.byteCount
+      return client.countMemory()
+    }
+    switch operation {
+    case "subscribe": try subscribe(text, id, client)
+    case "unsubscribe": unsubscribe(id, client)
+    case "publish": handlePublish(text, reference, client)
+    case "ack": try handleAcknowledge(text, id, reference, client)
+    case "ping": send("pong", reference: reference, client)
+    case "auth": try signIn(text, reference, client)
+    case "presence":
+      try handlePresence(text, id, reference, client)
+    case let name?:
+      sendError(
+        client,
+        OperationError(
+          code: "unknown-op", detail: "Unknown operation '\(name.prefix(64))'. Use subscribe, unsubscribe, publish, ack, presence, auth, ping."),
+        id: id, reference: reference)
+    case nil:
+      sendError(client, OperationError(code: "bad-message", detail: "The message has no 'op'."), id: id, reference: reference)
+    }
+  }
+
+  /// Reports an error if a name that the client has chosen is too long to be kept.
+  private func isShort(_ value: Bytes?, _ name: String, _ client: Client) -> Bool {
+    guard let value, value.count > WebSocketLimits.nameLength else { return true }
+    sendError(client, OperationError(code: "bad-message", detail: "'\(name)' exceeds \(WebSocketLimits.nameLength) bytes."))
+    return false
+  }
+
+  func handlePublish(_ text: RawSpan, _ reference: Bytes?, _ client: Client) {
+    switch EventDraft.decode(text, 0..<text.byteCount, isLine: false) {
+    case .failure(let problem):
+      edge.counters.publishErrors += 1
+      sendError(client, OperationError(code: "bad-request", detail: problem.detail), reference: reference)
+    case .success(let event):
+      publish(event, reference, client)
+    }
+  }
+
+  func publish(_ event: EventDraft, _ reference: Bytes?, _ client: Client) {
+    guard pending.publishes.count < WebSocketLimits.pendingPublishes else {
+      return sendError(client, OperationError(code: "overloaded", detail: "Too many publishes are pending."), reference: reference)
+    }
+    let number = edge.requestNumbers.next()
+    if let problem = event.publish(by: client, as: number) {
+      return sendError(client, OperationError(problem, fallback: "overloaded"), reference: reference)
+    }
+    isWaitingForResults = pending.begin(PendingPublish(sequence: number, reference: reference ?? Bytes(), payloadBytes: event.payload.count))
+  }
+
+  /// Handles a binary frame: the members of the operation as JSON on the first line, and the payload after it.
+  func handleBinaryPublish(_ bytes: UnsafeRawBufferPointer, _ client: Client) {
+    guard let lineEnd = bytes.firstIndex(of: UInt8(ascii: "\n")) else {
+      return sendError(
+        client,
+        OperationError(code: "bad-message", detail: "A binary message must be one line of JSON ({\"topic\":…,\"ref\":…}), then the payload."))
+    }
+    let head = UnsafeRawBufferPointer(rebasing: bytes[..<lineEnd]).bytes
+    var reference: Bytes?
+    do throws(JSONError) {
+      var members = JSONObjectReader(head)
+      while let member = try members.next() {
+        if JSONText.member(member, in: head, isNamed: "ref") { reference = Bytes(copying: head.extracting(member.value)) }
+      }
+    } catch {
+      return sendError(client, OperationError(code: "bad-json", detail: "The first line is not JSON: \(error.description)."))
+    }
+    guard isShort(reference, "ref", client) else { return }
+    switch EventDraft.decode(head, 0..<head.byteCount, isLine: true) {
+    case .failure(let problem):
+      sendError(client, OperationError(code: "bad-request", detail: problem.detail), reference: reference)
+    case .success(var event):
+      event.payload = Bytes(copying: UnsafeRawBufferPointer(rebasing: bytes[(lineEnd + 1)...]))
+      publish(event, reference, client)
+    }
+  }
+
+  /// Acknowledges everything up to a `cursor`, or up to the `position` of an event. The consumer is given by name, or
+  /// by the `id` of the subscription that reads as it. The server responds only if there is an error.
+  func handleAcknowledge(
+    _ text: RawSpan, _ id: Bytes?, _ reference: Bytes?, _ client: Client
+  ) throws(JSONError) {
+    var name: String?
+    var cursor: String?
+    var members = JSONObjectReader(text)
+    while let member = try members.next() {
+      guard member.kind == .string else { continue }
+      if JSONText.member(member, in: text, isNamed: "consumer") { name = try JSONText.string(text, member.value) }
+      if JSONText.member(member, in: text, isNamed: "cursor") { cursor = try JSONText.string(text, member.value) }
+      if JSONText.member(member, in: text, isNamed: "position") {
+        cursor = "v1~\(edge.settings.cluster)~" + (try JSONText.string(text, member.value))
+      }
+    }
+    let parsedCursor = cursor.flatMap { try? Cursor(parsing: $0) }
+    let bindings = client.subscriptions.cursors.filter { name != nil || $0.subscriptionID == id?.text }.compactMap(\.storedCursor?.name)
+    // The subscription keeps its consumer if the client continues with a token of another owner.
+    let bound = bindings.first { name == nil || Owner.unqualify(Bytes($0)).text == name }
+    func refuse(_ code: StaticString, _ detail: String) {
+      sendError(client, OperationError(code: code, detail: detail), id: id, reference: reference)
+    }
+    guard let stored = bound ?? name.flatMap({ ReadParameters.isConsumerName($0) ? $0 : nil }), let parsedCursor,
+      service.consumers.isFromThisCluster(parsedCursor)
+    else {
+      return refuse(
+        "bad-request", "An acknowledgement requires 'consumer' (or the subscription's 'id') and a 'cursor' of this cluster (or a 'position').")
+    }
+    // Other consumers can have topics that the client may not read.
+    guard !edge.isAccessEnforced || bound != nil else {
+      return refuse("forbidden", "You can acknowledge only for consumers that you read as on this connection.")
+    }
+    guard pending.acknowledgements < WebSocketLimits.pendingAcknowledgements else {
+      return refuse("overloaded", "Too many acknowledgements are pending.")
+    }
+    pending.acknowledgements += 1
+    service.consumers.request(.acknowledge(name: stored, cursor: parsedCursor, reset: false), named: stored, client) { [self] result in
+      pending.acknowledgements -= 1
+      if case .failure(let problem) = result { sendError(client, OperationError(problem), id: id, reference: reference) }
+    }
+  }
+}

@@ -1,0 +1,131 @@
+internal import API
+internal import Consumers
+internal import Core
+internal import EdgeKit
+internal import Feeds
+internal import HTTPServer
+internal import JSON
+internal import Presence
+internal import Reading
+internal import WebSocket
+
+/// The subscriptions of a `tidings.v1` client. Each has its own start; when all have caught up, the client receives a
+/// single stream.
+extension WebSocketSession: Subscriber {
+  var subscriber: (any Subscriber)? { self }
+  var namesSubscriptions: Bool { true }
+
+  func subscribe(_ text: RawSpan, _ id: Bytes?, _ client: Client) throws(JSONError) {
+    var parameters = ReadParameters()
+    var members = JSONObjectReader(text)
+    func refuse(_ problem: Problem) { sendError(client, OperationError(code: "bad-request", detail: problem.detail), id: id) }
+    while let member = try members.next() {
+      let name = try JSONText.name(of: member, in: text)
+      if name == "op" || name == "id" || name == "ref" { continue }
+      if name == "topics" || name == "topic", member.kind == .array {
+        var elements = JSONArrayReader(text, in: member.value)
+        while let element = try elements.next() {
+          guard element.kind == .string else { return refuse(Problem(.badRequest, "'topics' must be an array of strings.")) }
+          if let problem = parameters.apply("topic", try JSONText.string(text, element.range)) { return refuse(problem) }
+        }
+        continue
+      }
+      let value: String
+      switch member.kind {
+      case .string: value = try JSONText.string(text, member.value)
+      case .number, .boolean: value = text.text(member.value)
+      case .null: continue
+      default: return refuse(Problem(.badRequest, "'\(name.prefix(64))' must not be an array or an object."))
+      }
+      if let problem = parameters.apply(name, value) { return refuse(problem) }
+    }
+    if !parameters.presence.isEmpty { return refuse(Problem(.badRequest, ReadParameters.presenceElsewhere)) }
+    guard let id, !id.isEmpty else { return refuse(Problem(.badRequest, "A subscription requires an 'id', which the client chooses.")) }
+    if let problem = parameters.resolveStart(lastEventID: nil, now: edge.wallTime) { return refuse(problem) }
+    if let consumer = parameters.consumer { return subscribe(as: consumer, parameters, id, client) }
+    if let refusal = client.subscriptions.subscribe(to: parameters.query, as: id.text, advancing: nil) { send(refusal, id, client) }
+  }
+
+  /// Subscribes as a durable consumer, from its cursor. The other subscriptions pause until the consumer has been
+  /// found.
+  private func subscribe(as consumer: String, _ parameters: ReadParameters, _ id: Bytes, _ client: Client) {
+    let subscriptions = client.subscriptions
+    // No consumer is created for a subscription that is refused.
+    if let refusal = subscriptions.refusal(of: parameters.filters, as: id.text, hasStoredCursor: true) { return send(refusal, id, client) }
+    guard !subscriptions.cursors.contains(where: { $0.storedCursor?.name == client.owner.qualify(consumer) }) else {
+      return sendError(client, OperationError(code: "id-in-use", detail: "This connection already reads as consumer '\(consumer)'."), id: id)
+    }
+    subscriptions.pause()
+    isOpeningConsumer = true
+    service.consumers.open(consumer, parameters.query, client) { [self] result in
+      isOpeningConsumer = false
+      switch result {
+      case .failure(let problem): sendError(client, OperationError(problem), id: id)
+      case .success(let (consumer, isNew)):
+        let cursor = consumer.storedCursor(acknowledgingAutomatically: parameters.acknowledgesAutomatically)
+        guard let refusal = subscriptions.subscribe(to: consumer.query, as: id.text, advancing: (cursor, isNew)) else { return }
+        send(refusal, id, client)
+      }
+      subscriptions.resume()
+      runDeferred(client)
+    }
+  }
+
+  private func send(_ refusal: SubscriptionRefusal, _ id: Bytes, _ client: Client) {
+    let error =
+      switch refusal {
+      case .forbidden(let problem): OperationError(code: "forbidden", detail: problem.detail)
+      case .nameInUse: OperationError(code: "id-in-use", detail: "This 'id' is already in use. Unsubscribe it first.")
+      case .tooMany(let problem): OperationError(code: "too-many", detail: problem.detail)
+      }
+    sendError(client, error, id: id)
+  }
+
+  func unsubscribe(_ id: Bytes?, _ client: Client) {
+    guard let id, client.subscriptions.unsubscribe(id.text) else {
+      return sendError(client, OperationError(code: "no-such-id", detail: "There is no subscription with this 'id'."), id: id)
+    }
+    send("unsubscribed", id: id, client)
+  }
+
+  /// Runs the operations that waited for a subscription to be complete.
+  func runDeferred(_ client: Client) {
+    while !pending.deferredOperations.isEmpty, client.readingState != .individual, !isOpeningConsumer, !client.isClosed {
+      guard client.session === self else { return }
+      let text = pending.deferredOperations.removeFirst()
+      pending.deferredBytes -= text.count
+      client.countMemory()
+      do throws(JSONError) {
+        try handleOperation(text.bytes, client)
+      } catch {
+        sendError(client, OperationError(code: "bad-message", detail: "\(error.description)."))
+      }
+    }
+  }
+
+  // MARK: Events
+
+  func handle(_ event: SubscriptionEvent, _ client: Client) {
+    switch event {
+    case .started(let subscriptions):
+      // The cursor covers all subscriptions of the client together.
+      let cursor = edge.renderer.text(of: client.positions(onlyKnown: false), namingAll: true)
+      for subscription in subscriptions {
+        send("subscribed", id: Bytes(subscription.subscriptionID), client) { json in
+          json.member("cursor", text: cursor)
+          json.member("resumed", subscription.isResumed)
+        }
+      }
+    case .joinedStream: client.clearTimer()
+    case .leftStream: client.setTimer(after: edge.settings.heartbeat)
+    case .caughtUp: runDeferred(client)
+    case .closed(let name): send("closed", id: Bytes(name), client)
+    case .revoked(let filters): send(.revoked(filters.map(\.bytes)), client)
+    case .failed(let error):
+      sendError(client, OperationError(Problem(error)))
+      client.closeWebSocket(error.isPermanent ? .internalError : .tryAgainLater, "a subscribed topic cannot be read")
+    case .overBudget: handle(.failed(.overloaded), client)
+    case .outputBegins, .gap: client.handleByDefault(event)
+    }
+  }
+}

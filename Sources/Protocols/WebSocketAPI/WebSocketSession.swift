@@ -1,0 +1,107 @@
+internal import Core
+internal import EdgeKit
+internal import Feeds
+internal import Reading
+internal import WebSocket
+
+/// One `tidings.v1` connection: its subscriptions, and the publishes that wait for their results.
+final class WebSocketSession {
+  struct PendingPublish {
+    var sequence: UInt32
+    /// The client's ID of the publish, as JSON; empty if it gave none.
+    var reference: Bytes
+    var payloadBytes: Int
+  }
+
+  /// Operations that are not complete.
+  struct Pending: UsuallyUnused {
+    var publishes = Queue<PendingPublish>()
+    /// The size of their payloads. A compressed message can be a thousand times as large as its input.
+    var payloadBytes = 0
+    /// The client receives a response only if they fail.
+    var acknowledgements = 0
+    /// Operations that arrived while a subscription was being set up, in order.
+    var deferredOperations: [Bytes] = []
+    var deferredBytes = 0
+    /// The client's ID of an `auth` that waits for its result.
+    var signInReference: Bytes?
+
+    var isUnused: Bool { publishes.isEmpty && acknowledgements == 0 && deferredOperations.isEmpty && signInReference == nil }
+    var isFull: Bool { payloadBytes >= RequestLimits.unansweredBytes }
+
+    /// Returns `isFull`.
+    mutating func begin(_ publish: PendingPublish) -> Bool {
+      publishes.append(publish)
+      payloadBytes += publish.payloadBytes
+      return isFull
+    }
+
+    mutating func finishPublish(at index: Int) -> PendingPublish {
+      let publish = publishes.remove(at: index)
+      payloadBytes -= publish.payloadBytes
+      return publish
+    }
+  }
+
+  final class Input {
+    var receiver: WebSocketReceiver
+
+    init(_ receiver: consuming WebSocketReceiver) { self.receiver = receiver }
+  }
+
+  /// Nil between messages, so that an idle client needs no memory for it.
+  var input: Input?
+  private let allowsCompression: Bool
+  let isCompressed: Bool
+  let isEcho: Bool
+  /// Whether an `auth` waits for its result. Further input waits too, so that operations run with the new rights.
+  var isSigningIn = false
+  /// Whether further input waits until publishes have their results.
+  var isWaitingForResults = false
+  /// Whether a consumer is being found or created for a subscription. Meanwhile nothing is delivered.
+  var isOpeningConsumer = false
+  var subscriptionMemory = CompactCursors()
+  @OnDemand var pending: Pending
+
+  unowned(unsafe) let service: WebSocketService
+  var edge: EdgeContext { service.edge }
+
+  init(_ service: WebSocketService, _ compression: DeflateAgreement?, isEcho: Bool) {
+    self.service = service
+    // Each message is compressed once for all connections, with a window of 15 bits. A client with a smaller window could not decompress it, and
+    // receives uncompressed frames.
+    (allowsCompression, isCompressed, self.isEcho) = (compression != nil, compression?.serverWindowBits == 15, isEcho)
+  }
+
+  /// Sessions with the same number can use the same `Input`.
+  private var inputKind: Int { (isEcho ? 2 : 0) + (allowsCompression ? 1 : 0) }
+
+  func endInput(_ input: Input) {
+    self.input = input.receiver.isBetweenMessages ? nil : input
+    if self.input == nil, input.receiver.heldBytes == 0 { service.spareInputs[inputKind] = input }
+  }
+
+  func beginInput() -> Input {
+    if let spare = service.spareInputs[inputKind].take() { return spare }
+    let maximumMessage = isEcho ? WebSocketLimits.echoMessage : edge.settings.maximumMessage
+    return Input(WebSocketReceiver(role: .server, allowsCompression: allowsCompression, maximumMessageSize: maximumMessage))
+  }
+
+  var format: EventFormat { isCompressed ? service.compressed : service.plain }
+}
+
+/// An error in an operation of a client.
+struct OperationError {
+  var code: StaticString
+  var detail: String
+  /// Only for publishes.
+  var outcome: PublishOutcome?
+}
+
+extension OperationError {
+  /// `fallback` is the code of a problem that neither a shard nor a missing grant has caused.
+  init(_ problem: Problem, fallback: StaticString = "bad-request") {
+    let isForbidden = problem.kind == .forbidden || problem.kind == .unauthorized
+    self.init(code: problem.cause?.code ?? (isForbidden ? "forbidden" : fallback), detail: problem.detail, outcome: problem.outcome)
+  }
+}
