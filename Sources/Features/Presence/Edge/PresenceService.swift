@@ -86,12 +86,15 @@ public final class PresenceService: ClientAttachment {
     return Problem(.tooManyRequests, "A connection can watch the presence of at most \(most) topics.")
   }
 
-  /// Applies options that have been checked. Without `answer`, the client gets a notice if it cannot enter.
+  /// Applies options that have been checked, except for topics whose grant the client has lost since then.
+  /// Without `answer`, the client gets a notice if it cannot enter.
   public func apply(_ options: PresenceOptions, _ client: Client, answer: Answer? = nil) {
     if let name = options.name(of: client) {
-      for topic in options.topicsToEnter { enter(topic, name, data: options.memberData ?? Bytes(), client, answer) }
+      for topic in options.topicsToEnter where client.allows(.subscribe, topic.bytes) && mayEnter(topic, as: name, client) {
+        enter(topic, name, data: options.memberData ?? Bytes(), client, answer)
+      }
     }
-    for topic in options.topicsToWatch { watch(topic, client) }
+    for topic in options.topicsToWatch where client.allows(.subscribe, topic.bytes) { watch(topic, client) }
   }
 
   /// Enters the connection under a member ID. If it has entered the topic under another ID before, that member leaves.
