@@ -17,8 +17,8 @@ public struct NewMessage {
   public var endsRequest = true
   /// Whether the protocol has counted it with `countPublishes` or `throttle`.
   public var isCounted = false
-  /// A record that only notes a read needs no more than `subscribe`.
-  public var grant = Permissions.Action.publish
+  /// A record that only notes a read needs no more than `subscribe`. One in which the node says that a producer has gone needs nothing.
+  public var grant: Permissions.Action? = .publish
   /// Whose key and current value it is, if not that of the client's present user.
   public var owner: Owner?
 

@@ -176,6 +176,7 @@ final class BodyPublisher {
 
   private func checkAccess(_ client: Client) -> Bool {
     if client.allows(.publish, topic) { return true }
+    if problem == nil { announceInterruption(client) }
     fail(client.accessProblem("You may no longer publish to this topic."))
     return false
   }
@@ -240,9 +241,14 @@ final class BodyPublisher {
     guard !hasEnded else { return }
     hasEnded = true
     flush(client)
-    var draft = RecordDraft()
-    draft.flags = .text
-    send(draft, type: BodyPublisher.interruptedType, Bytes(), Bytes(), client, wantsAnswer: false)
+    if problem == nil { announceInterruption(client) }
+  }
+
+  private func announceInterruption(_ client: Client) {
+    _ = NewMessage.with(topic: topic, type: BodyPublisher.interruptedType, payload: Bytes()) { message in
+      (message.draft.flags, message.draft.timeToLiveMilliseconds, message.isCounted, message.grant) = (.text, timeToLive, true, nil)
+      return client.publish(&message)
+    }
   }
 
   func fail(_ problem: Problem) {

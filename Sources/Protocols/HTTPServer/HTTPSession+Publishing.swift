@@ -165,5 +165,4 @@ extension HTTPSession {
     if let problem { return Problem(.badRequest, "Invalid topic: \(problem.description).") }
     return nil
   }
-
 }

@@ -38,6 +38,28 @@ struct PartialRevocationTests {
     #expect(!client.hasEnded && harness.presence.registry.watchers.isEmpty)
   }
 
+  @Test("A stream that loses a topic before its response has begun does not watch or enter it")
+  func whileStarting() throws {
+    for shard in harness.shards { shard.isSilent = true }
+    let path = "/v1/events?topic=orders/7&topic=news/1&presence=orders/7&enter=orders/7"
+    let client = try harness.connect(sending: request(path, eventStream, try fixture.bearer("reader")))
+    #expect(client.received.isEmpty)
+    try fixture.setRules("anyone subscribe news/#")
+    harness.advance(by: .seconds(1))
+    #expect(text(client.received).hasPrefix("HTTP/1.1 200") && harness.presence.registry.watchers.isEmpty)
+  }
+
+  @Test("An upload ends when its user loses the grant, and subscribers are told that it was interrupted")
+  func interruptedUpload() throws {
+    let head = request("/v1/topics/orders/7", method: "POST", "Tidings-Split: lines", "Transfer-Encoding: chunked", try fixture.bearer("writer"))
+    let client = try harness.connect(sending: head + "4\r\none\n\r\n")
+    try fixture.setRules("anyone subscribe news/#")
+    client.send("4\r\ntwo\n\r\n")
+    harness.advance(by: .seconds(1))
+    let stored = harness.shards.flatMap(\.log).map { text($0.withUnsafeBytes { Array($0) }) }.joined()
+    #expect(["one", "two", "tidings.interrupted"].map { stored.ranges(of: $0).count } == [1, 0, 1] && client.hasEnded)
+  }
+
   @Test("A stream that is still reading old messages receives none of a lost topic afterwards", arguments: 1...12, ["since=earliest", "last=1"])
   func whileReading(turns: Int, start: String) throws {
     harness.publish("orders/1", "secret")

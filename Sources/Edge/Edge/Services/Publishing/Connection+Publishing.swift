@@ -6,9 +6,9 @@ internal import Security
 
 extension Connection {
   func publish(_ message: inout NewMessage) -> Problem? {
-    if Topic.isSystem(message.topic) || !access.permissions.allows(message.grant, message.topic) {
+    if let grant = message.grant, Topic.isSystem(message.topic) || !access.permissions.allows(grant, message.topic) {
       edge.counters.publishErrors += 1
-      return refusal(ofTopic: message.topic, for: message.grant)
+      return refusal(ofTopic: message.topic, for: grant)
     }
     if !message.isCounted, access.limits.messages != nil, let problem = countPublishes(1) { return problem }
     if access.publicName != nil { message.draft.sender = access.sender(on: message.topic) }
