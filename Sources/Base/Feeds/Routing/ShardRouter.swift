@@ -136,6 +136,8 @@ public struct ShardRouter: ~Copyable {
   private mutating func flush(_ index: Int, at now: Instant, into output: inout RouterOutput) {
     guard routes[index].hasUnsent, now >= routes[index].nextAttemptAt, let leader = target(index, at: now) else { return }
     let shard = ShardID(index)
+    // After a correct guess, nobody names the leader. And the earlier one does not report the end of a feed that has no filters.
+    if let feedOn = routes[index].feedBroker, feedOn != leader { endFeed(index, .notLeader(leader), into: &output) }
     if routes[index].feedBroker == nil, !routes[index].changes.isEmpty { routes[index].feedBroker = leader }
     if routes[index].feedBroker == leader {
       for change in routes[index].changes { output.sends.append(RoutedSend(to: leader, shard: shard, request: change)) }

@@ -256,6 +256,21 @@ import Testing
     #expect(fixture.pushes == [4])
   }
 
+  @Test("A feed also ends if the new leader is found by a guess")
+  func feedAfterGuess() {
+    var fixture = RouterFixture(leader: Self.a, [Self.a, Self.b])
+    fixture.submit(ShardRequest(edge: EdgeReactorID(0), ticket: Ticket(1), .interest(InterestChange(add: [], remove: [], restarts: false))))
+    for number in 0..<50 {
+      let ticket = Ticket(UInt64(1000 + number))
+      fixture.submit(ShardRequest(edge: EdgeReactorID(0), ticket: ticket, .read(ReadRequest(filters: [], start: .current, maximumBytes: 1))))
+      fixture.flush()
+      guard let broker = fixture.removeSends().last?.to else { continue }
+      let page = ReadReply.Page(pieces: [], upTo: .zero, committed: .zero, isBehind: broker == Self.a)
+      fixture.receive(broker, .read(ReadReply(shard: ShardID(0), ticket: ticket, result: .success(page))))
+    }
+    #expect(fixture.router.leader(of: ShardID(0)) == Self.b && fixture.endings == 1)
+  }
+
   @Test("A read is repeated elsewhere after a temporary refusal, and a permanent refusal is reported")
   func reads() {
     var fixture = RouterFixture(leader: Self.a, [Self.a, Self.b])
