@@ -18,13 +18,13 @@ def sim(*words):
 
 @pytest.mark.timeout(1200)
 def test_seeds_violate_no_guarantee():
-    run = sim("--seeds", "1..30", "--duration", "30s", "--jobs", "2")
+    run = sim("--seeds", "1..60", "--duration", "30s", "--jobs", "2")
     assert run.returncode == 0, run.stdout + run.stderr
     assert "violations        0" in run.stdout
 
 
 def test_the_same_seed_gives_the_same_run_in_every_process():
-    for seed in random.sample(range(1, 31), 3):
+    for seed in random.sample(range(1, 61), 3):
         traces = {sim("--seed", str(seed), "--duration", "30s").stdout.splitlines()[-1] for _ in range(2)}
         assert len(traces) == 1, f"seed {seed}: {traces}"
         assert traces.pop().startswith("trace ")
