@@ -145,10 +145,12 @@ class ResumeTests(unittest.TestCase):
 
             cutter = threading.Thread(target=cut, daemon=True)
             cutter.start()
-            numbers = [str(number) for number in range(600)]
+            numbers = []
             try:
-                for number in numbers:
-                    node.publish("cut/it", number)
+                # On a busy machine, the cuts take more messages.
+                while len(numbers) < (600 if subscribers[0].connections > 5 else 20_000):
+                    numbers.append(str(len(numbers)))
+                    node.publish("cut/it", numbers[-1])
                 stopped.set()
                 for subscriber in subscribers:
                     until(lambda: len(subscriber.events) >= len(numbers), 20, f"{subscriber.name} to catch up")
