@@ -123,7 +123,7 @@ public final class BrokerReactor {
     if isNewHere { journal.allowsNewLog = true }
     let replica: ShardReplica
     do throws(ReplicaOpenError) {
-      replica = try ShardReplica.open(replicaSettings, journal: journal, disk: &disk, seed: seed ^ UInt64(id.value), at: now, into: &output)
+      replica = try ReplicaOpener.open(replicaSettings, journal: journal, disk: &disk, seed: seed ^ UInt64(id.value), at: now, into: &output)
     } catch { throw .shard(id, error) }
     return HostedShard(id: id, replica: replica, directory: directory)
   }
@@ -214,13 +214,13 @@ public final class BrokerReactor {
     if trimTurn.isMultiple(of: 4) { reserveSpaceForSnapshots() }
     // The shards take turns, so that one with frequent snapshots cannot keep the others from theirs.
     let first = hosted.firstIndex { $0.id == lastSnapshot.shard }.map { $0 + 1 } ?? 0
-    for shard in hosted[first...] + hosted[..<first] {
-      shard.replica.mayBeginSnapshot = !isEncoding
-      shard.replica.mayTrim = shard.id.index % Self.ticksPerTrim == trimTurn
-      shard.replica.isTimeUsable = isTimeUsable
+    for index in first..<first + hosted.count {
+      let shard = hosted[index % hosted.count]
+      let allowance = MaintenanceAllowance(
+        mayBeginSnapshot: !isEncoding, mayTrim: shard.id.index % Self.ticksPerTrim == trimTurn, mayErase: erasing == nil || erasing == shard.id)
+      shard.replica.allow(allowance)
       shard.replica.diskSpace = space
-      // Each needs memory for a whole segment.
-      shard.replica.mayErase = erasing == nil || erasing == shard.id
+      shard.replica.isTimeUsable = isTimeUsable
       shard.replica.tick(at: now, wall: wall, into: &output)
       if shard.replica.isErasing { erasing = shard.id }
       if !isEncoding, shard.replica.isEncodingSnapshot { (isEncoding, lastSnapshot) = (true, (shard.id, now)) }

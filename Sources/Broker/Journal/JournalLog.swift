@@ -92,6 +92,11 @@ public struct JournalLog: ~Copyable, Sendable {
   public var snapshotOffset: Offset? { snapshots.last?.offset }
   public var isWritingSnapshot: Bool { snapshotInFlight != nil }
 
+  /// Whether `admission` is `accepting`. This copies no error.
+  public var isAccepting: Bool { deniedSpace == nil && failure == nil && damage == nil }
+  /// Whether `admission` is `full`.
+  public var isFull: Bool { deniedSpace != nil && failure == nil && damage == nil }
+
   public var admission: JournalAdmission {
     if let failure { return .failed(failure) }
     if let damage { return .damaged(damage) }

@@ -38,7 +38,7 @@ struct ReplicaFeatureHost: FeatureHost {
   var now: Instant { replica.clock }
   var time: WallTime { replica.features.time }
   var term: UInt64 { replica.group.term }
-  var log: (trimmed: Offset, committed: Offset) { (replica.beforeFirst, replica.committed) }
+  var log: (trimmed: Offset, committed: Offset) { (replica.store.beforeFirst, replica.committed) }
   var mayPropose: Bool { replica.appendRefusal == nil && !replica.commandBatch.isFull }
 
   var tables: FeatureTables {

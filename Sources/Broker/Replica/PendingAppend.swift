@@ -24,4 +24,16 @@ struct PendingAppend {
   /// The memory that the append uses.
   var cost: Int
   var pendingReplies: PendingReplies
+
+  /// The position in `bytes` at which an entry starts.
+  func byteIndex(of offset: Offset) -> Int {
+    bytes.withUnsafeBytes { memory in
+      var at = 0
+      for entry in RecordSequence(trusting: memory) {
+        if entry.offset >= offset { break }
+        at += entry.length
+      }
+      return at
+    }
+  }
 }

@@ -21,7 +21,6 @@ struct PendingReads {
   // For lookups only.
   private var diskReads: [UInt64: DiskRead] = [:]
   private var byPlan: [ReadPlan: UInt64] = [:]
-  private var lastTicket: UInt64 = 0
   private(set) var waitingCount = 0
   /// Where recent full pages ended. A subscriber that continues there has many messages, so following its topics back would be wasted.
   private var fullPageEnds: (newer: Set<Offset>, older: Set<Offset>) = ([], [])
@@ -37,24 +36,18 @@ struct PendingReads {
     fullPageEnds.newer.contains(offset) || fullPageEnds.older.contains(offset)
   }
 
-  /// Adds a read, and the operation that waits for it. Returns a ticket if the read must be made, or nil if an equal one is in progress.
-  mutating func add(_ waiting: Operation?, for plan: ReadPlan, cuts: UInt64) -> ReadTicket? {
-    let operations = waiting.map { [$0] } ?? []
+  /// Adds operations to an equal read that is in progress. Returns false if there is none.
+  mutating func join(_ operations: [Operation], to plan: ReadPlan, cuts: UInt64) -> Bool {
+    guard let ticket = byPlan[plan], diskReads[ticket]!.cuts == cuts else { return false }
+    diskReads[ticket]!.operations += operations
     waitingCount += operations.count
-    if let ticket = byPlan[plan], diskReads[ticket]!.cuts == cuts {
-      diskReads[ticket]!.operations += operations
-      return nil
-    }
-    let ticket = nextTicket()
-    byPlan[plan] = ticket.value
-    diskReads[ticket.value] = DiskRead(plan: plan, cuts: cuts, operations: operations)
-    return ticket
+    return true
   }
 
-  /// A ticket for a read that is not stored here.
-  mutating func nextTicket() -> ReadTicket {
-    lastTicket += 1
-    return ReadTicket(lastTicket)
+  mutating func add(_ read: DiskRead, _ ticket: ReadTicket) {
+    byPlan[read.plan] = ticket.value
+    diskReads[ticket.value] = read
+    waitingCount += read.operations.count
   }
 
   mutating func complete(_ ticket: ReadTicket) -> DiskRead? {

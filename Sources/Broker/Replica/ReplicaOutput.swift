@@ -35,6 +35,8 @@ public struct ReplicaOutput: Sendable {
     facts.clear()
     notices.clear()
   }
+
+  mutating func send(_ message: RepairMessage, to node: NodeID) { messages.append(AddressedReplicaMessage(to: node, message: .repair(message))) }
 }
 
 public struct AddressedReply: Sendable {

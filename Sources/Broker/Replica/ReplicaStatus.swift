@@ -2,6 +2,7 @@ public import Core
 public import FeatureKit
 public import Journal
 public import Raft
+internal import Shard
 
 /// The status of a replica, for the cluster's status and for metrics.
 public struct ReplicaStatus: Sendable, Equatable {
@@ -47,6 +48,16 @@ public struct ReplicaStatus: Sendable, Equatable {
   public var gauges: [FeatureGauge: Int] = [:]
   public var waitingReads: Int
   public var counters: ReplicaCounters
+
+  static func newest(of topics: TopicHeads) -> [Topic] {
+    let count = topics.count
+    return (max(0, count - namedTopics)..<count).reversed().compactMap { index in
+      let name = topics.withTopic(at: index) { Bytes(copying: $0) }
+      // Topics that start with `$` are internal.
+      guard name.count <= longestTopicName, name.count > 0, name[0] != UInt8(ascii: "$") else { return nil }
+      return Topic(name: name, messages: topics.head(at: index).count)
+    }
+  }
 }
 
 /// What has happened since the replica was opened. The values never decrease.

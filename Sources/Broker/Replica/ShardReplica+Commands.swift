@@ -9,10 +9,10 @@ internal import Shard
 extension ShardReplica {
   /// Returns nil if the command was refused.
   @discardableResult func addCommand(_ command: ShardCommand, for purpose: Proposal.Purpose, then: @escaping CommandCompletion) -> Proposal? {
-    let overload: ShardError? = pendingBytes > settings.maximumPendingBytes ? .overloaded : nil
+    let overload: ShardError? = store.pendingBytes > settings.maximumPendingBytes ? .overloaded : nil
     let refusal: ShardError? =
       switch purpose {
-      case .client: appendRefusal ?? spaceRefusal(from: .scarce) ?? overload
+      case .client: appendRefusal ?? space.refusal(from: .scarce) ?? overload
       case .removal: appendRefusal ?? overload
       case .upkeep: nil
       }
@@ -22,8 +22,8 @@ extension ShardReplica {
   }
 
   func afterPendingAppends(_ barrier: @escaping (ShardError?) -> Void) {
-    guard !queue.isEmpty else { return barrier(nil) }
-    queue.append(PendingAppend(first: lastAppended, last: lastAppended, bytes: Bytes(), cost: 0, pendingReplies: .barrier(barrier)))
+    guard !store.queue.isEmpty else { return barrier(nil) }
+    store.enqueue(PendingAppend(first: store.lastAppended, last: store.lastAppended, bytes: Bytes(), cost: 0, pendingReplies: .barrier(barrier)))
   }
 
   /// Appends the collected commands in as few entries as possible. Refuses those that could not be read again.
@@ -33,14 +33,14 @@ extension ShardReplica {
     var next = 0
     while next < commands.count {
       if let refusal = appendRefusal {
-        refuse(.commands(Array(completions[next...])), refusal, into: &output)
+        answers.refuse(.commands(Array(completions[next...])), refusal)
         break
       }
       var entry = CommandEntry()
       var waiting: [[CommandCompletion]] = []
       while next < commands.count, !entry.isFull {
         if let refusal = entry.add(commands[next], for: state.tables) {
-          refuse(.commands([completions[next]]), refusal, into: &output)
+          answers.refuse(.commands([completions[next]]), refusal)
         } else {
           waiting.append(completions[next])
         }
@@ -55,15 +55,13 @@ extension ShardReplica {
   func appendNonMessage(
     _ kind: EntryKind, body: borrowing ByteBuffer, _ completions: [[CommandCompletion]], wall: WallTime, into output: inout ReplicaOutput
   ) {
-    stamped = max(stamped, wall)
     var entry = ByteBuffer(capacity: RecordLayout.entryHeaderSize + body.count)
-    let stamp = RecordStamp(offset: log.next, previous: .zero, time: stamped, term: group.term)
+    let stamp = RecordStamp(offset: store.log.next, previous: .zero, time: admission.stamp(wall), term: group.term)
     body.withUnsafeBytes { ControlEntry.append(kind, body: $0, stamp: stamp, into: &entry) }
     let cost = entry.capacity
-    let first = log.next
-    let bytes = log.append(entry, into: &output.disk)
-    pendingBytes += cost
-    queue.append(PendingAppend(first: first, last: lastAppended, bytes: bytes, cost: cost, pendingReplies: .commands(completions)))
+    let first = store.log.next
+    let bytes = store.log.append(entry, into: &output.disk)
+    store.enqueue(PendingAppend(first: first, last: store.lastAppended, bytes: bytes, cost: cost, pendingReplies: .commands(completions)))
     propose(bytes)
   }
 }

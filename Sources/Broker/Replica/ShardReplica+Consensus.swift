@@ -11,11 +11,11 @@ extension ShardReplica {
     guard failure == nil else { return }
     switch message {
     case .raft(let message, let incarnation):
-      guard repair == nil else {
-        if message.isFromLeader { repair?.leader = node }
+      if repair.isActive {
+        if message.isFromLeader { repair.noteLeader(node) }
         return
       }
-      if message.isAcknowledgement, incarnation != incarnations.of(node) {
+      if message.isAcknowledgement, incarnation != memberRepairs.incarnation(of: node) {
         counters.strayMessages += 1
         return
       }
@@ -23,23 +23,44 @@ extension ShardReplica {
       if case .timeoutNow(let term) = message, term == group.term, group.membership.voters.isEmpty {
         // Only a voter with the whole log is asked to lead. If no entry names the members, its first snapshot did. This replica has lost that, or
         // has never had it, because its broker was stopped while the cluster was formed.
-        startOver("the first members of the shard are unknown", into: &output)
+        beginRepair(.outdated("the first members of the shard are unknown"), into: &output)
         break
       }
-      if message.isFromLeader { ownIncarnation = incarnation }
+      if message.isFromLeader { repair.incarnation = incarnation }
       group.receive(message, from: node, at: now, into: &consensus)
-    case .repair(.diskFull(let level, let logBytes)): noteFullDisk(of: node, level, logBytes: logBytes)
+    case .repair(.diskFull(let level, let logBytes)):
+      if group.membership.contains(node) { space.noteFullDisk(of: node, level, logBytes: logBytes, at: now) }
     case .repair(.startOver(let term)):
-      guard term == group.term, group.leader == node, log.admission == .full else { break }
-      startOver("the disk is full, and the log of the leader is smaller", into: &output)
-    case .repair(.request(let incident)): repairMember(node, incident, into: &output)
+      guard term == group.term, group.leader == node, store.log.isFull else { break }
+      beginRepair(.outdated("the disk is full, and the log of the leader is smaller"), into: &output)
+    case .repair(.request(let incident)):
+      if isServing, !repair.isActive { memberRepairs.repair(node, incident, in: &group, at: now, &consensus, into: &output) }
     case .repair(.missing(let term, let upTo, let incarnation)):
       // Within one term, acknowledged entries are never truncated.
-      guard repair == nil, term == group.term, incarnation == ownIncarnation, group.leader == node, lastAppended < upTo else { break }
-      handleDamage("the log ends at offset \(lastAppended), but entries up to \(upTo) were acknowledged", into: &output)
-    case .repair(.begin(let term, let incident, let last)): wipeLog(term, after: last, under: node, incident, into: &output)
+      guard !repair.isActive, term == group.term, incarnation == repair.incarnation, group.leader == node, store.lastAppended < upTo else { break }
+      handleDamage("the log ends at offset \(store.lastAppended), but entries up to \(upTo) were acknowledged", into: &output)
+    case .repair(.begin(let term, let incident, let last)):
+      // The journal resets itself only once at a time. The request for the repair is repeated.
+      if !transfers.isInstalling, let divergence = repair.wipeLog(term, after: last, under: node, incident, ownTerm: group.term, into: &output.disk) {
+        beginRepair(repair.cause(of: divergence), into: &output)
+      }
     }
     processEvents(into: &output)
+  }
+
+  /// Whether consensus can handle the message now. If not, the leader is disputed, or this replica must first read its own entry.
+  private func compare(_ append: AppendEntries, from node: NodeID, incarnation: UInt32, into output: inout ReplicaOutput) -> Bool {
+    guard let shared = group.sharedEntry(in: append) else { return true }
+    switch comparer.compare(append, at: shared, in: group) {
+    case .equal: return true
+    case .differs(let offset): group.reject(append, from: node, differingFrom: offset, at: clock, into: &consensus)
+    // One waiting message is sufficient, because the leader repeats it.
+    case .unknown where transfers.isComparing: break
+    case .unknown(let plan):
+      guard let plan else { return true }
+      transfers.read(plan, for: .comparison(HeldAppend(entry: shared, append: append, from: node, incarnation: incarnation)), into: &output)
+    }
+    return false
   }
 
   /// Replaces the members by `target`. Voters without the log must be learners first. The leader lets learners vote as soon as they have the log.
@@ -67,7 +88,7 @@ extension ShardReplica {
   /// Proposes entries that this replica has already appended to its log.
   func propose(_ entries: Bytes) {
     let verdict = group.propose(entries, isWritten: true, at: clock, into: &consensus)
-    guard case .accepted(let last) = verdict, last == lastAppended else {
+    guard case .accepted(let last) = verdict, last == store.lastAppended else {
       preconditionFailure("consensus refused entries that were already appended: \(verdict)")
     }
   }
@@ -81,32 +102,56 @@ extension ShardReplica {
       step.removeAll()
       spareConsensus = consume step
     }
-    if group.isReadyToServe, !isServing, failure == nil, repair == nil { beginServing(into: &output) }
+    if !isServing, group.isReadyToServe, isParticipating { beginServing(into: &output) }
   }
 
   private func perform(_ step: borrowing RaftOutput, into output: inout ReplicaOutput) {
     if let state = step.hardState { save(state, into: &output) }
-    for write in step.writes { handle(write, into: &output) }
+    for write in step.writes {
+      if let cut = write.truncateFrom { truncate(from: cut, into: &output) }
+      if !write.entries.isEmpty { store.append(write, into: &output.disk) }
+    }
     for fact in step.facts { note(fact, into: &output) }
     for addressed in step.messages { post(addressed.message, to: addressed.to, into: &output) }
     for addressed in step.heartbeats { post(.heartbeat(addressed.heartbeat), to: addressed.to, into: &output) }
     for addressed in step.heartbeatReplies { post(.heartbeatReply(addressed.reply), to: addressed.to, into: &output) }
     if let committed = step.committed {
-      log.note(committed: committed)
+      store.log.note(committed: committed)
       commit(upTo: committed, into: &output)
     }
-    for fetch in step.fetches { begin(fetch, into: &output) }
-    for read in step.snapshotReads { begin(read, into: &output) }
-    for piece in step.snapshotWrites { handle(piece, into: &output) }
+    if !step.fetches.isEmpty || !step.snapshotReads.isEmpty || !step.snapshotWrites.isEmpty {
+      transfers.begin(step, of: &group, settings, at: clock, &consensus, into: &output)
+    }
+  }
+
+  /// Removes entries that the new leader does not have.
+  private func truncate(from cut: Offset, into output: inout ReplicaOutput) {
+    // Another replica may still have them and become the leader.
+    for waiting in store.truncate(from: cut, into: &output.disk) { answers.refuse(waiting, .unknownOutcome) }
+    answers.flush(into: &output)
+    // An append of which only the first part was committed is now complete.
+    commit(upTo: group.committed, into: &output)
+  }
+
+  func finish(_ completed: CompletedTransfer, into output: inout ReplicaOutput) {
+    if let damage = completed.damage { handleDamage(damage, into: &output) }
+    switch completed.transfer {
+    case .entries(let fetch): group.fetched(fetch, completed.entries?.withEveryOffset(maximumBytes: fetch.maximumBytes), at: clock, into: &consensus)
+    case .snapshot(let read, let isLast): group.snapshotRead(read, completed.bytes, isLast: isLast, at: clock, into: &consensus)
+    case .erasure: maintenance.eraser.erase(from: completed.entries, into: &output.disk)
+    case .comparison(let held):
+      guard comparer.add(completed.entries?.bytes, for: held) else { return }
+      receive(.raft(.append(held.append), incarnation: held.incarnation), from: held.from, at: clock, into: &output)
+    }
   }
 
   private func post(_ message: RaftMessage, to node: NodeID, into output: inout ReplicaOutput) {
-    let incarnation = group.role == .leader ? incarnations.of(node) : ownIncarnation
+    let incarnation = group.role == .leader ? memberRepairs.incarnation(of: node) : repair.incarnation
     output.messages.append(AddressedReplicaMessage(to: node, message: .raft(message, incarnation: incarnation)))
   }
 
   private func save(_ state: HardState, into output: inout ReplicaOutput) {
-    log.saveHardState(state, into: &output.disk)
+    store.log.saveHardState(state, into: &output.disk)
     // The entries of a single replica contain its term, and there is no other candidate for its vote.
     if !settings.waitsForDisk || isOnlyReplica { group.hardStateSaved(state, at: clock, into: &consensus) }
   }
@@ -114,7 +159,7 @@ extension ShardReplica {
   private func note(_ fact: RaftFact, into output: inout ReplicaOutput) {
     switch fact {
     case .becameLeader:
-      incarnations = ReplicaIncarnations()
+      memberRepairs.beginLeading()
     case .steppedDown:
       stopServing(into: &output)
     case .leaderChanged(let leader, let term):
@@ -122,36 +167,16 @@ extension ShardReplica {
       output.facts.append(.leaderChanged(leader, term: term))
     case .membershipChanged(let membership, _):
       output.facts.append(.membershipChanged(membership))
-    case .membershipCommitted(let membership, let offset):
-      if let last = repairsUntil, offset > last, membership.isVoter(settings.node), !membership.isJoint {
-        repairsUntil = nil
-        output.facts.append(.repaired)
-      }
-    case .snapshotNeeded: wantsSnapshot = true
+    case .membershipCommitted(let membership, let offset): repair.membershipCommitted(membership, at: offset, into: &output)
+    case .snapshotNeeded: store.snapshots.isWanted = true
     case .snapshotInstalled(let mark): output.facts.append(.snapshotInstalled(mark.state))
     case .acknowledgementContradicted(let member, let acknowledged):
-      let answer = RepairMessage.missing(term: group.term, upTo: acknowledged, incarnation: incarnations.of(member))
-      output.messages.append(AddressedReplicaMessage(to: member, message: .repair(answer)))
+      output.send(.missing(term: group.term, upTo: acknowledged, incarnation: memberRepairs.incarnation(of: member)), to: member)
     case .disputed(let offset, let node): output.facts.append(.disputed(at: offset, from: node))
-    case .diverged(let offset, let node): diverge(Divergence(offset: offset, leader: node, term: group.term), into: &output)
+    case .diverged(let offset, let node): beginRepair(repair.cause(of: Divergence(offset: offset, leader: node, term: group.term)), into: &output)
     case .leaderContradictsItself(let offset, let node): output.facts.append(.leaderContradictsItself(at: offset, from: node))
     case .membershipChangeFailed(_, .unanswered(let nodes)): output.facts.append(.membersUnreachable(nodes))
     case .transferEnded, .membershipChangeFailed: break
     }
-  }
-}
-
-/// The leader's numbers for members that have started again with an empty log. All other members have the number 0.
-struct ReplicaIncarnations {
-  private var known: [(node: NodeID, incarnation: UInt32)] = []
-
-  func of(_ node: NodeID) -> UInt32 {
-    for entry in known where entry.node == node { return entry.incarnation }
-    return 0
-  }
-
-  mutating func set(_ node: NodeID, _ incarnation: UInt32) {
-    known.removeAll { $0.node == node }
-    known.append((node, incarnation))
   }
 }

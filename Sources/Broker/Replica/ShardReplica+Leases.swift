@@ -30,7 +30,7 @@ struct LeaseWatch {
 extension ShardReplica {
   /// Closes the topics whose producers have disappeared.
   func tickLeases(wall: WallTime, into output: inout ReplicaOutput) {
-    guard isServing, leaseWatch.isDue(at: clock), appendRefusal == nil, spaceRefusal(from: .low) == nil else { return }
+    guard isServing, leaseWatch.isDue(at: clock), appendRefusal == nil, space.refusal(from: .low) == nil else { return }
     guard let reachable = leaseWatch.beginCheck(at: clock) else { return }
     let expired = state.expiredLeases(at: wall, reachable: reachable, limit: LeaseWatch.topicsPerCheck)
     guard !expired.isEmpty else { return }
@@ -38,7 +38,7 @@ extension ShardReplica {
     var draft = RecordDraft()
     draft.flags = [.text, .close]
     for topic in expired {
-      if topic.withUnsafeBytes({ gate.hasRecords(of: $0) }) { continue }
+      if topic.withUnsafeBytes({ admission.gate.hasRecords(of: $0) }) { continue }
       let before = batch.records.count
       draft.encode(topic: topic.text, type: Lease.failedType, payload: [], into: &batch.records)
       batch.entries.append(PublishEntry(ticket: .none, length: batch.records.count - before, wantsAnswer: false))

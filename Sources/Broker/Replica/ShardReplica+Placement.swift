@@ -6,23 +6,20 @@ extension ShardReplica {
   /// Performs a placement step as the leader of the shard. Refusals are not reported, because the placement controller examines the shard again and
   /// makes a new plan.
   public func perform(_ step: PlacementStep, at now: Instant, into output: inout ReplicaOutput) {
-    let members = group.membership
-    guard isServing, !members.isJoint else { return }
-    var voters = members.voters
-    var learners = members.learners
+    guard isServing, !group.membership.isJoint else { return }
+    if case .transferLeadership(_, let node) = step, node != settings.node { _ = transferLeadership(to: node, at: now, into: &output) }
+    if let target = group.membership.after(step) { _ = changeMembership(to: target, at: now, into: &output) }
+  }
+}
+
+extension Membership {
+  /// Nil if the step does not change the members, or cannot.
+  fileprivate func after(_ step: PlacementStep) -> Membership? {
     switch step {
-    case .addLearner(_, let node): learners.append(node)
-    case .promote(_, let node):
-      guard learners.contains(node) else { return }
-      voters.append(node)
-    case .remove(_, let node):
-      voters.removeAll { $0 == node }
-      learners.removeAll { $0 == node }
-    case .transferLeadership(_, let node):
-      if node != settings.node { _ = transferLeadership(to: node, at: now, into: &output) }
-      return
+    case .addLearner(_, let node): Membership(voters: voters, learners: learners + [node])
+    case .promote(_, let node): learners.contains(node) ? Membership(voters: voters + [node], learners: learners) : nil
+    case .remove(_, let node): voters == [node] ? nil : Membership(voters: voters.filter { $0 != node }, learners: learners.filter { $0 != node })
+    case .transferLeadership: nil
     }
-    guard !voters.isEmpty else { return }
-    _ = changeMembership(to: Membership(voters: voters, learners: learners), at: now, into: &output)
   }
 }

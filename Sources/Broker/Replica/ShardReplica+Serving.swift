@@ -8,17 +8,22 @@ internal import Shard
 /// Which replica answers which requests. Only the leader handles publishes, features and feeds. If no leader is known, any replica with the log
 /// answers single reads. Committed messages remain valid, but other replicas may have newer ones.
 extension ShardReplica {
-  /// Whether this is the only replica. The memberships in a log that is being copied are history, and do not count.
-  var isOnlyReplica: Bool { group.membership.voters == [settings.node] && !group.membership.isJoint && !log.isBeingFilled }
+  var isOnlyReplica: Bool { store.isOnlyReplica(of: group) }
 
-  /// The state is newer than the log: the replica has received a snapshot, and the entries before it are in transit.
-  var isBackfilling: Bool { lastAppended < state.applied }
+  /// Whether the replica votes, acknowledges and can lead.
+  var isParticipating: Bool { failure == nil && !repair.isActive }
 
-  var canRead: Bool {
+  var readContext: ReadContext {
+    ReadContext(
+      now: clock, wall: features.time, canRead: canRead, refusal: readRefusal, doubt: knowsNewestOffset ? nil : consensusRefusal() ?? .electing,
+      isBehind: !isOnlyReplica && !(isServing && group.hasQuorum(at: clock)), isRepairing: repair.isActive, failure: failure)
+  }
+
+  private var canRead: Bool {
     if isServing || isOnlyReplica { return true }
     // Only a leader knows that the rest of a request will never follow. Here, a reader could neither receive nor skip its parts.
     if state.streams.endsWithinRequest { return false }
-    return group.leader == nil && group.membership.isVoter(settings.node) && failure == nil && repair == nil && !isBackfilling
+    return group.leader == nil && group.membership.isVoter(settings.node) && isParticipating && !store.isBackfilling
   }
 
   /// Whether no other replica can have more committed entries. A cursor beyond the end was then never issued.
@@ -31,8 +36,8 @@ extension ShardReplica {
 
   func beginServing(into output: inout ReplicaOutput) {
     isServing = true
-    gate.reset()
-    stamped = max(stamped, group.lastTime)
+    admission.gate.reset()
+    admission.stamp(group.lastTime)
     leaseWatch = LeaseWatch()
     featureHost.announce(.leads)
     output.facts.append(.becameLeader(term: group.term))
@@ -43,7 +48,7 @@ extension ShardReplica {
     guard isServing else { return }
     isServing = false
     featureHost.announce(.steppedDown(readRefusal))
-    gate.reset()
+    admission.gate.reset()
     refuseWaiting(readRefusal, into: &output)
     // When its feed has ended, a router no longer believes the refusals of this broker.
     sendFeatureReplies(into: &output)
@@ -54,7 +59,7 @@ extension ShardReplica {
   /// Refuses the requests that are not in the log.
   func refuseWaiting(_ refusal: ShardError, into output: inout ReplicaOutput) {
     let waiting = commandBatch.removeAll()
-    refuse(.commands(waiting.completions), refusal, into: &output)
+    answers.refuse(.commands(waiting.completions), refusal)
     for barrier in waiting.barriers { barrier(refusal) }
   }
 

@@ -7,36 +7,32 @@ internal import Shard
 extension ShardReplica {
   public var status: ReplicaStatus {
     ReplicaStatus(
-      shard: settings.shard, condition: condition, isServing: isServing, raft: group.status, first: log.first, committed: committed,
-      bytes: log.retainedBytes,
-      pendingBytes: pendingBytes, topics: state.topics.count, newestTopics: newestTopics, retainedValues: state.topics.retainedCount,
-      keys: state.keys.count, feeds: feeds.count, waitingReads: pendingReads.waitingCount,
+      shard: settings.shard, condition: condition, isServing: isServing, raft: group.status, first: store.log.first, committed: committed,
+      bytes: store.log.retainedBytes,
+      pendingBytes: store.pendingBytes, topics: state.topics.count, newestTopics: ReplicaStatus.newest(of: state.topics),
+      retainedValues: state.topics.retainedCount,
+      keys: state.keys.count, feeds: feeds.count, waitingReads: reader.waitingCount,
       counters: counters)
   }
 
   /// What the features report.
   public var gauges: [FeatureGauge: Int] { featureHost.gauges }
 
-  private var newestTopics: [ReplicaStatus.Topic] {
-    let topics = state.topics
-    let count = topics.count
-    return (max(0, count - ReplicaStatus.namedTopics)..<count).reversed().compactMap { index in
-      let name = topics.withTopic(at: index) { Bytes(copying: $0) }
-      // Topics that start with `$` are internal.
-      guard name.count <= ReplicaStatus.longestTopicName, name.count > 0, name[0] != UInt8(ascii: "$") else { return nil }
-      return ReplicaStatus.Topic(name: name, messages: topics.head(at: index).count)
-    }
+  /// How many entries were appended since the log was opened.
+  public var appendedCount: UInt64 { store.log.counters.entries }
+  /// The size of the appends that the disk does not have yet.
+  public var undurableBytes: Int { store.log.undurableBytes }
+
+  /// The size of the newest snapshot on the disk, and an estimate for the next one that is not smaller.
+  public var snapshotSizes: (stored: Int, next: Int) {
+    (store.log.snapshotBytes, max(store.log.snapshotBytes, store.snapshots.lastSize, store.state.estimatedSnapshotBytes))
   }
 
   private var condition: ReplicaStatus.Condition {
     if let failure { return .failed(failure) }
-    if let repair = repair {
-      if repair.isDiverged, let divergence = repair.divergence { return .diverged(divergence) }
-      return .repairing(repair.reason)
-    }
-    if repairsUntil != nil { return .repairing("the log is being copied from the other replicas") }
-    switch log.admission {
-    case .accepting: return diskSpace.level == .ample ? .ok : .full
+    if let condition = repair.condition { return condition }
+    switch store.log.admission {
+    case .accepting: return space.disk.level == .ample ? .ok : .full
     case .full: return .full
     case .failed(let error): return .failed("\(error)")
     case .damaged(let damage): return .failed("\(damage)")

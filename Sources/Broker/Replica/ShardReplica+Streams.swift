@@ -24,7 +24,8 @@ extension ShardReplica {
   /// Deletes the topics that were not used for as long as their `TopicRetention`, so that their disk space is released.
   func deleteExpiredTopics(wall: WallTime, into output: inout ReplicaOutput) {
     guard !settings.topicRetention.isEmpty else { return }
-    let expired = state.expiredTopics(examining: ShardReplica.examinedStreams) { [rules = settings.topicRetention, gate] topic, time in
+    let expired = state.expiredTopics(examining: ShardReplica.examinedStreams) {
+      [rules = settings.topicRetention, gate = admission.gate] topic, time in
       rules.isExpired(topic, lastUsed: time, at: wall) && !gate.hasRecords(of: topic)
     }
     append(.delete, for: expired, wall: wall, into: &output)

@@ -23,44 +23,24 @@ public import Shard
 public final class ShardReplica {
   public let settings: ReplicaSettings
 
-  var log: JournalLog
+  let store: ReplicaStore
   var group: RaftGroup
   /// What consensus has requested and is not done yet. Empty between calls.
   var consensus = RaftOutput()
   var spareConsensus: RaftOutput?
-  let stateStorage: StateStorage
-  var gate: PublishGate
-  /// Uncommitted appends, oldest first.
-  var queue = Queue<PendingAppend>()
-  var pendingBytes = 0
-  /// The newest time stamp. Later ones are never lower.
-  var stamped: WallTime
+  var admission: PublishAdmission
+  let answers: PendingAnswers
   var feeds = FeedTable()
-  var tail: RecentTail
-  var pendingReads = PendingReads()
-  var readAhead: ReadAhead?
   var commandBatch = CommandBatch()
   var features: FeatureSet
   var leaseWatch = LeaseWatch()
-  var snapshots: SnapshotScheduler
-  /// Each snapshot begins with a copy of the state, which takes time and memory. One at a time is enough for an event loop.
-  public var mayBeginSnapshot = true
-  /// Whether this tick may apply the retention. It can take milliseconds, so the shards of an event loop use different ticks.
-  public var mayTrim = true
-  var lastTrimAt: Instant
-  var erasure = Erasure()
-  /// The state of the broker's disk. The owner keeps it up to date.
-  public var diskSpace = DiskSpace()
+  let reader: ReplicaReader
+  let transfers: ReplicaTransfers
+  let maintenance: ReplicaMaintenance
+  let repair: ReplicaRepair
+  var memberRepairs = MemberRepairs()
+  var comparer: EntryComparer
   var space = ShardSpace()
-  /// Whether the replica can start to write a segment again. One at a time is enough for an event loop.
-  public var mayErase = true
-  public var isErasing: Bool { erasure.replacement != nil }
-  /// Since the shard was opened, topics without messages at or after this offset were removed from the state.
-  var sweptBefore = Offset.zero
-  /// When the last pass over the topics began.
-  var sweptAt = Instant.zero
-  /// The newest message that was applied since the shard was opened. Before the first one, this is the end of the log at the start.
-  var newestMessage = Offset.zero
   var failure: String?
   /// This replica leads, and knows everything that is committed.
   var isServing = false
@@ -70,63 +50,37 @@ public final class ShardReplica {
   /// Whether the node's time can be used, see `NodeClock.isUsable`. Until then, the replica does not become a leader, because its entries would
   /// get a wrong time.
   public var isTimeUsable = false
-  var random: SeededGenerator
-  var repair: RepairState?
-  /// The term and vote with which the deleted log starts again.
-  var restartState: HardState?
-  /// The log was deleted. The replica has no vote until a membership after this offset returns it.
-  var repairsUntil: Offset?
-  var wantsSnapshot = false
-  /// The disk had no space for the term and vote. The next tick writes them again.
-  var needsHardStateSave = false
-  /// The disk had no space for the record of a divergence.
-  var needsDivergenceSave = false
-  /// As the leader: the members that requested a repair and still had a vote at the last check.
-  var membersInRepair: [(node: NodeID, incident: UInt64)] = []
-  var incarnations = ReplicaIncarnations()
-  var ownIncarnation: UInt32 = 0
-  var transfers: [(ticket: ReadTicket, transfer: Transfer)] = []
-  /// An entry of this log that was read for a comparison with a leader's entry.
-  var comparison: (entry: LogPosition, checksum: UInt32)?
-  var incoming: ReceivedSnapshot?
-  var stateExport: StateExport?
-  var installing: (mark: SnapshotMark, state: ShardState)?
-  var isClosing = false
-  var hasClosed = false
-  public internal(set) var counters = ReplicaCounters()
-  // Reused between calls.
-  var outcomes: [CommandOutcome] = []
-  var pendingResults: [(edge: EdgeReactorID, results: [PublishResult])] = []
 
-  init(
-    settings: ReplicaSettings, log: consuming JournalLog, group: consuming RaftGroup, state: ShardState, tail: RecentTail,
-    seed: UInt64, at now: Instant
-  ) {
+  init(_ settings: ReplicaSettings, _ store: ReplicaStore, group: consuming RaftGroup, seed: UInt64, at now: Instant) {
+    let transfers = ReplicaTransfers(store)
     self.settings = settings
-    features = FeatureSet(settings, time: state.time)
+    self.store = store
     self.group = group
-    gate = PublishGate(maximumRetainedBytes: settings.maximumRetainedBytes)
-    random = SeededGenerator(seed: seed)
+    self.transfers = transfers
+    admission = PublishAdmission(settings, time: store.state.time)
+    answers = PendingAnswers(settings.shard, store)
+    features = FeatureSet(settings, time: store.state.time)
+    reader = ReplicaReader(settings, store)
+    maintenance = ReplicaMaintenance(settings, store, transfers, at: now)
+    repair = ReplicaRepair(settings, store, seed: seed)
+    comparer = EntryComparer(store)
     clock = now
     shardClock = ShardClock(at: now)
-    snapshots = SnapshotScheduler(lastOffset: log.snapshotOffset ?? .zero, applied: state.applied, at: now)
-    self.log = log
-    stateStorage = StateStorage(state)
-    self.tail = tail
-    stamped = state.time
-    lastTrimAt = now
   }
 
   public internal(set) var state: ShardState {
-    _read { yield stateStorage.state }
-    _modify { yield &stateStorage.state }
+    _read { yield store.state }
+    _modify { yield &store.state }
+  }
+
+  public internal(set) var counters: ReplicaCounters {
+    _read { yield store.counters }
+    _modify { yield &store.counters }
   }
 
   /// The newest offset that subscribers may see.
   public var committed: Offset { state.applied }
-  public var first: Offset { log.first }
-  /// How many entries were appended since the log was opened.
-  public var appendedCount: UInt64 { log.counters.entries }
+  public var first: Offset { store.log.first }
 
   /// Handles a request from an edge.
   public func receive(_ request: ShardRequest, at now: Instant, wall: WallTime, into output: inout ReplicaOutput) {
@@ -135,8 +89,8 @@ public final class ShardReplica {
     let requester = Requester(edge: request.edge, ticket: request.ticket)
     switch request.operation {
     case .publish(let batch): publish(batch, from: request.edge, wall: wall, into: &output)
-    case .read(let read): self.read(read, for: requester, wall: wall, into: &output)
-    case .history(let history): self.history(history, for: requester, wall: wall, into: &output)
+    case .read(let read): reader.read(read, for: requester, readContext, into: &output)
+    case .history(let history): reader.history(history, for: requester, readContext, into: &output)
     case .interest(let change): changeInterest(change, for: requester, into: &output)
     case .feature(let feature): featureHost.handle(feature, from: requester)
     case .owned(let operation): featureHost.handle(operation, from: requester)
@@ -152,8 +106,8 @@ public final class ShardReplica {
     let wall = shardTime(of: wall)
     appendCommands(wall: wall, into: &output)
     processEvents(into: &output)
-    if !settings.waitsForDisk, failure == nil, repair == nil {
-      group.persisted(upTo: lastAppended, generation: group.generation, at: now, into: &consensus)
+    if !settings.waitsForDisk, isParticipating {
+      group.persisted(upTo: store.lastAppended, generation: group.generation, at: now, into: &consensus)
       processEvents(into: &output)
     }
     guard isServing, !features.turnObservers.isEmpty else { return }
@@ -164,14 +118,30 @@ public final class ShardReplica {
   /// The disk has completed a batch, including the syncs.
   public func completed(_ ticket: JournalTicket, at now: Instant, into output: inout ReplicaOutput) {
     clock = now
-    log.completed(ticket, into: &output.disk)
+    store.log.completed(ticket, into: &output.disk)
     processEvents(into: &output)
   }
 
   /// The disk has failed to complete a batch.
   public func failed(_ ticket: JournalTicket, _ error: DiskError, at now: Instant, into output: inout ReplicaOutput) {
     clock = now
-    log.failed(ticket, error, into: &output.disk)
+    store.log.failed(ticket, error, into: &output.disk)
+    processEvents(into: &output)
+  }
+
+  /// Handles the result of a read from the disk.
+  public func readCompleted(
+    _ ticket: ReadTicket, _ result: Result<CheckedRead, DiskError>, at now: Instant, wall: WallTime, into output: inout ReplicaOutput
+  ) {
+    clock = now
+    _ = shardTime(of: wall)
+    if let completed = transfers.complete(ticket, result) {
+      if isParticipating { finish(completed, into: &output) }
+    } else {
+      guard let completed = reader.complete(ticket, result) else { return }
+      if let damage = completed.damage { handleDamage(damage, into: &output) }
+      reader.resume(completed, readContext, into: &output)
+    }
     processEvents(into: &output)
   }
 
@@ -179,25 +149,24 @@ public final class ShardReplica {
   public func tick(at now: Instant, wall: WallTime, into output: inout ReplicaOutput) {
     clock = now
     let wall = shardTime(of: wall)
-    log.tick(at: now, into: &output.disk)
+    store.log.tick(at: now, into: &output.disk)
     if failure == nil {
       group.wallTime = wall
       group.erasedUpTo = state.deletions.erasable?.upperBound ?? .zero
-      group.mayLead = (isTimeUsable && !log.isBeingFilled) || isOnlyReplica
-      if repair == nil { group.tick(at: now, into: &consensus) } else { requestRepair(at: now, into: &output) }
-      promoteLearners(into: &output)
+      group.mayLead = (isTimeUsable && !store.log.isBeingFilled) || isOnlyReplica
+      if repair.isActive { repair.request(from: group.membership, at: now, into: &output) } else { group.tick(at: now, into: &consensus) }
+      if isServing { memberRepairs.promoteLearners(in: &group, at: now, &consensus) }
     }
     processEvents(into: &output)
     feeds.pushProgress(settings.shard, upTo: committed, into: &output)
-    discardUnusedReadAhead()
+    reader.tick(at: now)
     if isServing {
-      featureHost.tick()
+      if features.needsTick.contains(true) { featureHost.tick() }
       appendCommands(wall: wall, into: &output)
     }
     tickLeases(wall: wall, into: &output)
     tickSpace(into: &output)
-    discardUnusedStateExport()
-    runMaintenance(at: now, wall: wall, into: &output)
+    runMaintenance(wall: wall, into: &output)
     processEvents(into: &output)
   }
 
@@ -227,8 +196,6 @@ public final class ShardReplica {
     output.replies.append(AddressedReply(edge: requester.edge, reply: .interest(reply)))
   }
 
-  var lastAppended: Offset { Offset(log.next.value - 1) }
-
   var featureHost: ReplicaFeatureHost { ReplicaFeatureHost(replica: self) }
 
   /// Handles the events of the journal, of consensus and of the features, until there are no more.
@@ -237,14 +204,7 @@ public final class ShardReplica {
       if !output.disk.facts.isEmpty { processJournalFacts(into: &output) }
       processConsensus(into: &output)
     }
-    while !features.reads.isEmpty {
-      let scan = features.reads.removeFirst()
-      guard pendingReads.waitingCount < settings.maximumWaitingReads else {
-        scan.completion?(.failure(.overloaded))
-        continue
-      }
-      continueRead(.scan(scan), wall: features.time, into: &output)
-    }
+    while !features.reads.isEmpty { reader.read(features.reads.removeFirst(), readContext, into: &output) }
     sendFeatureReplies(into: &output)
   }
 
@@ -260,56 +220,31 @@ public final class ShardReplica {
     while !output.disk.facts.isEmpty {
       switch output.disk.facts.removeFirst() {
       case .durable(let offset):
-        if repair == nil { group.persisted(upTo: offset, generation: group.generation, at: clock, into: &consensus) }
+        if !repair.isActive { group.persisted(upTo: offset, generation: group.generation, at: clock, into: &consensus) }
         group.readable(upTo: offset)
-        tail.shrink(durable: offset)
-      case .full, .spaceAvailable: announceSpace(into: &output)
+        store.tail.shrink(durable: offset)
+      case .full, .spaceAvailable: space.announce(store, into: &output)
       case .snapshotWritten(let offset):
-        snapshots.written(offset)
-        if repair == nil { group.snapshotTaken(offset) }
+        store.snapshots.written(offset)
+        if !repair.isActive { group.snapshotTaken(offset) }
         counters.snapshots += 1
         output.facts.append(.snapshotWritten(offset))
       case .snapshotFailed(let offset):
-        snapshots.refused()
+        store.snapshots.refused()
         output.facts.append(.snapshotRefused(offset))
       case .trimmed(let first): output.facts.append(.trimmed(first: first))
       case .erased(let bytes):
         counters.erasedBytes += UInt64(max(0, bytes))
         output.facts.append(.erased(bytes: bytes))
-      case .erasingFailed(let first): eraseLater(from: first)
+      case .erasingFailed(let first): maintenance.eraser.retry(from: first, at: clock)
       case .failed(let error): fail("\(error)", into: &output)
       case .hardStateSaved(let state):
-        guard repair == nil else { continue }
-        group.hardStateSaved(state, at: clock, into: &consensus)
-      case .hardStateFailed: needsHardStateSave = true
-      case .divergenceFailed: needsDivergenceSave = true
-      case .resetDone(let base): logRestarted(after: base, into: &output)
+        if !repair.isActive { group.hardStateSaved(state, at: clock, into: &consensus) }
+      case .hardStateFailed: maintenance.needsHardStateSave = true
+      case .divergenceFailed: repair.needsDivergenceSave = true
+      case .resetDone: logRestarted(into: &output)
       case .resetFailed: logRestartRefused(into: &output)
       }
     }
   }
-
-  /// Stops the shard after a failure. Waiting requests are refused, because their data will never be known to be durable.
-  func fail(_ reason: String, into output: inout ReplicaOutput) {
-    guard failure == nil else { return }
-    failure = reason
-    stopServing(into: &output)
-    endFeeds(into: &output)
-    consensus.removeAll()
-    output.facts.append(.journalFailed(reason))
-    // The other replicas may have what was appended.
-    let refusal = isOnlyReplica ? ShardError.journalFailed(reason) : .unknownOutcome
-    while !queue.isEmpty { refuse(queue.removeFirst().pendingReplies, refusal, into: &output) }
-    flushAnswers(into: &output)
-    pendingBytes = 0
-    gate.reset()
-    refuseWaiting(.journalFailed(reason), into: &output)
-  }
-}
-
-/// The state of one replica is an object of its own, for the same reason: it has most of the nested types.
-final class StateStorage {
-  var state: ShardState
-
-  init(_ state: ShardState) { self.state = state }
 }

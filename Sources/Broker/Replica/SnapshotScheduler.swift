@@ -19,9 +19,16 @@ struct SnapshotScheduler: ~Copyable {
   private var isAtDisk = false
   /// The size of the last snapshot. If the state is larger than the new part of the log, it is not written again for each small change.
   private(set) var lastSize = 0
+  /// Whether consensus, erasing or a full disk needs the next snapshot as soon as possible.
+  var isWanted = false
+  private let every: (entries: Int, leastBytes: Int, mostBytes: Int, time: TimeSpan)
 
   /// `applied` is the offset at which the replay ended.
-  init(lastOffset: Offset, applied: Offset, at now: Instant) {
+  init(_ settings: ReplicaSettings, lastOffset: Offset, applied: Offset, at now: Instant) {
+    // `snapshotEvery` limits the time, so that it fits into nanoseconds.
+    let age = TimeSpan.milliseconds(Int(min(settings.retention.ageMilliseconds, Int64(settings.snapshotEvery.milliseconds))))
+    let leastBytes = max(settings.smallestSnapshotEveryBytes, settings.retention.bytes / 4)
+    every = (settings.snapshotEveryEntries, leastBytes, settings.snapshotEveryBytes, max(settings.shortestSnapshotEvery, age))
     self.lastOffset = lastOffset
     entriesSince = Int(applied.value - min(lastOffset, applied).value)
     startedAt = now
@@ -38,19 +45,16 @@ struct SnapshotScheduler: ~Copyable {
     entriesSince += entries
   }
 
-  var canBegin: Bool { isIdle && entriesSince > 0 }
+  var canBegin: Bool { entriesSince > 0 && isIdle }
 
-  func isDue(_ settings: ReplicaSettings, at now: Instant) -> Bool {
-    guard isIdle, entriesSince > 0 else { return false }
-    let retention = settings.retention
-    let enough = min(settings.snapshotEveryBytes, max(settings.smallestSnapshotEveryBytes, retention.bytes / 4, lastSize))
-    // `snapshotEvery` limits the time, so that it fits into nanoseconds.
-    let age = TimeSpan.milliseconds(Int(min(retention.ageMilliseconds, Int64(settings.snapshotEvery.milliseconds))))
-    let longEnough = max(settings.shortestSnapshotEvery, age)
-    return bytesSince >= enough || entriesSince >= settings.snapshotEveryEntries || now - startedAt >= longEnough
+  func isDue(at now: Instant) -> Bool {
+    guard canBegin else { return false }
+    return isWanted || entriesSince >= every.entries || bytesSince >= min(every.mostBytes, max(every.leastBytes, lastSize))
+      || now - startedAt >= every.time
   }
 
   mutating func begin(_ state: borrowing ShardState, _ outline: LogMetadata, at now: Instant) {
+    isWanted = false
     encoder = SnapshotEncoder(copy state)
     buffer = ByteBuffer()
     ReplicaSnapshot.begin(outline, into: &buffer)

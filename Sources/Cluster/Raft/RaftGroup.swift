@@ -139,6 +139,9 @@ public struct RaftGroup: ~Copyable {
   }
 
   public var membership: Membership { memberships.current }
+  /// Whether no other replica has a vote.
+  public var isOnlyVoter: Bool { memberships.current.voters.count == 1 && memberships.current.voters[0] == node && !memberships.current.isJoint }
+  public var hasLearners: Bool { !memberships.current.learners.isEmpty }
   public var last: Offset { log.last }
   public var end: LogPosition { log.end }
   /// The entry before the oldest one in the log.

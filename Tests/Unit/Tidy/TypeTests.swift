@@ -8,7 +8,7 @@ struct TypeTests {
   static let maximumRequirements = 12
 
   /// The types that must still be divided, each with a size that it must not exceed meanwhile.
-  static let largeTypes = ["Raft.RaftGroup": 1100, "Replica.ShardReplica": 1900]
+  static let largeTypes = ["Raft.RaftGroup": 1100]
   static let largeProtocols = ["Edge.EdgeHost": 19, "FeatureKit.FeatureHost": 14]
 
   private static let sizes = ModuleTable.here.rows.filter { $0.path.hasPrefix("Sources/") }.reduce(into: TypeSizes()) { sizes, row in

@@ -79,7 +79,7 @@ final class FuzzedNode: EdgeHost, NodeServices, ShardTransport {
       settings.recentTailBytes = 2 << 10
       settings.eraseAfter = .seconds(10)
       do {
-        shard.replica = try ShardReplica.open(settings, journal: journal, disk: &shard.disk, seed: 1, at: instant, into: &shard.output)
+        shard.replica = try ReplicaOpener.open(settings, journal: journal, disk: &shard.disk, seed: 1, at: instant, into: &shard.output)
       } catch { insist(false, "shard \(number) cannot be opened: \(error)") }
     }
     var settings = EdgeSettings(cluster: Self.cluster, node: NodeID(1), nodeName: "node", version: "0", shardCount: shards.count)

@@ -129,10 +129,10 @@ import Testing
     harness.publish((0..<100).map { Draft("topic/\($0)") })
     harness.settle()
     var isEncoding: Bool { harness.replica.isEncodingSnapshot }
-    harness.replica.mayBeginSnapshot = false
+    harness.replica.allow(MaintenanceAllowance(mayBeginSnapshot: false))
     harness.tick()
     #expect(!isEncoding)
-    harness.replica.mayBeginSnapshot = true
+    harness.replica.allow(MaintenanceAllowance())
     harness.tick()
     #expect(isEncoding)
     harness.publish([Draft("later")])

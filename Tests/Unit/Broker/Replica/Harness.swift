@@ -46,7 +46,7 @@ final class Harness {
     change(&settings)
     self.settings = settings
     self.disk = disk
-    replica = try ShardReplica.open(settings, journal: Harness.smallJournal, disk: &self.disk, seed: 1, at: .zero, into: &output)
+    replica = try ReplicaOpener.open(settings, journal: Harness.smallJournal, disk: &self.disk, seed: 1, at: .zero, into: &output)
     collect()
   }
 
@@ -62,7 +62,7 @@ final class Harness {
     replies = []
     facts = []
     output.removeAll()
-    replica = try ShardReplica.open(settings, journal: Harness.smallJournal, disk: &disk, seed: 2, at: now, into: &output)
+    replica = try ReplicaOpener.open(settings, journal: Harness.smallJournal, disk: &disk, seed: 2, at: now, into: &output)
     collect()
   }
 

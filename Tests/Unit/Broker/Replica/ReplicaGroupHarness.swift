@@ -26,7 +26,7 @@ final class ReplicaGroupHarness {
     var isUp: Bool { query { _ in true } ?? false }
     var isServing: Bool { query { $0.isServing } ?? false }
     var committed: Offset { query { $0.committed } ?? .zero }
-    var lastAppended: Offset { query { $0.lastAppended } ?? .zero }
+    var lastAppended: Offset { query { $0.store.lastAppended } ?? .zero }
     var first: Offset { query { $0.first } ?? .zero }
     var voters: [NodeID] { query { $0.status.raft.membership.voters } ?? [] }
 
@@ -71,7 +71,7 @@ final class ReplicaGroupHarness {
     settings.members = founders.contains(member.node) && !member.hasStarted ? founders : Membership(voters: [])
     member.hasStarted = true
     change(&settings)
-    member.replica = try ShardReplica.open(
+    member.replica = try ReplicaOpener.open(
       settings, journal: Harness.smallJournal, disk: &member.disk, seed: random.next(), at: now, into: &member.output)
     collect(member)
   }

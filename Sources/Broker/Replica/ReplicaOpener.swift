@@ -18,7 +18,8 @@ public enum ReplicaOpenError: Error, Sendable, CustomStringConvertible {
   }
 }
 
-extension ShardReplica {
+/// Makes a replica from its files.
+public enum ReplicaOpener {
   /// Opens the journal, reads the newest snapshot, and applies the log after it as far as it is known to be committed. Consensus starts with the
   /// ticks.
   ///
@@ -37,10 +38,9 @@ extension ShardReplica {
       // The node would go on as if the log and its first members were stored, and each later start would find them lost.
       guard !journal.allowsNewLog, !settings.isClustered || settings.members.voters != [settings.node] else { throw error }
       let group = RaftGroup(settings.raft, hardState: HardState(), log: LogSummary(membership: Membership(voters: [])), seed: seed, at: now)
-      let replica = ShardReplica(
-        settings: settings, log: JournalLog.unavailable(cause, settings: journal), group: group, state: ShardState(tables: settings.emptyTables),
-        tail: RecentTail(limit: 0),
-        seed: seed, at: now)
+      let log = JournalLog.unavailable(cause, settings: journal)
+      let store = ReplicaStore(settings, log: log, state: ShardState(tables: settings.emptyTables), tail: RecentTail(limit: 0), at: now)
+      let replica = ShardReplica(settings, store, group: group, seed: seed, at: now)
       replica.failure = "\(cause)"
       output.facts.append(.unreadable("\(cause)"))
       return replica
@@ -78,45 +78,39 @@ extension ShardReplica {
         history.summary.snapshot = .zero
       }
     }
-    return ShardReplica(
-      settings, verdict, opening.hardState, opening.log, history, seed: seed, at: now, into: &output)
+    return start(settings, verdict, opening.hardState, opening.log, history, seed: seed, at: now, into: &output)
   }
 
-  private convenience init(
+  private static func start(
     _ settings: ReplicaSettings, _ verdict: JournalVerdict, _ finding: RecoveredHardState, _ log: consuming JournalLog,
     _ history: LogReplay, seed: UInt64, at now: Instant, into output: inout ReplicaOutput
-  ) {
+  ) -> ShardReplica {
     var random = SeededGenerator(seed: seed)
-    let isLost = finding == .lost && verdict != .fresh
     let hardState = if case .found(let state) = finding { state } else { HardState() }
     let group = RaftGroup(settings.raft, hardState: hardState, log: history.summary, seed: random.next(), at: now)
-    self.init(settings: settings, log: log, group: group, state: history.state, tail: history.tail, seed: random.next(), at: now)
-    queue = history.queue
-    pendingBytes = history.queuedBytes
-    newestMessage = committed
+    let store = ReplicaStore(settings, log: log, state: history.state, tail: history.tail, at: now)
+    for index in 0..<history.queue.count { store.enqueue(history.queue[index]) }
+    let replica = ShardReplica(settings, store, group: group, seed: random.next(), at: now)
     output.commits += history.commits
-    output.facts.append(.opened(verdict, first: first, committed: committed))
-    begin(damage: history.damage, isVoteLost: isLost, into: &output)
-  }
+    output.facts.append(.opened(verdict, first: store.log.first, committed: store.committed))
 
-  private func begin(damage: String?, isVoteLost: Bool, into output: inout ReplicaOutput) {
-    if let divergence = log.divergence {
-      return restoreDivergence(divergence, into: &output)
-    } else if isOnlyReplica || (!settings.isClustered && group.membership.voters.isEmpty) {
+    let isAlone = replica.isOnlyReplica || (!settings.isClustered && replica.group.membership.voters.isEmpty)
+    if let divergence = store.log.divergence {
+      replica.beginRepair(.diverged(divergence), isStored: true, into: &output)
+    } else if let damage = history.damage, isAlone {
       // A single replica can lose its vote without consequences, but not its data.
-      if let damage {
-        failure = damage
-        output.facts.append(.damaged(damage))
-        return
-      }
-    } else if let damage {
-      return beginRepair(damage, into: &output)
-    } else if isVoteLost {
-      return beginRepair("the record of term and vote is missing or damaged", into: &output)
+      replica.failure = damage
+      output.facts.append(.damaged(damage))
+    } else if let damage = history.damage {
+      replica.beginRepair(.damaged(damage), into: &output)
+    } else if finding == .lost, verdict != .fresh, !isAlone {
+      replica.beginRepair(.damaged("the record of term and vote is missing or damaged"), into: &output)
+    } else {
+      // A single replica need not wait for messages from others.
+      if replica.isOnlyReplica { replica.group.tick(at: now, into: &replica.consensus) }
+      replica.processEvents(into: &output)
     }
-    // A single replica need not wait for messages from others.
-    if isOnlyReplica { group.tick(at: clock, into: &consensus) }
-    processEvents(into: &output)
+    return replica
   }
 }
 
@@ -127,7 +121,6 @@ private struct LogReplay {
   var tail: RecentTail
   /// Entries that are not known to be committed.
   var queue = Queue<PendingAppend>()
-  var queuedBytes = 0
   var damage: String?
   /// What was applied, if the settings ask for it.
   private(set) var commits: [Bytes] = []
@@ -183,23 +176,17 @@ private struct LogReplay {
     if first <= limit, limit < summary.last {
       // Only the first part of these entries is known to be committed.
       let end = appended.byteIndex(of: limit.next)
-      enqueue(PendingAppend(first: first, last: limit, bytes: entries.slice(0..<end), cost: end, pendingReplies: .noReply))
+      queue.append(PendingAppend(first: first, last: limit, bytes: entries.slice(0..<end), cost: end, pendingReplies: .noReply))
       let rest = entries.slice(end..<entries.count)
-      enqueue(PendingAppend(first: limit.next, last: summary.last, bytes: rest, cost: rest.count, pendingReplies: .noReply))
+      queue.append(PendingAppend(first: limit.next, last: summary.last, bytes: rest, cost: rest.count, pendingReplies: .noReply))
     } else {
-      enqueue(appended)
+      queue.append(appended)
     }
     while damage == nil, let oldest = queue.first, oldest.last <= limit {
       try apply(oldest)
-      queuedBytes -= oldest.cost
       _ = queue.removeFirst()
     }
     summary.committed = max(summary.committed, state.applied)
-  }
-
-  private mutating func enqueue(_ appended: PendingAppend) {
-    queue.append(appended)
-    queuedBytes += appended.cost
   }
 
   private mutating func apply(_ appended: PendingAppend) throws(ReplicaOpenError) {

@@ -5,7 +5,7 @@ internal import Journal
 internal import Shard
 
 /// How reads continue through the log: in memory first, then on the disk.
-extension ShardReplica {
+extension ReplicaReader {
   enum ReadStep {
     case done
     case read(ReadPlan)
@@ -13,31 +13,31 @@ extension ShardReplica {
   }
 
   /// Continues a scan to the end of its page, or to the next read from the disk.
-  func advance(_ scan: inout LogScan, wall: WallTime) -> ReadStep {
-    while scan.position < committed {
+  func advance(_ scan: inout LogScan, _ context: ReadContext) -> ReadStep {
+    while scan.position < store.committed {
       if scan.isFull || scan.examined >= settings.examinedBytesPerRead { return .done }
       if hasNothing(after: scan.position, for: scan.filters) {
-        scan.position = committed
+        scan.position = store.committed
         return .done
       }
-      if scan.position < beforeFirst {
+      if scan.position < store.beforeFirst {
         // The gap is in the middle of a page, so the next page starts with it.
         guard scan.pieces.isEmpty else { return .done }
         skipExpired(&scan)
         continue
       }
-      if let batch = tail.batch(holding: scan.position.next) {
-        scan.examine(batch, upTo: committed, state.streams, wall: wall)
+      if let batch = store.tail.batch(holding: scan.position.next) {
+        scan.examine(batch, upTo: store.committed, store.state.streams, wall: context.wall)
         continue
       }
-      if let last = tail.lastSkipped(from: scan.position.next) {
+      if let last = store.tail.lastSkipped(from: scan.position.next) {
         scan.position = last
         continue
       }
       if scan.isNearlyFull { return .done }
       if let ahead = takeReadAhead(from: scan.position.next) {
         guard let entries = ahead.entries else { return .read(ahead.plan) }
-        scan.examine(entries.bytes, upTo: committed, state.streams, wall: wall)
+        scan.examine(entries.bytes, upTo: store.committed, store.state.streams, wall: context.wall)
         scan.readPosition = entries.next
         continue
       }
@@ -45,11 +45,11 @@ extension ShardReplica {
       let size = scan.examined == 0 ? min(settings.readChunkBytes, 2 * scan.maximumBytes) : settings.readChunkBytes
       let plan: ReadPlan?
       if let position = scan.readPosition, position.offset == scan.position.next {
-        plan = log.plan(continuing: position, maximumBytes: size)
+        plan = store.log.plan(continuing: position, maximumBytes: size)
       } else {
-        plan = log.plan(from: scan.position.next, maximumBytes: size)
+        plan = store.log.plan(from: scan.position.next, maximumBytes: size)
       }
-      return step(plan)
+      return step(plan, context)
     }
     return .done
   }
@@ -58,24 +58,26 @@ extension ShardReplica {
   private func hasNothing(after offset: Offset, for filters: FilterSet) -> Bool {
     guard filters.isExact else { return false }
     for filter in filters.filters {
-      let head = filter.bytes.withUnsafeBytes { state.topics.newest($0) }
-      if head > offset || (head == .zero && state.mayHaveForgotten(after: offset)) { return false }
+      let head = filter.bytes.withUnsafeBytes { store.state.topics.newest($0) }
+      if head > offset || (head == .zero && store.state.mayHaveForgotten(after: offset)) { return false }
     }
     return true
   }
 
   private func skipExpired(_ scan: inout LogScan) {
     let from = scan.gap?.reason == .expired ? scan.gap!.from : scan.position
-    if state.mayHaveHadMessages(after: from, upTo: beforeFirst) { scan.gap = ReadGap(reason: .expired, from: from, to: beforeFirst) }
-    scan.position = beforeFirst
+    if store.state.mayHaveHadMessages(after: from, upTo: store.beforeFirst) {
+      scan.gap = ReadGap(reason: .expired, from: from, to: store.beforeFirst)
+    }
+    scan.position = store.beforeFirst
   }
 
   /// The gap to report. There is none if the oldest message of the only topic directly follows what the subscriber has seen.
   func gap(of scan: LogScan) -> ReadGap? {
     guard var gap = scan.gap, gap.reason == .expired else { return scan.gap }
-    gap.skipped = state.messages(matching: scan.filters.filters, after: gap.from, upTo: gap.to)
+    gap.skipped = store.state.messages(matching: scan.filters.filters, after: gap.from, upTo: gap.to)
     guard scan.filters.isExact, scan.filters.filters.count == 1, let previous = scan.previousOfFirst else { return gap }
-    if previous == .zero, state.mayHaveForgotten(after: gap.from) { return gap }
+    if previous == .zero, store.state.mayHaveForgotten(after: gap.from) { return gap }
     if previous == gap.from.next { gap.skipped = 1 }
     return previous <= gap.from ? nil : gap
   }
@@ -83,34 +85,34 @@ extension ShardReplica {
   func lastMessagesRead(_ request: ReadRequest, for requester: Requester, _ count: Int) -> TopicChainRead {
     let limit = settings.maximumChainRecords
     var chain = TopicChainRead(
-      edge: requester.edge, ticket: requester.ticket, purpose: .last(upTo: committed), maximumRecords: limit,
+      edge: requester.edge, ticket: requester.ticket, purpose: .last(upTo: store.committed), maximumRecords: limit,
       maximumBytes: request.maximumBytes)
-    chain.isLast = state.topics.areClosed(request.filters)
+    chain.isLast = store.state.topics.areClosed(request.filters)
     guard count > 0 else { return chain }
-    var heads = state.topics.indices(matching: request.filters).map { state.topics.head(at: $0).newest }
+    var heads = store.state.topics.indices(matching: request.filters).map { store.state.topics.head(at: $0).newest }
     if heads.count > limit {
       // The newest messages of all topics are on the chains with the newest heads.
       heads.sort(by: >)
       heads.removeLast(heads.count - limit)
     }
-    for head in heads where head >= log.first { chain.push(TopicChainRead.Step(offset: head, remaining: min(count, limit))) }
+    for head in heads where head >= store.log.first { chain.push(TopicChainRead.Step(offset: head, remaining: min(count, limit))) }
     return chain
   }
 
   /// Reads back along the matching topics, for a subscriber that is far behind, if that costs less than examining everything since. A client that was
   /// away from a busy log for a day then costs only as much as its few messages.
   func sparseRead(_ scan: LogScan, _ request: ReadRequest, for requester: Requester) -> TopicChainRead? {
-    guard scan.gap == nil, scan.position >= beforeFirst, committed > scan.position else { return nil }
+    guard scan.gap == nil, scan.position >= store.beforeFirst, store.committed > scan.position else { return nil }
     guard !scan.followsFullPage else { return nil }
-    let span = committed.value - scan.position.value
+    let span = store.committed.value - scan.position.value
     let limit = min(Int(clamping: span / settings.scannedEntriesPerRecord), settings.maximumSparseRecords)
-    guard limit > 0, scan.filters.isExact || UInt64(state.topics.count) * 16 <= span,
-      let heads = state.topics.newest(matching: request.filters, after: scan.position, atMost: limit)
+    guard limit > 0, scan.filters.isExact || UInt64(store.state.topics.count) * 16 <= span,
+      let heads = store.state.topics.newest(matching: request.filters, after: scan.position, atMost: limit)
     else { return nil }
     var chain = TopicChainRead(
-      edge: requester.edge, ticket: requester.ticket, purpose: .since(scan, upTo: committed), maximumRecords: limit + 1,
+      edge: requester.edge, ticket: requester.ticket, purpose: .since(scan, upTo: store.committed), maximumRecords: limit + 1,
       maximumBytes: request.maximumBytes)
-    chain.isLast = state.topics.areClosed(request.filters)
+    chain.isLast = store.state.topics.areClosed(request.filters)
     chain.after = scan.position
     for head in heads { chain.push(TopicChainRead.Step(offset: head, remaining: .max)) }
     return chain
@@ -120,47 +122,47 @@ extension ShardReplica {
   func scan(insteadOf chain: TopicChainRead) -> LogScan? {
     guard case .since(let scan, upTo: _) = chain.purpose else { return nil }
     let isWhole = chain.steps.isEmpty && chain.bytes < chain.maximumBytes && chain.examined < chain.maximumRecords
-    return isWhole && scan.position >= beforeFirst ? nil : scan
+    return isWhole && scan.position >= store.beforeFirst ? nil : scan
   }
 
   /// The number of entries that are read before the wanted one. The next record of the chain is often among them.
   private static var lookBack: UInt64 { 255 }
 
-  func advance(_ chain: inout TopicChainRead, wall: WallTime) -> ReadStep {
+  func advance(_ chain: inout TopicChainRead, _ context: ReadContext) -> ReadStep {
     var search = BackwardSearch()
     while true {
-      chain.dropTrimmed(before: log.first)
+      chain.dropTrimmed(before: store.log.first)
       guard !chain.isDone, let offset = chain.steps.first?.offset else { return .done }
       if case .since = chain.purpose, chain.examined >= chain.maximumRecords { return .done }
       if chain.examined >= settings.maximumChainSteps { return .refused(.overloaded) }
-      let first = log.first
-      if let batch = tail.batch(holding: offset) {
-        guard search.withEntry(offset, in: batch, { chain.process($0, first: first, wall: wall) }) else {
+      let first = store.log.first
+      if let batch = store.tail.batch(holding: offset) {
+        guard search.withEntry(offset, in: batch, { chain.process($0, first: first, wall: context.wall) }) else {
           preconditionFailure("the batch does not contain the offset")
         }
         continue
       }
       if let stretch = chain.stretch, stretch.first <= offset, offset < stretch.next.offset,
-        search.withEntry(offset, in: stretch.bytes, { chain.process($0, first: first, wall: wall) })
+        search.withEntry(offset, in: stretch.bytes, { chain.process($0, first: first, wall: context.wall) })
       {
         continue
       }
-      return step(plan(for: offset, &chain))
+      return step(plan(for: offset, &chain), context)
     }
   }
 
   private func plan(for offset: Offset, _ chain: inout TopicChainRead) -> ReadPlan? {
-    let back = min(ShardReplica.lookBack, offset.value - log.first.value)
+    let back = min(ReplicaReader.lookBack, offset.value - store.log.first.value)
     let from = Offset(offset.value - back)
     let tried = chain.stretch.map { $0.first == from && !chain.wantsSingle } ?? false
     chain.wantsSingle = tried
-    return tried ? log.plan(single: offset) : log.plan(from: from, maximumBytes: settings.readChunkBytes)
+    return tried ? store.log.plan(single: offset) : store.log.plan(from: from, maximumBytes: settings.readChunkBytes)
   }
 
-  private func step(_ plan: ReadPlan?) -> ReadStep {
+  private func step(_ plan: ReadPlan?, _ context: ReadContext) -> ReadStep {
     if let plan { return .read(plan) }
     // Committed entries within the retention are in memory or on the disk, unless the log is damaged.
-    guard let failure else { preconditionFailure("a committed entry is neither in memory nor on the disk") }
+    guard let failure = context.failure else { preconditionFailure("a committed entry is neither in memory nor on the disk") }
     return .refused(.damaged(failure))
   }
 }

@@ -15,17 +15,15 @@ struct ReadAhead {
 }
 
 /// While the edge sends a page of old messages, the disk reads the next one.
-extension ShardReplica {
+extension ReplicaReader {
   /// Call this when a page is full. Only subscribers that have already continued after a full page are expected to continue again.
-  func beginReadAhead(after scan: LogScan, into output: inout ReplicaOutput) {
+  func beginReadAhead(after scan: LogScan, at now: Instant, into output: inout ReplicaOutput) {
     guard readAhead == nil, scan.followsFullPage, let position = scan.readPosition, position.offset == scan.position.next,
-      tail.batch(holding: position.offset) == nil,
-      let plan = log.plan(continuing: position, maximumBytes: min(settings.readChunkBytes, scan.maximumBytes)),
-      let ticket = pendingReads.add(nil, for: plan, cuts: log.counters.cuts)
+      store.tail.batch(holding: position.offset) == nil,
+      let plan = store.log.plan(continuing: position, maximumBytes: min(settings.readChunkBytes, scan.maximumBytes)),
+      beginRead(plan, for: [], into: &output)
     else { return }
-    readAhead = ReadAhead(plan: plan, cuts: log.counters.cuts, since: clock)
-    counters.diskReads += 1
-    output.reads.append(ReplicaRead(ticket: ticket, plan: plan))
+    readAhead = ReadAhead(plan: plan, cuts: store.log.counters.cuts, since: now)
   }
 
   /// Errors are left to the read that a subscriber requests, which meets them again.
@@ -35,8 +33,6 @@ extension ShardReplica {
   }
 
   func takeReadAhead(from offset: Offset) -> ReadAhead? {
-    readAhead?.plan.from == offset && readAhead?.cuts == log.counters.cuts ? readAhead.take() : nil
+    readAhead?.plan.from == offset && readAhead?.cuts == store.log.counters.cuts ? readAhead.take() : nil
   }
-
-  func discardUnusedReadAhead() { if let since = readAhead?.since, clock - since >= ReadAhead.lifetime { readAhead = nil } }
 }

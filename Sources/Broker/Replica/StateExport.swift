@@ -34,17 +34,19 @@ final class StateExport {
   }
 }
 
-extension ShardReplica {
-  /// Answers `ReadStart.state`. A replica keeps one copy at most, so that backups cannot fill its memory.
-  func exportState(at offset: Offset, from position: UInt64) -> Result<ReadReply.Page, ShardError> {
+/// Answers `ReadStart.state`. A replica keeps one copy at most, so that backups cannot fill its memory.
+struct StateExporter {
+  private var current: StateExport?
+
+  mutating func page(of store: ReplicaStore, at offset: Offset, from position: UInt64, _ context: ReadContext) -> Result<ReadReply.Page, ShardError> {
     if position == 0 {
       // A replica that is not the leader may lack messages that were acknowledged before the backup began.
-      guard knowsNewestOffset else { return .failure(consensusRefusal() ?? .electing) }
-      if let other = stateExport, clock - other.usedAt < StateExport.reservation { return .failure(.overloaded) }
-      stateExport = StateExport(state)
+      if let doubt = context.doubt { return .failure(doubt) }
+      if let other = current, context.now - other.usedAt < StateExport.reservation { return .failure(.overloaded) }
+      current = StateExport(store.state)
     }
-    guard let export = stateExport, export.position == position, position == 0 || export.offset == offset else { return .failure(.overloaded) }
-    export.usedAt = clock
+    guard let export = current, export.position == position, position == 0 || export.offset == offset else { return .failure(.overloaded) }
+    export.usedAt = context.now
     var record = ByteBuffer()
     let nothing = UnsafeRawBufferPointer(start: nil, count: 0)
     export.nextPage().withUnsafeBytes {
@@ -53,13 +55,13 @@ extension ShardReplica {
     let stamp = RecordStamp(offset: Offset(1), previous: .zero, time: WallTime(milliseconds: 0), term: 0)
     record.withUnsafeMutableBytes { stamp.stamp($0.baseAddress.unsafelyUnwrapped) }
     var page = ReadReply.Page(pieces: [record.freeze()], upTo: export.offset, committed: export.offset)
-    if beforeFirst > .zero { page.gap = ReadGap(reason: .expired, from: .zero, to: beforeFirst) }
+    if store.beforeFirst > .zero { page.gap = ReadGap(reason: .expired, from: .zero, to: store.beforeFirst) }
     page.hasMoreValues = export.hasMore
-    if !export.hasMore { stateExport = nil }
+    if !export.hasMore { current = nil }
     return .success(page)
   }
 
-  func discardUnusedStateExport() {
-    if let usedAt = stateExport?.usedAt, clock - usedAt >= StateExport.lifetime { stateExport = nil }
+  mutating func discardUnused(at now: Instant) {
+    if let usedAt = current?.usedAt, now - usedAt >= StateExport.lifetime { current = nil }
   }
 }

@@ -1,0 +1,93 @@
+internal import Core
+internal import Feeds
+internal import Journal
+internal import Raft
+internal import Shard
+
+/// Turns the records that a leader receives into entries of its log: asks the gate about each, and gives it its offset and its time.
+struct PublishAdmission {
+  var gate: PublishGate
+  private let retention: [TopicRetention]
+  /// The newest time stamp. Later ones are never lower.
+  private var newestStamp: WallTime
+
+  init(_ settings: ReplicaSettings, time: WallTime) {
+    gate = PublishGate(maximumRetainedBytes: settings.maximumRetainedBytes)
+    retention = settings.topicRetention
+    newestStamp = time
+  }
+
+  /// Returns the time stamp for an entry that is appended at this time.
+  @discardableResult mutating func stamp(_ wall: WallTime) -> WallTime {
+    newestStamp = max(newestStamp, wall)
+    return newestStamp
+  }
+
+  /// Decides on every record. The accepted ones are copied to `records` and stamped. Returns their number.
+  mutating func admit(
+    _ batch: PublishBatch, to store: ReplicaStore, term: Term, wall: WallTime, into records: inout ByteBuffer, _ results: inout [PublishResult]
+  ) -> Int {
+    let (next, stamped) = (store.log.next, stamp(wall))
+    let (entries, target) = (batch.entries, records.reserve(batch.records.count))
+    var offset = next
+    let kept = batch.records.withUnsafeBytes { memory -> Int in
+      guard let base = memory.baseAddress else { return 0 }
+      var from = 0
+      var to = 0
+      // The records before `from` that share the decision about the last record of their request.
+      var (parts, partBytes) = (0, 0)
+      for (index, entry) in entries.enumerated() {
+        precondition(entry.length >= RecordLayout.headerSize && entry.length <= memory.count - from, "the lengths in the batch are wrong")
+        let record = RecordView(trusting: base + from)
+        precondition(record.length == entry.length, "the lengths in the batch are wrong")
+        from += entry.length
+        if StreamChange.partIndex(of: record) == parts, index + 1 < entries.count, entries[index + 1].continuesRequest {
+          parts += 1
+          partBytes += entry.length
+          continue
+        }
+        let last = Offset(offset.value + UInt64(parts))
+        let outcome: PublishResult.Outcome
+        switch gate.admit(record, parts: parts, expectedHead: entry.expectedHead, at: last, time: stamped, over: &store.state) {
+        case .accept(var previous):
+          let length = partBytes + entry.length
+          (target + to).copyMemory(from: base + from - length, byteCount: length)
+          while offset <= last {
+            if !retention.isEmpty { retention.limitTimeToLive(ofRecordAt: target + to) }
+            RecordStamp(offset: offset, previous: previous, time: stamped, term: term).stamp(target + to)
+            to += RecordView(trusting: target + to).length
+            (previous, offset) = (offset, offset.next)
+          }
+          outcome = .accepted(last, stamped)
+        case .duplicate(let use):
+          store.counters.duplicates += 1
+          outcome = .duplicate(use.offset, use.time)
+        case .retryTooLate:
+          store.counters.refused += 1
+          outcome = .refused(.retryTooLate)
+        case .headMoved(let head):
+          store.counters.refused += 1
+          outcome = .refused(.headMoved(head))
+        case .retainedFull:
+          store.counters.refused += 1
+          outcome = .refused(.retainedFull)
+        case .closed(let newest):
+          store.counters.refused += 1
+          outcome = .refused(.topicClosed(newest))
+        case .streamRefused(let refusal):
+          store.counters.refused += 1
+          outcome = .refused(.streamRefused(refusal))
+        }
+        for part in index - parts..<index where entries[part].wantsAnswer {
+          results.append(PublishResult(ticket: entries[part].ticket, outcome: outcome))
+        }
+        if entry.wantsAnswer { results.append(PublishResult(ticket: entry.ticket, outcome: outcome)) }
+        (parts, partBytes) = (0, 0)
+      }
+      precondition(from == memory.count, "the lengths in the batch are wrong")
+      return to
+    }
+    records.advance(kept)
+    return Int(offset.value - next.value)
+  }
+}

@@ -1,0 +1,131 @@
+internal import Core
+internal import Journal
+internal import Raft
+internal import Shard
+
+/// The work that a replica may begin in its next ticks. The shards of an event loop take turns at it.
+public struct MaintenanceAllowance: Sendable {
+  /// Each snapshot begins with a copy of the state, which takes time and memory. One at a time is enough for an event loop.
+  public var mayBeginSnapshot: Bool
+  /// Applying the retention can take milliseconds, so the shards of an event loop use different ticks.
+  public var mayTrim: Bool
+  /// Writing a segment again needs memory for all of it. One at a time is enough for an event loop.
+  public var mayErase: Bool
+
+  public init(mayBeginSnapshot: Bool = true, mayTrim: Bool = true, mayErase: Bool = true) {
+    self.mayBeginSnapshot = mayBeginSnapshot
+    self.mayTrim = mayTrim
+    self.mayErase = mayErase
+  }
+}
+
+/// The regular work on the log of one replica: snapshots, erasing, retention, the removal of topics, and the shutdown.
+final class ReplicaMaintenance {
+  /// The minimum time between two passes over the topics for expired current values.
+  private static var expiryInterval: TimeSpan { .seconds(5) }
+
+  private let settings: ReplicaSettings
+  private let store: ReplicaStore
+  private let transfers: ReplicaTransfers
+  var eraser: Eraser
+  var allowance = MaintenanceAllowance()
+  /// The disk had no space for the term and vote. The next tick writes them again.
+  var needsHardStateSave = false
+  var isClosing = false
+  private var hasClosed = false
+  private var lastTrimAt: Instant
+  /// Since the shard was opened, topics without messages at or after this offset were removed from the state.
+  private var sweptBefore = Offset.zero
+  /// When the last pass over the topics began.
+  private var sweptAt = Instant.zero
+
+  init(_ settings: ReplicaSettings, _ store: ReplicaStore, _ transfers: ReplicaTransfers, at now: Instant) {
+    self.settings = settings
+    self.store = store
+    self.transfers = transfers
+    eraser = Eraser(store)
+    lastTrimAt = now
+  }
+
+  /// Does the work of one tick. Returns whether it has applied the retention, which is also the time for the upkeep of a leader.
+  func run(_ group: inout RaftGroup, diskLevel: DiskSpace.Level, at now: Instant, wall: WallTime, into output: inout ReplicaOutput) -> Bool {
+    if exchange(&needsHardStateSave, with: false) { store.log.saveHardState(group.hardState, into: &output.disk) }
+    // A log that cannot grow needs its maintenance most, but a shutdown must not wait for it.
+    let isWritable = store.log.isAccepting || (store.log.isFull && !isClosing)
+    guard isWritable, !transfers.isInstalling, !store.isBackfilling else {
+      finishClosing(into: &output)
+      return false
+    }
+    if allowance.mayBeginSnapshot, store.snapshots.isDue(at: now) { beginSnapshot(group, at: now) }
+    if !store.snapshots.isIdle { continueSnapshot(into: &output.disk) }
+    if diskLevel != .ample { store.removeFallbackSnapshot(into: &output.disk) }
+    if isClosing {
+      continueClosing(group, at: now, into: &output)
+      return false
+    }
+    if let plan = eraser.nextRead(maximumBytes: settings.examinedBytesPerErasure, mayBegin: allowance.mayErase, at: now, into: &output.disk) {
+      transfers.read(plan, for: .erasure, into: &output)
+    }
+    guard allowance.mayTrim, now - lastTrimAt >= settings.trimEvery else { return false }
+    lastTrimAt = now
+    // Entries that no snapshot contains are needed at the next start.
+    store.log.trim(at: wall, settings.retention, keepFrom: store.snapshots.lastOffset.next, into: &output.disk)
+    if store.beforeFirst > group.base.offset { group.compacted(upTo: store.beforeFirst) }
+    if diskLevel != .ample, store.log.trimAwaitsSnapshot(at: wall, settings.retention) { store.snapshots.isWanted = true }
+    return true
+  }
+
+  private func beginSnapshot(_ group: borrowing RaftGroup, at now: Instant) {
+    store.snapshots.begin(store.state, group.logMetadata(at: store.committed), at: now)
+  }
+
+  private func continueSnapshot(into output: inout JournalOutput) {
+    store.snapshots.advance(by: isClosing ? .max : settings.snapshotBytesPerTick)
+    if let snapshot = store.snapshots.removeFinished(durable: store.log.durable) { store.log.writeSnapshot(snapshot, into: &output) }
+  }
+
+  /// As the leader: the command that removes expired current values and topics without messages, so that all replicas remove the same ones.
+  func sweepCommand(at now: Instant, wall: WallTime) -> ShardCommand? {
+    guard store.state.topics.count > 0 else { return nil }
+    if !store.state.isForgetting {
+      // If retention has deleted only maintenance entries since the newest message, another pass would find nothing, and its entry would cause the
+      // next pass.
+      let wasTrimmed = store.queue.isEmpty && store.log.first > max(sweptBefore, Offset(1)) && sweptBefore <= store.newestMessage
+      if wasTrimmed {
+        sweptBefore = store.log.first
+      } else {
+        guard now - sweptAt >= ReplicaMaintenance.expiryInterval, store.state.findsExpiredValue(at: wall) else { return nil }
+      }
+      sweptAt = now
+    }
+    return .forgetTopics(before: sweptBefore)
+  }
+
+  /// As the leader: whether an idle shard needs an empty entry, once per retention time. The last messages are after the older of the two snapshots
+  /// and would never expire. The empty entry makes the next snapshot possible.
+  func needsEmptyEntry(at wall: WallTime) -> Bool {
+    guard store.queue.isEmpty, store.snapshots.isIdle, store.snapshots.entriesSince == 0, store.committed > .zero else { return false }
+    guard store.log.first <= store.snapshots.lastOffset, store.snapshots.olderOffset < store.snapshots.lastOffset else { return false }
+    return wall.milliseconds - store.state.time.milliseconds >= settings.retention.ageMilliseconds
+  }
+
+  private func continueClosing(_ group: borrowing RaftGroup, at now: Instant, into output: inout ReplicaOutput) {
+    // Without the other replicas, the outcome of the waiting requests may never be known.
+    if !store.queue.isEmpty, store.isOnlyReplica(of: group) { return }
+    guard store.log.durable == store.lastAppended, store.snapshots.isIdle, !hasClosed else { return }
+    if store.committed > store.snapshots.lastOffset, store.snapshots.entriesSince > 0 {
+      beginSnapshot(group, at: now)
+      return continueSnapshot(into: &output.disk)
+    }
+    // Passes a later time, so that the journal writes down how far it is durable, as it does when it is idle.
+    store.log.tick(at: now + .seconds(60), into: &output.disk)
+    finishClosing(into: &output)
+  }
+
+  /// Reports the end of the shutdown, if one has begun.
+  func finishClosing(into output: inout ReplicaOutput) {
+    guard isClosing, !hasClosed else { return }
+    hasClosed = true
+    output.facts.append(.closed)
+  }
+}

@@ -1,0 +1,295 @@
+internal import Core
+internal import FeatureKit
+internal import Feeds
+internal import Journal
+internal import Shard
+
+/// What a read depends on besides the data: the time, and the replica's role in its shard.
+struct ReadContext {
+  var now: Instant
+  var wall: WallTime
+  var canRead: Bool
+  /// The answer to a read that another replica must handle.
+  var refusal: ShardError
+  /// Why another replica may have more committed entries. If this is nil, a cursor beyond the end was never issued.
+  var doubt: ShardError?
+  /// Whether this is not the leader, or a leader that has lost its majority and not stepped down yet.
+  var isBehind: Bool
+  var isRepairing: Bool
+  /// Why the replica has stopped.
+  var failure: String?
+}
+
+/// A read from the disk that has ended, with the operations that have waited for it.
+struct CompletedRead {
+  enum Outcome {
+    case entries(ReadEntries)
+    /// The log was truncated in the meantime, or retention has deleted the file. The read is planned again, and reports a gap if necessary.
+    case outdated
+    case unreadable(String, isDamage: Bool)
+  }
+
+  var read: PendingReads.DiskRead
+  var outcome: Outcome
+
+  var damage: String? { if case .unreadable(let reason, isDamage: true) = outcome { reason } else { nil } }
+}
+
+/// Answers reads of the log: decides where they start, continues them in memory and on the disk, and builds their pages.
+final class ReplicaReader {
+  let settings: ReplicaSettings
+  let store: ReplicaStore
+  var readAhead: ReadAhead?
+  private var pendingReads = PendingReads()
+  private var exporter = StateExporter()
+
+  init(_ settings: ReplicaSettings, _ store: ReplicaStore) {
+    self.settings = settings
+    self.store = store
+  }
+
+  /// The number of reads that wait for the disk.
+  var waitingCount: Int { pendingReads.waitingCount }
+  private var hasRoom: Bool { waitingCount < settings.maximumWaitingReads }
+
+  func read(_ request: ReadRequest, for requester: Requester, _ context: ReadContext, into output: inout ReplicaOutput) {
+    store.counters.reads += 1
+    guard context.canRead else { return answer(requester, .failure(context.refusal), into: &output) }
+    guard hasRoom else {
+      answer(requester, .failure(.overloaded), into: &output)
+      return
+    }
+    switch request.start {
+    case .after(let offset):
+      var scan = LogScan(request, for: requester, position: offset)
+      if offset > store.committed {
+        guard context.doubt == nil else { return answer(requester, .failure(context.refusal), into: &output) }
+        scan.gap = ReadGap(reason: .future, from: offset, to: store.committed)
+        scan.position = store.committed
+      }
+      scan.followsFullPage = pendingReads.isEndOfFullPage(scan.position)
+      if let chain = sparseRead(scan, request, for: requester) {
+        continueRead(.chain(chain), context, into: &output)
+      } else {
+        continueRead(.scan(scan), context, into: &output)
+      }
+    case .latest:
+      let page = ReadReply.Page(
+        pieces: [], upTo: store.committed, committed: store.committed, isBehind: context.isBehind,
+        isLast: store.state.topics.areClosed(request.filters))
+      answer(requester, .success(page), into: &output)
+    case .topics(let after):
+      // A list that lacks the newest topics would let their deletion seem complete.
+      if let doubt = context.doubt { return answer(requester, .failure(doubt), into: &output) }
+      let (names, upTo) = store.state.topicNames(matching: request.filters, after: after, maximumBytes: request.maximumBytes)
+      answer(requester, .success(ReadReply.Page(pieces: names.isEmpty ? [] : [names], upTo: upTo, committed: store.committed)), into: &output)
+    case .state(let offset, let position): answer(requester, exporter.page(of: store, at: offset, from: position, context), into: &output)
+    case .earliest:
+      continueRead(.scan(LogScan(request, for: requester, position: store.beforeFirst)), context, into: &output)
+    case .time(let time):
+      var scan = LogScan(request, for: requester, position: store.beforeFirst)
+      scan.notBefore = time
+      switch store.log.search(time: time) {
+      case .found(let offset):
+        scan.position = min(store.committed, Offset(offset.value - 1))
+        continueRead(.scan(scan), context, into: &output)
+      case .read(let plan):
+        wait(.time(scan), for: plan, into: &output)
+      }
+    case .last(let count):
+      continueRead(.chain(lastMessagesRead(request, for: requester, count)), context, into: &output)
+    case .current:
+      answer(requester, .success(currentValues(request, after: .zero, upTo: store.committed, context)), into: &output)
+    case .values(let after, let upTo):
+      guard upTo <= store.committed || context.doubt == nil else { return answer(requester, .failure(context.refusal), into: &output) }
+      answer(requester, .success(currentValues(request, after: after, upTo: min(upTo, store.committed), context)), into: &output)
+    }
+  }
+
+  /// One page of the current values that were set after one offset and up to another.
+  private func currentValues(_ request: ReadRequest, after: Offset, upTo: Offset, _ context: ReadContext) -> ReadReply.Page {
+    let limit = request.start == .current ? settings.firstValuesPageBytes : settings.valuesPageBytes
+    let found = store.state.topics.currentValues(matching: request.filters, at: context.wall, after: after, upTo: upTo, maximumBytes: limit)
+    var page = ReadReply.Page(
+      pieces: found.values, upTo: upTo, committed: store.committed, isCurrentValues: true, isBehind: context.isBehind,
+      isLast: upTo == store.committed && store.state.topics.areClosed(request.filters))
+    page.hasMoreValues = found.hasMore
+    return page
+  }
+
+  func history(_ request: HistoryRequest, for requester: Requester, _ context: ReadContext, into output: inout ReplicaOutput) {
+    store.counters.histories += 1
+    guard context.canRead else {
+      answer(requester.edge, HistoryReply(shard: settings.shard, ticket: requester.ticket, result: .failure(context.refusal)), into: &output)
+      return
+    }
+    guard hasRoom else {
+      answer(requester.edge, HistoryReply(shard: settings.shard, ticket: requester.ticket, result: .failure(.overloaded)), into: &output)
+      return
+    }
+    let limit = min(request.limit, settings.maximumChainRecords)
+    var chain = TopicChainRead(
+      edge: requester.edge, ticket: requester.ticket, purpose: .history, maximumRecords: limit,
+      maximumBytes: settings.maximumHistoryBytes)
+    let head = request.topic.bytes.withUnsafeBytes { store.state.topics.newest($0) }
+    chain.after = request.topic.bytes.withUnsafeBytes { store.state.streams.start(of: $0) }
+    if head > .zero, limit > 0 {
+      if let before = request.before { chain.before = before }
+      if chain.before <= head, chain.before >= store.log.first, !store.state.streams.isIncomplete(chain.before) {
+        chain.probe = (request.topic, head)
+        chain.push(TopicChainRead.Step(offset: chain.before, remaining: limit))
+      } else if chain.before > store.log.first {
+        chain.push(TopicChainRead.Step(offset: head, remaining: limit))
+      }
+    }
+    continueRead(.chain(chain), context, into: &output)
+  }
+
+  /// Begins a read for a feature.
+  func read(_ scan: LogScan, _ context: ReadContext, into output: inout ReplicaOutput) {
+    if hasRoom { continueRead(.scan(scan), context, into: &output) } else { refuse(.scan(scan), .overloaded, into: &output) }
+  }
+
+  /// Checks the result of a read from the disk. Call `resume` after you have handled the damage that it shows. Returns nil if nothing waits for it.
+  func complete(_ ticket: ReadTicket, _ result: Result<CheckedRead, DiskError>) -> CompletedRead? {
+    guard let read = pendingReads.complete(ticket) else { return nil }
+    finishReadAhead(read, result)
+    guard !read.operations.isEmpty, read.cuts == store.log.counters.cuts else { return CompletedRead(read: read, outcome: .outdated) }
+    switch result {
+    case .failure(let error):
+      return CompletedRead(read: read, outcome: error.kind == .missing ? .outdated : .unreadable("\(error)", isDamage: error.kind == .failed))
+    case .success(let checked):
+      do {
+        return CompletedRead(read: read, outcome: .entries(try checked.entries()))
+      } catch { return CompletedRead(read: read, outcome: .unreadable("\(error)", isDamage: true)) }
+    }
+  }
+
+  func resume(_ completed: CompletedRead, _ context: ReadContext, into output: inout ReplicaOutput) {
+    for waiting in completed.read.operations {
+      switch completed.outcome {
+      case .outdated: continueRead(waiting, context, into: &output)
+      case .entries(let entries): resumeRead(waiting, completed.read.plan, entries, context, into: &output)
+      // If there are other replicas, they have the data, and one of them will soon lead.
+      case .unreadable(let reason, _): refuse(waiting, context.isRepairing ? .notLeader(nil) : .damaged(reason), into: &output)
+      }
+    }
+  }
+
+  /// Releases what subscribers and backups have stopped asking for.
+  func tick(at now: Instant) {
+    if let since = readAhead?.since, now - since >= ReadAhead.lifetime { readAhead = nil }
+    exporter.discardUnused(at: now)
+  }
+
+  private func resumeRead(
+    _ waiting: PendingReads.Operation, _ plan: ReadPlan, _ entries: ReadEntries, _ context: ReadContext, into output: inout ReplicaOutput
+  ) {
+    switch waiting {
+    case .scan(var scan):
+      scan.examine(entries.bytes, upTo: store.committed, store.state.streams, wall: context.wall)
+      scan.readPosition = entries.next
+      continueRead(.scan(scan), context, into: &output)
+    case .time(var scan):
+      // Everything before this range is earlier than the requested time. The scan skips the earlier messages within the range.
+      scan.position = min(store.committed, Offset(plan.from.value - 1))
+      scan.examine(entries.bytes, upTo: store.committed, store.state.streams, wall: context.wall)
+      scan.readPosition = entries.next
+      continueRead(.scan(scan), context, into: &output)
+    case .chain(var chain):
+      chain.stretch = entries
+      continueRead(.chain(chain), context, into: &output)
+    }
+  }
+
+  /// Continues as far as memory allows: to the reply, or to the next read from the disk.
+  private func continueRead(_ waiting: PendingReads.Operation, _ context: ReadContext, into output: inout ReplicaOutput) {
+    guard context.canRead else { return refuse(waiting, context.refusal, into: &output) }
+    switch waiting {
+    case .scan(var scan):
+      switch advance(&scan, context) {
+      case .read(let plan): wait(.scan(scan), for: plan, into: &output)
+      case .done:
+        guard let completion = scan.completion else { return answer(scan, context, into: &output) }
+        completion(.success(LogPage(pieces: scan.pieces, upTo: scan.position, skippedUpTo: scan.gap?.to, gap: gap(of: scan))))
+      case .refused(let refusal): refuse(.scan(scan), refusal, into: &output)
+      }
+    case .time(var scan):
+      scan.position = store.beforeFirst
+      continueRead(.scan(scan), context, into: &output)
+    case .chain(var chain):
+      switch advance(&chain, context) {
+      case .read(let plan): wait(.chain(chain), for: plan, into: &output)
+      case .done:
+        if let scan = scan(insteadOf: chain) { continueRead(.scan(scan), context, into: &output) } else { answer(chain, context, into: &output) }
+      case .refused(let refusal): refuse(.chain(chain), refusal, into: &output)
+      }
+    }
+  }
+
+  private func wait(_ waiting: PendingReads.Operation, for plan: ReadPlan, into output: inout ReplicaOutput) {
+    if !beginRead(plan, for: [waiting], into: &output) { store.counters.joinedReads += 1 }
+  }
+
+  /// Returns false if an equal read is in progress. The operations then wait for that one.
+  func beginRead(_ plan: ReadPlan, for operations: [PendingReads.Operation], into output: inout ReplicaOutput) -> Bool {
+    let cuts = store.log.counters.cuts
+    if pendingReads.join(operations, to: plan, cuts: cuts) { return false }
+    pendingReads.add(PendingReads.DiskRead(plan: plan, cuts: cuts, operations: operations), store.read(plan, into: &output))
+    store.counters.diskReads += 1
+    return true
+  }
+
+  private func answer(_ requester: Requester, _ result: Result<ReadReply.Page, ShardError>, into output: inout ReplicaOutput) {
+    let reply = ReadReply(shard: settings.shard, ticket: requester.ticket, result: result)
+    output.replies.append(AddressedReply(edge: requester.edge, reply: .read(reply)))
+  }
+
+  private func answer(_ edge: EdgeReactorID, _ reply: HistoryReply, into output: inout ReplicaOutput) {
+    output.replies.append(AddressedReply(edge: edge, reply: .history(reply)))
+  }
+
+  private func answer(_ scan: LogScan, _ context: ReadContext, into output: inout ReplicaOutput) {
+    if scan.isNearlyFull {
+      pendingReads.fullPageEnded(at: scan.position)
+      beginReadAhead(after: scan, at: context.now, into: &output)
+    }
+    let page = ReadReply.Page(
+      pieces: scan.pieces, upTo: scan.position, committed: store.committed, gap: gap(of: scan), isBehind: context.isBehind,
+      isLast: scan.position >= store.committed && store.state.topics.areClosed(scan.filters.filters))
+    let reply = ReadReply(shard: settings.shard, ticket: scan.ticket, result: .success(page))
+    output.replies.append(AddressedReply(edge: scan.edge, reply: .read(reply)))
+  }
+
+  private func answer(_ chain: TopicChainRead, _ context: ReadContext, into output: inout ReplicaOutput) {
+    switch chain.purpose {
+    case .history:
+      let reply = HistoryReply(shard: settings.shard, ticket: chain.ticket, result: .success(chain.found), isBehind: context.isBehind)
+      answer(chain.edge, reply, into: &output)
+    case .last(let upTo), .since(_, let upTo):
+      var whole = ByteBuffer(capacity: chain.bytes)
+      for record in chain.found.reversed() { whole.append(record) }
+      let pieces = whole.isEmpty ? [] : [whole.freeze()]
+      let reply = ReadReply(
+        shard: settings.shard, ticket: chain.ticket,
+        result: .success(ReadReply.Page(pieces: pieces, upTo: upTo, committed: upTo, isBehind: context.isBehind, isLast: chain.isLast)))
+      output.replies.append(AddressedReply(edge: chain.edge, reply: .read(reply)))
+    }
+  }
+
+  private func refuse(_ waiting: PendingReads.Operation, _ refusal: ShardError, into output: inout ReplicaOutput) {
+    switch waiting {
+    case .scan(let scan) where scan.completion != nil: scan.completion?(.failure(refusal))
+    case .scan(let scan), .time(let scan):
+      let reply = ReadReply(shard: settings.shard, ticket: scan.ticket, result: .failure(refusal))
+      output.replies.append(AddressedReply(edge: scan.edge, reply: .read(reply)))
+    case .chain(let chain):
+      if case .history = chain.purpose {
+        answer(chain.edge, HistoryReply(shard: settings.shard, ticket: chain.ticket, result: .failure(refusal)), into: &output)
+      } else {
+        let reply = ReadReply(shard: settings.shard, ticket: chain.ticket, result: .failure(refusal))
+        output.replies.append(AddressedReply(edge: chain.edge, reply: .read(reply)))
+      }
+    }
+  }
+}

@@ -1,0 +1,153 @@
+internal import Core
+internal import Journal
+internal import Raft
+internal import Shard
+
+/// The data of one replica: its log on the disk and in memory, the state after the committed entries, and the snapshots of that state.
+///
+/// The parts of a replica share it. It knows nothing about roles, requests or other replicas.
+final class ReplicaStore {
+  /// The journal appends a footer to the entries. With this much room, it need not copy them.
+  static var footerRoom: Int { 64 }
+
+  var log: JournalLog
+  var state: ShardState
+  var snapshots: SnapshotScheduler
+  var tail: RecentTail
+  /// Uncommitted appends, oldest first.
+  private(set) var queue = Queue<PendingAppend>()
+  private(set) var pendingBytes = 0
+  /// The newest message that was applied since the shard was opened. Before the first one, this is the end of the log at the start.
+  var newestMessage: Offset
+  var counters = ReplicaCounters()
+  private var lastTicket: UInt64 = 0
+
+  init(_ settings: ReplicaSettings, log: consuming JournalLog, state: ShardState, tail: RecentTail, at now: Instant) {
+    snapshots = SnapshotScheduler(settings, lastOffset: log.snapshotOffset ?? .zero, applied: state.applied, at: now)
+    self.log = log
+    self.state = state
+    self.tail = tail
+    newestMessage = state.applied
+  }
+
+  var committed: Offset { state.applied }
+  var beforeFirst: Offset { Offset(log.first.value - 1) }
+  var lastAppended: Offset { Offset(log.next.value - 1) }
+  /// The state is newer than the log: the replica has received a snapshot, and the entries before it are in transit.
+  var isBackfilling: Bool { lastAppended < state.applied }
+
+  /// Whether there are no other replicas. The memberships in a log that is being copied are history, and do not count.
+  func isOnlyReplica(of group: borrowing RaftGroup) -> Bool { group.isOnlyVoter && !log.isBeingFilled }
+
+  func enqueue(_ appended: consuming PendingAppend) {
+    pendingBytes += appended.cost
+    queue.append(appended)
+  }
+
+  func dequeue() -> PendingAppend {
+    let oldest = queue.removeFirst()
+    pendingBytes -= oldest.cost
+    return oldest
+  }
+
+  /// Keeps an append that was just applied in memory for subscribers, and counts its new entries.
+  func keep(_ appended: PendingAppend, newEntries: UInt64, hasCommands: Bool) {
+    counters.committed += newEntries
+    snapshots.note(bytes: appended.bytes.count, entries: Int(newEntries))
+    if hasCommands, appended.first == appended.last, appended.last <= log.durable {
+      tail.skip(appended.last, durable: log.durable)
+    } else {
+      tail.append(appended.bytes, first: appended.first, last: appended.last, cost: appended.cost, durable: log.durable)
+    }
+  }
+
+  /// Appends entries from the leader, or from consensus itself.
+  func append(_ write: LogWrite, into output: inout JournalOutput) {
+    let first = log.next
+    var entries = ByteBuffer(capacity: write.entries.count + ReplicaStore.footerRoom)
+    entries.append(write.entries)
+    let cost = entries.capacity
+    let bytes = log.append(entries, into: &output)
+    precondition(lastAppended == write.last, "the entries do not continue the log")
+    enqueue(PendingAppend(first: first, last: write.last, bytes: bytes, cost: cost, pendingReplies: .noReply))
+  }
+
+  /// Removes entries that the new leader does not have. Returns the replies that have waited for them, newest first.
+  func truncate(from cut: Offset, into output: inout JournalOutput) -> [PendingAppend.PendingReplies] {
+    let droppedBytes = queuedBytes(from: cut, through: log.extent(holding: cut).offsets.upperBound)
+    log.truncate(from: cut, droppedBytes: droppedBytes, into: &output)
+    var waiting: [PendingAppend.PendingReplies] = []
+    while let newest = queue.last, newest.last >= cut {
+      let item = queue.removeLast()
+      waiting.append(item.pendingReplies)
+      pendingBytes -= item.cost
+      guard !item.bytes.isEmpty, item.first < cut else { continue }
+      let kept = item.bytes.slice(0..<item.byteIndex(of: cut))
+      enqueue(PendingAppend(first: item.first, last: Offset(cut.value - 1), bytes: kept, cost: item.cost, pendingReplies: .noReply))
+      break
+    }
+    return waiting
+  }
+
+  private func queuedBytes(from cut: Offset, through last: Offset) -> Int {
+    var bytes = 0
+    for index in (0..<queue.count).reversed() {
+      let item = queue[index]
+      if item.last < cut { break }
+      if item.bytes.isEmpty || item.first > last { continue }
+      let start = item.first < cut ? item.byteIndex(of: cut) : 0
+      let end = item.last > last ? item.byteIndex(of: last.next) : item.bytes.count
+      bytes += end - start
+    }
+    return bytes
+  }
+
+  /// The append that contains an entry, if it is in memory.
+  func batch(holding offset: Offset) -> Bytes? {
+    if let batch = tail.batch(holding: offset) { return batch }
+    for index in 0..<queue.count where !queue[index].bytes.isEmpty && queue[index].first <= offset && offset <= queue[index].last {
+      return queue[index].bytes
+    }
+    return nil
+  }
+
+  /// Whether there is a message or a command at or after `offset`, as far as memory reaches. The log of an idle shard contains only entries of
+  /// consensus itself, which can be lost.
+  func hasUniqueData(from offset: Offset) -> Bool {
+    var next = offset
+    while next <= lastAppended {
+      guard let batch = batch(holding: next) else { return true }
+      let isOwn = batch.withUnsafeBytes { memory in
+        for entry in RecordSequence(trusting: memory) where entry.offset >= next {
+          guard entry.kind == .noOp || entry.kind == .membership else { return false }
+          next = entry.offset.next
+        }
+        return true
+      }
+      guard isOwn else { return true }
+    }
+    return false
+  }
+
+  /// Requests a read from the disk.
+  func read(_ plan: ReadPlan, into output: inout ReplicaOutput) -> ReadTicket {
+    lastTicket += 1
+    output.reads.append(ReplicaRead(ticket: ReadTicket(lastTicket), plan: plan))
+    return ReadTicket(lastTicket)
+  }
+
+  /// Removes the older snapshot, which is only needed if the newest one is damaged.
+  func removeFallbackSnapshot(into output: inout JournalOutput) {
+    log.removeOlderSnapshots(into: &output)
+    snapshots.olderRemoved()
+  }
+
+  /// Continues with this state after the log on the disk was emptied.
+  func restart(with state: ShardState, _ settings: ReplicaSettings, at now: Instant) {
+    let isSnapshotWanted = snapshots.isWanted
+    self.state = state
+    tail = RecentTail(limit: settings.recentTailBytes)
+    snapshots = SnapshotScheduler(settings, lastOffset: state.applied, applied: state.applied, at: now)
+    snapshots.isWanted = isSnapshotWanted
+  }
+}
