@@ -89,7 +89,7 @@ let modules: [Module] = [
   Module(
     path: "Sources/Node", kind: .pure,
     imports: [
-      "Core", "Clocks", "Hosting", "JSON", "HTTP", "MQTT", "Security", "Access", "Feeds", "Journal", "GroupLogs", "Raft", "Replica", "Gossip",
+      "Core", "Clocks", "Hosting", "JSON", "HTTP", "Security", "Access", "Feeds", "Journal", "GroupLogs", "Raft", "Replica", "Gossip",
       "Placement", "Sealing", "Wire", "Disks", "Links", "Broker", "EdgeKit", "Edge", "HTTPServer", "API", "WebSocketAPI", "DurableStreams",
       "MQTTServer", "Admin", "FeatureKit", "Consumers", "Presence", "Sessions", "SharedSubscriptions",
     ]),

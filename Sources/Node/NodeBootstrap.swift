@@ -7,7 +7,6 @@ internal import GroupLogs
 internal import HTTPServer
 internal import Hosting
 internal import Journal
-internal import MQTTServer
 internal import Placement
 internal import Sealing
 internal import Security
@@ -41,13 +40,9 @@ final class NodeBootstrap {
   private let machine: any Machine
   private let resolver: Worker
   /// The bound addresses. A port that the system has chosen stays the same in later runs.
-  private(set) var addresses: [String] = []
-  private var http: [Endpoint]
-  /// The bound address; nil if there is no MQTT listener.
-  private(set) var mqtt: Endpoint?
-  /// The bound addresses for encrypted connections.
-  private(set) var https: [Endpoint]
-  private(set) var mqtts: Endpoint?
+  private(set) var addresses: [ClientAddress]
+  /// What the plain addresses for HTTP have resolved to.
+  private(set) var httpSockets: [String] = []
   private let connections: any Connections
   private let access: AccessStore?
   private var clusterEndpoint: Endpoint
@@ -60,10 +55,7 @@ final class NodeBootstrap {
     started = machine.monotonicTime()
     self.configuration = configuration
     self.log = log
-    http = configuration.http
-    mqtt = configuration.mqtt
-    https = configuration.https
-    mqtts = configuration.mqtts
+    addresses = configuration.clientAddresses
     clusterEndpoint = configuration.clusterEndpoint
     replicas = configuration.isClustered ? configuration.replicas : 1
     secret = try NodeBootstrap.secret(configuration)
@@ -195,7 +187,7 @@ final class NodeBootstrap {
     let shards = cluster == nil ? configuration.shards : identity.shards
     var edge = edgeSettings(cluster ?? ClusterID(0), shards: shards)
     edge.isForming = cluster == nil
-    let httpAddress = http.first?.reachable(at: clusterPlan.port?.advertisedAddress.host ?? configuration.hostName).description ?? ""
+    let httpAddress = addresses.first?.endpoint.reachable(at: clusterPlan.port?.advertisedAddress.host ?? configuration.hostName).description ?? ""
     return NodePlan(
       configuration: configuration, node: identity.node, cluster: cluster ?? ClusterID(0), shardCount: shards, seed: machine.randomNumber(),
       store: store,
@@ -274,41 +266,32 @@ final class NodeBootstrap {
 
   private func bindListeners() throws(NodeStartError) -> [[ClientListener]] {
     var listeners = [[ClientListener]](repeating: [], count: configuration.reactors)
-    func claim(_ endpoint: Endpoint, speaking clientProtocol: ListenerProtocol, isEncrypted: Bool = false) throws(SystemError) -> Endpoint {
-      // Limit the unsent data in the kernel too, in addition to what the node itself buffers for a client.
-      let listening = try machine.listen(on: endpoint.address, loops: configuration.reactors, unsentBytes: 128 << 10)
-      for (reactor, list) in listening.enumerated() {
-        listeners[reactor] += list.map { ClientListener(listener: $0, speaks: clientProtocol, isEncrypted: isEncrypted) }
+    var bound: [ClientAddress] = []
+    for var address in addresses {
+      do throws(SystemError) {
+        // Limit the unsent data in the kernel too, in addition to what the node itself buffers for a client.
+        let listening = try machine.listen(on: address.endpoint.address, loops: configuration.reactors, unsentBytes: 128 << 10)
+        for (reactor, list) in listening.enumerated() {
+          listeners[reactor] += list.map { ClientListener(listener: $0, speaks: address.speaks, isEncrypted: address.isEncrypted) }
+        }
+        if address.endpoint.port == 0, let first = listening[0].first {
+          address.endpoint = Endpoint(host: address.endpoint.host, port: first.boundAddress.port)
+        }
+        bound.append(address)
+      } catch {
+        let message =
+          "Cannot listen for \(address.speaks.title)\(address.isEncrypted ? " with TLS" : ""): \(error)."
+          + (address.isOptional ? " The node starts without this address." : "")
+          + " Choose another address with \(address.flag)\(address.hintToTurnOff)."
+        guard address.isOptional else {
+          close(listeners)
+          throw NodeStartError(event: "listen", message: message)
+        }
+        log.warning("listen", message)
       }
-      guard endpoint.port == 0, let bound = listening[0].first else { return endpoint }
-      return Endpoint(host: endpoint.host, port: bound.boundAddress.port)
     }
-    do throws(SystemError) {
-      for index in http.indices { http[index] = try claim(http[index], speaking: .http) }
-    } catch {
-      close(listeners)
-      throw NodeStartError(event: "listen", message: "Cannot listen for HTTP: \(error). Choose another address with --http.")
-    }
-    addresses = listeners[0].map { $0.listener.boundAddress.description }
-    do throws(SystemError) {
-      for index in https.indices { https[index] = try claim(https[index], speaking: .http, isEncrypted: true) }
-      if let endpoint = mqtts { mqtts = try claim(endpoint, speaking: .mqtt, isEncrypted: true) }
-    } catch {
-      close(listeners)
-      throw NodeStartError(event: "listen", message: "Cannot listen for TLS: \(error). Choose another address with --https or --mqtts.")
-    }
-    guard let endpoint = mqtt else { return listeners }
-    do throws(SystemError) {
-      mqtt = try claim(endpoint, speaking: .mqtt)
-    } catch {
-      guard configuration.isMQTTExplicit else {
-        mqtt = nil
-        log.warning("listen", "MQTT is available only over WebSocket: \(error). Choose another address with --mqtt, or use --mqtt off.")
-        return listeners
-      }
-      close(listeners)
-      throw NodeStartError(event: "listen", message: "Cannot listen for MQTT: \(error). Choose another address with --mqtt, or use --mqtt off.")
-    }
+    addresses = bound
+    httpSockets = listeners[0].filter { $0.speaks == .http && !$0.isEncrypted }.map { $0.listener.boundAddress.description }
     return listeners
   }
 

@@ -3,6 +3,8 @@ internal import Broker
 internal import Core
 internal import Disks
 internal import Edge
+internal import EdgeKit
+internal import HTTPServer
 internal import Hosting
 
 /// One run of a node's event loops, as the main thread sees it.
@@ -109,29 +111,21 @@ final class NodeRun {
   }
 
   private func logStart() {
-    let addresses = bootstrap.addresses
-    let mqtt = LogValue(bootstrap.mqtt?.description ?? "off")
+    let node = [("node", LogValue(plan.configuration.name)), ("id", LogValue(plan.node))]
+    let addresses = listenerProtocols.map { ($0.option, boundAddresses(of: $0, isEncrypted: false)) }
     guard plan.hasCluster, !plan.clusterPlan.awaitsBrokers else {
-      log.info(
-        "started", "The node is not in a cluster yet. It refuses clients until it has joined one.",
-        [
-          "node": LogValue(plan.configuration.name), "id": LogValue(plan.node), "http": LogValue(addresses.joined(separator: ",")),
-          "mqtt": mqtt, "cluster-port": LogValue(plan.clusterPlan.port?.advertisedAddress.description ?? ""),
-        ])
-      return
+      let port = [("cluster-port", LogValue(plan.clusterPlan.port?.advertisedAddress.description ?? ""))]
+      return log.write(.info, "started", "The node is not in a cluster yet. It refuses clients until it has joined one.", node + addresses + port)
     }
-    log.info(
-      "started", "The node accepts clients. Its dashboard is at http://\(plan.httpAddress)/",
-      [
-        "node": LogValue(plan.configuration.name), "id": LogValue(plan.node), "cluster": LogValue(plan.cluster),
-        "http": LogValue(addresses.joined(separator: ",")), "mqtt": mqtt,
-        "data": LogValue(plan.store == nil ? "none" : plan.configuration.dataDirectory), "shards": LogValue(plan.shardCount),
-        "reactors": LogValue(plan.reactors),
-      ])
+    let cluster = [("cluster", LogValue(plan.cluster))]
+    let storage = [
+      ("data", LogValue(plan.store == nil ? "none" : plan.configuration.dataDirectory)), ("shards", LogValue(plan.shardCount)),
+      ("reactors", LogValue(plan.reactors)),
+    ]
+    log.write(.info, "started", "The node accepts clients. Its dashboard is at http://\(plan.httpAddress)/", node + cluster + addresses + storage)
     if plan.configuration.usesTLS {
-      log.info(
-        "tls", "The node accepts encrypted connections.",
-        ["https": LogValue(list(bootstrap.https)), "mqtts": LogValue(list(bootstrap.mqtts.map { [$0] } ?? []))])
+      let encrypted = listenerProtocols.map { ($0.tlsOption, boundAddresses(of: $0, isEncrypted: true)) }
+      log.write(.info, "tls", "The node accepts encrypted connections.", encrypted)
     }
     if plan.configuration.durability == .memory {
       log.warning(
@@ -142,8 +136,10 @@ final class NodeRun {
     for notice in plan.configuration.notices { log.info("notice", notice) }
   }
 
-  private func list(_ endpoints: [Endpoint]) -> String {
-    endpoints.isEmpty ? "off" : endpoints.map(\.description).joined(separator: ",")
+  private func boundAddresses(of listener: ListenerProtocol, isEncrypted: Bool) -> LogValue {
+    let named = bootstrap.addresses.filter { $0.speaks == listener && $0.isEncrypted == isEncrypted }.map(\.endpoint.description)
+    let list = listener == .http && !isEncrypted ? bootstrap.httpSockets : named
+    return LogValue(list.isEmpty ? "off" : list.joined(separator: ","))
   }
 
   // MARK: The operator's files

@@ -5,7 +5,6 @@ internal import DurableStreams
 public import EdgeKit
 public import FeatureKit
 internal import HTTPServer
-internal import MQTT
 internal import MQTTServer
 internal import Presence
 internal import Sessions
@@ -15,20 +14,33 @@ internal import WebSocketAPI
 /// The features of every shard. Brokers, routers and links know them only by this list.
 public let shardFeatures: [any ShardFeature.Type] = [ConsumerFeature.self, SessionFeature.self, GroupFeature.self, PresenceFeature.self]
 
-/// The protocols that have addresses of their own.
-public let listenerProtocols: [ListenerProtocol] = [.http, .mqtt]
-
 extension NodeConfiguration {
-  /// The protocols and features of every edge, each after those that it uses. The edge knows them only by this list.
-  func makePlugins() -> [any Plugin] {
+  /// The protocols and features of every edge, each after those that it uses. Options, addresses and the edge know them only by this list.
+  private func makePlugins(_ pluginValues: OptionValues) -> [any Plugin] {
     var httpSettings = HTTPSettings()
     (httpSettings.origins, httpSettings.hosts) = (origins, hostPolicy)
-    var mqttSettings = mqttSettings
-    mqttSettings.isOn = mqtt != nil || mqtts != nil
-    mqttSettings.channel.maximumPacketSize = mqttMaximumPacketBytes ?? maximumMessageBytes + NodeConfiguration.mqttPacketOverhead
     return [
-      ConsumerPlugin(), PresencePlugin(), HTTPPlugin(httpSettings), APIPlugin(), WebSocketPlugin(hasEcho: diagnostics), DurableStreamsPlugin(),
-      MQTTPlugin(mqttSettings), AdminPlugin(),
+      ConsumerPlugin(),
+      PresencePlugin(),
+      HTTPPlugin(httpSettings),
+      APIPlugin(),
+      WebSocketPlugin(hasEcho: diagnostics),
+      DurableStreamsPlugin(),
+      MQTTPlugin(pluginValues),
+      AdminPlugin(),
     ]
   }
+
+  func makePlugins() -> [any Plugin] {
+    var values = OptionValues()
+    (values.values, values.maximumMessage, values.openListeners) = (pluginOptions, maximumMessageBytes, clientAddresses.map(\.speaks))
+    return makePlugins(values).map(adjustPlugin)
+  }
+
+  fileprivate static var defaultPlugins: [any Plugin] { NodeConfiguration(name: "", reactors: 1).makePlugins(OptionValues()) }
 }
+
+let pluginTypes: [any Plugin.Type] = NodeConfiguration.defaultPlugins.map { type(of: $0) }
+
+/// The protocols that have addresses of their own. Those of HTTP are options of the node itself.
+public let listenerProtocols: [ListenerProtocol] = [.http] + pluginTypes.flatMap { $0.listeners }

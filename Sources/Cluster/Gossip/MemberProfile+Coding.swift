@@ -11,8 +11,7 @@ extension MemberProfile {
     case boot = 2
     case name = 3
     case version = 4
-    case http = 5
-    case mqtt = 6
+    case clientAddress = 5
     case rack = 7
     case cluster = 8
     case bootstrapExpect = 9
@@ -28,8 +27,7 @@ extension MemberProfile {
     buffer.append(field: Tag.boot.rawValue, number: boot)
     buffer.append(field: Tag.name.rawValue, text: name)
     buffer.append(field: Tag.version.rawValue, text: version)
-    buffer.append(field: Tag.http.rawValue, text: httpAddress)
-    buffer.append(field: Tag.mqtt.rawValue, text: mqttAddress)
+    buffer.append(field: Tag.clientAddress.rawValue, text: clientAddress)
     buffer.append(field: Tag.rack.rawValue, text: rack)
     if let cluster { buffer.append(field: Tag.cluster.rawValue, number: cluster.value) }
     if bootstrapExpect != 0 { buffer.append(field: Tag.bootstrapExpect.rawValue, number: bootstrapExpect) }
@@ -65,8 +63,7 @@ extension MemberProfile {
     case .boot: boot = try value.singleNumber()
     case .name: name = try value.text(atMost: Self.maximumName)
     case .version: version = try value.text(atMost: Self.maximumVersion)
-    case .http: httpAddress = try value.text(atMost: Self.maximumAddress)
-    case .mqtt: mqttAddress = try value.text(atMost: Self.maximumAddress)
+    case .clientAddress: clientAddress = try value.text(atMost: Self.maximumAddress)
     case .rack: rack = try value.text(atMost: Self.maximumRack)
     case .cluster: cluster = ClusterID(try value.singleNumber())
     case .bootstrapExpect: bootstrapExpect = try value.singleByte()

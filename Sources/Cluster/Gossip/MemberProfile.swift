@@ -15,9 +15,8 @@ public struct MemberProfile: Hashable, Sendable {
   public var boot: UInt64
   public var name: String
   public var version = ""
-  /// The addresses for clients, as text, for status output and redirects.
-  public var httpAddress = ""
-  public var mqttAddress = ""
+  /// Where clients reach the node, as text for the status.
+  public var clientAddress = ""
   /// Replicas of a shard are placed on different racks if there are several.
   public var rack = ""
   /// The cluster that the node's data belongs to; nil if it has none yet.
@@ -48,8 +47,7 @@ public struct MemberProfile: Hashable, Sendable {
   private var texts: [(String, String, Int)] {
     [
       ("the node's name", name, Self.maximumName), ("the version", version, Self.maximumVersion),
-      ("the HTTP address", httpAddress, Self.maximumAddress), ("the MQTT address", mqttAddress, Self.maximumAddress),
-      ("the rack", rack, Self.maximumRack),
+      ("the address for clients", clientAddress, Self.maximumAddress), ("the rack", rack, Self.maximumRack),
     ]
   }
 }

@@ -12,12 +12,12 @@ extension EdgeReactor {
   public func drain(over window: TimeSpan) {
     isDraining = true
     let clients = connections.keys.compactMap { connections[$0] }
-    let busy = clients.filter { !$0.session.isIdle($0) }
+    let busy = clients.filter { !$0.status.isIdle }
     for (index, connection) in busy.enumerated() {
       let delay = TimeSpan(nanoseconds: window.nanoseconds / Int64(busy.count) * Int64(index))
       scheduledDisconnects.append((now + delay, connection.key))
     }
-    for connection in clients where connection.session.isIdle(connection) {
+    for connection in clients where connection.status.isIdle {
       scheduledDisconnects.append((now + min(window, Self.idleDrainDelay), connection.key))
     }
     scheduledDisconnects.sort { $0.0 < $1.0 }

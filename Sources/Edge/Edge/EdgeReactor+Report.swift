@@ -89,7 +89,7 @@ extension EdgeReactor {
   func measure(_ slots: Range<Int>, into gauges: inout ClientGauges) {
     for slot in slots.clamped(to: 0..<connections.slotCount) {
       guard let connection = connections[slot: slot] else { continue }
-      gauges.connections[connection.session.transport.index] += 1
+      gauges.connections[connection.transportIndex] += 1
       if let reader = connection.reader, !reader.isParked {
         gauges.behind += 1
         gauges.queuedBytes += reader.heldBytes

@@ -40,6 +40,7 @@ public final class EdgeReactor: EdgeState {
   let connectionBudget: ConnectionBudget
   var connections = SlotTable<Connection>()
   /// One for each transport.
+  private(set) var transports: [Transport] = []
   private(set) var closingProtocols: [ClosingProtocol] = []
   /// Connections to write to at the end of this turn.
   var connectionsToWrite: [Connection] = []
@@ -84,7 +85,8 @@ public final class EdgeReactor: EdgeState {
     registry = Registry(self)
     for plugin in plugins { plugin.install(in: registry) }
     for (encoder, transport) in registry.formats { fanout.addFormat(encoder, of: transport) }
-    closingProtocols = registry.transports.map(ClosingProtocol.init)
+    transports = registry.transports
+    closingProtocols = transports.map(ClosingProtocol.init)
     (sweptGauges, lastGauges) = (ClientGauges(registry), ClientGauges(registry))
     scheduleMaintenance()
   }

@@ -52,7 +52,7 @@ public protocol ConnectionCommands: ClientState {
   func resumeInput(evenIfEmpty: Bool)
   /// The input that `receive` has not consumed.
   var undecodedBytes: Int { get }
-  /// Call this when `heldBytes` has changed.
+  /// Call this when `ClientStatus.heldBytes` has changed.
   func countMemory()
 
   /// Replaces the client's timer.

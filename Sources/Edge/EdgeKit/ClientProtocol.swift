@@ -11,14 +11,15 @@ public import Reading
 ///   socket ◀─ output ◀───┘      ▲─ publishFinished, events ◀───────┘
 /// ```
 public protocol ClientProtocol: AnyObject {
-  /// What status and metrics call its clients.
-  var transport: Transport { get }
-  var traits: ClientTraits { get }
-  /// Nil if a client has one subscription at most.
-  var subscriber: (any Subscriber)? { get }
+  /// The edge reads it when the client begins to speak the protocol, so it must not change.
+  var profile: ClientProfile { get }
+  /// What the edge needs to know now and then: when it drains, when access rules change, and when a client does not read.
+  func status(of client: Client) -> ClientStatus
 
   /// Handles input, and returns how many bytes it has consumed. The rest is passed again, with newer input after it.
   func receive(_ input: UnsafeMutableRawBufferPointer, from client: Client) -> Int
+  /// Whether further input must wait, for example for a response.
+  func isInputPaused(_ client: Client) -> Bool
   /// Pass the events that need nothing special to `handleByDefault`.
   func handle(_ event: ClientEvent, _ client: Client)
   func handle(_ event: SubscriptionEvent, _ client: Client)
@@ -26,15 +27,33 @@ public protocol ClientProtocol: AnyObject {
   func publishFinished(_ number: UInt32, _ shard: ShardID, _ outcome: PublishResult.Outcome, _ client: Client)
   /// Only with `deliversItself`. Returns false, and writes nothing, if the client accepts no more until `continueReading`.
   func deliver(_ record: RecordView, _ shard: ShardID, isCurrent: Bool, _ client: Client) -> Bool
+}
 
-  /// Whether further input must wait, for example for a response.
-  func isInputPaused(_ client: Client) -> Bool
+/// How the edge treats the clients of a protocol.
+public struct ClientProfile {
+  /// What status and metrics call them.
+  public let transport: Transport
+  public let traits: ClientTraits
+  /// Nil if a client has one subscription at most.
+  public let subscriber: (any Subscriber)?
+
+  public init(_ transport: Transport, traits: ClientTraits = [], subscriber: (any Subscriber)? = nil) {
+    (self.transport, self.traits, self.subscriber) = (transport, traits, subscriber)
+  }
+}
+
+/// What only the protocol knows about a client.
+public struct ClientStatus {
   /// Whether the client waits for nothing and can be disconnected without notice.
-  func isIdle(_ client: Client) -> Bool
-  /// The memory that it holds for the client besides the output, where that can be much more than the client has sent.
-  var heldBytes: Int { get }
+  public let isIdle: Bool
+  /// The memory that the protocol holds for the client besides the output, where that can be much more than the client has sent.
+  public let heldBytes: Int
   /// Whether the client may still do what the protocol does for it outside of subscriptions. The edge checks those itself.
-  func mayContinue(_ client: Client) -> Bool
+  public let mayContinue: Bool
+
+  public init(isIdle: Bool = false, heldBytes: Int = 0, mayContinue: Bool = true) {
+    (self.isIdle, self.heldBytes, self.mayContinue) = (isIdle, heldBytes, mayContinue)
+  }
 }
 
 public struct ClientTraits: OptionSet, Sendable {
@@ -51,18 +70,12 @@ public struct ClientTraits: OptionSet, Sendable {
 
 /// What most protocols do.
 extension ClientProtocol {
-  public var traits: ClientTraits { [] }
-  public var subscriber: (any Subscriber)? { nil }
-
+  public func status(of client: Client) -> ClientStatus { ClientStatus() }
+  public func isInputPaused(_ client: Client) -> Bool { client.output.pendingBytes > RequestLimits.queuedResponseBytes }
   public func handle(_ event: ClientEvent, _ client: Client) { client.handleByDefault(event) }
   public func handle(_ event: SubscriptionEvent, _ client: Client) { client.handleByDefault(event) }
   public func publishFinished(_ number: UInt32, _ shard: ShardID, _ outcome: PublishResult.Outcome, _ client: Client) {}
   public func deliver(_ record: RecordView, _ shard: ShardID, isCurrent: Bool, _ client: Client) -> Bool { false }
-
-  public func isInputPaused(_ client: Client) -> Bool { client.output.pendingBytes > RequestLimits.queuedResponseBytes }
-  public func isIdle(_ client: Client) -> Bool { false }
-  public var heldBytes: Int { 0 }
-  public func mayContinue(_ client: Client) -> Bool { true }
 }
 
 /// What happens to a client.
@@ -136,7 +149,7 @@ extension ClientCommands {
   public func handleByDefault(_ event: SubscriptionEvent) {
     switch event {
     case .gap, .revoked, .failed, .overBudget: closeWhenSent()
-    case .closed: if session.subscriber == nil { closeWhenSent() }
+    case .closed: if session.profile.subscriber == nil { closeWhenSent() }
     case .started, .outputBegins, .joinedStream, .leftStream, .caughtUp: break
     }
   }

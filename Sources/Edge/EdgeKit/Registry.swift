@@ -4,8 +4,20 @@ public import Feeds
 
 /// A protocol, or the part of a feature that runs in the edge. One value serves all event loops of a node.
 public protocol Plugin: Sendable {
+  /// The protocols for which the node offers addresses. `install` says what serves their clients, see `Registry.listeners`.
+  static var listeners: [ListenerProtocol] { get }
+  /// Its options of `tidings serve`, apart from the addresses. It reads them from the `OptionValues` with which it is created.
+  static var options: [Option] { get }
+  /// What is risky about its settings, for `tidings check-config`.
+  var warnings: [(problem: String, hint: String)] { get }
   /// Creates what the plug-in needs on one event loop. The plug-ins that precede it in the node's list are installed already.
   func install(in registry: Registry)
+}
+
+extension Plugin {
+  public static var listeners: [ListenerProtocol] { [] }
+  public static var options: [Option] { [] }
+  public var warnings: [(problem: String, hint: String)] { [] }
 }
 
 /// What the plug-ins of one event loop offer, and what they do in its turns. The edge runs it in the order of registration, and knows none of them.
@@ -91,6 +103,13 @@ public final class Registry {
 
 /// A protocol that clients speak from their first byte on. Each has its own addresses.
 public struct ListenerProtocol: Hashable, Sendable {
+  /// What the help text and the log call it.
+  public let title: String
+  /// The names of the options for its plain and its encrypted address.
+  public let option: String
+  public let tlsOption: String
+  /// Without its option, the node listens on this port of the loopback address, unless the port is taken. With nil, it does not listen then.
+  public let defaultPort: UInt16?
   /// The names with which clients choose it on an encrypted connection (ALPN, RFC 7301). The first is preferred.
   public let applicationProtocols: [String]
   /// Whether an orchestrator checks the node through it. Some connections are reserved for that.
@@ -98,9 +117,16 @@ public struct ListenerProtocol: Hashable, Sendable {
   /// What a client is told if the node has no file descriptor left for it.
   public let busyResponse: String
 
-  public init(applicationProtocols: [String], servesHealthChecks: Bool = false, busyResponse: String = "") {
+  public init(
+    _ title: String, option: String, tlsOption: String, defaultPort: UInt16? = nil, applicationProtocols: [String],
+    servesHealthChecks: Bool = false, busyResponse: String = ""
+  ) {
+    (self.title, self.option, self.tlsOption, self.defaultPort) = (title, option, tlsOption, defaultPort)
     (self.applicationProtocols, self.servesHealthChecks, self.busyResponse) = (applicationProtocols, servesHealthChecks, busyResponse)
   }
+
+  public static func == (one: Self, other: Self) -> Bool { one.option == other.option }
+  public func hash(into hasher: inout Hasher) { hasher.combine(option) }
 }
 
 /// How clients are connected, as status and metrics call it, and what they have received from one event loop.

@@ -90,7 +90,7 @@ extension ClusterService {
       case .left: .left
       }
     return PeerView.Member(
-      node: member.id, name: member.profile.name, role: "\(member.profile.role)", status: status, httpAddress: member.profile.httpAddress,
+      node: member.id, name: member.profile.name, role: "\(member.profile.role)", status: status, httpAddress: member.profile.clientAddress,
       clusterAddress: "\(member.address)", version: member.profile.version)
   }
 }

@@ -85,7 +85,7 @@ final class ClusterService: LinkHost, GossipHost {
   var profile: MemberProfile {
     var profile = MemberProfile(role: cluster.gossipRole, boot: port?.plan.incarnation ?? 0, name: String(plan.configuration.name.prefix(64)))
     profile.version = TidingsNode.version
-    profile.httpAddress = plan.httpAddress
+    profile.clientAddress = plan.httpAddress
     profile.rack = plan.configuration.rack
     profile.cluster = plan.hasCluster ? plan.cluster : nil
     profile.bootstrapExpect = UInt8(clamping: cluster.formationSettings.expectedBrokers)

@@ -1,4 +1,5 @@
 internal import Core
+internal import EdgeKit
 internal import Hosting
 internal import Sealing
 
@@ -18,7 +19,7 @@ public struct ConfigurationCheck: Sendable {
     mistakes = earlier + reading.mistakes
     if !depends.contains(where: reading.isInvalid) {
       mistakes += reading.configuration.exposureProblems
-      if !["http", "mqtt", "bootstrap-expect"].contains(where: reading.isInvalid) {
+      if !(listenerProtocols.map(\.option) + ["bootstrap-expect"]).contains(where: reading.isInvalid) {
         mistakes += reading.configuration.addressConflicts(machine.resolve)
       }
     }

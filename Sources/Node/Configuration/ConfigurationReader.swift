@@ -1,4 +1,5 @@
 import Core
+import EdgeKit
 
 /// One setting in the configuration file.
 public struct FileSetting: Sendable, Equatable {
@@ -40,7 +41,7 @@ public struct ConfigurationFile: Sendable {
 public struct ConfigurationReader: Sendable {
   /// A value and where it was set, for error messages.
   private struct SourcedValue {
-    let option: ServeOption
+    let option: Option
     let text: String
     let location: String
     /// The location in a short form, for tables.
@@ -135,10 +136,10 @@ public struct ConfigurationReader: Sendable {
       SourcedValue(option: option, text: try ConfigurationReader.text(setting.value, for: option, at: location), location: location, source: source))
   }
 
-  private static func text(_ value: FileSetting.Value, for option: ServeOption, at location: String) throws(UsageError) -> String {
+  private static func text(_ value: FileSetting.Value, for option: Option, at location: String) throws(UsageError) -> String {
     switch (value, option.kind) {
     case (.flag(let on), .flag): return on ? "on" : "off"
-    // `mqtt: false` is equivalent to `mqtt: "off"`.
+    // `cluster: false` is equivalent to `cluster: "off"`.
     case (.flag(false), .endpoint): return "off"
     case (.text(let text), _): return text
     case (.number(let digits), .number), (.number(let digits), .size): return digits

@@ -1,4 +1,5 @@
 import Core
+import EdgeKit
 
 /// Finds settings that are valid but risky on this machine.
 struct ConfigurationWarnings {
@@ -60,7 +61,8 @@ struct ConfigurationWarnings {
       found += problems.map { UsageError($0, hint: "renew it; a running node loads the new file by itself") }
     }
     for option in ["certificate", "client-ca"] where !configuration.usesTLS && reading.isSet(option) {
-      found.append(UsageError("--\(option) has no effect: the node does not listen for TLS", hint: "add --https or --mqtts"))
+      let flags = listenerProtocols.map { "--" + $0.tlsOption }.joined(separator: " or ")
+      found.append(UsageError("--\(option) has no effect: the node does not listen for TLS", hint: "add \(flags)"))
     }
     if !configuration.isClustered, reading.isSet("cluster-certificate") {
       found.append(UsageError("--cluster-certificate has no effect: the node is not part of a cluster", hint: "add --cluster or --join"))
@@ -148,13 +150,7 @@ struct ConfigurationWarnings {
           "--heartbeat \(configuration.heartbeat.text) is too long for many proxies: they close connections that are idle for that long",
           hint: "use less than 60s, or increase the proxies' timeouts"))
     }
-    if configuration.maximumMessageBytes > configuration.mqttMaximumPacketBytes ?? Int.max {
-      found.append(
-        UsageError(
-          "--mqtt-max-packet is smaller than --max-message: MQTT clients cannot publish the largest messages",
-          hint: "make it 64KiB larger than --max-message"))
-    }
-    return found
+    return found + configuration.makePlugins().flatMap(\.warnings).map { UsageError($0.problem, hint: $0.hint) }
   }
 
   /// Options that have no effect on this kind of node.

@@ -7,6 +7,7 @@ extension NodeConfiguration {
     let endpoint: Endpoint
     /// What the endpoint's host resolves to. Empty for an unknown name: binding the address reports that error.
     let addresses: [SocketAddress]
+    var hintToTurnOff = ""
 
     /// IPv4 and IPv6 have separate ports: `[::]` means all IPv6 addresses, but no IPv4 address.
     func conflicts(with other: ListenAddress) -> Bool {
@@ -19,25 +20,18 @@ extension NodeConfiguration {
 
   /// Addresses that the node would bind twice.
   func addressConflicts(_ resolve: (Endpoint) -> [SocketAddress]) -> [UsageError] {
-    func listener(_ option: String, _ endpoint: Endpoint) -> ListenAddress {
-      ListenAddress(option: option, endpoint: endpoint, addresses: resolve(endpoint))
+    var doors: [ListenAddress] = []
+    for address in clientAddresses {
+      let door = ListenAddress(
+        option: address.flag, endpoint: address.endpoint, addresses: resolve(address.endpoint), hintToTurnOff: address.hintToTurnOff)
+      if !address.isOptional || !doors.contains(where: door.conflicts) { doors.append(door) }
     }
-    // In the order in which a node binds them.
-    var doors = http.map { listener("--http", $0) }
-    doors += https.map { listener("--https", $0) }
-    let web = doors
-    if let mqtt {
-      let door = listener("--mqtt", mqtt)
-      // If the default MQTT address is taken, the node starts without it.
-      if isMQTTExplicit || !web.contains(where: door.conflicts) { doors.append(door) }
-    }
-    if let mqtts { doors.append(listener("--mqtts", mqtts)) }
-    if isClustered { doors.append(listener("--cluster", clusterEndpoint)) }
+    if isClustered { doors.append(ListenAddress(option: "--cluster", endpoint: clusterEndpoint, addresses: resolve(clusterEndpoint))) }
     var found: [UsageError] = []
     for (index, door) in doors.enumerated() {
       guard let other = doors[..<index].first(where: door.conflicts) else { continue }
       let way = door.endpoint == other.endpoint ? "are the same address" : "overlap"
-      let off = [door.option, other.option].contains("--mqtt") ? ", or use --mqtt off" : ""
+      let off = door.hintToTurnOff.isEmpty ? other.hintToTurnOff : door.hintToTurnOff
       found.append(
         UsageError(
           "\(other.option) \(other.endpoint) and \(door.option) \(door.endpoint) \(way)", hint: "give \(door.option) another port\(off)"))

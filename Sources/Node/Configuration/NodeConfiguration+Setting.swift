@@ -1,21 +1,16 @@
 import Core
-import MQTT
-internal import MQTTServer
+import EdgeKit
 import Replica
 import Security
 
 extension NodeConfiguration {
   /// Parses `text` and sets `option` to it. `location` says in error messages where the text was written.
-  mutating func set(_ option: ServeOption, to text: String, at location: String) throws(UsageError) {
+  mutating func set(_ option: Option, to text: String, at location: String) throws(UsageError) {
     switch option.name {
     case "role": role = try NodeConfiguration.choice(text, option, at: location)
     case "node": name = try NodeConfiguration.name(text, at: location)
     case "http": http = try NodeConfiguration.endpoints(text, at: location)
-    case "mqtt":
-      mqtt = text == "off" ? nil : try OptionValue.endpoint(text, of: location)
-      isMQTTExplicit = true
     case "https": https = text == "off" ? [] : try NodeConfiguration.endpoints(text, at: location)
-    case "mqtts": mqtts = text == "off" ? nil : try OptionValue.endpoint(text, of: location)
     case "access": access.rules = try NodeConfiguration.fileName(text, at: location)
     case "password-file": access.passwords = try NodeConfiguration.fileName(text, at: location)
     case "jwt-secret-file": access.tokenSecret = try NodeConfiguration.fileName(text, at: location)
@@ -26,19 +21,6 @@ extension NodeConfiguration {
     case "certificate": certificateFiles = NodeConfiguration.splitList(text)
     case "client-ca": clientAuthorityFile = try NodeConfiguration.fileName(text, at: location)
     case "key": keyFiles = NodeConfiguration.splitList(text)
-    case "mqtt-max-keepalive":
-      let span = try OptionValue.duration(text, in: ServeOption.Bounds.keepAlive, of: location)
-      mqttSettings.channel.maximumKeepAlive = Int((span.milliseconds + 999) / 1000)
-    case "mqtt-max-session-expiry":
-      let span = try OptionValue.duration(text, in: ServeOption.Bounds.sessionExpiry, of: location)
-      mqttSettings.channel.sessionExpiryMaximum = UInt32(clamping: (span.milliseconds + 999) / 1000)
-    case "mqtt-receive-maximum": mqttSettings.channel.receiveMaximum = try OptionValue.number(text, in: ServeOption.Bounds.mqttCount, of: location)
-    case "mqtt-max-packet": mqttMaximumPacketBytes = try OptionValue.size(text, in: ServeOption.Bounds.mqttPacket, of: location)
-    case "mqtt-max-inflight": mqttSettings.channel.maximumInFlight = try OptionValue.number(text, in: ServeOption.Bounds.mqttCount, of: location)
-    case "mqtt-max-qos":
-      mqttSettings.channel.maximumQoS = MQTTQoS(rawValue: UInt8(try OptionValue.number(text, in: 0...2, of: location))) ?? .exactlyOnce
-    case "mqtt-topic-alias-maximum":
-      mqttSettings.channel.topicAliasMaximum = try OptionValue.number(text, in: ServeOption.Bounds.mqttAliases, of: location)
     case "cluster":
       isClusterOff = text == "off"
       cluster = isClusterOff ? nil : try OptionValue.endpoint(text, of: location)
@@ -82,11 +64,32 @@ extension NodeConfiguration {
     case "diagnostics": diagnostics = try OptionValue.flag(text, of: location)
     case "log-format": logFormat = try NodeConfiguration.choice(text, option, at: location) as LogFormat
     case "log-level": logLevel = try NodeConfiguration.choice(text, option, at: location)
-    default: preconditionFailure("--\(option.name) is in the table of options, but nothing sets it")
+    default: try setForPlugin(option, to: text, at: location)
     }
   }
 
-  private static func choice<T: RawRepresentable>(_ text: String, _ option: ServeOption, at location: String) throws(UsageError) -> T
+  private mutating func setForPlugin(_ option: Option, to text: String, at location: String) throws(UsageError) {
+    if listenerProtocols.contains(where: { option.name == $0.option || option.name == $0.tlsOption }) {
+      pluginAddresses[option.name] = text == "off" ? [] : [try OptionValue.endpoint(text, of: location)]
+      return
+    }
+    precondition(pluginTypes.contains { $0.options.contains { $0.name == option.name } }, "nothing sets --\(option.name)")
+    let value: any Sendable
+    switch option.kind {
+    case .text: value = text
+    case .flag: value = try OptionValue.flag(text, of: location)
+    case .choice(let words): value = try OptionValue.choice(text, of: words, for: location)
+    case .number(let range): value = try OptionValue.number(text, in: range, of: location)
+    case .duration(let range): value = try OptionValue.duration(text, in: range, of: location)
+    case .size(let range): value = try OptionValue.size(text, in: range, of: location)
+    case .endpoint: value = text == "off" ? text : try OptionValue.endpoint(text, of: location).description
+    case .endpoints: value = try NodeConfiguration.endpoints(text, at: location).map(\.description)
+    case .list: value = NodeConfiguration.splitList(text)
+    }
+    pluginOptions[option.name] = value
+  }
+
+  private static func choice<T: RawRepresentable>(_ text: String, _ option: Option, at location: String) throws(UsageError) -> T
   where T.RawValue == String {
     guard case .choice(let words) = option.kind else { preconditionFailure("--\(option.name) is not a choice of words") }
     let word = try OptionValue.choice(text, of: words, for: location)

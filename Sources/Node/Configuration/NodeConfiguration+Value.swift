@@ -1,5 +1,3 @@
-import Core
-
 extension NodeConfiguration {
   /// The value that applies if `option` is not set, where the help text does not state it; nil where it does.
   ///
@@ -13,11 +11,7 @@ extension NodeConfiguration {
     case "data": role == .edge ? "none" : nil
     case "reactors": "\(reactors)"
     case "auth": access.isEmpty ? authentication.rawValue : "by --access"
-    case "mqtt-max-packet": ByteSize.text(maximumMessageBytes + NodeConfiguration.mqttPacketOverhead)
     default: nil
     }
   }
-
-  /// The space for topic and properties in an MQTT packet, in addition to the largest message.
-  static let mqttPacketOverhead = 64 << 10
 }

@@ -1,8 +1,6 @@
 package import Broker
 public import Core
 package import EdgeKit
-internal import MQTT
-public import MQTTServer
 internal import Replica
 public import Security
 
@@ -39,24 +37,15 @@ public struct NodeConfiguration: Sendable {
   /// The host name of the machine or container.
   public let hostName: String
   public var http = [Endpoint(host: "127.0.0.1", port: 8080)]
-  /// nil if MQTT is off.
-  public var mqtt: Endpoint? = Endpoint(host: "127.0.0.1", port: 1883)
-  /// Whether `--mqtt` was set. Then the address must be available.
-  public var isMQTTExplicit = false
   /// The addresses for encrypted connections. They need a certificate.
   public var https: [Endpoint] = []
-  public var mqtts: Endpoint?
+  /// The addresses of the plug-ins' protocols and their other options, by the name of the option, as far as they are set.
+  var pluginAddresses: [String: [Endpoint]] = [:]
+  var pluginOptions: [String: any Sendable] = [:]
   public var certificateFiles: [String] = []
   public var keyFiles: [String] = []
   /// The authorities whose certificates identify clients.
   public var clientAuthorityFile: String?
-  public var mqttSettings: MQTTSettings = {
-    var settings = MQTTSettings()
-    settings.channel.sessionExpiryMaximum = 7 * 24 * 3600
-    return settings
-  }()
-  /// nil: large enough for the largest message.
-  public var mqttMaximumPacketBytes: Int?
   /// The address for other nodes, if it was set; nil stands for the default.
   public var cluster: Endpoint?
   public var isClusterOff = false
@@ -110,6 +99,7 @@ public struct NodeConfiguration: Sendable {
   /// Change the sizes and times that no option sets. The simulator makes them small, so that every limit is reached within seconds.
   package var adjustEdge: @Sendable (inout EdgeSettings) -> Void = { _ in }
   package var adjustBroker: @Sendable (inout BrokerSettings) -> Void = { _ in }
+  package var adjustPlugin: @Sendable (any Plugin) -> any Plugin = { $0 }
 
   /// The defaults. `name` is the host name, `reactors` the number of processors.
   public init(name: String, reactors: Int) {
@@ -148,8 +138,7 @@ extension NodeConfiguration {
 
   /// Addresses on which clients from other machines can connect.
   var publicListeners: [(option: String, endpoint: Endpoint)] {
-    let web = http.map { ("--http", $0) } + https.map { ("--https", $0) }
-    return (web + (mqtt.map { [("--mqtt", $0)] } ?? []) + (mqtts.map { [("--mqtts", $0)] } ?? [])).filter { !$0.1.isLoopback }
+    clientAddresses.filter { !$0.endpoint.isLoopback }.map { ($0.flag, $0.endpoint) }
   }
 
   /// The names to which the node answers; nil: all. With access control, a page under a foreign name gets no more than every other client.
@@ -160,7 +149,7 @@ extension NodeConfiguration {
   }
 
   /// Whether any listener encrypts its connections.
-  package var usesTLS: Bool { !https.isEmpty || mqtts != nil }
+  package var usesTLS: Bool { clientAddresses.contains(where: \.isEncrypted) }
 
   private var accessProblems: [UsageError] {
     if isAuthenticationExplicit, !access.isEmpty {
@@ -173,10 +162,10 @@ extension NodeConfiguration {
   }
 
   private var certificateProblems: [UsageError] {
-    if usesTLS, certificateFiles.isEmpty {
+    if let encrypted = clientAddresses.first(where: \.isEncrypted), certificateFiles.isEmpty {
       return [
         UsageError(
-          "\(https.isEmpty ? "--mqtts" : "--https") needs a certificate",
+          "\(encrypted.flag) needs a certificate",
           hint: "use --certificate FILE --key FILE; 'tidings certificate' makes one for development")
       ]
     }

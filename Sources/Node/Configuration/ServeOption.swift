@@ -1,46 +1,11 @@
-public import Core
+internal import Core
+public import EdgeKit
 internal import Replica
 
-/// The type of an option's value. It also determines which JSON5 types are accepted in the file.
-public enum OptionKind: Sendable, Equatable {
-  case text
-  case flag
-  case choice([String])
-  case number(ClosedRange<Int>)
-  case duration(ClosedRange<TimeSpan>)
-  case size(ClosedRange<Int>)
-  case endpoint
-  case endpoints
-  case list
-}
+/// The options of `tidings serve`: those of the node itself, and those that its plug-ins declare.
+public enum ServeOption {
+  static let variablePrefix = "TIDINGS_"
 
-/// One option of `tidings serve`. Flags, environment variables, keys of the configuration file and the help text are all
-/// derived from the table of these options.
-public struct ServeOption: Sendable {
-  public let name: String
-  public let placeholder: String
-  public let kind: OptionKind
-  /// As the help text shows it.
-  public let defaultText: String
-  public let help: String
-
-  init(_ name: String, _ placeholder: String, _ kind: OptionKind, default defaultText: String, _ help: String) {
-    self.name = name
-    self.placeholder = placeholder
-    self.kind = kind
-    self.defaultText = defaultText
-    self.help = help
-  }
-
-  /// The environment variable for this option.
-  public var variable: String {
-    ServeOption.variablePrefix + String(name.uppercased().map { $0 == "-" ? "_" : $0 })
-  }
-
-  public static let variablePrefix = "TIDINGS_"
-}
-
-extension ServeOption {
   /// The allowed range of each value. Limits for memory and time are generous; limits of a format are exact.
   enum Bounds {
     static let shards = 1...Cursor.maximumPositions
@@ -54,11 +19,6 @@ extension ServeOption {
     static let userMemoryBytes = 1 << 20...1 << 40
     static let writeTimeout = TimeSpan.seconds(1)...TimeSpan.seconds(24 * 3600)
     static let heartbeat = TimeSpan.seconds(1)...TimeSpan.seconds(600)
-    static let keepAlive = TimeSpan.seconds(1)...TimeSpan.seconds(0xffff)
-    static let sessionExpiry = TimeSpan.seconds(1)...TimeSpan.seconds(3650 * 24 * 3600)
-    static let mqttCount = 1...0xffff
-    static let mqttAliases = 0...0xffff
-    static let mqttPacket = 1024...256 << 20
     static let replaceAfter = TimeSpan.seconds(1)...TimeSpan.seconds(7 * 24 * 3600)
     /// In bytes. Gossip carries at most this much.
     static let rack = 64
@@ -66,154 +26,132 @@ extension ServeOption {
   }
 
   /// All options, in the order of the help text.
-  public static let table: [ServeOption] = groups.flatMap(\.options)
+  public static let table: [Option] = groups.flatMap(\.options)
 
-  private static let groups: [(heading: String, options: [ServeOption])] = [
-    ("Node", node), ("Addresses and TLS", addresses), ("Cluster", cluster), ("Storage", storage), ("Access", access), ("Clients", clients),
-    ("MQTT", mqtt), ("Logging and diagnostics", logging),
-  ]
+  private static let groups: [(heading: String, options: [Option])] =
+    [("Node", node), ("Addresses and TLS", addresses), ("Cluster", cluster), ("Storage", storage), ("Access", access), ("Clients", clients)]
+    + pluginGroups + [("Logging and diagnostics", logging)]
 
-  private static let node: [ServeOption] = [
-    ServeOption(
+  private static var pluginGroups: [(heading: String, options: [Option])] {
+    pluginTypes.map { ($0.listeners.first?.title ?? "Clients", $0.listeners.flatMap(\.addressOptions) + $0.options) }
+  }
+
+  private static let node: [Option] = [
+    Option(
       "role", "ROLE", .choice(["all", "broker", "edge"]), default: "all",
       "'broker' stores messages, 'edge' only serves clients, 'all' does both"),
-    ServeOption("node", "NAME", .text, default: "the host's name", "display name of the node"),
-    ServeOption("reactors", "COUNT", .number(Bounds.reactors), default: "processors it may use", "number of event loops"),
+    Option("node", "NAME", .text, default: "the host's name", "display name of the node"),
+    Option("reactors", "COUNT", .number(Bounds.reactors), default: "processors it may use", "number of event loops"),
   ]
 
-  private static let addresses: [ServeOption] = [
-    ServeOption("http", "ADDRESS,…", .endpoints, default: "127.0.0.1:8080", "addresses for HTTP, SSE and WebSocket"),
-    ServeOption(
-      "mqtt", "ADDRESS", .endpoint, default: "127.0.0.1:1883",
-      "address for MQTT, or 'off'; if another program uses the default address, the node starts without MQTT"),
-    ServeOption("https", "ADDRESS,…", .endpoints, default: "off", "addresses for HTTP, SSE and WebSocket with TLS; needs --certificate"),
-    ServeOption("mqtts", "ADDRESS", .endpoint, default: "off", "address for MQTT with TLS; needs --certificate"),
-    ServeOption(
+  private static let addresses: [Option] = [
+    Option("http", "ADDRESS,…", .endpoints, default: "127.0.0.1:8080", "addresses for HTTP, SSE and WebSocket"),
+    Option("https", "ADDRESS,…", .endpoints, default: "off", "addresses for HTTP, SSE and WebSocket with TLS; needs --certificate"),
+    Option(
       "certificate", "FILE,…", .list, default: "none",
       "PEM files with the certificates for TLS, each followed by its issuers; clients get the first one that is valid for the name they connect to"),
-    ServeOption(
+    Option(
       "key", "FILE,…", .list, default: "in the files of --certificate", "PEM files with the private keys, in the order of the certificates"),
-    ServeOption(
+    Option(
       "client-ca", "FILE", .text, default: "none",
       "PEM file with the authorities whose certificates identify clients; the user is the certificate's common name"),
   ]
 
-  private static let cluster: [ServeOption] = [
-    ServeOption(
+  private static let cluster: [Option] = [
+    Option(
       "cluster", "ADDRESS", .endpoint, default: "127.0.0.1:7400",
       "address for other nodes, or 'off'; opened only with this option, --role, --join or --bootstrap-expect"),
-    ServeOption(
+    Option(
       "advertise", "ADDRESS", .endpoint, default: "the bound address",
       "address at which other nodes reach this one; if the node listens on all addresses, the default is what its host name resolves to"),
-    ServeOption("join", "ADDRESS,…", .endpoints, default: "none", "other nodes of the cluster; names are resolved again at every attempt"),
-    ServeOption(
+    Option("join", "ADDRESS,…", .endpoints, default: "none", "other nodes of the cluster; names are resolved again at every attempt"),
+    Option(
       "bootstrap-expect", "COUNT", .number(Bounds.brokers), default: "1 for a node that joins nobody, else 3",
       "number of brokers that a new cluster waits for; the same on all brokers"),
-    ServeOption("replicas", "COUNT", .number(Bounds.replicas), default: "3", "replicas per shard; read when the cluster is created"),
-    ServeOption(
+    Option("replicas", "COUNT", .number(Bounds.replicas), default: "3", "replicas per shard; read when the cluster is created"),
+    Option(
       "replace-after", "TIME", .duration(Bounds.replaceAfter), default: "10m",
       "how long a broker can be down before others create new replicas of its shards; the same on all brokers"),
-    ServeOption("rack", "NAME", .text, default: "none", "location of the node; replicas of a shard are placed on different racks"),
-    ServeOption(
+    Option("rack", "NAME", .text, default: "none", "location of the node; replicas of a shard are placed on different racks"),
+    Option(
       "cluster-secret-file", "FILE", .text, default: "none on loopback",
       "file with the secret of the cluster: a line of at least 16 bytes, and a second line while you change it"),
-    ServeOption(
+    Option(
       "cluster-certificate", "FILE", .text, default: "none",
       "PEM file with this node's certificate for links to other nodes, which otherwise use the secret; on all nodes or on none"),
-    ServeOption("cluster-key", "FILE", .text, default: "in the file of --cluster-certificate", "PEM file with the private key of that certificate"),
-    ServeOption("cluster-ca", "FILE", .text, default: "none", "PEM file with the authorities whose certificates identify the nodes of this cluster"),
+    Option("cluster-key", "FILE", .text, default: "in the file of --cluster-certificate", "PEM file with the private key of that certificate"),
+    Option("cluster-ca", "FILE", .text, default: "none", "PEM file with the authorities whose certificates identify the nodes of this cluster"),
   ]
 
-  private static let storage: [ServeOption] = [
-    ServeOption("data", "FOLDER", .text, default: "./tidings-data", "data directory"),
-    ServeOption(
+  private static let storage: [Option] = [
+    Option("data", "FOLDER", .text, default: "./tidings-data", "data directory"),
+    Option(
       "shards", "COUNT", .number(Bounds.shards), default: "16",
       "number of shards; fixed when the data directory or the cluster is created"),
-    ServeOption(
+    Option(
       "retention", "AGE,SIZE", .list, default: "24h,1GiB", "maximum age and size of the messages in each shard; you can leave out either"),
-    ServeOption(
+    Option(
       "topic-retention", "FILTER=AGE,…", .list, default: "none",
       "deliver messages on these topics only for this time; the first filter that matches decides; the same on all brokers"),
-    ServeOption(
+    Option(
       "max-retained", "SIZE", .size(Bounds.retainedBytes), default: "256MiB", "maximum size of the current values in each shard"),
-    ServeOption(
+    Option(
       "durability", "KIND", .choice(["fsync", "memory"]), default: "fsync",
       "'fsync': messages are on disk before they are acknowledged; 'memory': faster, but a power failure loses messages"),
   ]
 
-  private static let access: [ServeOption] = [
-    ServeOption("access", "FILE", .text, default: "none", "file with the rules that say who may do what; without it, everybody may do everything"),
-    ServeOption(
+  private static let access: [Option] = [
+    Option("access", "FILE", .text, default: "none", "file with the rules that say who may do what; without it, everybody may do everything"),
+    Option(
       "access-url", "URL", .text, default: "none",
       "your application, which is asked who a client is and what it may do, if no password or key of this node decides it"),
-    ServeOption("password-file", "FILE", .text, default: "none", "file with user names and passwords; 'tidings passwd' writes it"),
-    ServeOption("jwt-secret-file", "FILE", .text, default: "none", "file with the secret that signs tokens (HS256)"),
-    ServeOption(
+    Option("password-file", "FILE", .text, default: "none", "file with user names and passwords; 'tidings passwd' writes it"),
+    Option("jwt-secret-file", "FILE", .text, default: "none", "file with the secret that signs tokens (HS256)"),
+    Option(
       "jwt-keys", "FILE|URL,…", .list, default: "none",
       "the public keys that tokens are signed with: PEM, or a JSON Web Key Set; a URL is downloaded again every minute"),
-    ServeOption("jwt-issuer", "TEXT", .text, default: "any", "the only accepted issuer of tokens"),
-    ServeOption("jwt-audience", "TEXT", .text, default: "any", "the audience that tokens must name"),
-    ServeOption(
+    Option("jwt-issuer", "TEXT", .text, default: "any", "the only accepted issuer of tokens"),
+    Option("jwt-audience", "TEXT", .text, default: "any", "the audience that tokens must name"),
+    Option(
       "auth", "KIND", .choice(["none"]), default: "none on loopback",
       "'none' gives everyone full access; required if the node listens on other addresses than loopback"),
-    ServeOption(
+    Option(
       "origins", "ORIGIN,…", .list, default: "same origin and loopback",
       "origins whose web pages can read and publish; '*' for all"),
-    ServeOption(
+    Option(
       "hosts", "NAME,…", .list, default: "local names; with access control all",
       "host names to which the node answers without TLS, besides IP addresses and local names; '*' for all"),
-    ServeOption(
+    Option(
       "trusted-proxies", "NETWORK,…", .list, default: "none",
       "addresses of proxies whose header X-Forwarded-For says where a client is, so that wrong passwords count for that client"),
   ]
 
-  private static let clients: [ServeOption] = [
-    ServeOption(
+  private static let clients: [Option] = [
+    Option(
       "user-memory", "SIZE", .size(Bounds.userMemoryBytes), default: "128MiB", "memory for one user's filters, and again for its unsent output"),
-    ServeOption(
+    Option(
       "reader-buffer", "SIZE", .size(Bounds.readerBufferBytes), default: "256KiB",
       "data buffered per subscriber; slower subscribers read from the log"),
-    ServeOption(
+    Option(
       "write-timeout", "TIME", .duration(Bounds.writeTimeout), default: "60s",
       "disconnect a client that reads nothing for this long while data waits for it"),
-    ServeOption(
+    Option(
       "heartbeat", "TIME", .duration(Bounds.heartbeat), default: "15s", "interval of heartbeats on idle streams"),
-    ServeOption(
+    Option(
       "drain-window", "TIME", .duration(Bounds.drainWindow), default: "30s",
       "when the node stops, it asks its clients to reconnect elsewhere, spread over this time"),
-    ServeOption(
+    Option(
       "max-connections", "COUNT", .number(Bounds.connections), default: "1000000",
       "maximum number of connections; the system's limit of open files also applies"),
-    ServeOption("max-message", "SIZE", .size(Bounds.messageBytes), default: "1MiB", "maximum size of a message"),
+    Option("max-message", "SIZE", .size(Bounds.messageBytes), default: "1MiB", "maximum size of a message"),
   ]
 
-  private static let mqtt: [ServeOption] = [
-    ServeOption(
-      "mqtt-max-keepalive", "TIME", .duration(Bounds.keepAlive), default: "any",
-      "longest keep-alive; MQTT 5 clients that request a longer one, or none, must use this value"),
-    ServeOption(
-      "mqtt-receive-maximum", "COUNT", .number(Bounds.mqttCount), default: "1024",
-      "QoS 1 and 2 messages that an MQTT client can send without waiting for an acknowledgement"),
-    ServeOption(
-      "mqtt-max-packet", "SIZE", .size(Bounds.mqttPacket), default: "the largest message and 64KiB", "largest MQTT packet that a client can send"),
-    ServeOption(
-      "mqtt-max-inflight", "COUNT", .number(Bounds.mqttCount), default: "1024",
-      "unacknowledged QoS 1 and 2 messages to an MQTT client"),
-    ServeOption("mqtt-max-qos", "QOS", .number(0...2), default: "2", "highest QoS for MQTT clients"),
-    ServeOption(
-      "mqtt-topic-alias-maximum", "COUNT", .number(Bounds.mqttAliases), default: "64",
-      "topic aliases per MQTT client and direction; 0 disables them"),
-    ServeOption(
-      "mqtt-max-session-expiry", "TIME", .duration(Bounds.sessionExpiry), default: "7d",
-      "longest time to keep the session of a disconnected MQTT client"),
-  ]
-
-  private static let logging: [ServeOption] = [
-    ServeOption("diagnostics", "", .flag, default: "off", "add /v1/echo, for conformance tests"),
-    ServeOption(
+  private static let logging: [Option] = [
+    Option("diagnostics", "", .flag, default: "off", "add /v1/echo, for conformance tests"),
+    Option(
       "log-format", "FORMAT", .choice(["text", "json"]), default: "text on a terminal, else json",
       "format of log lines: 'text' or 'json'"),
-    ServeOption(
+    Option(
       "log-level", "LEVEL", .choice(["error", "warning", "info", "debug"]), default: "info",
       "lowest level to log: 'error', 'warning', 'info' or 'debug'"),
   ]
@@ -235,14 +173,29 @@ extension ServeOption {
       "TIDINGS_RETENTION=7d,10GiB tidings serve --config tidings.json5",
     ])
 
-  private func description(under heading: String) -> OptionDescription {
+  static let configOptionName = "config"
+
+  /// The option called `name`; nil if there is none.
+  static func named(_ name: String) -> Option? { table.first { $0.name == name } }
+}
+
+extension Option {
+  /// The environment variable for this option.
+  var variable: String { ServeOption.variablePrefix + String(name.uppercased().map { $0 == "-" ? "_" : $0 }) }
+
+  fileprivate func description(under heading: String) -> OptionDescription {
     var description = OptionDescription(name, kind == .flag ? nil : placeholder, default: defaultText, help)
     description.heading = heading
     return description
   }
+}
 
-  static let configOptionName = "config"
-
-  /// The option called `name`; nil if there is none.
-  static func named(_ name: String) -> ServeOption? { table.first { $0.name == name } }
+extension ListenerProtocol {
+  fileprivate var addressOptions: [Option] {
+    let remark = defaultPort == nil ? "" : "; if another program uses the default address, the node starts without it"
+    return [
+      Option(option, "ADDRESS", .endpoint, default: defaultEndpoint?.description ?? "off", "address for \(title), or 'off'" + remark),
+      Option(tlsOption, "ADDRESS", .endpoint, default: "off", "address for \(title) with TLS; needs --certificate"),
+    ]
+  }
 }

@@ -58,10 +58,14 @@ public final class Log: Sendable {
   }
 
   private func write(_ level: LogLevel, _ event: String, _ message: String?, _ fields: KeyValuePairs<String, LogValue>) {
+    write(level, event, message, fields.map { ($0.key, $0.value) })
+  }
+
+  /// Logs a line whose fields are not known at compile time.
+  func write(_ level: LogLevel, _ event: String, _ message: String?, _ fields: [(String, LogValue)]) {
     guard level <= self.level else { return }
     let now = machine.monotonicTime()
-    let line = LogLine(
-      time: machine.systemTime(), level: level, event: event, message: message, fields: fields.map { ($0.key, $0.value) })
+    let line = LogLine(time: machine.systemTime(), level: level, event: event, message: message, fields: fields)
     state.withLock { state in
       for repetition in state.limiter.sweep(at: now) { writeRepetition(repetition, &state) }
       // The limit does not apply to debug lines, because they are only enabled to see all of them.

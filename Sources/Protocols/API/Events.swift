@@ -24,7 +24,7 @@ final class Events {
     func streams(isLines: Bool, _ makeEncoder: (_ isChunked: Bool) -> any EventEncoder) -> Streams {
       let both = [false, true].map { isChunked in
         let session = EventStreamProtocol(registry, isLines: isLines, isChunked: isChunked)
-        return EventStream(session: session, format: registry.addFormat(makeEncoder(isChunked), of: session.transport))
+        return EventStream(session: session, format: registry.addFormat(makeEncoder(isChunked), of: session.profile.transport))
       }
       return (both[0], both[1])
     }

@@ -85,7 +85,8 @@ final class Polls {
 /// A client whose poll may wait.
 private final class LongPoll: RequestProtocol {
   let request: Request
-  let transport: Transport
+  private let transport: Transport
+  var profile: ClientProfile { ClientProfile(transport) }
 
   init(_ request: Request, _ transport: Transport) { (self.request, self.transport) = (request, transport) }
 

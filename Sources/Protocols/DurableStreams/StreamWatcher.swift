@@ -45,8 +45,7 @@ final class StreamWatcher: RequestProtocol {
   }
 
   private var isLongPoll: Bool { query.mode == .longPoll }
-  var transport: Transport { isLongPoll ? stream.service.longPolls : stream.service.events }
-  var traits: ClientTraits { .deliversItself }
+  var profile: ClientProfile { ClientProfile(isLongPoll ? stream.service.longPolls : stream.service.events, traits: .deliversItself) }
   var request: Request { stream.http }
 
   func handle(_ event: ClientEvent, _ client: Client) {
@@ -147,7 +146,7 @@ final class StreamWatcher: RequestProtocol {
   }
 
   /// It has no reader while it catches up, so the topic of the request counts.
-  func mayContinue(_ client: Client) -> Bool { client.allows(.subscribe, stream.topic) }
+  func status(of client: Client) -> ClientStatus { ClientStatus(heldBytes: request.heldBytes, mayContinue: client.allows(.subscribe, stream.topic)) }
 
   /// Ends the response at the end of a closed stream, or if the stream was deleted. Its last data may then be missing, and nobody may take the rest for
   /// the whole.

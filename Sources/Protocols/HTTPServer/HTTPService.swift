@@ -44,7 +44,7 @@ public struct HTTPSettings: Sendable {
 extension ListenerProtocol {
   /// HTTP/1.1, which clients can change to event streams and WebSockets, and HTTP/2.
   public static let http = ListenerProtocol(
-    applicationProtocols: ["h2", "http/1.1"], servesHealthChecks: true,
+    "HTTP", option: "http", tlsOption: "https", applicationProtocols: ["h2", "http/1.1"], servesHealthChecks: true,
     busyResponse: "HTTP/1.1 503 Service Unavailable\r\nRetry-After: 5\r\nContent-Length: 0\r\nConnection: close\r\n\r\n")
 }
 

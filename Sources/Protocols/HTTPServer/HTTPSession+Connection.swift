@@ -6,8 +6,8 @@ internal import HTTP
 
 /// How HTTP reacts to what happens on its connection.
 extension HTTPSession: ClientProtocol {
-  var transport: Transport { http.transport }
-  var traits: ClientTraits { .keepsOutputMemory }
+  var profile: ClientProfile { ClientProfile(http.transport, traits: .keepsOutputMemory) }
+  func status(of client: Client) -> ClientStatus { ClientStatus(isIdle: isIdle(client), heldBytes: heldBytes) }
 
   func handle(_ event: ClientEvent, _ client: Client) {
     switch event {

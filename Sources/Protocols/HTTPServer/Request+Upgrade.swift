@@ -54,14 +54,20 @@ extension Request {
 
 /// Frames that every protocol over WebSocket sends.
 extension ClientCommands {
-  public func sendPong(_ payload: Slice<UnsafeMutableRawBufferPointer>) {
-    write { WebSocketEncoder.append(.pong, UnsafeRawBufferPointer(rebasing: payload), into: &$0) }
-  }
-
-  /// Replies to the close frame of the client, and closes the connection.
-  public func replyToClose(_ code: WebSocketCloseCode?) {
-    WebSocketEncoder.append(closeReply: code, into: &output.own)
-    closeWhenSent()
+  /// Answers a ping, a close frame or a violation of the protocol in `input`. Returns whether the WebSocket stays open.
+  public func handleControl(_ event: WebSocketEvent, in input: UnsafeMutableRawBufferPointer) -> Bool {
+    switch event {
+    case .ping(let range):
+      write { WebSocketEncoder.append(.pong, UnsafeRawBufferPointer(rebasing: input[range]), into: &$0) }
+      return true
+    case .pong, .message, .needMore: return true
+    case .close(let close):
+      WebSocketEncoder.append(closeReply: close.code, into: &output.own)
+      closeWhenSent()
+    case .failed(let failure): closeForProtocolError(failure.code, failure.reason)
+    case .finished: break
+    }
+    return false
   }
 
   public func closeWebSocket(_ code: WebSocketCloseCode, _ reason: StaticString) {

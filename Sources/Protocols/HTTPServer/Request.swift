@@ -152,6 +152,9 @@ public final class Request {
   public func respond(_ problem: Problem, fields: (inout ByteBuffer) -> Void = { _ in }) {
     respond(raw: { session.append(problem, options, into: &$0, fields: fields) })
   }
+
+  /// The memory that HTTP holds for the client, see `ClientStatus`.
+  public var heldBytes: Int { session.heldBytes }
 }
 
 /// The messages of one request, which have consecutive numbers.
@@ -167,7 +170,7 @@ public protocol RequestProtocol: ClientProtocol {
 }
 
 extension RequestProtocol {
-  public var heldBytes: Int { request.session.heldBytes }
+  public func status(of client: Client) -> ClientStatus { ClientStatus(heldBytes: request.heldBytes) }
   public func isInputPaused(_ client: Client) -> Bool { true }
   public func receive(_ input: UnsafeMutableRawBufferPointer, from client: Client) -> Int { 0 }
 

@@ -11,10 +11,22 @@ internal import Synchronization
 
 /// MQTT 3.1, 3.1.1 and 5.0, on addresses of its own and over WebSocket at `/mqtt`.
 public struct MQTTPlugin: Plugin {
-  private let settings: MQTTSettings
+  public static let listeners = [ListenerProtocol.mqtt]
+  public static let options = MQTTOptions.all
+
+  public var settings: MQTTSettings
+  public private(set) var warnings: [(problem: String, hint: String)] = []
   private let clients = MQTTClientCount()
 
   public init(_ settings: MQTTSettings) { self.settings = settings }
+
+  public init(_ values: OptionValues) {
+    settings = MQTTOptions.settings(from: values)
+    if settings.channel.maximumPacketSize < values.maximumMessage {
+      let problem = "--mqtt-max-packet is smaller than --max-message: MQTT clients cannot publish the largest messages"
+      warnings.append((problem, "make it 64KiB larger than --max-message"))
+    }
+  }
 
   public func install(in registry: Registry) {
     let mqtt = registry.add(MQTTService(registry, settings, clients))
@@ -52,7 +64,7 @@ public struct MQTTSettings: Sendable {
 }
 
 extension ListenerProtocol {
-  public static let mqtt = ListenerProtocol(applicationProtocols: ["mqtt"])
+  public static let mqtt = ListenerProtocol("MQTT", option: "mqtt", tlsOption: "mqtts", defaultPort: 1883, applicationProtocols: ["mqtt"])
 }
 
 /// The clients of all event loops of a node whose CONNECT was accepted.

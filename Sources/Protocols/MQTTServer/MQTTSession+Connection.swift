@@ -16,8 +16,7 @@ internal import WebSocket
 ///                            └─ subscribe ─▶ Reader ─▶ Audience (plain QoS 0), or parked and served individually
 /// ```
 extension MQTTSession: ClientProtocol {
-  var transport: Transport { mqtt.transport }
-  var traits: ClientTraits { .deliversItself }
+  var profile: ClientProfile { ClientProfile(mqtt.transport, traits: .deliversItself, subscriber: self) }
 
   func handle(_ event: ClientEvent, _ client: Client) {
     switch event {

@@ -26,7 +26,6 @@ extension MQTTSession: Subscriber {
   static let maximumSysFilters = 1024
   static let maximumSharedSubscriptions = 10_000
 
-  var subscriber: (any Subscriber)? { self }
   var namesSubscriptions: Bool { false }
 
   /// Adds the subscriptions. The SUBACK is sent when all of them are live, so that the client misses no message after it.

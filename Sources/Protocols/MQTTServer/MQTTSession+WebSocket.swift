@@ -23,16 +23,8 @@ extension MQTTSession {
         }
         framing!.input.append(message.bytes)
         guard processUnframedInput(client) else { return bytes.count }
-      case .ping(let range): client.sendPong(bytes[range])
-      case .pong: break
-      case .close(let close):
-        client.replyToClose(close.code)
-        return bytes.count
-      case .failed(let failure):
-        client.closeForProtocolError(failure.code, failure.reason)
-        return bytes.count
-      case .finished:
-        return bytes.count
+      case let event:
+        guard client.handleControl(event, in: bytes) else { return bytes.count }
       }
     }
     return offset

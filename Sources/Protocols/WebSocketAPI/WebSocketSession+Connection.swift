@@ -21,7 +21,7 @@ enum WebSocketLimits {
 
 /// How `tidings.v1` reacts to what happens on its connection.
 extension WebSocketSession: ClientProtocol {
-  var transport: Transport { service.transport }
+  var profile: ClientProfile { ClientProfile(service.transport, subscriber: self) }
 
   func handle(_ event: ClientEvent, _ client: Client) {
     switch event {
@@ -56,16 +56,8 @@ extension WebSocketSession: ClientProtocol {
         return offset
       case .message(let message):
         if isEcho { echo(message, client) } else { handleOperation(message, client) }
-      case .ping(let range): client.sendPong(bytes[range])
-      case .pong: break
-      case .close(let close):
-        client.replyToClose(close.code)
-        return bytes.count
-      case .failed(let failure):
-        client.closeForProtocolError(failure.code, failure.reason)
-        return bytes.count
-      case .finished:
-        return bytes.count
+      case let event:
+        guard client.handleControl(event, in: bytes) else { return bytes.count }
       }
       guard !client.isClosed, client.session === self else { return bytes.count }
       if isInputPaused(client) { return offset }
@@ -76,7 +68,7 @@ extension WebSocketSession: ClientProtocol {
     isSigningIn || isWaitingForResults || client.output.pendingBytes > RequestLimits.queuedResponseBytes
   }
 
-  var heldBytes: Int { pending.deferredBytes }
+  func status(of client: Client) -> ClientStatus { ClientStatus(heldBytes: pending.deferredBytes) }
 
   private func echo(_ message: WebSocketMessage, _ client: Client) {
     if isCompressed {

@@ -12,7 +12,6 @@ internal import WebSocket
 /// The subscriptions of a `tidings.v1` client. Each has its own start; when all have caught up, the client receives a
 /// single stream.
 extension WebSocketSession: Subscriber {
-  var subscriber: (any Subscriber)? { self }
   var namesSubscriptions: Bool { true }
 
   func subscribe(_ text: RawSpan, _ id: Bytes?, _ client: Client) throws(JSONError) {

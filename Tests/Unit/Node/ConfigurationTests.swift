@@ -1,4 +1,5 @@
 import Core
+import EdgeKit
 import MQTT
 import MQTTServer
 import Security
@@ -83,7 +84,7 @@ struct ConfigurationTests {
     #expect(configuration.readerBufferBytes == 1 << 20)
     #expect(configuration.heartbeat == .seconds(90))
     #expect(configuration.maximumMessageBytes == 65536)
-    #expect(configuration.mqtt == nil)
+    #expect(configuration.clientAddresses.map(\.flag) == ["--http"])
     #expect(try read(["--retention", "10GiB"]).retention == .init(age: nil, bytes: 10 << 30))
     let origins = try read(["--origins", "https://A.example, http://b.example:81"]).origins
     #expect(origins.decide(origin: "https://a.example", host: "here") == .allowed("https://a.example"))
@@ -178,16 +179,16 @@ struct ConfigurationTests {
 
   @Test("MQTT has its own port unless it is off, and its limits can be configured")
   func mqtt() throws {
-    let standard = try read()
-    #expect(standard.mqtt == Endpoint(host: "127.0.0.1", port: 1883) && !standard.isMQTTExplicit)
+    let standard = try #require(try read().clientAddresses.last)
+    #expect(standard.speaks == .mqtt && standard.endpoint == Endpoint(host: "127.0.0.1", port: 1883) && standard.isOptional)
     let configuration = try read([
       "--mqtt", "127.0.0.1:9151", "--mqtt-max-keepalive", "90s", "--mqtt-receive-maximum", "10", "--mqtt-max-packet", "64KiB",
       "--mqtt-max-inflight", "20", "--mqtt-max-qos", "1", "--mqtt-topic-alias-maximum", "0",
     ])
-    #expect(configuration.mqtt == Endpoint(host: "127.0.0.1", port: 9151) && configuration.isMQTTExplicit)
-    let limits = configuration.mqttSettings.channel
+    #expect(configuration.clientAddresses.filter { !$0.isOptional }.map { "\($0.flag) \($0.endpoint.port)" } == ["--http 8080", "--mqtt 9151"])
+    let limits = configuration.makePlugins().compactMap { $0 as? MQTTPlugin }[0].settings.channel
     #expect(limits.maximumKeepAlive == 90 && limits.receiveMaximum == 10 && limits.maximumInFlight == 20 && limits.topicAliasMaximum == 0)
-    #expect(limits.maximumQoS == .atLeastOnce && configuration.mqttMaximumPacketBytes == 65536)
+    #expect(limits.maximumQoS == .atLeastOnce && limits.maximumPacketSize == 65536 && limits.sessionExpiryMaximum == 7 * 86400)
     for words in [["--mqtt-max-qos", "3"], ["--mqtt-receive-maximum", "0"], ["--mqtt-max-keepalive", "20h"], ["--mqtt-max-packet", "1"]] {
       #expect(throws: UsageError.self) { try read(words) }
     }

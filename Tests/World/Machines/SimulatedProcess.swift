@@ -50,7 +50,11 @@ final class SimulatedProcess: @unchecked Sendable {
   func serve(_ words: [String]) throws(UsageError) {
     let arguments = try Arguments(reading: words, for: ServeOption.command)
     var configuration = try NodeConfiguration.load(arguments, environment: [:], hostName: computer.name, processors: computer.loops, on: self)
-    configuration.mqttSettings.idleSaveInterval = .seconds(20)
+    configuration.adjustPlugin = { plugin in
+      guard var mqtt = plugin as? MQTTPlugin else { return plugin }
+      mqtt.settings.idleSaveInterval = .seconds(20)
+      return mqtt
+    }
     configuration.adjustEdge = { [sizes = cluster.plan.sizes] in sizes.adjust(&$0) }
     configuration.adjustBroker = { [sizes = cluster.plan.sizes, checker] settings in
       sizes.adjust(&settings)

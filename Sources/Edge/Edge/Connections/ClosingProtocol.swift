@@ -3,10 +3,9 @@ internal import EdgeKit
 
 /// Accepts nothing more. The connection closes as soon as its output is sent.
 final class ClosingProtocol: ClientProtocol {
-  let transport: Transport
-  let traits = ClientTraits.discardsInput
+  let profile: ClientProfile
 
-  init(_ transport: Transport) { self.transport = transport }
+  init(_ transport: Transport) { profile = ClientProfile(transport, traits: .discardsInput) }
 
   func receive(_ input: UnsafeMutableRawBufferPointer, from client: Client) -> Int { input.count }
   func isInputPaused(_ client: Client) -> Bool { false }

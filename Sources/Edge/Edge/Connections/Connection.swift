@@ -36,16 +36,25 @@ final class Connection: ClientState {
   var discardsOutput = false
   /// The socket may contain more input than was read in this turn.
   var mayReadMore = false
+  /// From the profile of the session, so that reading and writing need no call for them.
+  private(set) var traits: ClientTraits
+  private var transportNumber: UInt8
 
   init(_ edge: EdgeReactor, key: SlotKey, socket: ClientSocket, session: any ClientProtocol, now: Instant) {
     self.edge = edge
     self.socket = socket
     earlierRequests = edge.requestNumbers.last
+    let profile = session.profile
+    (traits, transportNumber) = (profile.traits, UInt8(profile.transport.index))
     super.init(key: key, session: session, access: edge.access.everybody, now: now)
   }
 
-  var acceptsInput: Bool { !isClosed && !session.traits.contains(.discardsInput) }
+  var acceptsInput: Bool { !isClosed && !traits.contains(.discardsInput) }
   var isInputPaused: Bool { session.isInputPaused(self) }
+  var transportIndex: Int { Int(transportNumber) }
+  var transport: Transport { edge.transports[transportIndex] }
+  var subscriber: (any Subscriber)? { session.profile.subscriber }
+  var status: ClientStatus { session.status(of: self) }
   var budgetPool: ConnectionBudget.Pool { isFromReserve ? .reserve : .regular }
 
   @inline(__always) func notify(_ event: ClientEvent) { session.handle(event, self) }
@@ -76,6 +85,8 @@ extension Connection: ClientCommands {
 
   func speak(_ session: any ClientProtocol) {
     (self.session, isExpiryAnnounced) = (session, false)
+    let profile = session.profile
+    (traits, transportNumber) = (profile.traits, UInt8(profile.transport.index))
     if !acceptsInput, undecodedBytes > 0 { changeExtras { $0.input.removeAll(keepingCapacity: false) } }
   }
 

@@ -155,7 +155,7 @@ extension EdgeReactor {
       switch host.send(segment.start, count: segment.count, to: connection.socket) {
       case .bytes(let sent):
         fanout.counters.bytes += sent
-        connection.session.transport.sharedBytes += sent
+        connection.transport.sharedBytes += sent
         if sent < segment.count {
           connection.output.sharedSegments[0].start += sent
           connection.output.sharedSegments[0].count -= sent
@@ -187,7 +187,7 @@ extension EdgeReactor {
         return false
       }
     }
-    connection.output.releaseSent(keepingMemory: connection.session.traits.contains(.keepsOutputMemory), spare: &spareOutput)
+    connection.output.releaseSent(keepingMemory: connection.traits.contains(.keepsOutputMemory), spare: &spareOutput)
     return true
   }
 
@@ -242,7 +242,7 @@ extension EdgeReactor {
 
   /// Ends everything that the connection has besides its socket and its output.
   func detach(_ connection: Connection) {
-    let closing = closingProtocols[connection.session.transport.index]
+    let closing = closingProtocols[connection.transportIndex]
     guard connection.session !== closing else { return }
     for attachment in registry.attachments { attachment.clientEnded(connection) }
     // The protocol may need the current cursors of its subscriptions.

@@ -11,22 +11,20 @@ public import Security
 /// In HTTP/1.1 each message is one chunk. A shared stream consists of complete chunks, and a chunk contains nothing that is specific to one
 /// subscriber. So a client always joins or leaves it between two chunks.
 public final class EventStreamProtocol: ClientProtocol {
-  /// Anything that the client still sends is discarded.
-  public let traits = ClientTraits.discardsInput
-  public let transport: Transport
+  public let profile: ClientProfile
   public let isChunked: Bool
   private let isLines: Bool
   private let privilege: Permissions.Privilege?
 
   /// The stream ends when the client loses the `privilege`.
   public init(_ registry: Registry, isLines: Bool = false, isChunked: Bool, for privilege: Permissions.Privilege? = nil) {
-    transport = registry.transport(isLines ? "ndjson" : "sse")
+    profile = ClientProfile(registry.transport(isLines ? "ndjson" : "sse"), traits: .discardsInput)
     (self.isLines, self.isChunked, self.privilege) = (isLines, isChunked, privilege)
   }
 
   public func receive(_ input: UnsafeMutableRawBufferPointer, from client: Client) -> Int { input.count }
   public func isInputPaused(_ client: Client) -> Bool { false }
-  public func mayContinue(_ client: Client) -> Bool { privilege.map(client.access.permissions.allows) ?? true }
+  public func status(of client: Client) -> ClientStatus { ClientStatus(mayContinue: privilege.map(client.access.permissions.allows) ?? true) }
 
   /// Sends the head of the response, and turns the connection into a stream.
   public func begin(_ request: Request) {

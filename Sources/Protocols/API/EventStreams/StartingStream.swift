@@ -12,12 +12,12 @@ final class StartingStream: RequestProtocol {
   private static let longestWait = TimeSpan.milliseconds(500)
 
   let request: Request
-  let transport: Transport
+  let profile: ClientProfile
   private let stream: EventStreamProtocol
   private let began: () -> Void
 
   init(_ request: Request, _ stream: EventStreamProtocol, began: @escaping () -> Void) {
-    (self.request, transport, self.stream, self.began) = (request, request.client.session.transport, stream, began)
+    (self.request, profile, self.stream, self.began) = (request, ClientProfile(request.client.session.profile.transport), stream, began)
   }
 
   func wait() {

@@ -38,7 +38,7 @@ final class HTTP2Session: ClientProtocol {
 
   // MARK: The connection
 
-  var transport: Transport { http.transport }
+  var profile: ClientProfile { ClientProfile(http.transport) }
 
   func handle(_ event: ClientEvent, _ client: Client) {
     switch event {
@@ -92,7 +92,7 @@ final class HTTP2Session: ClientProtocol {
   }
 
   /// When the node drains, its streams are disconnected one by one, like other clients. The connection itself only refuses new requests.
-  func isIdle(_ client: Client) -> Bool { true }
+  func status(of client: Client) -> ClientStatus { ClientStatus(isIdle: true) }
 
   func drain(_ client: Client) {
     server.finish()

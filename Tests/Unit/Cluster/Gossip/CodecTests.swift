@@ -153,8 +153,7 @@ struct CodecTests {
   func profiles() throws {
     var profile = MemberProfile(role: .edge, boot: .max, name: String(repeating: "n", count: MemberProfile.maximumName))
     profile.version = String(repeating: "v", count: MemberProfile.maximumVersion)
-    profile.httpAddress = String(repeating: "h", count: MemberProfile.maximumAddress)
-    profile.mqttAddress = String(repeating: "m", count: MemberProfile.maximumAddress)
+    profile.clientAddress = String(repeating: "h", count: MemberProfile.maximumAddress)
     profile.rack = String(repeating: "r", count: MemberProfile.maximumRack)
     profile.cluster = ClusterID(0xffff_ffff_ffff)
     profile.bootstrapExpect = 7

@@ -62,7 +62,7 @@ final class SimulatedGossip {
   static func profile(_ index: Int, boot: UInt64 = 1) -> MemberProfile {
     var profile = MemberProfile(role: index % 5 < 3 ? .broker : .edge, boot: boot, name: "node-\(index)")
     profile.version = "1.0.0"
-    profile.httpAddress = "10.0.0.\(index):8080"
+    profile.clientAddress = "10.0.0.\(index):8080"
     return profile
   }
 

@@ -10,7 +10,9 @@ import Reading
 /// PUB TOPIC TEXT    publishes; the answer is "OK POSITION" or "ERR REASON"
 /// ```
 struct LinePlugin: Plugin {
-  static let listener = ListenerProtocol(applicationProtocols: ["lines"])
+  /// With this, the node has the options `--lines ADDRESS` and `--lines-tls ADDRESS`.
+  static let listener = ListenerProtocol("Lines", option: "lines", tlsOption: "lines-tls", applicationProtocols: ["lines"])
+  static let listeners = [listener]
 
   func install(in registry: Registry) {
     let transport = registry.transport("lines")
@@ -32,10 +34,10 @@ final class LineEncoder: EventEncoder {
 final class LineProtocol: ClientProtocol {
   static let longestLine = 64 << 10
 
-  let transport: Transport
+  let profile: ClientProfile
   private let format: EventFormat
 
-  init(_ transport: Transport, _ format: EventFormat) { (self.transport, self.format) = (transport, format) }
+  init(_ transport: Transport, _ format: EventFormat) { (profile, self.format) = (ClientProfile(transport), format) }
 
   func receive(_ input: UnsafeMutableRawBufferPointer, from client: Client) -> Int {
     var start = 0

@@ -72,7 +72,7 @@ extension AccessService {
 
   /// Ends what a connection may no longer receive. Returns whether there was anything.
   @discardableResult func enforce(on connection: Connection) -> Bool {
-    let mayContinue = !connection.access.isOver && connection.session.mayContinue(connection)
+    let mayContinue = !connection.access.isOver && connection.status.mayContinue
     if mayContinue, connection.usesOnlyAllowedTopics { return false }
     let continues = mayContinue && (connection.subscriptionSet?.continueWithAllowedTopics() ?? connection.continueWithAllowedTopics())
     if !continues { connection.notify(.accessEnded(.revoked)) }

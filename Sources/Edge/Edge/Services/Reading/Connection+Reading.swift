@@ -59,7 +59,7 @@ extension Connection {
   }
 
   func countDelivery(of record: RecordView) {
-    let transport = session.transport
+    let transport = self.transport
     transport.deliveries += 1
     transport.payloadBytes += record.payload.count
     // Once the client has caught up, its latency counts like that of any other subscriber.
@@ -157,7 +157,7 @@ extension Connection: ReaderClient {
     return !started.isEmpty
   }
 
-  private var deliversItself: Bool { session.traits.contains(.deliversItself) }
+  private var deliversItself: Bool { traits.contains(.deliversItself) }
 
   private func beginOutput(of reader: Reader) {
     guard !reader.hasOutput, !reader.hasSubscriptions else { return }

@@ -45,7 +45,7 @@ final class PollService: EdgeService {
     guard !reader.limitReached else { return false }
     fanout[poll.format].encoder.appendMessage(record, shard, at: edge.time(of: record, shard), isCurrent: isCurrent, into: &result.events)
     result.count += 1
-    if !isCurrent { connection.session.transport.deliveries += 1 }
+    if !isCurrent { connection.transport.deliveries += 1 }
     return true
   }
 

@@ -28,7 +28,7 @@ extension ReadingService {
     connection.audience = nil
     audience.leave(at: connection.memberIndex) { key, index in connections[key]?.memberIndex = index }
     if audience.stream.byteCount > 0 { fanout.markDirty(audience) }
-    if connection.session.subscriber != nil { connection.report(.leftStream) }
+    if connection.subscriber != nil { connection.report(.leftStream) }
   }
 
   /// The member's socket accepted only part of a message. The rest of that message becomes the connection's own output,

@@ -101,7 +101,7 @@ extension ReadingService {
     // Nothing is read for a connection with a full socket. The reader keeps its cursor and continues when the socket
     // drains.
     guard !reader.isWaitingForPages, !reader.isParked, !connection.isBlocked, !connection.isFull else { return }
-    if reader.hasSubscriptions, connection.session.subscriber?.canRead(connection) == false { return }
+    if reader.hasSubscriptions, connection.subscriber?.canRead(connection) == false { return }
     let own = reader.audience?.own
     reader.isFeedLive = own != nil ? reader.areFiltersLive(in: fanout.feedClients) : reader.audience.map { fanout.isLive($0) } ?? false
     if let own { reader.indexLevelCursors(keepingNames: own.countsRepetitions, fanout.feedClients) }

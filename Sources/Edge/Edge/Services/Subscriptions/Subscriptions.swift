@@ -194,5 +194,5 @@ struct Subscriptions: SubscriptionCommands {
 
 extension Connection {
   /// Nil if the client's protocol has one subscription at most.
-  var subscriptionSet: Subscriptions? { session.subscriber.map { Subscriptions(of: $0, self) } }
+  var subscriptionSet: Subscriptions? { subscriber.map { Subscriptions(of: $0, self) } }
 }

@@ -1,0 +1,37 @@
+internal import EdgeKit
+internal import HTTPServer
+
+/// An address on which the node listens for clients.
+struct ClientAddress {
+  let speaks: ListenerProtocol
+  let isEncrypted: Bool
+  var endpoint: Endpoint
+  /// Nobody has asked for this address. If it is taken, the node starts without it.
+  var isOptional = false
+
+  var flag: String { "--" + (isEncrypted ? speaks.tlsOption : speaks.option) }
+  /// The end of a hint, for an address that is open unless the operator closes it.
+  var hintToTurnOff: String { isEncrypted || speaks.defaultPort == nil ? "" : ", or use \(flag) off" }
+}
+
+extension ListenerProtocol {
+  var defaultEndpoint: Endpoint? { defaultPort.map { Endpoint(host: "127.0.0.1", port: $0) } }
+}
+
+extension NodeConfiguration {
+  /// In the order in which the node binds them. The optional ones are last, so that they take no port from another one.
+  var clientAddresses: [ClientAddress] {
+    var chosen = pluginAddresses
+    (chosen[ListenerProtocol.http.option], chosen[ListenerProtocol.http.tlsOption]) = (http, https)
+    var addresses: [ClientAddress] = []
+    for listener in listenerProtocols {
+      addresses += chosen[listener.option, default: []].map { ClientAddress(speaks: listener, isEncrypted: false, endpoint: $0) }
+      addresses += chosen[listener.tlsOption, default: []].map { ClientAddress(speaks: listener, isEncrypted: true, endpoint: $0) }
+    }
+    for listener in listenerProtocols where chosen[listener.option] == nil {
+      guard let endpoint = listener.defaultEndpoint else { continue }
+      addresses.append(ClientAddress(speaks: listener, isEncrypted: false, endpoint: endpoint, isOptional: true))
+    }
+    return addresses
+  }
+}
