@@ -106,6 +106,11 @@ extension SimulatedCluster {
     for broker in brokers { start(broker) }
     for reader in streamReaders { reader.startAnew(self) }
     try recover("after a power cut")
+    if (0..<plan.shards).contains(where: isStoppedByDamage) {
+      // A shard can look stopped during an election. If it gets a leader after all, it must recover like the others.
+      try wait(.seconds(15))
+      try recover("after the last elections")
+    }
     let stopped = (0..<plan.shards).filter(isStoppedByDamage)
     for shard in 0..<plan.shards {
       if stopped.contains(shard) {
