@@ -13,6 +13,8 @@ public struct ShardRequest: Sendable {
   /// `none` for a publish, because each of its messages has a ticket.
   public var ticket: Ticket
   public var operation: Operation
+  /// For a publish: an earlier batch of this edge is unanswered. A shard that has asked for that one again must not store this one before it.
+  public var followsUnanswered = false
 
   /// All cases are one reference, so that a copy is cheap.
   public enum Operation: Sendable {

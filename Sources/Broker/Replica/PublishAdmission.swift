@@ -7,6 +7,7 @@ internal import Shard
 /// Turns the records that a leader receives into entries of its log: asks the gate about each, and gives it its offset and its time.
 struct PublishAdmission {
   var gate: PublishGate
+  var order = BatchOrder()
   private let retention: [TopicRetention]
   /// The newest time stamp. Later ones are never lower.
   private var newestStamp: WallTime

@@ -6,8 +6,11 @@ internal import Shard
 
 /// Publishing: checks the records, stamps copies of them, and appends these.
 extension ShardReplica {
-  func publish(_ batch: PublishBatch, from edge: EdgeReactorID, wall: WallTime, into output: inout ReplicaOutput) {
-    if let refusal = publishRefusal(batch.records.count) {
+  /// `followsUnanswered` is nil for a batch of the replica itself.
+  func publish(_ batch: PublishBatch, from edge: EdgeReactorID, followsUnanswered: Bool? = nil, wall: WallTime, into output: inout ReplicaOutput) {
+    var refusal = publishRefusal(batch.records.count)
+    if let followsUnanswered { refusal = admission.order.refusal(refusal, from: edge, followsUnanswered: followsUnanswered) }
+    if let refusal {
       answers.refuseAll(batch, from: edge, refusal, into: &output)
       return
     }

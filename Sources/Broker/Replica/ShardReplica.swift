@@ -88,7 +88,7 @@ public final class ShardReplica {
     let wall = shardTime(of: wall)
     let requester = Requester(edge: request.edge, ticket: request.ticket)
     switch request.operation {
-    case .publish(let batch): publish(batch, from: request.edge, wall: wall, into: &output)
+    case .publish(let batch): publish(batch, from: request.edge, followsUnanswered: request.followsUnanswered, wall: wall, into: &output)
     case .read(let read): reader.read(read, for: requester, readContext, into: &output)
     case .history(let history): reader.history(history, for: requester, readContext, into: &output)
     case .interest(let change): changeInterest(change, for: requester, into: &output)
@@ -181,6 +181,7 @@ public final class ShardReplica {
   /// Removes an edge that is gone or cannot be reached. Nothing more is sent to it.
   public func removeEdge(_ edge: EdgeReactorID) {
     feeds.remove(edge)
+    admission.order.remove(edge)
     featureHost.announce(.edgeLost(edge))
   }
 

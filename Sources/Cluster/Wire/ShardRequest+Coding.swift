@@ -2,7 +2,8 @@ public import Core
 public import Feeds
 
 // A request is u32 edge and u8 is publish, then u64 ticket and the operation, or a batch. A batch is the hot path, and is coded by hand:
-//   u32 count, then u8 flags (1 wants answer, 2 condition, 4 continues request), u64 ticket, and u64 expected head if there is one, each; records
+//   u8 follows unanswered, u32 count,
+//   then u8 flags (1 wants answer, 2 condition, 4 continues request), u64 ticket, and u64 expected head if there is one, each; records
 
 private let wantsAnswer: UInt8 = 1
 private let hasCondition: UInt8 = 2
@@ -13,6 +14,7 @@ extension ShardRequest {
     buffer.append(littleEndian: edge.value)
     if case .publish(let batch) = operation {
       buffer.append(boolean: true)
+      buffer.append(boolean: followsUnanswered)
       return try buffer.append(batch)
     }
     buffer.append(boolean: false)
@@ -109,8 +111,11 @@ extension FieldReader<WireError> {
   @_lifetime(self: copy self)
   mutating func request(in payload: Bytes) throws(WireError) -> ShardRequest {
     let edge = try edge()
-    if try boolean() { return .publish(try batch(in: payload), from: edge) }
-    return ShardRequest(edge: edge, ticket: try ticket(), try value())
+    guard try boolean() else { return ShardRequest(edge: edge, ticket: try ticket(), try value()) }
+    let followsUnanswered = try boolean()
+    var request = ShardRequest.publish(try batch(in: payload), from: edge)
+    request.followsUnanswered = followsUnanswered
+    return request
   }
 
   /// The unstamped records are copied in one step, because the shard's leader writes stamps into them.

@@ -208,7 +208,7 @@ extension ShardReply {
 
 extension ShardError {
   /// Whether the same request may succeed later, or at another broker.
-  var isRetryable: Bool {
+  public var isRetryable: Bool {
     switch self {
     case .notLeader, .electing, .noQuorum, .unknownOutcome, .journalFailed: true
     case .invalid, .retainedFull: false

@@ -147,7 +147,8 @@ public struct ShardRouter: ~Copyable {
       // The messages must stay in the order in which they were published.
       if let other = routes[index].publishes[batch].sentTo, other != leader { break }
       guard routes[index].publishes[batch].sentTo == nil else { continue }
-      let request = routes[index].publishes[batch].send(to: leader, at: now)
+      var request = routes[index].publishes[batch].send(to: leader, at: now)
+      request.followsUnanswered = batch > 0
       output.sends.append(RoutedSend(to: leader, shard: shard, request: request))
     }
     for position in routes[index].requests.indices where routes[index].requests[position].sentTo == nil {

@@ -32,6 +32,16 @@ import Testing
     #expect(fixture.sent(to: Self.b) == [[1], [2]], "an answer to an older attempt")
   }
 
+  @Test("The shard learns where the batches that it has refused begin again")
+  func repetition() {
+    var fixture = RouterFixture(leader: Self.a, [Self.a])
+    for number in 1...2 { fixture.publish(number) }
+    fixture.flush()
+    fixture.answer(Self.a, 1, .refused(.electing))
+    fixture.advance(.milliseconds(100))
+    #expect(fixture.removeSends().map(\.request.followsUnanswered) == [false, true, false, true])
+  }
+
   @Test("If a leader hangs, its publishes go to the next leader as soon as that one announces itself")
   func silentLeader() {
     var fixture = RouterFixture(leader: Self.a, [Self.a, Self.b])

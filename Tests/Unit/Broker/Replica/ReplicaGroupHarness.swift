@@ -166,14 +166,15 @@ final class ReplicaGroupHarness {
     return try #require(leader)
   }
 
-  @discardableResult func publish(_ payload: String, key: String = "", at member: Member) -> Ticket {
+  @discardableResult func publish(_ payload: String, key: String = "", followsUnanswered: Bool = false, at member: Member) -> Ticket {
     let batch = PublishBatch()
     let record = RecordDraft()
     record.encode(topic: "t", key: key, payload: Array(payload.utf8), into: &batch.records)
     lastTicket += 1
     batch.entries.append(PublishEntry(ticket: Ticket(lastTicket), length: batch.records.count, expectedHead: nil, wantsAnswer: true))
-    member.replica!.receive(.publish(batch, from: EdgeReactorID(1)), at: now, wall: wall, into: &member.output)
-    collect(member)
+    var request = ShardRequest.publish(batch, from: EdgeReactorID(1))
+    request.followsUnanswered = followsUnanswered
+    receive(request, at: member)
     return Ticket(lastTicket)
   }
 

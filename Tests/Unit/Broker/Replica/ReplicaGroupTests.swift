@@ -44,6 +44,18 @@ import Testing
     #expect(group.outcome(of: ticket, at: follower) == .refused(.notLeader(leader.node)))
   }
 
+  @Test("A message that arrives just after an election does not overtake one that was refused just before")
+  func orderAcrossElection() throws {
+    let group = try ReplicaGroupHarness(3)
+    for member in group.members { group.publish("first", at: member) }
+    let leader = try group.elect()
+    #expect(group.outcome(of: group.publish("second", followsUnanswered: true, at: leader), at: leader) == .refused(.electing))
+    group.publish("first", at: leader)
+    group.publish("second", followsUnanswered: true, at: leader)
+    group.run(milliseconds: 300)
+    #expect(try group.contents(of: leader).map(\.payload) == ["first", "second"])
+  }
+
   @Test("A leader that fails is replaced within three seconds, and every acknowledged message remains", arguments: 1...10 as ClosedRange<UInt64>)
   func failover(seed: UInt64) throws {
     let group = try ReplicaGroupHarness(3, seed: seed)

@@ -143,6 +143,7 @@ struct MessageSource {
       .topics(after: offset()), .state(at: Offset(9), position: .max),
     ]
     var requests: [ShardRequest] = [.publish(batch(0), from: edge()), .publish(batch(3), from: edge())]
+    requests[1].followsUnanswered = true
     for start in starts {
       requests.append(ShardRequest(edge: edge(), ticket: ticket(), .read(ReadRequest(filters: filters(), start: start, maximumBytes: 4096))))
     }

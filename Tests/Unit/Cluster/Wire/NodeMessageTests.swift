@@ -18,7 +18,7 @@ struct NodeMessageTests {
   /// The meaning of a message as text. Records and pieces are represented by their bytes, regardless of how they are split.
   static func meaning(_ message: NodeMessage) -> String {
     switch message {
-    case .request(let shard, let request): return "\(shard) \(request.edge) \(request.ticket) \(meaning(request.operation))"
+    case .request(let shard, let request): return "\(shard) \(request.edge) \(request.ticket) \(request.followsUnanswered) \(meaning(request.operation))"
     case .reply(let edge, .push(var push)):
       push.pieces = [Bytes(push.pieces.flatMap(\.array))]
       return "\(edge) \(push.shard) \(push.upTo) \(push.pieces[0].array)"
@@ -168,7 +168,7 @@ struct NodeMessageTests {
     let batch = try encoded(.request(ShardID(1 as UInt16), .publish(source.batch(2), from: EdgeReactorID(1))))
     let results = try encoded(.reply(edge: EdgeReactorID(1), .published(ShardID(1 as UInt16), [])))
     let beats = try encoded(.heartbeats([]))
-    for (whole, at) in [(batch, 13), (results, 13), (beats, 8)] {
+    for (whole, at) in [(batch, 14), (results, 13), (beats, 8)] {
       for (count, refusal) in [(UInt32.max, WireError.tooMany), (8000, .truncated)] {
         var bytes = whole
         withUnsafeBytes(of: count.littleEndian) { for place in 0..<4 { bytes[at + place] = $0[place] } }
