@@ -40,7 +40,7 @@ def main():
     old, new = sys.argv[1:]
     if run(old, "--version") == run(new, "--version"):
         sys.exit("The programs have the same version, so the check could not see which one a node runs.")
-    cluster = Cluster(options=("--drain-window", "2s"))
+    cluster = Cluster(shards=16, options=("--drain-window", "2s"))
     for node in cluster.nodes:
         node.program = old
     topics = [f"upgrade/{number}" for number in range(24)]

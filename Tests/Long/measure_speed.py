@@ -70,7 +70,7 @@ def latency():
     for durability in ("memory", "fsync"):
         with Node("--reactors", "1", "--durability", durability) as node:
             print_latency(f"one node, {durability}", node)
-        with Cluster(options=("--reactors", "1"), broker_options=("--durability", durability)) as cluster:
+        with Cluster(shards=16, options=("--reactors", "1"), broker_options=("--durability", durability)) as cluster:
             wait_balanced(cluster)
             print_latency(f"3 brokers and 2 edges, {durability}", cluster.edges[0])
 
@@ -178,7 +178,7 @@ def snapshots():
 
 def silence():
     """How long publishing stops when a leader hangs, and whether full load causes elections."""
-    with Cluster() as cluster:
+    with Cluster(shards=16) as cluster:
         edge = cluster.edges[0]
         wait_balanced(cluster)
         before = terms(cluster)

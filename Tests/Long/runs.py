@@ -60,7 +60,7 @@ def check_ending(cluster, topic, disappear):
 
 
 def main():
-    cluster = Cluster(brokers=1, edges=3)
+    cluster = Cluster(shards=16, brokers=1, edges=3)
     for edge, port in zip(cluster.edges, cluster.serve_mqtt()):
         edge.mqtt = port
     with cluster, contextlib.ExitStack() as stack, concurrent.futures.ThreadPoolExecutor(8) as pool:

@@ -23,7 +23,7 @@ class DashboardTests(BrowserTestCase):
 
     def test_broker_dies(self):
         """When a broker dies and returns, an open page shows it as dead, shows the new leaders, and then shows it as alive again"""
-        with Cluster(brokers=3, edges=1) as cluster:
+        with Cluster(shards=16, brokers=3, edges=1) as cluster:
             page = self.open(cluster.edges[0])
             names = {node.name for node in cluster.nodes}
             page.until(f"Object.values({STATES}).filter((state) => state === 'alive').length === {len(names)}")
@@ -52,7 +52,7 @@ class DashboardTests(BrowserTestCase):
 
     def test_lost_node(self):
         """When its node dies or hangs, the page says so and shows the time of the last update. It reconnects automatically"""
-        with Cluster(brokers=1, edges=1, options=("--replicas", "1")) as cluster:
+        with Cluster(shards=16, brokers=1, edges=1, options=("--replicas", "1")) as cluster:
             edge = cluster.edges[0]
             page = self.open(edge)
             edge.kill()
@@ -91,7 +91,7 @@ class DashboardTests(BrowserTestCase):
 
     def test_narrow(self):
         """On a phone, the page fits the screen, in light and dark mode, and with long node names"""
-        with Cluster(brokers=3, edges=1) as cluster, Node("--node", "a-rather-long-name-of-a-node-" + "x" * 60) as node:
+        with Cluster(shards=16, brokers=3, edges=1) as cluster, Node("--node", "a-rather-long-name-of-a-node-" + "x" * 60) as node:
             for shown in (cluster.edges[0], node):
                 for scheme in ("light", "dark"):
                     with self.subTest(node=shown.url, scheme=scheme):
@@ -138,7 +138,7 @@ class DashboardTests(BrowserTestCase):
 
     def test_status_events(self):
         """The page receives new leaders and dead nodes about one second after the node detects them"""
-        with Cluster(brokers=3, edges=1) as cluster:
+        with Cluster(shards=16, brokers=3, edges=1) as cluster:
             page = self.browser.open(cluster.edges[0].url + "/healthz")
             page.run("""
               window.told = [];

@@ -59,9 +59,14 @@ class ClusterNode(Node):
 
 
 class Cluster:
-    """Brokers and edges. `with Cluster() as cluster:` starts them and waits until the cluster is healthy."""
+    """Brokers and edges. `with Cluster() as cluster:` starts them and waits until the cluster is healthy.
 
-    def __init__(self, brokers=3, edges=2, broker_options=(), edge_options=(), options=(), folder=None):
+    Unless the options say otherwise, it has fewer shards than a user's cluster, because each one costs time to create and to keep alive.
+    """
+
+    def __init__(self, brokers=3, edges=2, broker_options=(), edge_options=(), options=(), folder=None, shards=4):
+        if "--shards" not in (*options, *broker_options):
+            broker_options = ("--shards", str(shards), *broker_options)
         self.folder = pathlib.Path(folder or tempfile.mkdtemp(prefix="tidings-cluster-"))
         ports = [free_port() for _ in range(brokers)]
         self.join = [f"127.0.0.1:{port}" for port in ports]

@@ -17,7 +17,7 @@ from harness.workload import Workload
 class FormationTests(unittest.TestCase):
     def test_any_client_on_any_node(self):
         """Three brokers and two edges form a cluster. A message published at one node can be read at all others, and cursors work everywhere"""
-        with Cluster() as cluster:
+        with Cluster(shards=16) as cluster:
             a, b = cluster.edges
             first = a.publish("births/one", "1")
             for node in cluster.nodes:

@@ -36,7 +36,7 @@ class ShortFailureTests(unittest.TestCase):
 
     def test_reconnect_storm(self):
         """When hundreds of clients resume on a restarted edge, it reads each shard about once, and nobody misses a message"""
-        with Cluster() as cluster:
+        with Cluster(shards=16) as cluster:
             a, b = cluster.edges
             topics = [name for names in cluster.topics_by_shard("storm").values() for name in names]
             with Workload(cluster, topics, rate=4, subscribers=0, edges=[b], pools=[(200, 100)], connection_seconds=(1e6, 1e6)) as workload:

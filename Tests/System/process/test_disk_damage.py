@@ -45,7 +45,7 @@ class ClusterTests(unittest.TestCase):
         """One broker is behind. The other two acknowledge more messages and lose power. One of them gets a damaged log and restarts together
         with the broker that is behind.
         """
-        with Cluster(edges=1) as cluster:
+        with Cluster(edges=1, shards=16) as cluster:
             edge, (damaged, whole, lagging) = cluster.edges[0], cluster.brokers
             publish(edge, range(3))
             cluster.wait_healthy()
@@ -90,7 +90,7 @@ class ClusterTests(unittest.TestCase):
 
     def test_joined_later(self):
         """A broker that joined later is repaired like the original ones"""
-        with Cluster(edges=1) as cluster:
+        with Cluster(edges=1, shards=16) as cluster:
             edge = cluster.edges[0]
             fourth = cluster.add("broker-4", "broker")
             fourth.start(wait=False)

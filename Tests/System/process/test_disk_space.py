@@ -65,7 +65,7 @@ class DeletionTests(unittest.TestCase):
 
     def test_new_leader(self):
         """Deleted messages also leave the disks if their shards get new leaders directly after the deletion, and nothing more is published"""
-        with Cluster(brokers=3, edges=1) as cluster:
+        with Cluster(brokers=3, edges=1, shards=16) as cluster:
             edge = cluster.edges[0]
             for number in range(12):
                 for _ in range(2):

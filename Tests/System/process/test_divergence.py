@@ -86,7 +86,7 @@ class DivergenceTests(unittest.TestCase):
                 self.assertNotEqual(edge.status()["cluster"]["state"], "healthy")
                 self.assertEqual(second.metric("tidings_shard_diverged"), 1)
                 # Its other shards are intact and continue.
-                until(lambda: second.metric("tidings_shard_healthy") == 15, 30, "the other 15 shards to be healthy")
+                until(lambda: second.metric("tidings_shard_healthy") == 3, 30, "the other 3 shards to be healthy")
                 self.assertEqual([data for name, data in cluster.read_all(topic) if name == topic][2:], ["after 0", "after 1", "after 2"])
                 publish_until_acknowledged(edge, "other/topic", "continues")
                 second.kill()

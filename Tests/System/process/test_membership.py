@@ -19,7 +19,7 @@ class GrowthTests(unittest.TestCase):
 
     def test_join_and_leave(self):
         """A new broker gets its share of replicas, and another one leaves, while messages are published. None is lost or duplicated"""
-        with Cluster(options=("--drain-window", "1s")) as cluster:
+        with Cluster(shards=16, options=("--drain-window", "1s")) as cluster:
             with Workload(cluster, ["grown/one", "grown/two"], rate=60, subscribers=3) as workload:
                 workload.wait_for_publishes()
                 new_broker = cluster.add("broker-4", "broker")
@@ -62,7 +62,7 @@ class GrowthTests(unittest.TestCase):
 class LeaveAfterDeathTests(unittest.TestCase):
     def test_leave_of_dead_broker(self):
         """A dead broker can be removed with `leave`. The log names the dead broker, and the status no longer mentions it"""
-        with Cluster(edges=1, options=("--drain-window", "1s")) as cluster:
+        with Cluster(shards=16, edges=1, options=("--drain-window", "1s")) as cluster:
             new_broker = cluster.add("broker-4", "broker")
             new_broker.start(wait=False)
             edge = cluster.edges[0]

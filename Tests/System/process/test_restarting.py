@@ -47,7 +47,7 @@ class RestartTestCase(unittest.TestCase):
 class JoiningTests(RestartTestCase):
     def test_new_broker(self):
         """A new broker that is killed or stopped while it copies continues, and no message is lost"""
-        with Cluster(edges=1, options=("--drain-window", "1s")) as cluster:
+        with Cluster(shards=16, edges=1, options=("--drain-window", "1s")) as cluster:
             sent = fill(cluster.edges[0], 40)
             new = cluster.add("broker-4", "broker")
             for way in signal.SIGKILL, signal.SIGTERM, signal.SIGKILL:
@@ -59,7 +59,7 @@ class JoiningTests(RestartTestCase):
 class LeavingTests(RestartTestCase):
     def test_promotion_and_leaving(self):
         """A broker that is killed when it has just got its first votes, and again while it leaves, loses no message"""
-        with Cluster(edges=1, options=("--drain-window", "1s")) as cluster:
+        with Cluster(shards=16, edges=1, options=("--drain-window", "1s")) as cluster:
             edge, sent = cluster.edges[0], fill(cluster.edges[0], 10)
             new = cluster.add("broker-4", "broker").start(wait=False)
 
@@ -95,7 +95,7 @@ class ReplacedTests(RestartTestCase):
 class FormerStandaloneTests(RestartTestCase):
     def test_repair(self):
         """A node that once was standalone, and is killed during its repair, does not take itself for the only replica again"""
-        cluster = Cluster(brokers=1, edges=1)
+        cluster = Cluster(shards=16, brokers=1, edges=1)
         first, names = cluster.brokers[0], ["broker-1", "broker-2", "broker-3"]
         with Node() as alone:
             sent = fill(alone, 40)
@@ -125,7 +125,7 @@ class FormerStandaloneTests(RestartTestCase):
 
     def test_lost_list_of_shards(self):
         """A broker that has lost the list of its shards says so, and deletes none of them"""
-        with Cluster(brokers=1, edges=0) as cluster:
+        with Cluster(shards=16, brokers=1, edges=0) as cluster:
             broker = cluster.brokers[0]
             broker.kill()
             os.remove(f"{broker.data}/holds")
