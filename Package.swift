@@ -42,6 +42,7 @@ let modules: [Module] = [
   Module(path: "Sources/Features/Consumers", kind: .plugin, imports: ["Core", "Feeds", "Reading", "EdgeKit", "FeatureKit"]),
   Module(
     path: "Sources/Features/Presence", kind: .plugin, imports: ["Core", "Clocks", "JSON", "Security", "Feeds", "Reading", "EdgeKit", "FeatureKit"]),
+  Module(path: "Sources/Features/SubscriberCounts", kind: .plugin, imports: ["Core", "Clocks", "Security", "Feeds", "EdgeKit", "FeatureKit"]),
   Module(path: "Sources/Features/SharedSubscriptions", kind: .plugin, imports: ["Core", "Feeds", "FeatureKit"]),
   Module(path: "Sources/Features/Sessions", kind: .plugin, imports: ["Core", "Feeds", "FeatureKit", "MQTT", "SharedSubscriptions"]),
   Module(path: "Sources/Cluster/Gossip", kind: .pure, imports: ["Core"]),
@@ -57,7 +58,9 @@ let modules: [Module] = [
     imports: ["Core", "Clocks", "JSON", "Security", "Access", "Feeds", "EdgeKit", "HTTP", "HTTP2", "SSE", "WebSocket"]),
   Module(
     path: "Sources/Protocols/API", kind: .plugin,
-    imports: ["Core", "JSON", "Security", "Access", "Feeds", "Reading", "EdgeKit", "Consumers", "Presence", "HTTP", "SSE", "HTTPServer"]),
+    imports: [
+      "Core", "JSON", "Security", "Access", "Feeds", "Reading", "EdgeKit", "Consumers", "Presence", "SubscriberCounts", "HTTP", "SSE", "HTTPServer",
+    ]),
   Module(
     path: "Sources/Protocols/WebSocketAPI", kind: .plugin,
     imports: ["Core", "JSON", "Access", "Feeds", "Reading", "EdgeKit", "Consumers", "Presence", "HTTP", "WebSocket", "HTTPServer", "API"]),
@@ -91,7 +94,7 @@ let modules: [Module] = [
     imports: [
       "Core", "Clocks", "Hosting", "JSON", "HTTP", "Security", "Access", "Feeds", "Journal", "GroupLogs", "Raft", "Replica", "Gossip",
       "Placement", "Sealing", "Wire", "Disks", "Links", "Broker", "EdgeKit", "Edge", "HTTPServer", "API", "WebSocketAPI", "DurableStreams",
-      "MQTTServer", "Admin", "FeatureKit", "Consumers", "Presence", "Sessions", "SharedSubscriptions",
+      "MQTTServer", "Admin", "FeatureKit", "Consumers", "Presence", "Sessions", "SharedSubscriptions", "SubscriberCounts",
     ]),
   Module(
     path: "Tests/World", kind: .pure,
@@ -168,7 +171,7 @@ let moduleTargets: [Target] = modules.map { module in
 /// The modules that all tests can import.
 let testSupport = ["Core", "TestSupport"]
 /// The tests of shards, replicas and the wire run with all features.
-let features = ["FeatureKit", "Consumers", "Presence", "Sessions", "SharedSubscriptions"]
+let features = ["FeatureKit", "Consumers", "Presence", "Sessions", "SharedSubscriptions", "SubscriberCounts"]
 
 /// Optimising the tests themselves only pays if they run long simulations. Without optimisation, the compiler would by default write the module
 /// in a second process, which expands the macro of every test again.
@@ -220,7 +223,7 @@ let testTargets: [Target] =
       [
         "Edge", "EdgeKit", "HTTPServer", "API", "WebSocketAPI", "DurableStreams", "MQTTServer", "Admin", "Access", "Clocks", "HTTP", "JSON", "MQTT",
         "WebSocket", "SSE", "Feeds", "Reading", "Presence", "Security", "Sessions", "Hosting",
-        "Linux", "Consumers", "SharedSubscriptions",
+        "Linux", "Consumers", "SharedSubscriptions", "SubscriberCounts",
       ]),
     tests("Unit/Node", ["Node", "EdgeKit", "Edge", "MQTTServer", "JSON", "MQTT", "Placement", "Hosting", "Linux", "Security", "Server"]),
     tests("Unit/System/Client", ["Client", "HTTP", "JSON"]),

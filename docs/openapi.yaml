@@ -514,6 +514,41 @@ paths:
         "431": {$ref: "#/components/responses/HeadTooLarge"}
         "503": {$ref: "#/components/responses/Unavailable"}
 
+  /v1/subscribers:
+    get:
+      operationId: subscribers
+      tags: [subscribe]
+      summary: Count the Redis subscriptions of a topic in the whole cluster
+      description: The subscriptions to the topic's channel, and to patterns that match it. Clients of other protocols are not counted.
+      parameters:
+        - {name: topic, in: query, required: true, schema: {$ref: "#/components/schemas/Topic"}, example: chat/42}
+        - {name: access_token, in: query, description: Ignored in this version., schema: {type: string}}
+        - {name: _, in: query, description: Ignored., schema: {type: string}}
+      responses:
+        "200":
+          description: The count.
+          headers:
+            Cache-Control: {$ref: "#/components/headers/Cache-Control"}
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [topic, count]
+                additionalProperties: false
+                properties:
+                  topic: {$ref: "#/components/schemas/Topic"}
+                  count: {type: integer, minimum: 0}
+              example: {topic: chat/42, count: 2}
+        "400": {$ref: "#/components/responses/Malformed"}
+        "401": {$ref: "#/components/responses/Unauthorized"}
+        "403": {$ref: "#/components/responses/Forbidden"}
+        "408": {$ref: "#/components/responses/TooSlow"}
+        "414": {$ref: "#/components/responses/TargetTooLong"}
+        "417": {$ref: "#/components/responses/NoSuchExpectation"}
+        "429": {$ref: "#/components/responses/TooMany"}
+        "431": {$ref: "#/components/responses/HeadTooLarge"}
+        "503": {$ref: "#/components/responses/Unavailable"}
+
   /v1/ws:
     get:
       operationId: webSocket

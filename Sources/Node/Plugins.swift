@@ -9,10 +9,13 @@ internal import MQTTServer
 internal import Presence
 internal import Sessions
 internal import SharedSubscriptions
+internal import SubscriberCounts
 internal import WebSocketAPI
 
 /// The features of every shard. Brokers, routers and links know them only by this list.
-public let shardFeatures: [any ShardFeature.Type] = [ConsumerFeature.self, SessionFeature.self, GroupFeature.self, PresenceFeature.self]
+public let shardFeatures: [any ShardFeature.Type] = [
+  ConsumerFeature.self, SessionFeature.self, GroupFeature.self, PresenceFeature.self, SubscriberCountFeature.self,
+]
 
 extension NodeConfiguration {
   /// The protocols and features of every edge, each after those that it uses. Options, addresses and the edge know them only by this list.
@@ -22,6 +25,7 @@ extension NodeConfiguration {
     return [
       ConsumerPlugin(),
       PresencePlugin(),
+      SubscriberCountPlugin(),
       HTTPPlugin(httpSettings),
       APIPlugin(),
       WebSocketPlugin(hasEcho: diagnostics),

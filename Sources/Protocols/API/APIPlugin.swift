@@ -4,6 +4,7 @@ public import EdgeKit
 internal import HTTP
 internal import HTTPServer
 internal import Presence
+internal import SubscriberCounts
 
 /// The routes with which applications read messages, publish batches, and use consumers and presence.
 public struct APIPlugin: Plugin {
@@ -18,6 +19,7 @@ public struct APIPlugin: Plugin {
     http.add([.get, .head], "/v1/topics", [], topics.listTopics)
     http.add([.get, .head], "/v1/history", [], topics.readHistory)
     http.add([.get, .head], "/v1/presence", [], PresenceQuery.run)
+    http.add([.get, .head], "/v1/subscribers", [], SubscriberQuery(counts: registry.service()).run)
     http.add([.get, .head, .delete], "/v1/consumers/*", [], consumers.showOrDelete)
     http.add([.post], "/v1/consumers/*/ack", [], consumers.acknowledge)
   }

@@ -37,6 +37,7 @@ let examples = [
   ws 1 {"op":"ack","id":2,"position":"0.2"}
   ws 1 {"op":"presence","enter":["a"],"watch":["a"],"member":"m<1,0:x>","data":{"n":1}}
   http 0 GET /v1/presence?topic=a
+  http 0 GET /v1/subscribers?topic=a
   ws 1 {"op":"unsubscribe","id":1}
   """#,
   #"""

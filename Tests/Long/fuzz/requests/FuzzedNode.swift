@@ -17,6 +17,7 @@ import Presence
 import Reading
 import Sessions
 import SharedSubscriptions
+import SubscriberCounts
 import WebSocketAPI
 import Wire
 
@@ -74,7 +75,7 @@ final class FuzzedNode: EdgeHost, NodeServices, ShardTransport {
     for (number, shard) in shards.enumerated() {
       var settings = ReplicaSettings(shard: ShardID(number), node: NodeID(1))
       settings.settlingTime = .zero
-      settings.features = [ConsumerFeature.self, SessionFeature.self, GroupFeature.self, PresenceFeature.self]
+      settings.features = [ConsumerFeature.self, SessionFeature.self, GroupFeature.self, PresenceFeature.self, SubscriberCountFeature.self]
       settings.retention = Retention(ageMilliseconds: 120_000, bytes: 1 << 20)
       settings.recentTailBytes = 2 << 10
       settings.eraseAfter = .seconds(10)
@@ -86,7 +87,8 @@ final class FuzzedNode: EdgeHost, NodeServices, ShardTransport {
     settings.access = access
     settings.reading.pageBytes = 8 << 10
     let plugins: [any Plugin] = [
-      ConsumerPlugin(), PresencePlugin(), HTTPPlugin(HTTPSettings()), APIPlugin(), WebSocketPlugin(hasEcho: false), DurableStreamsPlugin(),
+      ConsumerPlugin(), PresencePlugin(), SubscriberCountPlugin(), HTTPPlugin(HTTPSettings()), APIPlugin(), WebSocketPlugin(hasEcho: false),
+      DurableStreamsPlugin(),
       MQTTPlugin(MQTTSettings()), AdminPlugin(),
     ]
     edge = EdgeReactor(edge: EdgeReactorID(0), settings: settings, plugins: plugins, host: self, nodeServices: self, shards: self)

@@ -1,4 +1,4 @@
-// modules: Wire Consumers Presence Sessions SharedSubscriptions
+// modules: Wire Consumers Presence Sessions SharedSubscriptions SubscriberCounts
 // with: Tests/Unit/Cluster/Wire/MessageSource.swift Tests/Unit/Cluster/Wire/MessageSource+Groups.swift Tests/Unit/Cluster/Wire/MessageSource+Sessions.swift
 // max_len: 2048
 import Consumers
@@ -7,6 +7,7 @@ import Feeds
 import Presence
 import Sessions
 import SharedSubscriptions
+import SubscriberCounts
 import Wire
 
 @_cdecl("LLVMFuzzerInitialize")
@@ -67,7 +68,7 @@ private func read(_ message: FeatureMessage) {
   guard case .encoded(let bytes) = message else { return }
   let types: [any Coded.Type] = [
     ConsumerOperation.self, Consumer.self, PresenceOperation.self, PresenceAnswer.self, PresencePush.self, SessionOperation.self, SessionAnswer.self,
-    SessionNotice.self, GroupRequest.self, GroupPush.self,
+    SessionNotice.self, GroupRequest.self, GroupPush.self, CountOperation.self, CountAnswer.self,
   ]
   for value in types.compactMap({ try? $0.init(decoding: bytes) }) { insist((try? value.encoded()) == bytes, "\(value) is encoded differently") }
 }

@@ -6,6 +6,7 @@ import Journal
 import Presence
 import Sessions
 import SharedSubscriptions
+import SubscriberCounts
 import Testing
 
 @testable import Replica
@@ -14,7 +15,9 @@ import Testing
 /// Runs one replica. Its disk operations wait until the test performs them.
 final class Harness {
   static let shard = ShardID(3 as UInt16)
-  static let features: [any ShardFeature.Type] = [ConsumerFeature.self, SessionFeature.self, GroupFeature.self, PresenceFeature.self]
+  static let features: [any ShardFeature.Type] = [
+    ConsumerFeature.self, SessionFeature.self, GroupFeature.self, PresenceFeature.self, SubscriberCountFeature.self,
+  ]
 
   var replica: ShardReplica
   var disk: FaultyDisk

@@ -9,6 +9,7 @@ import Feeds
 import Glibc
 import HTTPServer
 import Presence
+import SubscriberCounts
 import Testing
 import WebSocketAPI
 
@@ -56,7 +57,8 @@ final class EdgeHarness: ShardTransport {
     var settings = Settings(edge: EdgeSettings(cluster: Self.cluster, node: Self.node, nodeName: "test", version: "0.0.0", shardCount: count))
     change(&settings)
     let plugins: [any Plugin] = [
-      ConsumerPlugin(), PresencePlugin(), HTTPPlugin(settings.http), APIPlugin(), WebSocketPlugin(hasEcho: settings.diagnostics),
+      ConsumerPlugin(), PresencePlugin(), SubscriberCountPlugin(), HTTPPlugin(settings.http), APIPlugin(),
+      WebSocketPlugin(hasEcho: settings.diagnostics),
       DurableStreamsPlugin(),
       MQTTPlugin(settings.mqtt), AdminPlugin(), LinePlugin(),
     ]

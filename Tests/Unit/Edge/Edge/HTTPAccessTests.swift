@@ -20,6 +20,7 @@ struct HTTPAccessTests {
     ("events", { request("/v1/events?topic=orders/%23", $0, eventStream) }, ["reader"]),
     ("a new consumer", { request("/v1/events?topic=orders/%23&consumer=c&since=earliest", $0) }, ["reader"]),
     ("presence", { request("/v1/presence?topic=orders/1", $0) }, ["reader"]),
+    ("count subscribers", { request("/v1/subscribers?topic=orders/1", $0) }, ["reader", "writer"]),
     ("enter", { request("/v1/events?topic=news/1&enter=orders/1", $0, eventStream) }, ["reader"]),
     ("enter as another", { request("/v1/events?topic=news/1&enter=orders/1&member=m", $0, eventStream) }, []),
     ("public topics", { request("/v1/events?topic=news/%23", $0) }, ["", "reader", "writer", "viewer", "root"]),

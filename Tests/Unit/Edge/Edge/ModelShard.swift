@@ -5,6 +5,8 @@ import Presence
 import Sessions
 import SharedSubscriptions
 
+@testable import SubscriberCounts
+
 /// A simple in-memory model of a shard: a log, the registered filters, and consumers.
 final class ModelShard {
   let id: ShardID
@@ -29,6 +31,7 @@ final class ModelShard {
   private var delayedReplies: [ShardReply] = []
   private var interests: [Filter] = []
   private(set) var presence: PresenceTable
+  private var counts = CountTable()
   private var pushedUpTo = Offset.zero
   /// Replies and pushes for the edge, in order.
   private(set) var outbox: [ShardReply] = []
@@ -82,6 +85,10 @@ final class ModelShard {
     case .feature:
       if let operation = request.operation(as: ConsumerOperation.self) { consumer(operation, ticket, at: wall) }
       if let operation = request.operation(as: PresenceOperation.self) { handlePresence(operation, request, at: wall) }
+      if let operation = request.operation(as: CountOperation.self) {
+        let result: Result<CountAnswer, ShardError> = refusal.map { .failure($0) } ?? .success(answer(operation, from: request.edge))
+        outbox.append(.answer(FeatureAnswer(shard: id, ticket: ticket, result: result)))
+      }
       if let operation = request.operation(as: SessionOperation.self) {
         let reply = ShardReply.answer(SessionReply(shard: id, ticket: ticket, result: sessions.handle(operation)))
         if delaysSessionReplies { delayedReplies.append(reply) } else { outbox.append(reply) }
@@ -112,6 +119,18 @@ final class ModelShard {
   }
 
   func sendGroupReply(_ content: GroupReply.Content) { outbox.append(.group(GroupReply(shard: id, content))) }
+
+  private func answer(_ operation: CountOperation, from edge: EdgeReactorID) -> CountAnswer {
+    var (position, steps, found) = (0, 0, [UInt32]())
+    // Encoding checks the limits.
+    switch try! CountOperation(decoding: operation.encoded()) {
+    case .report(let report): return .receipt(isAccepted: counts.apply(report, from: edge, at: .zero))
+    case .list(let listing): return counts.page(of: listing, term: 1, steps: &steps)
+    case .count(let questions):
+      while let count = questions.read(at: &position, { counts.count($0, withPatterns: $1, steps: &steps) }) { found.append(UInt32(count)) }
+      return .counts(found)
+    }
+  }
 
   private func handlePresence(_ operation: PresenceOperation, _ request: ShardRequest, at wall: WallTime) {
     let answer: PresenceReply.Answer

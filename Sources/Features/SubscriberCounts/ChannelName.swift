@@ -1,0 +1,90 @@
+internal import Core
+
+/// The rule that makes topics of the names of channels, which can contain any byte. Each channel has one topic, and no topic has two channels.
+/// A second spelling would get around the access rules.
+///
+/// ```
+///   chat/42        ⇄  chat/42
+///   socket.io#/#   ⇄  socket.io%23/%23      `%`, and what a topic cannot contain, becomes `%XX`
+///   the empty name ⇄  %
+///   sharded chat   ⇄  %shard/chat
+/// ```
+///
+/// How a byte is written never depends on another level, so the topics of channels with the same first levels have the same first levels too.
+public enum ChannelName {
+  @inlinable static var shardPrefix: StaticString { "%shard/" }
+
+  /// Calls `body` with the topic of a channel. The topic is valid unless it is too long.
+  @inlinable public static func withTopic<Result>(
+    of name: UnsafeRawBufferPointer, sharded: Bool = false, _ body: (UnsafeRawBufferPointer) -> Result
+  ) -> Result {
+    // Most names consist of these characters: letters, digits and `/-_.:`, among others.
+    if !sharded, !name.isEmpty, name.allSatisfy({ $0 > UInt8(ascii: "+") && $0 < 0x7f }) { return body(name) }
+    return withUnsafeTemporaryAllocation(byteCount: shardPrefix.utf8CodeUnitCount + 1 + 3 * name.count, alignment: 1) { memory in
+      body(UnsafeRawBufferPointer(rebasing: memory[..<escape(name, sharded: sharded, into: memory)]))
+    }
+  }
+
+  /// Calls `body` with the channel of a valid topic. Returns nil if no channel of this kind has this topic.
+  @inlinable public static func withName<Result>(
+    of topic: UnsafeRawBufferPointer, sharded: Bool = false, _ body: (UnsafeRawBufferPointer) -> Result
+  ) -> Result? {
+    guard topic.first != UInt8(ascii: "$") else { return nil }
+    guard topic.contains(UInt8(ascii: "%")) else { return sharded ? nil : body(topic) }
+    return withUnsafeTemporaryAllocation(byteCount: topic.count, alignment: 1) { memory in
+      unescape(topic, sharded: sharded, into: memory).map { body(UnsafeRawBufferPointer(rebasing: memory[..<$0])) }
+    }
+  }
+
+  public static func isSharded(_ topic: UnsafeRawBufferPointer) -> Bool { shardPrefix.withUTF8Buffer { topic.starts(with: $0) } }
+
+  /// Returns the length of the topic.
+  @usableFromInline static func escape(_ name: UnsafeRawBufferPointer, sharded: Bool, into topic: UnsafeMutableRawBufferPointer) -> Int {
+    var (at, length) = (0, 0)
+    func append(_ byte: UInt8) {
+      topic[length] = byte
+      length += 1
+    }
+    func digit(_ value: UInt8) -> UInt8 { value + (value < 10 ? UInt8(ascii: "0") : UInt8(ascii: "A") - 10) }
+    if sharded { shardPrefix.withUTF8Buffer { for byte in $0 { append(byte) } } }
+    if name.isEmpty { append(UInt8(ascii: "%")) }
+    while at < name.count {
+      let kept = lengthOfCharacter(at: at, in: name)
+      for byte in name[at..<at + kept] { append(byte) }
+      if kept == 0 {
+        append(UInt8(ascii: "%"))
+        append(digit(name[at] >> 4))
+        append(digit(name[at] & 15))
+      }
+      at += max(kept, 1)
+    }
+    return length
+  }
+
+  /// Returns 0 if the byte must be escaped.
+  private static func lengthOfCharacter(at: Int, in name: UnsafeRawBufferPointer) -> Int {
+    switch name[at] {
+    case UInt8(ascii: "#"), UInt8(ascii: "%"), UInt8(ascii: "+"), ..<0x20, 0x7f...0xc1: return 0
+    case UInt8(ascii: "$"): return at == 0 ? 0 : 1
+    case ..<0x7f: return 1
+    case let first:
+      let length = first < 0xe0 ? 2 : first < 0xf0 ? 3 : 4
+      guard at + length <= name.count, UTF8Validator.isValid(UnsafeRawBufferPointer(rebasing: name[at..<at + length])) else { return 0 }
+      // U+0080 to U+009F are control characters.
+      return first == 0xc2 && name[at + 1] < 0xa0 ? 0 : length
+    }
+  }
+
+  /// Returns the length of the name, or nil if `escape` does not make this topic of it.
+  @usableFromInline static func unescape(_ topic: UnsafeRawBufferPointer, sharded: Bool, into name: UnsafeMutableRawBufferPointer) -> Int? {
+    var (at, length) = (sharded ? shardPrefix.utf8CodeUnitCount : 0, 0)
+    func value(_ digit: UInt8) -> UInt8 { digit &- (digit <= UInt8(ascii: "9") ? UInt8(ascii: "0") : UInt8(ascii: "A") - 10) }
+    while at < topic.count {
+      let isEscaped = topic[at] == UInt8(ascii: "%")
+      if isEscaped, at + 2 >= topic.count { break }
+      name[length] = isEscaped ? value(topic[at + 1]) << 4 | value(topic[at + 2]) : topic[at]
+      (at, length) = (at + (isEscaped ? 3 : 1), length + 1)
+    }
+    return withTopic(of: UnsafeRawBufferPointer(rebasing: name[..<length]), sharded: sharded) { $0.isEqual(to: topic) } ? length : nil
+  }
+}

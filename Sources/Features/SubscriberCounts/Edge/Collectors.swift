@@ -1,0 +1,89 @@
+internal import Core
+internal import EdgeKit
+internal import Feeds
+internal import Security
+
+/// Collects the counts of several topics for one client.
+final class CountCollector: CountReceiver {
+  private let topics: [Topic]
+  private let then: (Result<[Int], Problem>) -> Void
+  private var counts: [Int]
+  private var failure: ShardError?
+  var remaining = 0
+
+  init(_ topics: [Topic], then: @escaping (Result<[Int], Problem>) -> Void) {
+    (self.topics, self.then, counts) = (topics, then, topics.map { _ in 0 })
+  }
+
+  func counted(_ number: UInt32, _ result: Result<Int, ShardError>, _ client: Client) {
+    switch result {
+    case .success(let count): counts[Int(number)] = count
+    case .failure(let error): failure = error
+    }
+    remaining -= 1
+    if remaining == 0 { finish(client) }
+  }
+
+  func finish(_ client: Client) {
+    if let failure { return then(.failure(Problem(counting: failure))) }
+    // The rules may have changed meanwhile.
+    then(.success(zip(topics, counts).map { client.mayCount($0) ? $1 : 0 }))
+  }
+}
+
+/// Collects a listing for one client: shard after shard, and page after page, so that no turn of an event loop has much to do.
+final class NameCollector {
+  private let listing: CountListing
+  private let shardCount: Int
+  private let then: (Result<[Bytes], Problem>) -> Void
+  private var names: [Bytes] = []
+  /// Pages can repeat a name.
+  private var known: Set<Bytes> = []
+  private var bytes = 0
+
+  init(_ listing: CountListing, shardCount: Int, then: @escaping (Result<[Bytes], Problem>) -> Void) {
+    (self.listing, self.shardCount, self.then) = (listing, shardCount, then)
+  }
+
+  func start(_ client: Client) { ask(0, for: listing, client) }
+
+  private func ask(_ shard: Int, for page: CountListing, _ client: Client) {
+    // The client keeps the closure, and must not be kept by it.
+    let (edge, key) = (client.context, client.key)
+    client.ask(ShardID(shard), .feature(FeatureRequest(CountOperation.list(page), .repeated))) {
+      [unowned edge] (result: Result<CountAnswer, ShardError>) in
+      guard let client = edge.client(key), !client.isClosed else { return }
+      switch result {
+      case .success(.page(let found, let next)): self.add(found, of: shard, next: next, client)
+      case .success: self.then(.failure(Problem(counting: .unknownOutcome)))
+      case .failure(let error): self.then(.failure(Problem(counting: error)))
+      }
+    }
+  }
+
+  private func add(_ found: [CountedSubscription], of shard: Int, next: CountListing?, _ client: Client) {
+    for subscription in found where client.allows(.subscribe, subscription.filter.bytes) {
+      guard let name = name(of: subscription), known.insert(name).inserted else { continue }
+      names.append(name)
+      bytes += name.count
+    }
+    guard names.count <= CountLimits.listedNames, bytes <= CountLimits.listedBytes else {
+      let limit = "\(CountLimits.listedNames) names and \(ByteSize.text(CountLimits.listedBytes))"
+      return then(.failure(Problem(.contentTooLarge, "A listing can have at most \(limit). Use a pattern that matches fewer channels.")))
+    }
+    if let next { return ask(shard, for: next, client) }
+    if shard + 1 < shardCount { ask(shard + 1, for: listing, client) } else { then(.success(names)) }
+  }
+
+  private func name(of subscription: CountedSubscription) -> Bytes? {
+    guard case .channel(let topic) = subscription else { return subscription.name }
+    return topic.bytes.withUnsafeBytes { ChannelName.withName(of: $0, sharded: listing.subject == .shardChannels) { Bytes(copying: $0) } }
+  }
+}
+
+extension Problem {
+  /// The usual explanations of these errors speak of storing messages.
+  fileprivate init(counting error: ShardError) {
+    self.init(.unavailable, "The subscribers cannot be counted now, because a shard has no leader or is too busy. Try again.", cause: error)
+  }
+}

@@ -1,0 +1,268 @@
+internal import Clocks
+public import Core
+public import EdgeKit
+public import Feeds
+internal import Security
+
+public struct SubscriberCountPlugin: Plugin {
+  public init() {}
+
+  public func install(in registry: Registry) {
+    let service = registry.add(SubscriberCountService(registry.edge))
+    service.retryTimer = registry.addTimer(service.retry)
+    registry.receive[SubscriberCountService.ticketOwner] = service.receive
+    registry.everySecond.append(service.scheduleHeartbeats)
+    registry.requests.append(Registry.Batch(isDue: { service.isDue }, flush: service.flush))
+  }
+}
+
+/// Gets the counts for published messages. Those of different shards come in any order.
+public protocol CountReceiver: AnyObject {
+  func counted(_ number: UInt32, _ result: Result<Int, ShardError>, _ client: Client)
+}
+
+/// Reports the subscriptions of one event loop to the leaders of the shards, and asks them for the counts of the whole cluster.
+///
+/// No result comes before the call that asks for it has returned, and none comes for a client that has gone.
+public final class SubscriberCountService {
+  /// With an error, the leaders could not be reached. The changes still apply, and are reported later.
+  public typealias Confirmation = (ShardError?) -> Void
+
+  private struct Asker {
+    let client: SlotKey
+    let number: UInt32
+    let receiver: any CountReceiver
+    /// The index of its question in the request.
+    let question: Int
+  }
+
+  private final class ShardState {
+    let id: ShardID
+    var reporter: CountReporter
+    var isScheduled = false
+    /// The questions of this turn. A publisher often repeats its topic, which then needs no further question.
+    var questions = ByteBuffer()
+    var questionCount = 0
+    var lastQuestion = (topic: 0..<0, withPatterns: false)
+    var askers: [Asker] = []
+    var unanswered = Queue<(number: UInt32, askers: [Asker])>()
+
+    init(_ id: ShardID, source: UInt64) { (self.id, reporter) = (id, CountReporter(source: source)) }
+  }
+
+  fileprivate static let ticketOwner = Ticket.Owner.feature(.subscriberCounts)
+
+  private unowned(unsafe) let edge: EdgeContext
+  /// Empty until the first use.
+  private var shards: [ShardState] = []
+  private var scheduled: [ShardState] = []
+  /// Results that needed no request.
+  private var results: [() -> Void] = []
+  /// A pattern counts towards the quota of its first subscriber.
+  private var patterns: [Bytes: (owner: Owner, count: Int)] = [:]
+  private var patternQuota = Quota(count: CountLimits.patterns, bytes: CountLimits.patternCost)
+  fileprivate var retryTimer: TimerKey!
+
+  init(_ edge: EdgeContext) { self.edge = edge }
+
+  private func state(of shard: ShardID) -> ShardState {
+    if shards.isEmpty {
+      let source = edge.randomNumber()
+      shards = (0..<edge.settings.shardCount).map { ShardState(ShardID($0), source: source) }
+    }
+    return shards[shard.index]
+  }
+
+  /// A pattern can match the channels of every shard.
+  private func states(of subscription: CountedSubscription) -> [ShardState] {
+    if case .channel(let topic) = subscription { return [state(of: edge.shard(of: topic.bytes))] }
+    return (0..<edge.settings.shardCount).map { state(of: ShardID($0)) }
+  }
+
+  // MARK: Subscriptions
+
+  /// Counts one more subscription, or returns why not. The service keeps nothing for the client, so its protocol must `remove` each one.
+  public func add(_ subscription: CountedSubscription, _ client: Client) -> Problem? {
+    if let problem = client.refusal(of: [subscription.filter]) { return problem }
+    if case .pattern(let glob, _) = subscription {
+      if patterns[glob.text] == nil {
+        guard patternQuota.allows(glob.amount, for: client.owner) else {
+          return Problem(.tooManyRequests, "This node has no room for the pattern. Use fewer patterns, or less text between two stars.")
+        }
+        patternQuota.add(glob.amount, for: client.owner)
+      }
+      patterns[glob.text, default: (client.owner, 0)].count += 1
+    }
+    change(subscription, by: 1)
+    return nil
+  }
+
+  public func remove(_ subscription: CountedSubscription) {
+    if case .pattern(let glob, _) = subscription, let (owner, count) = patterns[glob.text] {
+      patterns[glob.text] = count > 1 ? (owner, count - 1) : nil
+      if count == 1 { patternQuota.remove(glob.amount, for: owner) }
+    }
+    change(subscription, by: -1)
+  }
+
+  private func change(_ subscription: CountedSubscription, by difference: Int) {
+    for shard in states(of: subscription) {
+      shard.reporter.change(subscription, by: difference)
+      schedule(shard)
+    }
+  }
+
+  /// Calls `then` once, when the counts of every node include all changes of these subscriptions so far.
+  public func confirm(_ subscriptions: [CountedSubscription], _ client: Client, then: @escaping Confirmation) {
+    var (remaining, failure, seen) = (1, ShardError?.none, Set<ShardID>())
+    let confirmed: Confirmation = { error in
+      (remaining, failure) = (remaining - 1, failure ?? error)
+      if remaining == 0, !client.isClosed { then(failure) }
+    }
+    for subscription in subscriptions where seen.count < edge.settings.shardCount {
+      for shard in states(of: subscription) where seen.insert(shard.id).inserted && shard.reporter.awaitConfirmation(confirmed) { remaining += 1 }
+    }
+    if remaining > 1 { remaining -= 1 } else { results.append { confirmed(nil) } }
+  }
+
+  // MARK: Counts
+
+  /// Counts the subscriptions to a topic's channel and to the patterns that match it. It checks no grant, so call it only for an accepted message.
+  ///
+  /// The questions of a turn are one request for each shard, which leaves together with the messages.
+  public func countReceivers(ofPublished topic: UnsafeRawBufferPointer, number: UInt32, for receiver: any CountReceiver, _ client: Client) {
+    ask(topic, withPatterns: true, number: number, receiver, client.key)
+  }
+
+  /// Returns a count for each topic. It is 0 for a topic that the client may neither publish nor subscribe to.
+  public func count(_ topics: [Topic], withPatterns: Bool, _ client: Client, then: @escaping (Result<[Int], Problem>) -> Void) {
+    let collector = CountCollector(topics, then: then)
+    for (index, topic) in topics.enumerated() where client.mayCount(topic) {
+      collector.remaining += 1
+      topic.bytes.withUnsafeBytes { ask($0, withPatterns: withPatterns, number: UInt32(index), collector, client.key) }
+    }
+    if collector.remaining == 0 { results.append { if !client.isClosed { collector.finish(client) } } }
+  }
+
+  private func ask(_ topic: UnsafeRawBufferPointer, withPatterns: Bool, number: UInt32, _ receiver: any CountReceiver, _ client: SlotKey) {
+    let shard = state(of: Topic.shard(of: topic, among: edge.settings.shardCount))
+    let last = shard.lastQuestion
+    let isRepeated =
+      shard.questionCount > 0 && last.withPatterns == withPatterns
+      && shard.questions.withUnsafeBytes { topic.isEqual(to: UnsafeRawBufferPointer(rebasing: $0[last.topic])) }
+    if !isRepeated {
+      if shard.questionCount == CountLimits.messageNames || shard.questions.count >= CountLimits.messageBytes { sendQuestions(to: shard) }
+      CountQuestions.append(topic, withPatterns: withPatterns, to: &shard.questions)
+      shard.lastQuestion = (shard.questions.count - topic.count..<shard.questions.count, withPatterns)
+      shard.questionCount += 1
+      schedule(shard)
+    }
+    shard.askers.append(Asker(client: client, number: number, receiver: receiver, question: shard.questionCount - 1))
+  }
+
+  // MARK: Listings
+
+  /// Returns the names of the channels that have subscribers, as far as the client may subscribe to them.
+  public func listChannels(sharded: Bool, matching glob: Glob?, _ client: Client, then: @escaping (Result<[Bytes], Problem>) -> Void) {
+    let listing = CountListing(subject: sharded ? .shardChannels : .channels, glob: glob)
+    NameCollector(listing, shardCount: edge.settings.shardCount, then: then).start(client)
+  }
+
+  /// Returns the number of distinct patterns that have subscribers, as far as the client may subscribe to them.
+  public func countPatterns(_ client: Client, then: @escaping (Result<Int, Problem>) -> Void) {
+    // Every shard has all of them.
+    NameCollector(CountListing(subject: .patterns), shardCount: 1) { then($0.map(\.count)) }.start(client)
+  }
+
+  // MARK: Requests and replies
+
+  fileprivate var isDue: Bool { !scheduled.isEmpty || !results.isEmpty }
+
+  private func schedule(_ shard: ShardState) {
+    guard !shard.isScheduled else { return }
+    shard.isScheduled = true
+    scheduled.append(shard)
+  }
+
+  fileprivate func flush() {
+    if !results.isEmpty { for result in exchange(&results, with: []) { result() } }
+    while let shard = scheduled.popLast() {
+      shard.isScheduled = false
+      if shard.reporter.hasReport {
+        let ticket = Ticket(Self.ticketOwner, edge.requestNumbers.next())
+        edge.ask(shard.id, ticket, .feature(FeatureRequest(CountOperation.report(shard.reporter.makeReport(ticket)), .attaching)))
+      }
+      if shard.questionCount > 0 { sendQuestions(to: shard) }
+    }
+  }
+
+  private func sendQuestions(to shard: ShardState) {
+    let (questions, number) = (CountQuestions(packed: Bytes(copying: shard.questions.bytes)), edge.requestNumbers.next())
+    // The next turn probably has as many.
+    let askers = exchange(&shard.askers, with: [])
+    shard.askers.reserveCapacity(min(askers.count, CountLimits.messageNames))
+    shard.unanswered.append((number, askers))
+    shard.questions.removeAll()
+    shard.questionCount = 0
+    edge.ask(shard.id, Ticket(Self.ticketOwner, number), .feature(FeatureRequest(CountOperation.count(questions), .repeated)))
+  }
+
+  fileprivate func receive(_ message: ShardReply) -> Bool {
+    guard case .feature(let reply) = message, reply.shard.index < shards.count else { return false }
+    let shard = shards[reply.shard.index]
+    if case .ended = reply.content {
+      shard.reporter.restart()
+      schedule(shard)
+      return true
+    }
+    guard let answer = FeatureAnswer<CountAnswer>(message) else { return false }
+    if shard.reporter.isWaiting(for: answer.ticket) {
+      let (due, error) = shard.reporter.handle(answer.result)
+      if error == nil { schedule(shard) } else { edge.schedule(retryTimer, after: CountLimits.retryDelay) }
+      for confirmed in due { confirmed(error) }
+    } else if let index = shard.unanswered.index(ofRequest: answer.ticket.number, { $0.number }) {
+      deliver(answer.result, to: shard.unanswered.remove(at: index).askers)
+    }
+    return true
+  }
+
+  private func deliver(_ result: Result<CountAnswer, ShardError>, to askers: [Asker]) {
+    var (counts, failure) = ([UInt32](), ShardError.unknownOutcome)
+    if case .success(.counts(let found)) = result { counts = found } else if case .failure(let error) = result { failure = error }
+    var index = 0
+    while index < askers.count {
+      let key = askers[index].client
+      let client = edge.client(key)
+      // The questions of one client usually follow each other.
+      while index < askers.count, askers[index].client == key {
+        let asker = askers[index]
+        index += 1
+        guard let client, !client.isClosed else { continue }
+        asker.receiver.counted(asker.number, asker.question < counts.count ? .success(Int(counts[asker.question])) : .failure(failure), client)
+      }
+    }
+  }
+
+  fileprivate func scheduleHeartbeats() {
+    for shard in shards where shard.reporter.isActive {
+      shard.reporter.scheduleHeartbeat()
+      schedule(shard)
+    }
+  }
+
+  fileprivate func retry() {
+    for shard in shards where shard.reporter.isPaused {
+      shard.reporter.isPaused = false
+      schedule(shard)
+    }
+  }
+}
+
+extension Glob {
+  fileprivate var amount: Quota.Amount { Quota.Amount(count: 1, bytes: cost) }
+}
+
+extension ClientCommands {
+  /// A publisher learns the count of a topic with each message, so that grant is enough.
+  public func mayCount(_ topic: Topic) -> Bool { allows(.subscribe, topic.bytes) || allows(.publish, topic.bytes) }
+}

@@ -1,0 +1,95 @@
+public import Core
+public import FeatureKit
+internal import Feeds
+
+/// Subscriber counts at a shard. Only the leader knows them, and stores them in memory.
+public final class SubscriberCountFeature: ShardFeature {
+  public typealias Answer = CountAnswer
+
+  /// A leader that may have been replaced would miss the subscriptions that its successor has confirmed.
+  public static let requirement = ShardRequirement.upToDate
+  public static let gauges: [FeatureGauge] = []
+
+  /// A request for counts or for a page, and how far it has come.
+  private struct Question {
+    let operation: CountOperation
+    let requester: Requester
+    var position = 0
+    var counts: [UInt32] = []
+
+    /// About the memory that it needs while it waits.
+    var size: Int { if case .count(let questions) = operation { 256 + 2 * questions.packed.count } else { 16 * Glob.maximumLength } }
+  }
+
+  private let longestSettlingTime: TimeSpan
+  private var table = CountTable()
+  private var leadsSince = Instant.zero
+  /// Until then, a count could be too low.
+  private var isSettled: Bool
+  private var waiting = Queue<Question>()
+  private var waitingBytes = 0
+
+  public init(shard: ShardID, settlingTime: TimeSpan) { (longestSettlingTime, isSettled) = (settlingTime, settlingTime == .zero) }
+
+  public func handle(_ operation: CountOperation, from requester: Requester, _ shard: ShardContext<NoTable>) {
+    if case .report(let report) = operation {
+      return reply(to: requester, .success(.receipt(isAccepted: table.apply(report, from: requester.edge, at: shard.now))), shard)
+    }
+    var (question, steps) = (Question(operation: operation, requester: requester), 0)
+    if isSettled, answer(&question, steps: &steps, shard) { return }
+    guard waitingBytes + question.size <= CountLimits.waitingBytes else { return reply(to: requester, .failure(.overloaded), shard) }
+    waitingBytes += question.size
+    waiting.append(question)
+  }
+
+  public func handle(_ event: ShardEvent, _ shard: ShardContext<NoTable>) {
+    switch event {
+    case .leads: (leadsSince, isSettled) = (shard.now, longestSettlingTime == .zero)
+    case .steppedDown(let error):
+      while !waiting.isEmpty { reply(to: waiting.removeFirst().requester, .failure(error), shard) }
+      for edge in table.edges { shard.detach(edge, error) }
+      (table, waitingBytes) = (CountTable(), 0)
+    case .edgeLost(let edge): table.edgeLost(edge, at: shard.now)
+    case .tick:
+      table.removeExpired(at: shard.now)
+      let age = shard.now - leadsSince
+      if age >= longestSettlingTime || (age >= CountLimits.settlingTime && table.isComplete) { isSettled = true }
+      if isSettled, !waiting.isEmpty, shard.meets(Self.requirement) { answerWaiting(shard) }
+    case .applied, .turnEnded, .maintenance: break
+    }
+  }
+
+  public func isIdle(_ shard: ShardContext<NoTable>) -> Bool { isSettled && table.isEmpty && waiting.isEmpty }
+
+  public func measure(_ shard: ShardContext<NoTable>) -> [FeatureGauge: Int] { [:] }
+
+  /// The questions take turns, so an expensive one does not keep the others waiting.
+  private func answerWaiting(_ shard: ShardContext<NoTable>) {
+    var steps = 0
+    while !waiting.isEmpty, steps < CountLimits.stepsPerTick {
+      var question = waiting.removeFirst()
+      if answer(&question, steps: &steps, shard) { waitingBytes -= question.size } else { waiting.append(question) }
+    }
+  }
+
+  /// Returns false if the question needs more steps than it gets at a time.
+  private func answer(_ question: inout Question, steps: inout Int, _ shard: ShardContext<NoTable>) -> Bool {
+    switch question.operation {
+    case .report: preconditionFailure("reports do not wait")
+    case .list(let listing): reply(to: question.requester, .success(table.page(of: listing, term: shard.term, steps: &steps)), shard)
+    case .count(let questions):
+      let mostSteps = steps + CountLimits.stepsPerRequest
+      while let count = questions.read(at: &question.position, { table.count($0, withPatterns: $1, steps: &steps) }) {
+        question.counts.append(UInt32(clamping: count))
+        if steps >= mostSteps, question.position < questions.packed.count { return false }
+      }
+      steps += question.position
+      reply(to: question.requester, .success(.counts(question.counts)), shard)
+    }
+    return true
+  }
+
+  private func reply(to requester: Requester, _ result: Result<CountAnswer, ShardError>, _ shard: ShardContext<NoTable>) {
+    shard.reply(to: requester, result)
+  }
+}

@@ -1,0 +1,164 @@
+import Core
+import Feeds
+import Testing
+
+@testable import Replica
+@testable import SubscriberCounts
+
+@Suite("Subscriber counts in replicas") struct SubscriberCountTests {
+  private final class Cluster {
+    let harness: ReplicaGroupHarness
+    var leader: ReplicaGroupHarness.Member
+    /// The index is the number of the edge.
+    var reporters = (0..<2).map { CountReporter(source: $0) }
+    private var lastTicket: UInt64 = 0
+
+    init() throws {
+      harness = try ReplicaGroupHarness(3)
+      leader = try harness.elect()
+      harness.run(milliseconds: 1100)
+    }
+
+    func send(_ operation: CountOperation, from edge: Int = 9) -> Ticket {
+      lastTicket += 1
+      // As it would arrive over a link.
+      let request = FeatureRequest(feature: .subscriberCounts, message: .encoded(try! operation.encoded()))
+      harness.receive(ShardRequest(edge: EdgeReactorID(UInt32(edge)), ticket: Ticket(lastTicket), .feature(request)), at: leader)
+      return Ticket(lastTicket)
+    }
+
+    func answer(_ ticket: Ticket) -> Result<CountAnswer, ShardError>? {
+      leader.replies.lazy.compactMap { FeatureAnswer<CountAnswer>($0.reply) }.first { $0.ticket == ticket }?.result
+    }
+
+    func report(_ edge: Int, atMost most: Int = .max) {
+      for _ in 0..<most {
+        guard reporters[edge].hasReport else { return }
+        _ = reporters[edge].handle(answer(send(.report(reporters[edge].makeReport(.none)), from: edge))!)
+      }
+    }
+
+    func ask(_ topics: [String]) -> Ticket {
+      var buffer = ByteBuffer()
+      for topic in topics { Bytes(topic).withUnsafeBytes { CountQuestions.append($0, withPatterns: true, to: &buffer) } }
+      return send(.count(CountQuestions(packed: buffer.freeze())))
+    }
+
+    func counts(_ ticket: Ticket) -> [UInt32]? { if case .success(.counts(let counts)) = answer(ticket) { counts } else { nil } }
+    func counts(_ topics: String...) -> [UInt32]? { counts(ask(topics)) }
+  }
+
+  private func channel(_ topic: String) -> CountedSubscription { .channel(try! Topic(topic)) }
+  private func pattern(_ text: String) -> CountedSubscription { .pattern(Glob(Bytes(text))!, within: try! Filter("#")) }
+
+  @Test("The subscriptions of all edges add up. Those of a lost edge count for one more second, and those of a silent one for ten")
+  func edges() throws {
+    let cluster = try Cluster()
+    for edge in 0..<2 {
+      for subscription in [channel("a%23b"), channel("a%23b"), pattern("a#*")] { cluster.reporters[edge].change(subscription, by: 1) }
+      cluster.report(edge)
+    }
+    #expect(cluster.counts("a%23b", "a%23", "b", "%shard/a%23") == [6, 2, 0, 0])
+    cluster.leader.replica!.removeEdge(EdgeReactorID(0))
+    var counts: [[UInt32]?] = []
+    for milliseconds in [900, 200, 8800, 200] {
+      cluster.harness.run(milliseconds: milliseconds)
+      counts.append(cluster.counts("a%23b"))
+    }
+    // The next heartbeat finds out that the leader has forgotten the edge.
+    cluster.reporters[1].scheduleHeartbeat()
+    cluster.report(1)
+    #expect(counts + [cluster.counts("a%23b")] == [[6], [3], [3], [0], [3]])
+  }
+
+  @Test("A new leader answers when the edges have reported again, and the old one tells them to")
+  func newLeader() throws {
+    let cluster = try Cluster()
+    let (harness, first) = (cluster.harness, cluster.leader)
+    for number in 0..<1500 { cluster.reporters[0].change(channel("t\(number)"), by: 1) }
+    cluster.reporters[1].change(channel("t0"), by: 1)
+    for edge in 0..<2 { cluster.report(edge) }
+    harness.cut = [first.node]
+    cluster.leader = try harness.elect()
+    let ticket = cluster.ask(["t0", "t1499"])
+    harness.run(milliseconds: 800)
+    for edge in 0..<2 {
+      cluster.reporters[edge].restart()
+      cluster.report(edge, atMost: 1)
+    }
+    harness.run(milliseconds: 1000)
+    #expect(cluster.answer(ticket) == nil, "one edge has reported only a part")
+    cluster.report(0)
+    harness.run(milliseconds: 100)
+    #expect(cluster.counts(ticket) == [2, 1])
+    let detached = first.replies.filter { if case .feature(let reply) = $0.reply, case .ended = reply.content { true } else { false } }
+    #expect(detached.map(\.edge) == [EdgeReactorID(0), EdgeReactorID(1)])
+  }
+
+  @Test("Whichever reports are lost or repeated, a confirmed change is counted")
+  func unreliableReports() throws {
+    var (random, table, reporter) = (SeededGenerator(seed: 1), CountTable(), CountReporter(source: 1))
+    var (expected, confirmations) = ([Int](repeating: 0, count: 1800), 0)
+    let channels = expected.indices.map { channel("t\($0)") }
+    for _ in 0..<12 {
+      for _ in 0..<1 + random.below(2000) {
+        let index = random.below(expected.count)
+        let difference = expected[index] > 0 && random.below(3) > 0 ? -1 : 1
+        expected[index] += difference
+        reporter.change(channels[index], by: difference)
+      }
+      var isConfirmed = false
+      _ = reporter.awaitConfirmation { _ in isConfirmed = true }
+      while !isConfirmed {
+        let report = reporter.makeReport(.none)
+        let fate = random.below(12)
+        if fate == 0 { table = CountTable() }
+        if fate == 1 { _ = table.apply(report, from: EdgeReactorID(0), at: .zero) }
+        guard fate != 2 else {
+          reporter.restart()
+          continue
+        }
+        for confirmed in reporter.handle(.success(.receipt(isAccepted: table.apply(report, from: EdgeReactorID(0), at: .zero)))).due {
+          confirmed(nil)
+        }
+      }
+      var steps = 0
+      if channels.map({ $0.name.withUnsafeBytes { table.count($0, withPatterns: false, steps: &steps) } }) == expected { confirmations += 1 }
+    }
+    #expect(confirmations == 12)
+  }
+
+  @Test("An expensive question is answered in steps, and others do not wait for it")
+  func expensive() throws {
+    let cluster = try Cluster()
+    let run = String(repeating: "a", count: 500)
+    cluster.reporters[0].change(pattern("*\(run)b*"), by: 1)
+    cluster.report(0)
+    let ticket = cluster.ask([run + run, run + run, run + run + "b"])
+    #expect(cluster.counts(ticket) == nil && cluster.counts(run + "b") == [1])
+    cluster.harness.run(milliseconds: 100)
+    #expect(cluster.counts(ticket) == [0, 0, 1])
+  }
+
+  @Test("Patterns match as in Redis, in no more steps than their cost")
+  func globs() {
+    let long = String(repeating: "a", count: Topic.maximumLength)
+    let cases: [(pattern: String, matching: [String], other: [String])] = [
+      ("h?llo", ["hello"], ["hllo", "helloo"]), ("h*o", ["ho", "h/o/o"], ["h", "o", "hoh"]), ("a*a", ["aa"], ["a"]), ("**", ["", "x"], []),
+      ("*ab*ab*b", ["ababb", "xaabxabxb"], ["abab", "abbb"]), ("h[ae]", ["ha", "he"], ["hi", "h"]), ("[^a-c]", ["d"], ["a", "c"]),
+      ("[c-a]", ["b"], ["-"]), (#"[\]]"#, ["]"], [#"\"#]), (#"\*\"#, [#"*\"#], [#"a\"#]), ("[ab", ["b"], ["[ab"]), ("[]", [], ["", "]"]),
+      (String(repeating: "a*", count: 500) + "b*", [], [long]), ("*aaaaaaab*", [], [long]),
+    ]
+    var wrong: [String] = []
+    for (pattern, matching, other) in cases {
+      let glob = Glob(Bytes(pattern))!
+      for name in matching + other {
+        var steps = 0
+        let matches = Bytes(name).withUnsafeBytes { glob.matches($0, steps: &steps) }
+        if matches != matching.contains(name) || steps > glob.cost { wrong.append("\(pattern) \(name)") }
+      }
+    }
+    #expect(wrong == [])
+    #expect([#"a\*b?c"#, "a/*b", "ab"].map { Glob(Bytes($0))!.literalPrefix.text } == ["a*b", "a/", "ab"])
+  }
+}

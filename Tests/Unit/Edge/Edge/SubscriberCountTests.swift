@@ -1,0 +1,94 @@
+import Core
+import EdgeKit
+import Feeds
+import Testing
+
+@testable import Edge
+@testable import SubscriberCounts
+
+@Suite("Subscriber counts at the edge") struct SubscriberCountTests {
+  private let fixture: AccessFixture
+  private let counts: SubscriberCountService
+  private var harness: EdgeHarness { fixture.harness }
+
+  init() throws {
+    fixture = try AccessFixture("user root subscribe #\nuser reader subscribe orders/#\nuser writer publish orders/+")
+    counts = fixture.harness.edge.registry.service()
+  }
+
+  private func client(_ user: String) throws -> Client {
+    _ = try harness.connect(sending: request("/v1/subscribers?topic=orders/1", try fixture.bearer(user)))
+    var sweep = harness.edge.makeSweep()
+    let clients = sweep.removeAll().compactMap(harness.edge.client(inSlot:))
+    return try #require(clients.first { $0.access.publicName == Bytes(user) })
+  }
+
+  private func channel(_ topic: String) -> CountedSubscription { .channel(try! Topic(topic)) }
+  private func pattern(_ text: String, _ filter: String) -> CountedSubscription { .pattern(Glob(Bytes(text))!, within: try! Filter(filter)) }
+
+  private func result<Value>(_ ask: (@escaping (Result<Value, Problem>) -> Void) -> Void) throws -> Value {
+    var result: Result<Value, Problem>?
+    ask { result = $0 }
+    harness.settle()
+    return try #require(result).get()
+  }
+
+  private func names(sharded: Bool = false, _ glob: String? = nil, _ client: Client) throws -> [String] {
+    try result { counts.listChannels(sharded: sharded, matching: glob.flatMap { Glob(Bytes($0)) }, client, then: $0) }.map(\.text).sorted()
+  }
+
+  @Test("A user gets counts, channels and patterns only as far as its grants reach")
+  func grants() throws {
+    let (root, reader, writer) = (try client("root"), try client("reader"), try client("writer"))
+    let all = [channel("orders/1"), channel("x%23"), channel("%shard/y"), pattern("orders/*", "orders/#"), pattern("*", "#")]
+    #expect(all.map { counts.add($0, root) == nil && counts.add($0, reader) == nil } == [true, false, false, true, false])
+    harness.settle()
+    let topics = try ["orders/1", "x%23"].map { try Topic($0) }
+    let found = try [root, reader, writer].map { client in try result { counts.count(topics, withPatterns: false, client, then: $0) } }
+    #expect(found == [[2, 1], [2, 0], [2, 0]])
+    #expect(try [root, reader, writer].map { client in try result { counts.countPatterns(client, then: $0) } } == [2, 1, 0])
+    let listed = [try names(nil, root), try names("?#", root), try names(sharded: true, "y", root), try names(nil, reader), try names(nil, writer)]
+    #expect(listed == [["orders/1", "x#"], ["x#"], ["y"], ["orders/1"], []])
+    let response = try harness.connect(sending: request("/v1/subscribers?topic=orders/1", try fixture.bearer("writer"))).received
+    #expect(String(decoding: response, as: UTF8.self).contains(#"{"topic":"orders/1","count":5}"#))
+  }
+
+  @Test("A change is confirmed when all its shards have it, and is reported again after a failure")
+  func confirmation() throws {
+    let (root, all) = (try client("root"), pattern("*", "#"))
+    var confirmations: [ShardError?] = []
+    harness.shards[2].refusal = .noQuorum
+    _ = counts.add(all, root)
+    counts.confirm([all], root) { confirmations.append($0) }
+    harness.settle()
+    harness.shards[2].refusal = nil
+    counts.confirm([all], root) { confirmations.append($0) }
+    harness.settle()
+    #expect(confirmations == [.noQuorum])
+    harness.advance(by: .milliseconds(200))
+    counts.confirm([], root) { confirmations.append($0) }
+    let topic = try Topic(harness.topic(in: 2))
+    #expect(try result { counts.count([topic], withPatterns: true, root, then: $0) } == [1])
+    #expect(confirmations == [.noQuorum, nil, nil])
+  }
+
+  @Test("Requests and listings that exceed one message are complete")
+  func many() throws {
+    let root = try client("root")
+    let topics = try (0..<1100).map { try Topic("{one}\($0)") }
+    for topic in topics.dropFirst() { _ = counts.add(.channel(topic), root) }
+    harness.settle()
+    #expect(try result { counts.count(topics, withPatterns: false, root, then: $0) } == [0] + topics.dropFirst().map { _ in 1 })
+    #expect(try names(nil, root) == topics.dropFirst().map(\.description).sorted())
+  }
+
+  @Test("A user's patterns may take a tenth of the time for matching, which leaves room for others")
+  func patternQuota() throws {
+    let (root, reader) = (try client("root"), try client("reader"))
+    let costly = (0..<2).map { pattern("orders/*\(String(repeating: "a", count: 60))*\($0)", "orders/#") }
+    var refusals = [counts.add(costly[0], reader), counts.add(costly[1], reader), counts.add(costly[1], root)]
+    for subscription in costly { counts.remove(subscription) }
+    refusals.append(counts.add(costly[1], reader))
+    #expect(refusals.map { $0?.kind } == [nil, .tooManyRequests, nil, nil])
+  }
+}
