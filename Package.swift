@@ -45,6 +45,7 @@ let modules: [Module] = [
   Module(path: "Sources/Features/SubscriberCounts", kind: .plugin, imports: ["Core", "Clocks", "Security", "Feeds", "EdgeKit", "FeatureKit"]),
   Module(path: "Sources/Features/SharedSubscriptions", kind: .plugin, imports: ["Core", "Feeds", "FeatureKit"]),
   Module(path: "Sources/Features/Sessions", kind: .plugin, imports: ["Core", "Feeds", "FeatureKit", "MQTT", "SharedSubscriptions"]),
+  Module(path: "Sources/Features/Streams", kind: .plugin, imports: ["Core", "Feeds", "FeatureKit"]),
   Module(path: "Sources/Cluster/Gossip", kind: .pure, imports: ["Core"]),
   Module(path: "Sources/Cluster/Sealing", kind: .pure, imports: ["Core", "Gossip", "COpenSSL"]),
   Module(path: "Sources/Cluster/Placement", kind: .pure, imports: ["Core"]),
@@ -66,7 +67,7 @@ let modules: [Module] = [
     imports: ["Core", "JSON", "Access", "Feeds", "Reading", "EdgeKit", "Consumers", "Presence", "HTTP", "WebSocket", "HTTPServer", "API"]),
   Module(
     path: "Sources/Protocols/DurableStreams", kind: .plugin,
-    imports: ["Core", "JSON", "Security", "Feeds", "Reading", "EdgeKit", "HTTP", "SSE", "HTTPServer"]),
+    imports: ["Core", "JSON", "Security", "Feeds", "Reading", "EdgeKit", "Streams", "HTTP", "SSE", "HTTPServer"]),
   Module(
     path: "Sources/Protocols/MQTTServer", kind: .plugin,
     imports: [
@@ -82,7 +83,7 @@ let modules: [Module] = [
   Module(path: "Sources/Broker/Replica", kind: .pure, imports: ["Core", "Clocks", "Journal", "Shard", "Feeds", "Raft", "FeatureKit", "Placement"]),
   Module(
     path: "Sources/Programs/Restore", kind: .pure,
-    imports: ["Core", "Feeds", "Journal", "Shard", "Replica", "MQTT", "FeatureKit", "Consumers", "Sessions", "SharedSubscriptions"]),
+    imports: ["Core", "Feeds", "Journal", "Shard", "Replica", "MQTT", "FeatureKit", "Consumers", "Sessions", "SharedSubscriptions", "Streams"]),
   Module(path: "Sources/Cluster/Wire", kind: .pure, imports: ["Core", "Feeds", "Journal", "Raft", "Replica", "Gossip", "Placement"]),
   Module(path: "Sources/Cluster/Links", kind: .pure, imports: ["Core", "Clocks", "Hosting", "Gossip", "Sealing", "Wire"]),
   Module(path: "Sources/Broker/Disks", kind: .pure, imports: ["Core", "Hosting", "Journal", "GroupLogs"]),
@@ -94,7 +95,7 @@ let modules: [Module] = [
     imports: [
       "Core", "Clocks", "Hosting", "JSON", "HTTP", "Security", "Access", "Feeds", "Journal", "GroupLogs", "Raft", "Replica", "Gossip",
       "Placement", "Sealing", "Wire", "Disks", "Links", "Broker", "EdgeKit", "Edge", "HTTPServer", "API", "WebSocketAPI", "DurableStreams",
-      "MQTTServer", "Admin", "FeatureKit", "Consumers", "Presence", "Sessions", "SharedSubscriptions", "SubscriberCounts",
+      "MQTTServer", "Admin", "FeatureKit", "Consumers", "Presence", "Sessions", "SharedSubscriptions", "Streams", "SubscriberCounts",
     ]),
   Module(
     path: "Tests/World", kind: .pure,
@@ -171,7 +172,7 @@ let moduleTargets: [Target] = modules.map { module in
 /// The modules that all tests can import.
 let testSupport = ["Core", "TestSupport"]
 /// The tests of shards, replicas and the wire run with all features.
-let features = ["FeatureKit", "Consumers", "Presence", "Sessions", "SharedSubscriptions", "SubscriberCounts"]
+let features = ["FeatureKit", "Consumers", "Presence", "Sessions", "SharedSubscriptions", "Streams", "SubscriberCounts"]
 
 /// Optimising the tests themselves only pays if they run long simulations. Without optimisation, the compiler would by default write the module
 /// in a second process, which expands the macro of every test again.
@@ -223,7 +224,7 @@ let testTargets: [Target] =
       [
         "Edge", "EdgeKit", "HTTPServer", "API", "WebSocketAPI", "DurableStreams", "MQTTServer", "Admin", "Access", "Clocks", "HTTP", "JSON", "MQTT",
         "WebSocket", "SSE", "Feeds", "Reading", "Presence", "Security", "Sessions", "Hosting",
-        "Linux", "Consumers", "SharedSubscriptions", "SubscriberCounts",
+        "Linux", "Consumers", "SharedSubscriptions", "Streams", "SubscriberCounts",
       ]),
     tests("Unit/Node", ["Node", "EdgeKit", "Edge", "MQTTServer", "JSON", "MQTT", "Placement", "Hosting", "Linux", "Security", "Server"]),
     tests("Unit/System/Client", ["Client", "HTTP", "JSON"]),

@@ -9,12 +9,13 @@ internal import MQTTServer
 internal import Presence
 internal import Sessions
 internal import SharedSubscriptions
+internal import Streams
 internal import SubscriberCounts
 internal import WebSocketAPI
 
 /// The features of every shard. Brokers, routers and links know them only by this list.
 public let shardFeatures: [any ShardFeature.Type] = [
-  ConsumerFeature.self, SessionFeature.self, GroupFeature.self, PresenceFeature.self, SubscriberCountFeature.self,
+  ConsumerFeature.self, SessionFeature.self, GroupFeature.self, PresenceFeature.self, SubscriberCountFeature.self, StreamFeature.self,
 ]
 
 extension NodeConfiguration {

@@ -23,7 +23,7 @@
 /// 64       topic, event type, content type, idempotency key, properties, payload
 /// ```
 ///
-/// The first byte of the properties says what they are: 1 those of MQTT, 2 a change of a durable stream, 3 a `Lease`. With the flag `sender`, they
+/// The first byte of the properties says what they are: 1 those of MQTT, 2 a `TopicChange`, 3 a `Lease`. With the flag `sender`, they
 /// are followed by the sender's name and its length as u8, which both count in the properties length.
 ///
 /// All other entries in the log of a shard have the same first 48 bytes. The journal therefore does not depend on what
@@ -81,7 +81,7 @@ public struct RecordFlags: OptionSet, Sendable {
   public static let json = RecordFlags(rawValue: 8)
   /// The message is the last one of its topic, which is closed from now on.
   public static let close = RecordFlags(rawValue: 16)
-  /// There is no message. The record only closes its topic, renews its lease, or changes its durable stream.
+  /// There is no message. The record only closes its topic, renews its lease, or changes it in another way.
   public static let noMessage = RecordFlags(rawValue: 32)
   /// The record contains the name of the user that has published it.
   public static let sender = RecordFlags(rawValue: 128)

@@ -60,7 +60,7 @@ public struct RecordView {
     length == RecordLayout.headerSize + topicLength + typeLength + contentTypeLength + keyLength + propertiesLength + payloadLength
   }
 
-  /// Whether subscribers do not see the record, because it only changes the lease or the durable stream of its topic.
+  /// Whether subscribers do not see the record, because it only renews the lease of its topic, or contains a `TopicChange`.
   @inlinable public var isSilent: Bool { flags.isSuperset(of: .noMessage) && !flags.contains(.close) }
 
   /// The content after the header of an entry that is not a message.

@@ -60,3 +60,21 @@ public struct BackupPage: Sendable {
 private struct TruncatedPage: FieldReaderError {
   static let truncated = TruncatedPage()
 }
+
+extension ByteBuffer {
+  /// Appends a 16-bit length and the bytes.
+  public mutating func append(counted bytes: Bytes) {
+    precondition(bytes.count <= 0xffff, "a field is longer than 65,535 bytes")
+    append(littleEndian: UInt16(bytes.count))
+    append(bytes)
+  }
+}
+
+extension FieldReader {
+  /// Reads a 16-bit length and the bytes after it.
+  @_lifetime(self: copy self)
+  public mutating func counted() throws(Failure) -> Bytes {
+    let count = Int(try u16())
+    return Bytes(copying: bytes.extracting(try skip(count)))
+  }
+}

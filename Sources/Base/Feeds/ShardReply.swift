@@ -14,7 +14,6 @@ public enum ShardReply: Sendable {
   /// The feed and all its filters have ended. The edge must open it again, at the leader that the error names.
   indirect case feedEnded(ShardID, ShardError)
   indirect case feature(FeatureReply)
-  indirect case stream(StreamReply)
   /// A new leader tells all edges about itself, so that they do not wait for an old one that hangs.
   indirect case newLeader(NodeID, of: ShardID)
 
@@ -31,7 +30,6 @@ public enum ShardReply: Sendable {
     case .owned(let reply): reply.shard
     case .push(let push): push.shard
     case .feature(let reply): reply.shard
-    case .stream(let reply): reply.shard
     }
   }
 }
@@ -61,7 +59,8 @@ public enum ShardError: Error, Sendable, Equatable {
   case headMoved(Offset)
   /// The topic is closed, and accepts no more messages. Its last record has this offset.
   case topicClosed(Offset)
-  case streamRefused(StreamRefusal)
+  /// The records of a request have not arrived together. Nothing was appended.
+  case incomplete
   /// The disk is full, and nothing was written. Requests succeed again when there is space.
   case diskFull
   /// The current values of the shard, or those of the publisher's owner, have reached their maximum size. Nothing was written.
@@ -82,8 +81,8 @@ public enum ShardError: Error, Sendable, Equatable {
   case noQuorum
   /// The outcome is unknown here. Repeat the request with the same key.
   case unknownOutcome
-  /// A refusal that only this feature knows. Its module gives it a name.
-  case feature(FeatureTag, code: UInt8)
+  /// A refusal that only this feature knows. Its module gives the code a name, and the number a meaning.
+  case feature(FeatureTag, code: UInt8, number: UInt64 = 0)
   /// The owner has used its share of a table, or the table is full. See `Quota`.
   case quotaExceeded
   /// An edge has sent a message again, so late that the shard no longer knows whether it has stored it.

@@ -12,7 +12,6 @@ extension ShardRequest {
     case .interest: return .feedEnded(shard, refusal)
     case .owned: return .owned(OwnedReply(shard: shard, ticket: ticket, result: .failure(refusal)))
     case .feature(let request): return .feature(FeatureReply(shard: shard, feature: request.feature, .answer(ticket, .failure(refusal))))
-    case .stream: return .stream(StreamReply(shard: shard, ticket: ticket, result: .failure(refusal)))
     }
   }
 }

@@ -23,8 +23,6 @@ public struct ShardRequest: Sendable {
     indirect case history(HistoryRequest)
     /// Also opens the feed.
     indirect case interest(InterestChange)
-    /// The status of a topic's durable stream.
-    indirect case stream(Topic)
     indirect case owned(OwnedOperation)
     indirect case feature(FeatureRequest)
   }

@@ -15,6 +15,8 @@ struct FeatureSet {
   /// Without an edge, a reply is for any edge of this node.
   var replies: [(edge: EdgeReactorID?, reply: ShardReply)] = []
   var reads = Queue<LogScan>()
+  /// The records that are appended at the end of maintenance.
+  var changes: PublishBatch?
   /// The shard's time at the last event that had one.
   var time: WallTime
 
@@ -35,9 +37,7 @@ struct ReplicaFeatureHost: FeatureHost {
   unowned let replica: ShardReplica
 
   var shard: ShardID { replica.settings.shard }
-  var now: Instant { replica.clock }
-  var time: WallTime { replica.features.time }
-  var term: UInt64 { replica.group.term }
+  var moment: (now: Instant, time: WallTime, term: UInt64) { (replica.clock, replica.features.time, replica.group.term) }
   var log: (trimmed: Offset, committed: Offset) { (replica.store.beforeFirst, replica.committed) }
   var mayPropose: Bool { replica.appendRefusal == nil && !replica.commandBatch.isFull }
 
@@ -45,6 +45,8 @@ struct ReplicaFeatureHost: FeatureHost {
     get { replica.state.tables }
     nonmutating _modify { yield &replica.state.tables }
   }
+
+  func topic(_ topic: Topic) -> (head: TopicHead, start: Offset) { topic.bytes.withUnsafeBytes { replica.state.topic($0) } }
 
   func refusal(unless requirement: ShardRequirement) -> ShardError? {
     switch requirement {
@@ -67,6 +69,16 @@ struct ReplicaFeatureHost: FeatureHost {
 
   func amend(_ proposal: Proposal, to command: FeatureMessage, of feature: FeatureTag, then: @escaping CommandCompletion) -> Bool {
     replica.commandBatch.amend(proposal, to: .feature(feature, command), then: then)
+  }
+
+  func append(change: Bytes, to topic: Bytes) {
+    let batch = replica.features.changes ?? PublishBatch()
+    let before = batch.records.count
+    var draft = RecordDraft()
+    draft.flags = .noMessage
+    draft.encode(topic: topic.text, properties: change.withUnsafeBytes { Array($0) }, payload: [], into: &batch.records)
+    batch.entries.append(PublishEntry(ticket: .none, length: batch.records.count - before, wantsAnswer: false))
+    replica.features.changes = batch
   }
 
   func afterProposals(then: @escaping (ShardError?) -> Void) {

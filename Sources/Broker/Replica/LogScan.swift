@@ -46,7 +46,7 @@ struct LogScan {
   }
 
   /// Examines complete entries, up to `committed` or until the scan is full.
-  mutating func examine(_ entries: Bytes, upTo committed: Offset, _ streams: StreamTable, wall: WallTime) {
+  mutating func examine(_ entries: Bytes, upTo committed: Offset, _ visibility: RecordVisibility, wall: WallTime) {
     var runStart = 0
     var runEnd = 0
     let piecesBefore = pieces.count
@@ -62,7 +62,7 @@ struct LogScan {
         if offset <= position { continue }
         if offset > committed { break }
         if entry.kind == .record, !entry.topic.isEqual(to: last.topic) { last = (entry.topic, filters.matches(entry.topic)) }
-        if entry.kind == .record, last.isWanted, isVisible(entry, streams, wall) {
+        if entry.kind == .record, last.isWanted, isVisible(entry, visibility, wall) {
           if bytes > 0, bytes + entry.length > maximumBytes {
             isFull = true
             break
@@ -84,10 +84,10 @@ struct LogScan {
     }
   }
 
-  @inline(__always) private mutating func isVisible(_ entry: RecordView, _ streams: StreamTable, _ wall: WallTime) -> Bool {
+  @inline(__always) private mutating func isVisible(_ entry: RecordView, _ visibility: RecordVisibility, _ wall: WallTime) -> Bool {
     guard entry.time >= notBefore, !entry.isSilent else { return false }
-    if streams.hasDeletions, entry.offset <= streams.start(of: entry.topic) { return false }
-    if streams.isIncomplete(entry.offset) { return false }
+    if visibility.hasDeletions, entry.offset <= visibility.start(of: entry.topic) { return false }
+    if visibility.isIncomplete(entry.offset) { return false }
     if previousOfFirst == nil { previousOfFirst = entry.previous }
     return !entry.isExpired(at: wall)
   }

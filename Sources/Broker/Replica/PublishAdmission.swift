@@ -42,7 +42,7 @@ struct PublishAdmission {
         let record = RecordView(trusting: base + from)
         precondition(record.length == entry.length, "the lengths in the batch are wrong")
         from += entry.length
-        if StreamChange.partIndex(of: record) == parts, index + 1 < entries.count, entries[index + 1].continuesRequest {
+        if TopicChange.isPart(parts, record), index + 1 < entries.count, entries[index + 1].continuesRequest {
           parts += 1
           partBytes += entry.length
           continue
@@ -75,9 +75,9 @@ struct PublishAdmission {
         case .closed(let newest):
           store.counters.refused += 1
           outcome = .refused(.topicClosed(newest))
-        case .streamRefused(let refusal):
+        case .changeRefused(let refusal):
           store.counters.refused += 1
-          outcome = .refused(.streamRefused(refusal))
+          outcome = .refused(refusal)
         }
         for part in index - parts..<index where entries[part].wantsAnswer {
           results.append(PublishResult(ticket: entries[part].ticket, outcome: outcome))

@@ -27,7 +27,7 @@ extension ReplicaReader {
         continue
       }
       if let batch = store.tail.batch(holding: scan.position.next) {
-        scan.examine(batch, upTo: store.committed, store.state.streams, wall: context.wall)
+        scan.examine(batch, upTo: store.committed, store.state.visibility, wall: context.wall)
         continue
       }
       if let last = store.tail.lastSkipped(from: scan.position.next) {
@@ -37,7 +37,7 @@ extension ReplicaReader {
       if scan.isNearlyFull { return .done }
       if let ahead = takeReadAhead(from: scan.position.next) {
         guard let entries = ahead.entries else { return .read(ahead.plan) }
-        scan.examine(entries.bytes, upTo: store.committed, store.state.streams, wall: context.wall)
+        scan.examine(entries.bytes, upTo: store.committed, store.state.visibility, wall: context.wall)
         scan.readPosition = entries.next
         continue
       }

@@ -132,10 +132,10 @@ final class ReplicaReader {
       edge: requester.edge, ticket: requester.ticket, purpose: .history, maximumRecords: limit,
       maximumBytes: settings.maximumHistoryBytes)
     let head = request.topic.bytes.withUnsafeBytes { store.state.topics.newest($0) }
-    chain.after = request.topic.bytes.withUnsafeBytes { store.state.streams.start(of: $0) }
+    chain.after = request.topic.bytes.withUnsafeBytes { store.state.visibility.start(of: $0) }
     if head > .zero, limit > 0 {
       if let before = request.before { chain.before = before }
-      if chain.before <= head, chain.before >= store.log.first, !store.state.streams.isIncomplete(chain.before) {
+      if chain.before <= head, chain.before >= store.log.first, !store.state.visibility.isIncomplete(chain.before) {
         chain.probe = (request.topic, head)
         chain.push(TopicChainRead.Step(offset: chain.before, remaining: limit))
       } else if chain.before > store.log.first {
@@ -187,13 +187,13 @@ final class ReplicaReader {
   ) {
     switch waiting {
     case .scan(var scan):
-      scan.examine(entries.bytes, upTo: store.committed, store.state.streams, wall: context.wall)
+      scan.examine(entries.bytes, upTo: store.committed, store.state.visibility, wall: context.wall)
       scan.readPosition = entries.next
       continueRead(.scan(scan), context, into: &output)
     case .time(var scan):
       // Everything before this range is earlier than the requested time. The scan skips the earlier messages within the range.
       scan.position = min(store.committed, Offset(plan.from.value - 1))
-      scan.examine(entries.bytes, upTo: store.committed, store.state.streams, wall: context.wall)
+      scan.examine(entries.bytes, upTo: store.committed, store.state.visibility, wall: context.wall)
       scan.readPosition = entries.next
       continueRead(.scan(scan), context, into: &output)
     case .chain(var chain):

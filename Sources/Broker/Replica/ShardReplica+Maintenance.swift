@@ -44,14 +44,29 @@ extension ShardReplica {
     guard isParticipating else { return maintenance.finishClosing(into: &output) }
     guard maintenance.run(&group, diskLevel: space.disk.level, at: clock, wall: wall, into: &output), isServing, store.log.isAccepting else { return }
     allowErasing(wall: wall, into: &output)
-    purgeExpiredStreams(wall: wall, into: &output)
-    deleteExpiredTopics(wall: wall, into: &output)
     if commandBatch.isEmpty, appendRefusal == nil, let command = maintenance.sweepCommand(at: clock, wall: wall) {
       commandBatch.add(command)
       appendCommands(wall: wall, into: &output)
     }
     if maintenance.needsEmptyEntry(at: wall) { appendNonMessage(.noOp, body: ByteBuffer(), [], wall: wall, into: &output) }
+    deleteExpiredTopics(wall: wall)
     featureHost.announce(.maintenance)
+    if let changes = features.changes.take() { publish(changes, from: EdgeReactorID(0), wall: wall, into: &output) }
+  }
+
+  /// How many topics are examined at a time, to find those that have expired.
+  private static var examinedTopics: Int { 10_000 }
+
+  /// Deletes the topics that were not used for as long as their `TopicRetention`, so that their disk space is released.
+  private func deleteExpiredTopics(wall: WallTime) {
+    guard !settings.topicRetention.isEmpty else { return }
+    let expired = state.expiredTopics(examining: Self.examinedTopics) { [rules = settings.topicRetention, gate = admission.gate] topic, time in
+      rules.isExpired(topic, lastUsed: time, at: wall) && !gate.hasRecords(of: topic)
+    }
+    var change = ByteBuffer()
+    TopicChange(.delete).encode(into: &change)
+    let deletion = change.freeze()
+    for topic in expired { featureHost.append(change: deletion, to: topic) }
   }
 
   private func allowErasing(wall: WallTime, into output: inout ReplicaOutput) {

@@ -22,7 +22,7 @@ extension ShardReplica {
   private var canRead: Bool {
     if isServing || isOnlyReplica { return true }
     // Only a leader knows that the rest of a request will never follow. Here, a reader could neither receive nor skip its parts.
-    if state.streams.endsWithinRequest { return false }
+    if state.visibility.endsWithinRequest { return false }
     return group.leader == nil && group.membership.isVoter(settings.node) && isParticipating && !store.isBackfilling
   }
 

@@ -94,7 +94,6 @@ public final class ShardReplica {
     case .interest(let change): changeInterest(change, for: requester, into: &output)
     case .feature(let feature): featureHost.handle(feature, from: requester)
     case .owned(let operation): featureHost.handle(operation, from: requester)
-    case .stream(let topic): answerStatus(of: topic, requester, wall: wall, into: &output)
     }
     if commandBatch.isFull { appendCommands(wall: wall, into: &output) }
     processEvents(into: &output)

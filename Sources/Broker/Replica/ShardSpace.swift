@@ -121,7 +121,7 @@ struct ShardSpace {
         let isAlone = !entries[index].continuesRequest && !(index + 1 < entries.count && entries[index + 1].continuesRequest)
         let isChange = record.isSilent || record.flags.contains(.clear)
         // While the leader changes, the edge sends everything again, in order.
-        if refusal == .diskFull, isAlone, isChange, acceptsChanges || StreamChange(record)?.deletesMessages == true {
+        if refusal == .diskFull, isAlone, isChange, acceptsChanges || TopicChange(record)?.effect == .delete {
           rest.records.append(record.encoded)
           rest.entries.append(entries[index])
         } else if entries[index].wantsAnswer {

@@ -20,10 +20,10 @@ extension [TopicRetention] {
 
   /// Shortens the time to live of a record that has no stamp yet. The first filter that matches decides.
   ///
-  /// Current values are kept. So are records of durable streams, which have a life span of their own, and must be complete until then.
+  /// Current values are kept. So are records with a change: their feature gives them a life span, and they must be complete until then.
   func limitTimeToLive(ofRecordAt start: UnsafeMutableRawPointer) {
     let record = RecordView(trusting: start)
-    guard record.flags.isDisjoint(with: [.retain, .clear, .noMessage]), !StreamChange.isIn(record),
+    guard record.flags.isDisjoint(with: [.retain, .clear, .noMessage]), !TopicChange.isIn(record),
       let rule = first(where: { $0.filter.matches(record.topic) })
     else { return }
     let own = record.timeToLiveMilliseconds

@@ -45,7 +45,7 @@ extension ShardState {
   /// Whether the disk must keep an entry of which a snapshot contains the result.
   public func needsOnDisk(_ entry: RecordView) -> Bool {
     switch entry.kind {
-    case .record: !entry.isSilent && !streams.isErasable(entry)
+    case .record: !entry.isSilent && !visibility.isErasable(entry)
     case .noOp, .command, .erased: false
     case .membership, nil: true
     }

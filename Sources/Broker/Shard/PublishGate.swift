@@ -1,4 +1,5 @@
 public import Core
+internal import FeatureKit
 public import Feeds
 
 /// Decides whether a record may be appended. Everything that was appended before counts as committed, so two publishes with the same
@@ -20,8 +21,8 @@ public struct PublishGate {
     case retainedFull
     /// The topic is closed. Its last record has this offset.
     case closed(Offset)
-    /// The durable stream does not allow this change.
-    case streamRefused(StreamRefusal)
+    /// The record's `TopicChange` is not allowed.
+    indirect case changeRefused(ShardError)
   }
 
   private struct Generation {
@@ -29,7 +30,8 @@ public struct PublishGate {
     var keys = ByteKeyTable<IdempotencyKeys.Use>()
     /// Whether these records close a topic, or delete it.
     var closed = ByteKeyTable<Bool>()
-    var streams = ByteKeyTable<DurableStream>()
+    /// The rows of the `TopicTable`, as these records leave them.
+    var rows = ByteKeyTable<Any>()
     var last = Offset.zero
     var values = PendingValues()
 
@@ -37,7 +39,7 @@ public struct PublishGate {
       heads.removeAll()
       keys.removeAll()
       closed.removeAll()
-      streams.removeAll()
+      rows.removeAll()
       last = .zero
       values.removeAll()
     }
@@ -57,7 +59,7 @@ public struct PublishGate {
   /// The key is checked before everything else. A publisher that repeats a successful conditional publish, or the one that has closed the
   /// topic, therefore learns that it succeeded.
   ///
-  /// The decision also applies to the `parts` records before this one, which belong to the same request to a durable stream.
+  /// The decision also applies to the `parts` records before this one, which belong to the same request.
   public mutating func admit(
     _ record: RecordView, parts: Int = 0, expectedHead: Offset?, at offset: Offset, time: WallTime, over state: inout ShardState
   ) -> Decision {
@@ -70,16 +72,16 @@ public struct PublishGate {
       growth = currentValue(topic, over: &state).growth(to: PendingValues.Value(record))
       guard hasRoom(for: growth, of: record, over: &state) else { return .retainedFull }
     }
-    let changesStream = StreamChange.isIn(record)
-    if changesStream {
-      if let refusal = changeStream(record, parts: parts, at: offset, time, over: &state) { return .streamRefused(refusal) }
+    let hasChange = TopicChange.isIn(record)
+    if hasChange {
+      if let refusal = admitChange(record, parts: parts, at: offset, time, over: &state) { return .changeRefused(refusal) }
       if record.isSilent {
         newer.last = offset
         note(key, at: offset, time)
         return .accept(previous: .zero)
       }
     } else if parts > 0 {
-      return .streamRefused(.incomplete)
+      return .changeRefused(.incomplete)
     } else if isClosed(topic, over: &state) {
       return .closed(newest(topic, over: &state))
     }
@@ -96,9 +98,8 @@ public struct PublishGate {
       note(key, at: offset, time)
       return .accept(previous: .zero)
     }
-    if !changesStream, hasStreams(&state), var stream = stream(topic, over: &state) {
-      stream.note(record, newest: previous, at: time)
-      newer.streams.set(topic, stream)
+    if !hasChange, state.tables.topicCount + newer.rows.count + older.rows.count > 0 {
+      _ = consultTable(record, at: offset, time, TopicHead(newest: previous, isClosed: false), over: &state)
     }
     newer.heads[at: index] = offset
     if record.flags.contains(.clear) {
@@ -154,18 +155,9 @@ public struct PublishGate {
     return (state.topics.retainedBytesByOwner[owner] ?? 0) + pending + growth.own <= Quota.share(of: maximumRetainedBytes, total: total)
   }
 
-  @inline(__always) private mutating func hasStreams(_ state: inout ShardState) -> Bool {
-    state.streams.count + newer.streams.count + older.streams.count > 0
-  }
-
   /// The offset of the topic's newest record, which may not be committed yet.
   private mutating func newest(_ topic: UnsafeRawBufferPointer, over state: inout ShardState) -> Offset {
     newer.heads[topic] ?? older.heads[topic] ?? state.topics.newest(topic)
-  }
-
-  /// The durable stream of the topic, as the appended records leave it.
-  private mutating func stream(_ topic: UnsafeRawBufferPointer, over state: inout ShardState) -> DurableStream? {
-    newer.streams[topic] ?? older.streams[topic] ?? state.streams[topic]
   }
 
   @inline(__always) private mutating func isClosed(_ topic: UnsafeRawBufferPointer, over state: inout ShardState) -> Bool {
@@ -174,21 +166,30 @@ public struct PublishGate {
     return state.topics.closedCount > 0 ? state.topics.isClosed(topic) : false
   }
 
-  /// Changes the durable stream of the topic, as the state will when the record is committed. Returns why this is refused, or nil.
-  private mutating func changeStream(
-    _ record: RecordView, parts: Int, at offset: Offset, _ time: WallTime, over state: inout ShardState
-  ) -> StreamRefusal? {
-    guard let change = StreamChange(record), change.action != .part, Int(change.index) == parts, parts == 0 || !record.flags.contains(.noMessage)
+  /// Lets the `TopicTable` decide about the record, and keeps the row that results. Returns why the record is refused, or nil.
+  @inline(never) private mutating func consultTable(
+    _ record: RecordView, at offset: Offset, _ time: WallTime, _ head: TopicHead, over state: inout ShardState
+  ) -> ShardError? {
+    let topic = record.topic
+    let pending = (newer.rows.index(of: topic) != nil ? newer.rows : older.rows)[topic]
+    switch state.tables.ofTopics?.admit(record, at: offset, time: time, head: head, after: pending) {
+    case .failure(let refusal): return refusal
+    case .success(let row?): newer.rows.set(topic, row)
+    case .success(nil), nil: break
+    }
+    return nil
+  }
+
+  /// Changes the topic, as the state will when the record is committed. Returns why this is refused, or nil.
+  private mutating func admitChange(_ record: RecordView, parts: Int, at offset: Offset, _ time: WallTime, over state: inout ShardState)
+    -> ShardError?
+  {
+    guard let change = TopicChange(record), change.effect != .part, Int(change.index) == parts, parts == 0 || !record.flags.contains(.noMessage)
     else { return .incomplete }
     let topic = record.topic
-    var stream = self.stream(topic, over: &state) ?? DurableStream()
-    let newest = newest(topic, over: &state)
-    let refusal = stream.refusal(of: change, record, hasMessages: newest > .zero, isClosed: isClosed(topic, over: &state), at: time)
-    if let refusal { return refusal }
-    if case .create = change.action, !state.streams.hasRoom(for: change.owner) { return .tooManyStreams }
-    stream.perform(change, record, newest: newest, at: Offset(offset.value - UInt64(parts))...offset, time)
-    newer.streams.set(topic, stream)
-    if change.deletesMessages {
+    let head = TopicHead(newest: newest(topic, over: &state), isClosed: isClosed(topic, over: &state))
+    if let refusal = consultTable(record, at: offset, time, head, over: &state) { return refusal }
+    if change.effect == .delete {
       newer.heads.set(topic, .zero)
       newer.closed.set(topic, false)
       newer.values.clear(topic)
@@ -198,7 +199,7 @@ public struct PublishGate {
 
   /// Whether the state may not contain all records of the topic yet.
   public func hasRecords(of topic: UnsafeRawBufferPointer) -> Bool {
-    [newer, older].contains { $0.heads.index(of: topic) != nil || $0.streams.index(of: topic) != nil }
+    [newer, older].contains { $0.heads.index(of: topic) != nil || $0.rows.index(of: topic) != nil }
   }
 
   /// Removes everything up to `offset`, which is now part of the state.

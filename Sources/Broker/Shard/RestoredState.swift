@@ -34,11 +34,10 @@ package struct RestoredState {
   /// Adds an item to the table of a feature. Returns false if the table refuses it.
   package mutating func add<Table: FeatureTable>(_ item: Table.Item, to table: Table.Type) -> Bool { state.tables[table].restore(item) }
 
-  package mutating func add(_ stream: StoredStream) {
+  /// Call this after the topics and the tables were added.
+  package mutating func add(start: Offset, of topic: UnsafeRawBufferPointer) {
     // All that remains of a deleted topic is its name, which can be personal data.
-    let isUsed = stream.content.properties != nil || stream.content.isDeletedWithForks
-    guard isUsed || stream.topic.withUnsafeBytes({ state.topics.head($0) != nil }) else { return }
-    _ = state.streams.restore(stream.topic, stream.content)
+    if state.topics.head(topic) != nil || state.tables.ofTopics?.hasRow(for: topic) == true { state.visibility.raiseStart(of: topic, to: start) }
   }
 
   /// Returns the state after an entry at `end` that is no message. Offsets before it may be without entries.
@@ -54,27 +53,6 @@ package struct RestoredState {
   }
 }
 
-/// A durable stream, of which a restore can change only the offsets.
-package struct StoredStream {
-  package let topic: Bytes
-  fileprivate var content: DurableStream
-
-  package var start: Offset {
-    get { content.start }
-    set { content.start = newValue }
-  }
-
-  package var lastChange: Offset {
-    get { content.lastChange }
-    set { content.lastChange = newValue }
-  }
-
-  package var newestBeforeClose: Offset? {
-    get { content.newestBeforeClose }
-    set { content.newestBeforeClose = newValue }
-  }
-}
-
 extension ShardState {
   package var newestForgotten: Offset { forgottenUpTo }
 
@@ -82,7 +60,7 @@ extension ShardState {
     for index in 0..<leases.table.count { leases.table.withKey(at: index) { body($0, leases.table[at: index].lease) } }
   }
 
-  package func storedStream(at index: Int) -> StoredStream {
-    StoredStream(topic: streams.table.withKey(at: index) { Bytes(copying: $0) }, content: streams.table[at: index])
+  package func forEachStart(_ body: (UnsafeRawBufferPointer, Offset) -> Void) {
+    for index in 0..<visibility.starts.count { visibility.starts.withKey(at: index) { body($0, visibility.starts[at: index]) } }
   }
 }

@@ -1,4 +1,5 @@
 public import Core
+internal import FeatureKit
 
 /// Questions about all topics of a shard.
 extension ShardState {
@@ -7,13 +8,13 @@ extension ShardState {
   /// How many current values `findsExpiredValue` examines.
   private static var examinedValues: Int { 10_000 }
 
-  /// About the size of a snapshot, without streams and features.
+  /// About the size of a snapshot, without features.
   public var estimatedSnapshotBytes: Int { topics.retainedBytes + topics.nameBytes + 35 * topics.count + 64 * keys.count }
 
   /// Whether a `forgetTopics` would remove a current value. Each call examines another part of them.
   public mutating func findsExpiredValue(at time: WallTime) -> Bool { topics.findsExpiredValue(at: time, examining: Self.examinedValues) }
 
-  /// One page of the matching topics and empty streams, as records without content, in the order of their newest offsets. The next page starts after
+  /// One page of the matching topics, as records without content, in the order of their newest offsets. The next page starts after
   /// `upTo`, which is `applied` at the end. A topic that changes between two pages can appear twice, but it cannot be missed.
   public func topicNames(matching filters: [Filter], after start: Offset, maximumBytes: Int) -> (records: Bytes, upTo: Offset) {
     var found: [(offset: Offset, name: Bytes)] = []
@@ -30,10 +31,8 @@ extension ShardState {
       if found.count >= 2 * Self.namesPerPage { keepOldest() }
     }
     for index in topics.indices(matching: filters) { topics.withTopic(at: index) { add($0, at: topics.head(at: index).newest) } }
-    for index in 0..<streams.count where streams.table[at: index].properties != nil {
-      streams.table.withKey(at: index) { name in
-        if topics.newest(name) == .zero, filters.contains(where: { $0.matches(name) }) { add(name, at: streams.table[at: index].lastChange) }
-      }
+    tables.ofTopics?.forEachKept { name, offset in
+      if topics.newest(name) == .zero, filters.contains(where: { $0.matches(name) }) { add(name, at: offset) }
     }
     keepOldest()
 

@@ -1,17 +1,17 @@
 public import Core
 public import FeatureKit
-public import Feeds
+internal import Feeds
 
 /// The state machine of a shard. It is identical on all replicas that have applied the same log.
 ///
 /// ```
-/// log entry ──apply──▶ topic heads · current values · streams · leases · idempotency keys · tables of features ──▶ snapshot
+/// log entry ──apply──▶ topic heads · current values · deletions · leases · idempotency keys · tables of features ──▶ snapshot
 /// ```
 ///
 /// This is a value: the copy for a snapshot does not change when the original does.
 public struct ShardState {
   public internal(set) var topics = TopicHeads()
-  public internal(set) var streams = StreamTable()
+  public internal(set) var visibility = RecordVisibility()
   public internal(set) var deletions = Deletions()
   public internal(set) var keys = IdempotencyKeys()
   public package(set) var tables: FeatureTables
@@ -40,7 +40,7 @@ public struct ShardState {
   public mutating func apply(_ entry: RecordView, outcomes: inout [CommandOutcome]) throws(ShardStateError) {
     let offset = entry.offset
     guard offset == applied.next else { throw .outOfOrder(expected: applied.next, found: offset) }
-    if streams.endsWithinRequest { abandonRequest(unlessContinuedBy: entry) }
+    if visibility.endsWithinRequest { abandonRequest(unlessContinuedBy: entry) }
     switch entry.kind {
     case .record:
       applyRecord(entry, offset)
@@ -60,11 +60,13 @@ public struct ShardState {
   }
 
   @inline(__always) private mutating func applyRecord(_ record: RecordView, _ offset: Offset) {
-    if StreamChange.isIn(record) {
-      guard StreamChange.partIndex(of: record) == nil else { return streams.requests.add(record) }
-      changeStream(record, offset)
-    } else if streams.count > 0, !record.isSilent {
-      streams.note(record, newest: topics.newest(record.topic))
+    if TopicChange.isIn(record) {
+      if let change = TopicChange(record) {
+        guard change.effect != .part else { return visibility.requests.add(record) }
+        apply(change.effect, of: record)
+      }
+    } else if tables.topicCount > 0, !record.isSilent {
+      tables.ofTopics?.apply(record, newest: topics.newest(record.topic))
     }
     if record.isSilent {
       nonMessages.append(offset)
@@ -76,16 +78,12 @@ public struct ShardState {
     keys.apply(record, name: &keyName)
   }
 
-  private mutating func changeStream(_ record: RecordView, _ offset: Offset) {
-    guard let change = StreamChange(record) else { return }
-    let head = topics.head(record.topic)
-    var start = Offset.zero
-    let parts = streams.requests.complete()
-    streams.update(record.topic) { stream in
-      start = stream.start
-      stream.perform(change, record, newest: head?.newest ?? .zero, at: (parts?.offsets.lowerBound ?? offset)...offset, record.time)
-    }
-    if change.deletesMessages {
+  private mutating func apply(_ effect: TopicChange.Effect, of record: RecordView) {
+    let (offset, head, parts) = (record.offset, topics.head(record.topic), visibility.requests.complete())
+    tables.ofTopics?.apply(record, newest: head?.newest ?? .zero)
+    let beginning = effect == .begin && (head?.newest ?? .zero) == .zero ? Offset((parts?.offsets.lowerBound ?? offset).value - 1) : .zero
+    let start = visibility.raiseStart(of: record.topic, to: effect == .delete ? offset : beginning)
+    if effect == .delete {
       deletions.add(bytes: head?.bytes ?? 0, after: start, at: offset, record.time)
       topics.delete(record.topic)
       leases.remove(record.topic)
@@ -96,16 +94,13 @@ public struct ShardState {
   }
 
   private mutating func abandonRequest(unlessContinuedBy entry: RecordView) {
-    guard let parts = streams.requests.abandon(unlessContinuedBy: entry) else { return }
+    guard let parts = visibility.requests.abandon(unlessContinuedBy: entry) else { return }
     let first = parts.offsets.lowerBound.value
     for index in 0..<parts.count { nonMessages.append(Offset(first + index)) }
     deletions.add(bytes: parts.bytes, after: Offset(first - 1), at: entry.offset, entry.time)
   }
 
-  /// Streams that have expired at `time`, among the next `limit` ones.
-  public mutating func expiredStreams(at time: WallTime, examining limit: Int) -> [Bytes] { streams.findExpired(at: time, examining: limit) }
-
-  /// Topics with neither a current value nor a durable stream, for whose name and time of the newest record `isExpired` is true. Each call examines
+  /// Topics that neither a current value nor a feature keeps, for whose name and time of the newest record `isExpired` is true. Each call examines
   /// up to `limit` topics, and continues where the last one stopped.
   public mutating func expiredTopics(examining limit: Int, _ isExpired: (UnsafeRawBufferPointer, WallTime) -> Bool) -> [Bytes] {
     var found: [Bytes] = []
@@ -114,24 +109,15 @@ public struct ShardState {
       let head = topics.head(at: searchIndex)
       guard head.retained == 0 else { continue }
       topics.withTopic(at: searchIndex) { topic in
-        if isExpired(topic, head.time), streams[topic]?.properties == nil { found.append(Bytes(copying: topic)) }
+        if isExpired(topic, head.time), tables.ofTopics?.keeps(topic) != true { found.append(Bytes(copying: topic)) }
       }
     }
     return found
   }
 
-  /// The durable stream of a topic; nil if it does not exist.
-  public func stream(_ topic: UnsafeRawBufferPointer, at time: WallTime) -> StreamStatus? {
-    let stream = streams[topic]
-    let newest = topics.newest(topic)
-    if let stream, stream.isDeletedWithForks {
-      return StreamStatus(properties: nil, isClosed: false, forks: stream.forks, start: stream.start, newest: .zero)
-    }
-    guard stream?.properties != nil ? !stream!.hasExpired(at: time) : newest > .zero else { return nil }
-    let isClosed = topics.isClosed(topic)
-    return StreamStatus(
-      properties: stream?.properties, isClosed: isClosed, start: streams.start(of: topic),
-      newest: isClosed ? stream?.newestBeforeClose ?? newest : newest, isRenewalDue: stream?.isRenewalDue(at: time) ?? false)
+  /// The end of a topic, and the offset after which its messages begin.
+  public func topic(_ topic: UnsafeRawBufferPointer) -> (head: TopicHead, start: Offset) {
+    (TopicHead(newest: topics.newest(topic), isClosed: topics.isClosed(topic)), visibility.start(of: topic))
   }
 
   private mutating func perform(_ command: ShardCommand, at time: WallTime) -> CommandOutcome {
@@ -140,13 +126,16 @@ public struct ShardState {
       guard let index = tables.index(of: tag) else { preconditionFailure("the command was decoded without its table") }
       return tables[index].apply(decoded: command, at: applied.next, time: time)
     case .forgetTopics(let first):
-      if sweepAt == 0, first > .zero { streams.forget(before: first) { [topics] in topics.newest($0) } }
+      if sweepAt == 0, first > .zero {
+        tables.ofTopics?.forget(before: first) { [topics] in topics.newest($0) }
+        visibility.forget(before: first) { [topics, tables] in topics.newest($0) >= first || tables.ofTopics?.hasRow(for: $0) == true }
+      }
       sweepAt = topics.forget(
         before: first, at: time, from: sweepAt, limit: ShardCommand.topicsPerSweep, newest: &forgottenUpTo)
       return .success(())
     case .eraseDeleted(let offset, let bytes):
       deletions.allowErasing(upTo: offset, bytes: bytes, at: time)
-      streams.hideNames(deletedUpTo: offset) { [topics] in topics.newest($0) > .zero }
+      visibility.hideNames(deletedUpTo: offset) { [topics, tables] in topics.newest($0) > .zero || tables.ofTopics?.hasRow(for: $0) == true }
       return .success(())
     case .removeOwned(let selection):
       return .success(remove(selection))

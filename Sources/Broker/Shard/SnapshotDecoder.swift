@@ -92,14 +92,16 @@ public struct SnapshotDecoder: ~Copyable {
     case .closed:
       let topic = try reader.copiedField()
       guard topic.withUnsafeBytes({ state.topics.restoreClosed($0) }) else { throw ShardStateError.malformedSnapshot("invalid closed topic") }
-    case .stream:
-      let topic = try reader.copiedField()
-      guard state.streams.restore(topic, try DurableStream(&reader)) else { throw ShardStateError.malformedSnapshot("duplicate stream") }
+    case .start:
+      let (topic, start) = (try reader.copiedField(), Offset(try reader.u64()))
+      guard start > .zero, topic.withUnsafeBytes({ state.visibility.raiseStart(of: $0, to: start) }) == .zero else {
+        throw ShardStateError.malformedSnapshot("invalid start of a topic")
+      }
     case .incomplete:
-      state.streams.requests = try IncompleteRequests(&reader, applied: state.applied)
+      state.visibility.requests = try IncompleteRequests(&reader, applied: state.applied)
     case .hidden:
       let key = try reader.copiedField()
-      guard state.streams.hidden.restore(key, start: Offset(try reader.u64())) else { throw ShardStateError.malformedSnapshot("invalid digest") }
+      guard state.visibility.hidden.restore(key, start: Offset(try reader.u64())) else { throw ShardStateError.malformedSnapshot("invalid digest") }
     case .lease:
       let topic = try reader.copiedField()
       let entry = LeaseTable.Entry(lease: Lease(milliseconds: try reader.u32()), renewed: try reader.time())

@@ -7,7 +7,7 @@ public struct SnapshotEncoder {
   private enum Section {
     case header
     case topics(Int)
-    case streams(Int)
+    case starts(Int)
     case hidden(Int)
     case leases(Int)
     case keys(Int?)
@@ -41,31 +41,31 @@ public struct SnapshotEncoder {
         section = .topics(0)
       case .topics(let index):
         guard index < state.topics.count else {
-          section = .streams(0)
+          section = .starts(0)
           continue
         }
         writeTopic(index, into: &buffer)
         section = .topics(index + 1)
-      case .streams(let index):
-        guard index < state.streams.count else {
-          let requests = state.streams.requests
+      case .starts(let index):
+        guard index < state.visibility.starts.count else {
+          let requests = state.visibility.requests
           if !requests.isEmpty { SnapshotEncoder.writeItem(.incomplete, into: &buffer) { requests.encode(into: &$0) } }
           section = .hidden(0)
           continue
         }
-        SnapshotEncoder.writeItem(.stream, into: &buffer) { buffer in
-          state.streams.table.withKey(at: index) { buffer.append(field: $0) }
-          state.streams.table[at: index].encode(into: &buffer)
+        SnapshotEncoder.writeItem(.start, into: &buffer) { buffer in
+          state.visibility.starts.withKey(at: index) { buffer.append(field: $0) }
+          buffer.append(littleEndian: state.visibility.starts[at: index].value)
         }
-        section = .streams(index + 1)
+        section = .starts(index + 1)
       case .hidden(let index):
-        guard index < state.streams.hidden.count else {
+        guard index < state.visibility.hidden.count else {
           section = .leases(0)
           continue
         }
         SnapshotEncoder.writeItem(.hidden, into: &buffer) { buffer in
-          state.streams.hidden.table.withKey(at: index) { buffer.append(field: $0) }
-          buffer.append(littleEndian: state.streams.hidden.table[at: index].value)
+          state.visibility.hidden.table.withKey(at: index) { buffer.append(field: $0) }
+          buffer.append(littleEndian: state.visibility.hidden.table[at: index].value)
         }
         section = .hidden(index + 1)
       case .leases(let index):

@@ -6,7 +6,7 @@ internal import Core
 /// header       u16 version, u64 applied, i64 time, u64 messages, u64 sweep, u64 forgotten
 /// topic        name, u64 newest, u32 count, u64 bytes, i64 time, the record of the current value if any
 /// closed       the name of a closed topic; after the topic
-/// stream       topic, see DurableStream+Coding
+/// start        topic, u64 offset after which its messages begin
 /// lease        topic, u32 milliseconds, i64 renewed
 /// hidden       digest of a deleted topic, u64 offset of the deletion
 /// incomplete   see IncompleteRequests; only if there are any
@@ -30,7 +30,7 @@ enum SnapshotFormat {
     case end = 5
     case nonMessages = 6
     case closed = 9
-    case stream = 10
+    case start = 10
     case hidden = 32
     case lease = 33
     case deletions = 11

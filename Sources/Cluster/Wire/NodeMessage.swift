@@ -67,13 +67,13 @@ public enum NodeMessage: Sendable {
       switch request.operation {
       case .publish, .interest: .live
       case .feature(let request): request.isBulk ? .bulk : .live
-      case .read, .history, .stream, .owned: .bulk
+      case .read, .history, .owned: .bulk
       }
     case .reply(_, let reply):
       switch reply {
       case .published, .interest, .push, .feedEnded, .newLeader: .live
       case .feature(let reply): reply.isBulk ? .bulk : .live
-      case .read, .history, .stream, .owned: .bulk
+      case .read, .history, .owned: .bulk
       }
     case .statusRequest, .statusReply: .bulk
     }

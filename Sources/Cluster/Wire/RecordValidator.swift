@@ -12,7 +12,7 @@ enum RecordValidator {
     guard let length = RecordView.draftLength(memory), let base = memory.baseAddress else { throw .damagedRecords }
     let record = RecordView(trusting: base)
     guard Topic.validationError(record.topic) == nil else { throw .malformedTopic }
-    guard !StreamChange.isIn(record) || StreamChange(record) != nil else { throw .damagedRecords }
+    guard !TopicChange.isIn(record) || TopicChange(record) != nil else { throw .damagedRecords }
     return length
   }
 

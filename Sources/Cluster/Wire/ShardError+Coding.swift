@@ -3,7 +3,7 @@ public import Feeds
 
 extension ShardError: Coded {
   public static let blanks: [Self] = [
-    .headMoved(.zero), .topicClosed(.zero), .streamRefused(.blank), .diskFull, .retainedFull, .journalFailed(""), .damaged(""), .invalid(""),
+    .headMoved(.zero), .topicClosed(.zero), .incomplete, .diskFull, .retainedFull, .journalFailed(""), .damaged(""), .invalid(""),
     .overloaded, .notLeader(nil), .electing, .noQuorum, .unknownOutcome, .feature(.blank, code: 0), .quotaExceeded, .retryTooLate,
   ]
 
@@ -11,7 +11,7 @@ extension ShardError: Coded {
     switch self {
     case .headMoved(let offset): c.kind(0, .headMoved(c.value(offset)))
     case .topicClosed(let offset): c.kind(1, .topicClosed(c.value(offset)))
-    case .streamRefused(let refusal): c.kind(2, .streamRefused(c.value(refusal)))
+    case .incomplete: c.kind(2, self)
     case .diskFull: c.kind(3, self)
     case .retainedFull: c.kind(4, self)
     case .journalFailed(let text): c.kind(5, .journalFailed(c.reason(text)))
@@ -22,7 +22,7 @@ extension ShardError: Coded {
     case .electing: c.kind(10, self)
     case .noQuorum: c.kind(11, self)
     case .unknownOutcome: c.kind(12, self)
-    case .feature(let tag, let code): c.kind(13, .feature(c.value(tag), code: c.number(code)))
+    case .feature(let tag, let code, let number): c.kind(13, .feature(c.value(tag), code: c.number(code), number: c.number(number)))
     case .quotaExceeded: c.kind(14, self)
     case .retryTooLate: c.kind(15, self)
     }

@@ -25,7 +25,6 @@ private struct ReplyHead: Coded {
     .read(ReadReply(shard: .blank, ticket: .none, result: .failure(.blank))),
     .history(HistoryReply(shard: .blank, ticket: .none, result: .failure(.blank))),
     .interest(InterestReply(shard: .blank, ticket: .none, liveFrom: .zero)), .feedEnded(.blank, .blank), .newLeader(.blank, of: .blank),
-    .stream(StreamReply(shard: .blank, ticket: .none, result: .failure(.blank))),
     .owned(OwnedReply(shard: .blank, ticket: .none, result: .failure(.blank))),
     .feature(FeatureReply(shard: .blank, feature: .blank, .blank)),
   ].map(ReplyHead.init)
@@ -53,13 +52,10 @@ private struct ReplyHead: Coded {
         2, .interest(InterestReply(shard: .blank, ticket: ticket(reply.ticket), liveFrom: c.value(reply.liveFrom), closed: c.filters(reply.closed))))
     case .feedEnded(_, let refusal): return c.kind(3, .feedEnded(.blank, c.value(refusal)))
     case .newLeader(let leader, _): return c.kind(4, .newLeader(c.value(leader), of: .blank))
-    case .stream(let reply):
-      return c.kind(
-        5, .stream(StreamReply(shard: .blank, ticket: ticket(reply.ticket), result: c.result(reply.result, blank: nil) { c.optional($0) })))
     case .owned(let reply):
-      return c.kind(6, .owned(OwnedReply(shard: .blank, ticket: ticket(reply.ticket), result: c.result(reply.result, blank: .blank, c.value))))
+      return c.kind(5, .owned(OwnedReply(shard: .blank, ticket: ticket(reply.ticket), result: c.result(reply.result, blank: .blank, c.value))))
     case .feature(let reply):
-      return c.kind(7, .feature(FeatureReply(shard: .blank, feature: c.value(reply.feature), c.value(reply.content), isBulk: c.flag(reply.isBulk))))
+      return c.kind(6, .feature(FeatureReply(shard: .blank, feature: c.value(reply.feature), c.value(reply.content), isBulk: c.flag(reply.isBulk))))
     case .published, .push: preconditionFailure("the hot path has its own encoder")
     }
   }
@@ -101,7 +97,6 @@ private struct ReplyHead: Coded {
     case .interest(let reply): whole = .interest(InterestReply(shard: shard, ticket: reply.ticket, liveFrom: reply.liveFrom, closed: reply.closed))
     case .feedEnded(_, let refusal): whole = .feedEnded(shard, refusal)
     case .newLeader(let leader, _): whole = .newLeader(leader, of: shard)
-    case .stream(let reply): whole = .stream(StreamReply(shard: shard, ticket: reply.ticket, result: reply.result))
     case .owned(let reply): whole = .owned(OwnedReply(shard: shard, ticket: reply.ticket, result: reply.result))
     case .published, .push: preconditionFailure("the hot path has its own decoder")
     }

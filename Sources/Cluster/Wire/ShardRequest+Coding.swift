@@ -26,7 +26,7 @@ extension ShardRequest {
 extension ShardRequest.Operation: Coded {
   public static let blanks: [Self] = [
     .read(ReadRequest(filters: [], start: .blank, maximumBytes: 0)), .history(HistoryRequest(topic: .blank, before: nil, limit: 0)),
-    .interest(InterestChange(add: [], remove: [])), .stream(.blank), .owned(.blank), .feature(FeatureRequest(feature: .blank, message: .blank)),
+    .interest(InterestChange(add: [], remove: [])), .owned(.blank), .feature(FeatureRequest(feature: .blank, message: .blank)),
   ]
 
   public func coded(by c: Coder) -> Self {
@@ -51,10 +51,9 @@ extension ShardRequest.Operation: Coded {
         .interest(
           InterestChange(add: c.filters(change.add), remove: c.filters(change.remove), restarts: c.flag(change.restarts), seen: c.value(change.seen)))
       )
-    case .stream(let topic): c.kind(3, .stream(c.value(topic)))
-    case .owned(let operation): c.kind(4, .owned(c.value(operation)))
+    case .owned(let operation): c.kind(3, .owned(c.value(operation)))
     case .feature(let request):
-      c.kind(5, .feature(FeatureRequest(feature: c.value(request.feature), message: c.value(request.message), isBulk: c.flag(request.isBulk))))
+      c.kind(4, .feature(FeatureRequest(feature: c.value(request.feature), message: c.value(request.message), isBulk: c.flag(request.isBulk))))
     case .publish: preconditionFailure("a batch has its own encoder")
     }
   }

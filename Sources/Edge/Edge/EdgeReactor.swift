@@ -156,7 +156,6 @@ public final class EdgeReactor: EdgeState {
     case .newLeader: break
     case .history(let answer): connection(of: answer.ticket)?.answer(answer.ticket.number, with: reply)
     case .owned(let answer): connection(of: answer.ticket)?.answer(answer.ticket.number, with: reply)
-    case .stream(let answer): connection(of: answer.ticket)?.answer(answer.ticket.number, with: reply)
     case .feature(let message):
       if case .answer(let ticket, _) = message.content, ticket == .none || ticket.owner.connectionSlot != nil {
         connection(of: ticket)?.answer(ticket.number, with: reply)

@@ -38,7 +38,7 @@ extension Problem {
           : "If-Match does not match the topic's newest offset, which is \(head). Read the topic and decide again.")
     case .topicClosed:
       self.init(.conflict, "This topic is closed and accepts no more messages. Publish to another topic.")
-    case .streamRefused(let refusal): self.init(refusal)
+    case .incomplete: self.init(.unavailable, "The request has not reached its shard completely. Nothing was stored. Send it again.")
     case .diskFull:
       self.init(.insufficientStorage, "The disk is full. Nothing was stored. Publishing resumes automatically when there is free space.")
     case .retainedFull:
@@ -91,7 +91,7 @@ extension ShardError {
   /// `refused` only if the message has certainly not been stored.
   public var outcome: PublishOutcome {
     switch self {
-    case .headMoved, .topicClosed, .streamRefused, .diskFull, .overloaded, .notLeader, .electing, .noQuorum, .feature, .quotaExceeded:
+    case .headMoved, .topicClosed, .incomplete, .diskFull, .overloaded, .notLeader, .electing, .noQuorum, .feature, .quotaExceeded:
       .refused
     case .invalid, .retainedFull: .refused
     // A failed write may have reached the disk.
@@ -104,29 +104,5 @@ extension Problem {
   public init(ofPublish error: ShardError) {
     self.init(error)
     outcome = error.outcome
-  }
-}
-
-extension Problem {
-  /// Why a durable stream was not changed.
-  public init(_ refusal: StreamRefusal) {
-    switch refusal {
-    case .notFound, .expired: self.init(.notFound, "This stream does not exist. Create it with PUT.")
-    case .deletedWithForks:
-      self.init(.gone, "This stream was deleted. To use its name again, delete its forks, or delete it with force=true.")
-    case .alreadyExists: self.init(.conflict, "This stream exists already, with other properties.")
-    case .closed: self.init(.conflict, "This stream is closed and accepts no more data.")
-    case .otherContentType: self.init(.conflict, "This stream has another Content-Type.")
-    case .sequenceTooLow: self.init(.conflict, "Stream-Seq must be greater than the last one of this stream.")
-    case .alreadyAppended: self.init(.conflict, "This request was sent before.")
-    case .newerEpoch(let epoch):
-      self.init(.forbidden, "Another instance of this producer writes with epoch \(epoch). To replace it, continue with a higher one.")
-    case .epochStartsAtZero: self.init(.badRequest, "The first request of a new Producer-Epoch must have Producer-Seq 0.")
-    case .sequenceGap(let expected): self.init(.conflict, "Producer-Seq \(expected) is missing. Send it first.")
-    case .tooManyStreams: self.init(.conflict, "There are too many streams. Delete some of yours first, or create them with Stream-TTL.")
-    case .tooManyProducers:
-      self.init(.tooManyRequests, "This stream has had too many producers within an hour. Use a Producer-Id again, with a higher epoch.")
-    case .incomplete: self.init(.unavailable, "The request has not reached its shard completely. Nothing was stored. Send it again.")
-    }
   }
 }

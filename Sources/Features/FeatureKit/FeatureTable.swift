@@ -1,7 +1,7 @@
 public import Core
 public import Feeds
 
-/// The replicated state of a feature in one shard. It is a value, changes only by commands from the log, and is the same on all replicas.
+/// The replicated state of a feature in one shard. It is a value, changes only by entries of the log, and is the same on all replicas.
 public protocol FeatureTable: SendableMetatype {
   associatedtype Command: Coded
   /// What the leader learns about a command that it has proposed.
@@ -47,36 +47,54 @@ public struct NoTable: FeatureTable {
 /// The tables of one shard, for code that does not know their types.
 public struct FeatureTables {
   /// Sorted by tag.
-  package private(set) var all: [any FeatureTable]
+  private var others: [any FeatureTable]
+  /// Its index is after those of the others.
+  package var ofTopics: (any TopicTable)? { didSet { topicCount = ofTopics?.count ?? 0 } }
+  /// The number of rows in `ofTopics`. While there are none, a message costs only a look at this.
+  package private(set) var topicCount = 0
   private let tags: [FeatureTag]
 
   /// Empty tables.
   public init(_ types: [any FeatureTable.Type] = []) {
     let types = types.filter { $0 != NoTable.self }.sorted { $0.feature.value < $1.feature.value }
-    all = types.map { $0.init() }
-    tags = types.map { $0.feature }
+    let topicTypes = types.compactMap { $0 as? any TopicTable.Type }
+    others = types.filter { !($0 is any TopicTable.Type) }.map { $0.init() }
+    ofTopics = topicTypes.first?.init()
+    tags = others.map { type(of: $0).feature } + topicTypes.map { $0.feature }
     precondition(Set(tags).count == tags.count, "two tables have the same tag")
+    precondition(topicTypes.count <= 1, "a shard can have only one table of topics")
   }
+
+  package var all: [any FeatureTable] { tags.indices.map { self[$0] } }
 
   package func index(of feature: FeatureTag) -> Int? { tags.firstIndex(of: feature) }
 
   package subscript(index: Int) -> any FeatureTable {
-    get { all[index] }
-    _modify { yield &all[index] }
+    get { if index < others.count { others[index] } else if let ofTopics { ofTopics } else { NoTable() } }
+    _modify {
+      if index < others.count {
+        yield &others[index]
+      } else {
+        var table = self[index]
+        ofTopics = nil
+        defer { ofTopics = table as? any TopicTable }
+        yield &table
+      }
+    }
   }
 
   /// The table must be one of those that were passed to `init`.
   public subscript<Table: FeatureTable>(type: Table.Type) -> Table {
     get {
-      guard let index = index(of: Table.feature), let table = all[index] as? Table else { preconditionFailure("the shard has no \(type)") }
+      guard let index = index(of: Table.feature), let table = self[index] as? Table else { preconditionFailure("the shard has no \(type)") }
       return table
     }
     _modify {
       var table = self[type]
       let index = index(of: Table.feature)!
       // A second reference would cause a copy of the table's contents.
-      all[index] = NoTable()
-      defer { all[index] = table }
+      self[index] = NoTable()
+      defer { self[index] = table }
       yield &table
     }
   }

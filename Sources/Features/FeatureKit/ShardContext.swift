@@ -7,9 +7,9 @@ public struct ShardContext<Table: FeatureTable> {
   let host: any FeatureHost
 
   public var id: ShardID { host.shard }
-  public var now: Instant { host.now }
-  public var time: WallTime { host.time }
-  public var term: UInt64 { host.term }
+  public var now: Instant { host.moment.now }
+  public var time: WallTime { host.moment.time }
+  public var term: UInt64 { host.moment.term }
   /// The offsets between which the log has committed entries. Retention has deleted those up to the lower bound.
   public var log: (trimmed: Offset, committed: Offset) { host.log }
 
@@ -18,6 +18,9 @@ public struct ShardContext<Table: FeatureTable> {
 
   /// Lets a search through the table remember its position there. `body` must change nothing that commands or snapshots depend on.
   public func search<Found>(_ body: (inout Table) -> Found) -> Found { body(&host.tables[Table.self]) }
+
+  /// The end of a topic after all committed records, and the offset after which its messages begin.
+  public func topic(_ topic: Topic) -> (head: TopicHead, start: Offset) { host.topic(topic) }
 
   public func meets(_ requirement: ShardRequirement) -> Bool { host.refusal(unless: requirement) == nil }
 
@@ -55,6 +58,9 @@ public struct ShardContext<Table: FeatureTable> {
   public func amend(_ proposal: Proposal, to command: Table.Command, then: @escaping Completion) -> Bool {
     host.amend(proposal, to: .value(command), of: feature, then: erased(then))
   }
+
+  /// Appends a record without a message, whose properties are a `TopicChange`. Only during `maintenance`. Nobody is told if it is refused.
+  public func append(change: Bytes, to topic: Bytes) { host.append(change: change, to: topic) }
 
   /// Calls `then` when the table contains everything that was proposed so far, or with the reason why it may not.
   public func afterProposals(then: @escaping (ShardError?) -> Void) { host.afterProposals(then: then) }
@@ -120,19 +126,19 @@ public struct LogPage {
 /// The replica's side of a `ShardContext`, without the types of a feature.
 package protocol FeatureHost {
   var shard: ShardID { get }
-  var now: Instant { get }
-  var time: WallTime { get }
-  var term: UInt64 { get }
+  var moment: (now: Instant, time: WallTime, term: UInt64) { get }
   var log: (trimmed: Offset, committed: Offset) { get }
   var tables: FeatureTables { get nonmutating set }
   var mayPropose: Bool { get }
 
+  func topic(_ topic: Topic) -> (head: TopicHead, start: Offset)
   func refusal(unless requirement: ShardRequirement) -> ShardError?
   func observeTurns(_ isOn: Bool, for feature: FeatureTag)
   func send(_ reply: ShardReply, to edge: EdgeReactorID?)
   func propose(_ command: FeatureMessage, of feature: FeatureTag, for purpose: Proposal.Purpose, then: @escaping (Result<Any, ShardError>) -> Void)
     -> Proposal?
   func amend(_ proposal: Proposal, to command: FeatureMessage, of feature: FeatureTag, then: @escaping (Result<Any, ShardError>) -> Void) -> Bool
+  func append(change: Bytes, to topic: Bytes)
   func afterProposals(then: @escaping (ShardError?) -> Void)
   func read(_ filters: [Filter], after offset: Offset, maximumBytes: Int, then: @escaping (Result<LogPage, ShardError>) -> Void)
 }

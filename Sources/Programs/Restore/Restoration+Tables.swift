@@ -6,6 +6,7 @@ internal import MQTT
 internal import Sessions
 internal import Shard
 internal import SharedSubscriptions
+internal import Streams
 
 /// The state beside the messages. Each entry moves to its new shard, with offsets of the new logs.
 extension Restoration {
@@ -28,7 +29,15 @@ extension Restoration {
     }
     for (name, progress) in groups { try copy(name, progress) }
     // Last, because streams use up offsets.
-    for source in sources { for index in 0..<source.state.streams.count { copy(source.state.storedStream(at: index), from: source) } }
+    for source in sources {
+      let streams = source.state.tables[StreamTable.self].snapshot()
+      for index in 0..<streams.count { copy(streams.item(index), from: source) }
+      source.state.forEachStart { topic, start in
+        let target = Topic.shard(of: topic, among: targets.count)
+        let moved = keepsPositions ? start : offset(after: start, of: source, in: target)
+        targets[target.index].add(start: moved, of: topic)
+      }
+    }
   }
 
   private func shard(storing name: Bytes) -> Int { name.withUnsafeBytes { ShardID(storing: $0, among: targets.count).index } }
@@ -88,18 +97,19 @@ extension Restoration {
   }
 
   private func copy(_ old: StoredStream, from source: ShardBackup) {
-    var stream = old
+    var item = old
     let target = old.topic.withUnsafeBytes { Topic.shard(of: $0, among: targets.count) }
     if !keepsPositions {
-      if old.start > .zero { stream.start = offset(after: old.start, of: source, in: target) }
-      if let newest = old.newestBeforeClose, newest > .zero {
-        stream.newestBeforeClose = map.position(of: Position(source.id, newest))?.offset ?? starts[target.index]
+      if let newest = old.stream.newestBeforeClose, newest > .zero {
+        item.stream.newestBeforeClose = map.position(of: Position(source.id, newest))?.offset ?? starts[target.index]
       }
       // Lists of topics have pages, which need another offset for each stream.
       ends[target.index] = ends[target.index].next
-      stream.lastChange = ends[target.index]
+      item.stream.lastChange = ends[target.index]
     }
-    targets[target.index].add(stream)
+    // Otherwise only its name remains, which can be personal data.
+    guard old.stream.reservesName || old.topic.withUnsafeBytes({ targets[target.index].state.topics.head($0) != nil }) else { return }
+    _ = targets[target.index].add(item, to: StreamTable.self)
   }
 
   // MARK: MQTT sessions

@@ -32,7 +32,7 @@ public final class Restoration {
     _ = empty.add(.newestWill(sources.map { $0.state.tables[SessionTable.self].newestWill }.max() ?? 0), to: SessionTable.self)
     targets = Array(repeating: empty, count: shardCount)
     // The inherited messages of a fork are counted from its start, and must not reach into the log if that start has expired.
-    ends = shardCount == sources.count ? sources.map(\.start) : Array(repeating: base.advanced(by: StreamLimits.messages), count: shardCount)
+    ends = shardCount == sources.count ? sources.map(\.start) : Array(repeating: base.advanced(by: TopicChange.maximumRecords), count: shardCount)
   }
 
   var keepsPositions: Bool { targets.count == sources.count }

@@ -4,6 +4,7 @@ internal import FeatureKit
 internal import Sessions
 internal import Shard
 internal import SharedSubscriptions
+internal import Streams
 
 /// Why a backup cannot be restored, as a sentence for the operator.
 public struct RestoreError: Error, CustomStringConvertible {
@@ -54,7 +55,7 @@ public final class ShardBackup {
       last = record.offset
       // The last page of a shard can reach beyond its state, and retention can overtake the first ones.
       guard last > start, last <= state.applied else { continue }
-      if state.needsOnDisk(record), !state.streams.isIncomplete(last) { return record }
+      if state.needsOnDisk(record), !state.visibility.isIncomplete(last) { return record }
     }
   }
 
@@ -88,5 +89,5 @@ extension Bytes {
 
 extension FeatureTables {
   /// The tables that a restore can move to other shards and offsets. A backup with any other one is refused.
-  static var restorable: FeatureTables { FeatureTables([ConsumerTable.self, SessionTable.self, GroupTable.self]) }
+  static var restorable: FeatureTables { FeatureTables([ConsumerTable.self, SessionTable.self, GroupTable.self, StreamTable.self]) }
 }

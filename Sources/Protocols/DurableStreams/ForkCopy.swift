@@ -1,6 +1,7 @@
 internal import Core
 internal import EdgeKit
 internal import Feeds
+internal import Streams
 
 /// The memory that the forks in progress use on one event loop, by owner. A short request can copy much, so their number alone is no limit.
 final class ForkMemory {

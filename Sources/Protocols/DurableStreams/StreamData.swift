@@ -2,6 +2,7 @@ internal import Core
 internal import EdgeKit
 internal import Feeds
 internal import JSON
+internal import Streams
 
 /// Collects the data of a stream for a response. It never has enough in the middle of what was appended together.
 final class StreamData: StreamSink {

@@ -3,6 +3,7 @@ internal import EdgeKit
 internal import Feeds
 internal import HTTP
 internal import Security
+internal import Streams
 
 /// The headers of a request to create, extend or close a durable stream.
 struct StreamHeaders {

@@ -2,6 +2,7 @@ internal import Core
 internal import EdgeKit
 internal import Feeds
 internal import HTTP
+internal import Streams
 
 /// The parameters of a read or a deletion.
 struct StreamQuery {

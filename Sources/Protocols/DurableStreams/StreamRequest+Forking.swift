@@ -3,6 +3,7 @@ internal import EdgeKit
 internal import Feeds
 internal import HTTP
 internal import Security
+internal import Streams
 
 /// Forks. A fork is an ordinary stream that is created with a copy of another one, so nothing that happens to its source can change it.
 extension StreamRequest {

@@ -2,6 +2,7 @@ internal import Core
 internal import EdgeKit
 internal import Feeds
 internal import HTTP
+internal import Streams
 
 extension StreamRequest {
   /// The type of data that was published without a type.
@@ -48,7 +49,7 @@ extension StreamRequest {
       guard let status else { return respond(Problem(StreamRefusal.notFound)) }
       if status.isDeleted { return isForced ? freeName() : respondToDeleted(status) }
       write(.delete, to: topic) { [unowned self] outcome in
-        if case .refused(let error) = outcome { return respond(Problem(error)) }
+        if case .refused(let error) = outcome { return respond(Problem(ofWrite: error, hasMessages: false)) }
         if isForced { freeName() } else { respond(.noContent) }
       }
     }
@@ -57,7 +58,11 @@ extension StreamRequest {
   private func freeName() {
     write(.purge, to: topic) { [unowned self] outcome in
       // A stream without forks has left nothing to remove.
-      if case .refused(let error) = outcome, error != .streamRefused(.notFound) { respond(Problem(error)) } else { respond(.noContent) }
+      if case .refused(let error) = outcome, StreamRefusal(error) != .notFound {
+        respond(Problem(ofWrite: error, hasMessages: false))
+      } else {
+        respond(.noContent)
+      }
     }
   }
 }

@@ -4,6 +4,7 @@ internal import Feeds
 internal import HTTP
 internal import HTTPServer
 internal import Reading
+internal import Streams
 
 /// Reading durable streams: what is available, or also what follows.
 extension StreamRequest {
@@ -24,7 +25,7 @@ extension StreamRequest {
     guard status.isRenewalDue else { return get(status, query) }
     write(.renew, to: topic) { [unowned self] outcome in
       // A shard that cannot write at the moment can still be read.
-      if case .refused(.streamRefused(let refusal)) = outcome { respond(Problem(refusal)) } else { get(status, query) }
+      if case .refused(let error) = outcome, let refusal = StreamRefusal(error) { respond(Problem(refusal)) } else { get(status, query) }
     }
   }
 

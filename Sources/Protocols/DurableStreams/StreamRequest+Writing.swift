@@ -2,6 +2,7 @@ internal import Core
 internal import EdgeKit
 internal import Feeds
 internal import HTTP
+internal import Streams
 
 /// Creating, extending and closing durable streams.
 extension StreamRequest {
@@ -42,31 +43,29 @@ extension StreamRequest {
         if headers.closes { buffer.appendStreamClosed() }
         if let producer = headers.producer { buffer.append(producer, lastSequence: producer.sequence) }
       }
-    case .refused(.streamRefused(.alreadyAppended(let last))):
-      respond(.noContent) { buffer in
-        buffer.append(nextOffset: end)
-        if status?.isClosed == true { buffer.appendStreamClosed() }
-        if let producer = headers.producer { buffer.append(producer, lastSequence: last) }
-      }
-    case .refused(.streamRefused(.closed)) where isClosingOnly && headers.producer == nil:
-      respond(.noContent) { buffer in
-        buffer.append(nextOffset: end)
-        buffer.appendStreamClosed()
-      }
-    case .refused(.streamRefused(.deletedWithForks)): respondToDeleted(status)
     case .refused(let error):
-      respond(Problem(ofPublish: error)) { buffer in
-        guard case .streamRefused(let refusal) = error else { return }
-        switch refusal {
-        case .closed:
+      switch StreamRefusal(error) {
+      case .alreadyAppended(let last):
+        respond(.noContent) { buffer in
+          buffer.append(nextOffset: end)
+          if status?.isClosed == true { buffer.appendStreamClosed() }
+          if let producer = headers.producer { buffer.append(producer, lastSequence: last) }
+        }
+      case .closed:
+        func fields(_ buffer: inout ByteBuffer) {
           buffer.append(nextOffset: end)
           buffer.appendStreamClosed()
-        case .newerEpoch(let epoch): HTTPFieldEncoder.field("Producer-Epoch", decimal: Int(clamping: epoch), into: &buffer)
-        case .sequenceGap(let expected):
+        }
+        if isClosingOnly, headers.producer == nil { respond(.noContent, fields) } else { respond(Problem(ofWrite: error), fields) }
+      case .deletedWithForks: respondToDeleted(status)
+      case .newerEpoch(let epoch):
+        respond(Problem(ofWrite: error)) { HTTPFieldEncoder.field("Producer-Epoch", decimal: Int(clamping: epoch), into: &$0) }
+      case .sequenceGap(let expected):
+        respond(Problem(ofWrite: error)) { buffer in
           HTTPFieldEncoder.field("Producer-Expected-Seq", decimal: Int(clamping: expected), into: &buffer)
           if let producer = headers.producer { HTTPFieldEncoder.field("Producer-Received-Seq", decimal: Int(producer.sequence), into: &buffer) }
-        default: break
         }
+      default: respond(Problem(ofWrite: error))
       }
     }
   }
@@ -102,16 +101,16 @@ extension StreamRequest {
     write(request, to: topic) { [unowned self] outcome in
       switch outcome {
       case .accepted(let offset, _), .duplicate(let offset, _): then(offset)
-      case .refused(.streamRefused(.alreadyExists(isSame: true))): confirm()
-      case .refused(.streamRefused(.expired)): purge(before: request, then: then)
-      case .refused(.streamRefused(.deletedWithForks)):
+      case .refused(StreamRefusal.alreadyExists(isSame: true).error): confirm()
+      case .refused(StreamRefusal.expired.error): purge(before: request, then: then)
+      case .refused(StreamRefusal.deletedWithForks.error):
         findStatus(of: topic) { [unowned self] status in
           findFork(of: topic, status) { [unowned self] exists in
             guard exists else { return purge(before: request, then: then) }
             respond(Problem(.conflict, Problem(StreamRefusal.deletedWithForks).detail))
           }
         }
-      case .refused(let error): respond(Problem(ofPublish: error))
+      case .refused(let error): respond(Problem(ofWrite: error))
       }
     }
   }
@@ -119,7 +118,7 @@ extension StreamRequest {
   private func purge(before request: StreamWrite, then: @escaping (Offset) -> Void) {
     write(.purge, to: topic) { [unowned self] outcome in
       // Another request may have removed it first.
-      if case .refused(let error) = outcome, error != .streamRefused(.notFound) { return respond(Problem(ofPublish: error)) }
+      if case .refused(let error) = outcome, StreamRefusal(error) != .notFound { return respond(Problem(ofWrite: error)) }
       writeCreation(request, then: then)
     }
   }

@@ -5,6 +5,7 @@ internal import HTTP
 internal import HTTPServer
 internal import JSON
 internal import Security
+internal import Streams
 
 /// One request to a durable stream. It lives from the request until its response, and waits for one answer of the shards at a time.
 ///
@@ -45,8 +46,8 @@ final class StreamRequest {
   /// Requests the status of a stream; nil means that it does not exist. Only that of this stream is shown to the client.
   func findStatus(of topic: Bytes, then: @escaping (StreamStatus?) -> Void) {
     let answer = waiting(then)
-    client.ask(edge.shard(of: topic), .stream(Topic(trusting: topic)), checksGrants: false) { result in
-      answer(result.flatMap { if case .stream(let reply) = $0 { reply.result.mapError { Problem($0) } } else { .failure(Problem(.unknownOutcome)) } })
+    client.ask(edge.shard(of: topic), .feature(FeatureRequest(StreamLookup(Topic(trusting: topic)), .forClient)), checksGrants: false) { result in
+      answer(result.flatMap { (FeatureAnswer<StreamAnswer>($0)?.result ?? .failure(.unknownOutcome)).map(\.status).mapError { Problem($0) } })
     }
   }
 

@@ -1,6 +1,7 @@
 internal import Core
 internal import EdgeKit
 internal import Feeds
+internal import Streams
 
 /// Receives the records that a `StreamScanner` reads.
 protocol StreamSink: AnyObject {

@@ -7,6 +7,7 @@ internal import JSON
 internal import Reading
 internal import SSE
 internal import Security
+internal import Streams
 
 /// A client that waits for new data of a durable stream, in a long-poll or with server-sent events.
 ///

@@ -3,6 +3,7 @@ internal import EdgeKit
 internal import Feeds
 internal import HTTP
 internal import JSON
+internal import Streams
 
 /// A message for a durable stream.
 struct StreamMessage {

@@ -82,8 +82,7 @@ extension MQTTPublishOutcome {
       case .invalid: self = .refused(.implementationSpecificError, "The message exceeds a limit.")
       case .retainedFull: self = .refused(.quotaExceeded, "Your retained messages, or all together, have reached their limit. Remove some.")
       case .topicClosed: self = .refused(.implementationSpecificError, "The topic is closed. Publish to another topic.")
-      case .streamRefused: self = .refused(.implementationSpecificError, "The durable stream of this topic refused the message.")
-      case .damaged, .headMoved, .feature, .quotaExceeded:
+      case .damaged, .headMoved, .incomplete, .feature, .quotaExceeded:
         self = .refusedTemporarily(.unspecifiedError, "The message could not be stored.")
       case .notLeader, .electing, .noQuorum, .unknownOutcome, .retryTooLate, .journalFailed, .overloaded: self = .retryLater
       }

@@ -152,7 +152,6 @@ extension ShardError {
     switch self {
     case .headMoved: "precondition-failed"
     case .topicClosed: "topic-closed"
-    case .streamRefused: "conflict"
     case .diskFull: "disk-full"
     case .retainedFull: "retained-full"
     case .journalFailed, .notLeader, .electing, .noQuorum, .unknownOutcome, .retryTooLate: "unavailable"
@@ -162,7 +161,7 @@ extension ShardError {
     case .quotaExceeded: "quota-exceeded"
     case .noSuchConsumer: "no-such-consumer"
     case .consumerDiffers: "consumer-differs"
-    case .feature: "unavailable"
+    case .incomplete, .feature: "unavailable"
     }
   }
 }

@@ -268,7 +268,7 @@ struct RoutedRequest {
   var failure: ShardError {
     switch request.operation {
     case .feature(let request) where request.routing != .forClient: .noQuorum
-    case .feature, .stream, .owned: openAttempts > 0 ? .unknownOutcome : .noQuorum
+    case .feature, .owned: openAttempts > 0 ? .unknownOutcome : .noQuorum
     default: .noQuorum
     }
   }

@@ -23,8 +23,6 @@ extension ShardRouter {
       handleReply(reply, answer.shard.index, answer.ticket, refusal(of: answer.result), from: broker, at: now, into: &output)
     case .owned(let answer):
       handleReply(reply, answer.shard.index, answer.ticket, refusal(of: answer.result), from: broker, at: now, into: &output)
-    case .stream(let answer):
-      handleReply(reply, answer.shard.index, answer.ticket, refusal(of: answer.result), from: broker, at: now, into: &output)
     case .feature(let feature): handle(feature, reply, from: broker, at: now, into: &output)
     }
   }
@@ -146,7 +144,7 @@ extension ShardRouter {
     case .notLeader:
       routes[index].markLeaderless(at: now)
       changeLeader(index, to: other(than: broker), into: &output)
-    case .journalFailed, .damaged, .unknownOutcome, .diskFull, .headMoved, .topicClosed, .streamRefused, .feature, .quotaExceeded, .retryTooLate:
+    case .journalFailed, .damaged, .unknownOutcome, .diskFull, .headMoved, .topicClosed, .incomplete, .feature, .quotaExceeded, .retryTooLate:
       changeLeader(index, to: other(than: broker), into: &output)
     }
   }
@@ -212,7 +210,7 @@ extension ShardError {
     switch self {
     case .notLeader, .electing, .noQuorum, .unknownOutcome, .journalFailed: true
     case .invalid, .retainedFull: false
-    case .headMoved, .topicClosed, .streamRefused, .diskFull, .damaged, .overloaded, .feature: false
+    case .headMoved, .topicClosed, .incomplete, .diskFull, .damaged, .overloaded, .feature: false
     case .quotaExceeded, .retryTooLate: false
     }
   }

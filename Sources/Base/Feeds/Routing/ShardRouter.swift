@@ -81,7 +81,7 @@ public struct ShardRouter: ~Copyable {
     case .interest(let change):
       if change.restarts { routes[index].changes.removeAll() }
       routes[index].changes.append(request)
-    case .read, .history, .owned, .stream, .feature: enqueue(request, index, at: now, into: &output)
+    case .read, .history, .owned, .feature: enqueue(request, index, at: now, into: &output)
     }
   }
 

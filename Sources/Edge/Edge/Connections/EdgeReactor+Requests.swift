@@ -25,7 +25,6 @@ extension Connection {
     switch operation {
     case .read(let request): refusal(of: request.filters)
     case .history(let request): refusal(of: [Filter(request.topic)])
-    case .stream(let topic): allows(.publish, topic.bytes) ? nil : refusal(of: [Filter(topic)])
     case .publish, .interest, .owned, .feature: isAdministrator ? nil : accessProblem("This requires the grant 'admin'.")
     }
   }

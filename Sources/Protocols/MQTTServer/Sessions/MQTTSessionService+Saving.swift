@@ -178,7 +178,7 @@ extension MQTTSessionService {
 extension ShardError {
   fileprivate var isRefusedByTopic: Bool {
     switch self {
-    case .topicClosed, .streamRefused, .retainedFull: true
+    case .topicClosed, .retainedFull: true
     default: false
     }
   }

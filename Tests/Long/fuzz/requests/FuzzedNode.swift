@@ -17,6 +17,7 @@ import Presence
 import Reading
 import Sessions
 import SharedSubscriptions
+import Streams
 import SubscriberCounts
 import WebSocketAPI
 import Wire
@@ -75,7 +76,9 @@ final class FuzzedNode: EdgeHost, NodeServices, ShardTransport {
     for (number, shard) in shards.enumerated() {
       var settings = ReplicaSettings(shard: ShardID(number), node: NodeID(1))
       settings.settlingTime = .zero
-      settings.features = [ConsumerFeature.self, SessionFeature.self, GroupFeature.self, PresenceFeature.self, SubscriberCountFeature.self]
+      settings.features = [
+        ConsumerFeature.self, SessionFeature.self, GroupFeature.self, PresenceFeature.self, SubscriberCountFeature.self, StreamFeature.self,
+      ]
       settings.retention = Retention(ageMilliseconds: 120_000, bytes: 1 << 20)
       settings.recentTailBytes = 2 << 10
       settings.eraseAfter = .seconds(10)

@@ -1,4 +1,4 @@
-// modules: Wire Consumers Presence Sessions SharedSubscriptions SubscriberCounts
+// modules: Wire Consumers Presence Sessions SharedSubscriptions Streams SubscriberCounts
 // with: Tests/Unit/Cluster/Wire/MessageSource.swift Tests/Unit/Cluster/Wire/MessageSource+Groups.swift Tests/Unit/Cluster/Wire/MessageSource+Sessions.swift
 // max_len: 2048
 import Consumers
@@ -7,6 +7,7 @@ import Feeds
 import Presence
 import Sessions
 import SharedSubscriptions
+import Streams
 import SubscriberCounts
 import Wire
 
@@ -68,7 +69,7 @@ private func read(_ message: FeatureMessage) {
   guard case .encoded(let bytes) = message else { return }
   let types: [any Coded.Type] = [
     ConsumerOperation.self, Consumer.self, PresenceOperation.self, PresenceAnswer.self, PresencePush.self, SessionOperation.self, SessionAnswer.self,
-    SessionNotice.self, GroupRequest.self, GroupPush.self, CountOperation.self, CountAnswer.self,
+    SessionNotice.self, GroupRequest.self, GroupPush.self, CountOperation.self, CountAnswer.self, StreamLookup.self, StreamAnswer.self,
   ]
   for value in types.compactMap({ try? $0.init(decoding: bytes) }) { insist((try? value.encoded()) == bytes, "\(value) is encoded differently") }
 }

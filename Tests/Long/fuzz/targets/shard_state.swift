@@ -1,4 +1,4 @@
-// modules: Shard Consumers Sessions SharedSubscriptions
+// modules: Shard Consumers Sessions SharedSubscriptions Streams
 // max_len: 2048
 import Consumers
 import Core
@@ -7,8 +7,9 @@ import Feeds
 import Sessions
 import Shard
 import SharedSubscriptions
+import Streams
 
-private var tables: FeatureTables { FeatureTables([ConsumerTable.self, SessionTable.self, GroupTable.self]) }
+private var tables: FeatureTables { FeatureTables([ConsumerTable.self, SessionTable.self, GroupTable.self, StreamTable.self]) }
 
 /// The body of an entry with those of the commands that a leader accepts.
 private func encoded(_ commands: [ShardCommand]) -> [UInt8] {

@@ -13,7 +13,7 @@ import Testing
     var draft = RecordDraft()
     draft.flags = .noMessage
     var change = ByteBuffer()
-    StreamChange(.delete).encode(into: &change)
+    TopicChange(.delete).encode(into: &change)
     draft.encode(topic: topic, properties: change.freeze().array, payload: [], into: &batch.records)
     batch.entries.append(PublishEntry(ticket: harness.ticket(), length: batch.records.count, wantsAnswer: true))
     harness.receive(ShardRequest(edge: EdgeReactorID(1), ticket: .none, .publish(batch)))

@@ -6,6 +6,7 @@ import Journal
 import Presence
 import Sessions
 import SharedSubscriptions
+import Streams
 import SubscriberCounts
 import Testing
 
@@ -16,7 +17,7 @@ import Testing
 final class Harness {
   static let shard = ShardID(3 as UInt16)
   static let features: [any ShardFeature.Type] = [
-    ConsumerFeature.self, SessionFeature.self, GroupFeature.self, PresenceFeature.self, SubscriberCountFeature.self,
+    ConsumerFeature.self, SessionFeature.self, GroupFeature.self, PresenceFeature.self, SubscriberCountFeature.self, StreamFeature.self,
   ]
 
   var replica: ShardReplica

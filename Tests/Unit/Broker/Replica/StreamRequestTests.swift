@@ -2,6 +2,7 @@ import Core
 import Feeds
 import Journal
 import Raft
+import Streams
 import Testing
 
 @testable import Replica
@@ -58,7 +59,7 @@ import Testing
     let leader = try group.elect()
     let ticket = send(numbers, of: 3, to: leader, group, ticket: 1000)
     #expect(group.run { group.outcome(of: ticket, at: leader) != nil })
-    #expect(group.outcome(of: ticket, at: leader) == .refused(.streamRefused(.incomplete)))
+    #expect(group.outcome(of: ticket, at: leader) == .refused(.incomplete))
     #expect(try group.contents(of: leader).isEmpty)
   }
 }

@@ -1,5 +1,6 @@
 import Core
 import Feeds
+import Streams
 import Testing
 
 @testable import Shard
@@ -52,7 +53,7 @@ import Testing
     #expect(state.snapshot().array.firstRange(of: Array(topic.utf8)) == nil)
 
     state = try ShardState(snapshot: state.snapshot(), tables: .ofFeatures)
-    #expect(!isNeeded(old, state) && Bytes(topic).withUnsafeBytes { state.streams.start(of: $0) } == Offset(2))
+    #expect(!isNeeded(old, state) && Bytes(topic).withUnsafeBytes { state.visibility.start(of: $0) } == Offset(2))
     let new = log.record(topic)
     try state.apply(new)
     try state.apply(change(&log, topic, .create(StreamProperties(contentType: Bytes("text/plain"), timeToLive: nil))))

@@ -1,8 +1,10 @@
 import Core
+import FeatureKit
 import Feeds
 import Testing
 
 @testable import Shard
+@testable import Streams
 
 @Suite("Durable streams") struct DurableStreamTests {
   /// A gate and the state behind it. The last records may not be applied yet.
@@ -92,7 +94,9 @@ import Testing
     var pipeline = Pipeline()
     let time = log.time
     let topic = Bytes("a")
-    func status(_ state: ShardState) -> StreamStatus? { topic.withUnsafeBytes { state.stream($0, at: time) } }
+    func status(_ state: ShardState) -> StreamStatus? {
+      topic.withUnsafeBytes { state.streams.status(of: $0, state.topic($0).head, start: state.topic($0).start, at: time) }
+    }
     let properties = StreamProperties(contentType: Bytes("text/plain"))
     #expect(status(pipeline.state) == nil)
     _ = pipeline.offer(log.record("a", flags: .close, change: StreamChange(.create(properties))), time: time)
@@ -118,6 +122,28 @@ import Testing
     #expect(state.streams.count == 1)
     try state.apply(log.command([.forgetTopics(before: Offset(2))]))
     #expect(state.streams.count == 0)
+  }
+
+  @Test("A stream keeps its start for as long as it exists, because the positions of a fork count from there")
+  func start() throws {
+    var log = LogWriter()
+    var state = ShardState(tables: .ofFeatures)
+    try state.apply(log.record("b"))
+    try state.apply(log.record("a", flags: .noMessage, change: StreamChange(.create(StreamProperties(contentType: Bytes("text/plain"))))))
+    try state.apply(log.command([.forgetTopics(before: Offset(2))]))
+    state = try ShardState(snapshot: state.snapshot(), tables: .ofFeatures)
+    #expect(Bytes("a").withUnsafeBytes { state.visibility.start(of: $0) } == Offset(1))
+    try state.apply(log.command([.forgetTopics(before: Offset(3))]))
+    #expect(!state.visibility.hasDeletions)
+  }
+
+  @Test("Every refusal survives its way as an error of the shard")
+  func refusals() {
+    let refusals: [StreamRefusal] = [
+      .notFound, .deletedWithForks, .alreadyExists(isSame: true), .alreadyExists(isSame: false), .expired, .closed, .otherContentType,
+      .sequenceTooLow, .alreadyAppended(7), .newerEpoch(8), .epochStartsAtZero, .sequenceGap(expected: .max), .tooManyStreams, .tooManyProducers,
+    ]
+    #expect(refusals.compactMap { StreamRefusal($0.error) } == refusals)
   }
 
   @Test("A stream that is still read is forgotten with its messages, so that it never looks like an empty one")
@@ -153,7 +179,9 @@ import Testing
     }
     func refusal(_ owner: String, _ producer: Int) throws -> StreamRefusal? {
       var attempt = log
-      if case .streamRefused(let refusal) = pipeline.offer(attempt.record("a", change: append(owner, producer)), time: log.time) { return refusal }
+      if case .changeRefused(let error) = pipeline.offer(attempt.record("a", change: append(owner, producer)), time: log.time) {
+        return try #require(StreamRefusal(error) as StreamRefusal?)
+      }
       log = attempt
       try pipeline.commit(.max)
       return nil
@@ -165,7 +193,7 @@ import Testing
     log.time.milliseconds += StreamLimits.producerSeconds * 1000
     let later = [try refusal("x", -1), try refusal("y", 0)]
     #expect(later == [nil, .alreadyAppended(0)])
-    #expect(pipeline.state.streams.table[at: 0].producers.count == 2)
+    #expect(pipeline.state.streams.rows[at: 0].producers.count == 2)
   }
 
   @Test("An owner with too many streams can create another one after deleting one, and other owners are not affected")
@@ -174,9 +202,11 @@ import Testing
     var stream = DurableStream()
     stream.properties = StreamProperties(contentType: Bytes("text/plain"))
     stream.owner = Bytes("x")
-    for number in 0..<StreamLimits.streamsPerOwner { _ = table.restore(Bytes("\(number)"), stream) }
+    for number in 0..<StreamLimits.streamsPerOwner { _ = table.restore(StoredStream(topic: Bytes("\(number)"), stream: stream)) }
     #expect(!table.hasRoom(for: Bytes("x")) && table.hasRoom(for: Bytes("y")))
-    Bytes("0").withUnsafeBytes { topic in table.update(topic) { $0 = DurableStream() } }
+    var log = LogWriter()
+    let deletion = log.record("0", flags: .noMessage, change: StreamChange(.delete))
+    deletion.withUnsafeBytes { table.apply(RecordView(trusting: $0.baseAddress!), newest: .zero) }
     #expect(table.hasRoom(for: Bytes("x")))
   }
 
@@ -187,13 +217,13 @@ import Testing
     let parts = [0, 1].map { log.record("a", change: StreamChange(.part, index: $0, isLast: false)) }
     for part in parts { try state.apply(part) }
     state = try ShardState(snapshot: state.snapshot(), tables: .ofFeatures)
-    #expect(state.newest("a") == 0 && state.streams.endsWithinRequest && state.streams.isIncomplete(Offset(2)))
+    #expect(state.newest("a") == 0 && state.visibility.endsWithinRequest && state.visibility.isIncomplete(Offset(2)))
     let creation = StreamChange(.create(StreamProperties(contentType: Bytes("text/plain"))), index: isCompleted ? 2 : 0)
     try state.apply(log.record("a", change: creation))
     state = try ShardState(snapshot: state.snapshot(), tables: .ofFeatures)
-    #expect(state.newest("a") == 3 && !state.streams.endsWithinRequest)
+    #expect(state.newest("a") == 3 && !state.visibility.endsWithinRequest)
     #expect(state.messages == (isCompleted ? 3 : 1))
-    #expect(state.streams.isIncomplete(Offset(2)) == !isCompleted)
+    #expect(state.visibility.isIncomplete(Offset(2)) == !isCompleted)
     let isNeeded = parts[0].withUnsafeBytes { state.needsOnDisk(RecordView(trusting: $0.baseAddress!)) }
     #expect(isNeeded == isCompleted)
   }

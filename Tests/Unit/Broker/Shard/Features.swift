@@ -4,18 +4,20 @@ import FeatureKit
 import Feeds
 import Sessions
 import SharedSubscriptions
+import Streams
 
 @testable import Shard
 
 // A shard's state with the tables of all features, and short names for their commands.
 
 extension FeatureTables {
-  static var ofFeatures: FeatureTables { FeatureTables([ConsumerTable.self, SessionTable.self, GroupTable.self]) }
+  static var ofFeatures: FeatureTables { FeatureTables([ConsumerTable.self, SessionTable.self, GroupTable.self, StreamTable.self]) }
 }
 
 extension ShardState {
   var consumers: ConsumerTable { tables[ConsumerTable.self] }
   var groups: GroupTable { tables[GroupTable.self] }
+  var streams: StreamTable { tables[StreamTable.self] }
   var sessions: SessionTable {
     get { tables[SessionTable.self] }
     set { tables[SessionTable.self] = newValue }

@@ -1,6 +1,7 @@
 import Core
 import Feeds
 import Shard
+import Streams
 
 /// Writes the log entries that drive a state machine, and stores them.
 struct LogWriter {

@@ -8,6 +8,7 @@ import Raft
 import Replica
 import Sessions
 import SharedSubscriptions
+import Streams
 import Wire
 
 /// Generates messages of every kind from a seed.
@@ -159,7 +160,7 @@ struct MessageSource {
       .acknowledge(name: text(), cursor: cursor(), reset: true), .delete(name: "ü"),
     ]
     for operation in operations { requests.append(ShardRequest(edge: edge(), ticket: ticket(), .consumer(operation))) }
-    requests.append(ShardRequest(edge: edge(), ticket: ticket(), .stream(Topic(trusting: Bytes("a/ü")))))
+    requests.append(ShardRequest(edge: edge(), ticket: ticket(), .feature(FeatureRequest(StreamLookup(Topic(trusting: Bytes("a/ü"))), .forClient))))
     let selection = OwnedSelection(.keys, owner: Owner("user:ann"), name: Bytes("k"))
     for operation: OwnedOperation in [.list(OwnedSelection(.sessions), after: Bytes("a"), limit: 7), .remove(selection)] {
       requests.append(ShardRequest(edge: edge(), ticket: ticket(), .owned(operation)))
@@ -212,15 +213,7 @@ struct MessageSource {
       .retainedFull,
       .headMoved(offset()), .topicClosed(offset()), .diskFull, .journalFailed(text()), .damaged(text()), .overloaded, .notLeader(node()),
       .notLeader(nil), .electing, .noQuorum, .unknownOutcome, .noSuchConsumer, .consumerDiffers, .sessionLost, .quotaExceeded, .retryTooLate,
-    ] + streamRefusals().map { .streamRefused($0) }
-  }
-
-  mutating func streamRefusals() -> [StreamRefusal] {
-    [
-      .notFound, .deletedWithForks, .alreadyExists(isSame: true), .alreadyExists(isSame: false), .expired, .closed, .otherContentType,
-      .sequenceTooLow,
-      .alreadyAppended(random.next()), .newerEpoch(random.next()), .epochStartsAtZero, .sequenceGap(expected: random.next()), .tooManyStreams,
-      .tooManyProducers, .incomplete,
+      .incomplete, StreamRefusal.newerEpoch(random.next()).error,
     ]
   }
 
@@ -237,9 +230,7 @@ struct MessageSource {
         properties: StreamProperties(contentType: Bytes("a/b"), expiresAt: time(), origin: origin), isClosed: false,
         start: offset(), newest: .zero),
     ]
-    return statuses.map { .stream(StreamReply(shard: shard(), ticket: ticket(), result: .success($0))) } + [
-      .stream(StreamReply(shard: shard(), ticket: ticket(), result: .failure(.electing)))
-    ]
+    return statuses.map { .answer(FeatureAnswer(shard: shard(), ticket: ticket(), result: .success(StreamAnswer($0)))) }
   }
 
   mutating func replies() -> [ShardReply] {

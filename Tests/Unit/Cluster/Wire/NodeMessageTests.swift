@@ -7,6 +7,7 @@ import Raft
 import Replica
 import Sessions
 import SharedSubscriptions
+import Streams
 import Testing
 
 @testable import Wire
@@ -18,7 +19,8 @@ struct NodeMessageTests {
   /// The meaning of a message as text. Records and pieces are represented by their bytes, regardless of how they are split.
   static func meaning(_ message: NodeMessage) -> String {
     switch message {
-    case .request(let shard, let request): return "\(shard) \(request.edge) \(request.ticket) \(request.followsUnanswered) \(meaning(request.operation))"
+    case .request(let shard, let request):
+      return "\(shard) \(request.edge) \(request.ticket) \(request.followsUnanswered) \(meaning(request.operation))"
     case .reply(let edge, .push(var push)):
       push.pieces = [Bytes(push.pieces.flatMap(\.array))]
       return "\(edge) \(push.shard) \(push.upTo) \(push.pieces[0].array)"
@@ -39,20 +41,15 @@ struct NodeMessageTests {
     case .reply(_, .owned(let reply)):
       guard case .success(let page) = reply.result else { return "\(message)" }
       return "\(page.removed) \(page.hasMore) \(page.items.map { "\($0.id.array) \($0.consumer.hashValue)" })"
-    case .reply(let edge, .stream(let reply)):
-      guard case .success(let status?) = reply.result else { return "\(message)" }
-      let properties = status.properties.map { "\($0.contentType.array) \($0.timeToLive ?? 0) \(String(describing: $0.expiresAt))" }
-      let origin = status.properties?.origin.map { origin in
-        "\(origin.source.array) \(origin.position) \(origin.subOffset) \(origin.inheritedCount) \(origin.inheritedEnd)"
-      }
-      return "\(edge) \(status.isClosed) \(status.isRenewalDue) \(status.forks.map(\.array)) \(status.start) "
-        + "\(status.newest) \(properties ?? "") \(origin ?? "")"
     case .reply(let edge, let reply) where GroupReply(reply) != nil:
       guard case .push(let push) = GroupReply(reply)!.content else { return "\(edge) \(GroupReply(reply)!)" }
       return "\(edge) \(fields(push.group)) \(push.opening) \(push.pieces.flatMap(\.array)) \(String(describing: push.gap))"
     case .reply(let edge, let reply):
       guard case .feature = reply else { return "\(message)" }
-      let forms: [Any?] = [ConsumerReply(reply), SessionReply(reply), PresenceReply(reply), PresencePush(reply), SessionNotice(reply)]
+      let forms: [Any?] = [
+        ConsumerReply(reply), SessionReply(reply), PresenceReply(reply), PresencePush(reply), SessionNotice(reply),
+        FeatureAnswer<StreamAnswer>(reply),
+      ]
       #expect(forms.count { $0 != nil } == 1)
       return "\(edge) \(fields(forms))"
     default: return "\(message)"
@@ -65,7 +62,6 @@ struct NodeMessageTests {
     case .interest(let change): "\(change.add.map(\.description)) \(change.remove.map(\.description)) \(change.seen)"
     case .read(let read): "\(read.filters.map(\.description)) \(read.start) \(read.maximumBytes)"
     case .history(let history): "\(history.topic) \(String(describing: history.before)) \(history.limit)"
-    case .stream(let topic): "\(topic)"
     case .owned(.list(let selection, let after, let limit)): "\(selection.hashValue) \(after.array) \(limit)"
     case .owned(.remove(let selection)): "\(selection.hashValue)"
     case .feature(let request):
@@ -73,6 +69,7 @@ struct NodeMessageTests {
       case .consumers: fields(try! request.message.decode(as: ConsumerOperation.self))
       case .sessions: fields(try! request.message.decode(as: SessionOperation.self))
       case .presence: fields(try! request.message.decode(as: PresenceOperation.self))
+      case .streams: fields(try! request.message.decode(as: StreamLookup.self))
       default: fields(try! request.message.decode(as: GroupRequest.self))
       }
     }

@@ -4,6 +4,7 @@ import Feeds
 import Presence
 import Sessions
 import SharedSubscriptions
+import Streams
 
 @testable import SubscriberCounts
 
@@ -97,8 +98,10 @@ final class ModelShard {
         groupRequests.append(GroupRequest(ticket: ticket, group: shared.group, operation: shared.operation))
         if repliesToGroups { sendGroupReply(.answer(ticket, refusal)) }
       }
-    // The model has no durable streams.
-    case .stream: outbox.append(.stream(StreamReply(shard: id, ticket: ticket, result: .success(nil))))
+      // The model has no durable streams.
+      if request.operation(as: StreamLookup.self) != nil {
+        outbox.append(.answer(FeatureAnswer(shard: id, ticket: ticket, result: .success(StreamAnswer(nil)))))
+      }
     }
   }
 

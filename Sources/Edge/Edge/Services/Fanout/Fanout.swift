@@ -181,7 +181,7 @@ final class Fanout {
   func deliver(_ record: RecordView, _ shard: ShardID, now: Instant, wallTime: WallTime) {
     let wallTime = time(of: record, shard, now: now, wallTime: wallTime)
     if record.isSilent {
-      if StreamChange(record)?.deletesMessages == true {
+      if TopicChange(record)?.effect == .delete {
         feeds[shard.index].deleteMessages(of: record.topic, upTo: record.offset)
         hasDeletions = true
       }

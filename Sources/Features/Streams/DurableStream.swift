@@ -1,8 +1,7 @@
-internal import Core
-internal import Feeds
+public import Core
 
 /// The durable stream of one topic, as its shard stores it. The messages are in the log.
-struct DurableStream: Sendable, Hashable {
+public struct DurableStream: Sendable, Hashable {
   /// Each owner has its own names for producers, so that nobody can replace the producer of another.
   struct ProducerKey: Sendable, Hashable {
     var owner: Bytes
@@ -22,10 +21,8 @@ struct DurableStream: Sendable, Hashable {
   var properties: StreamProperties?
   /// Who has created the stream.
   var owner = Bytes()
-  /// Messages up to this offset were deleted.
-  var start = Offset.zero
   /// The last change of the stream.
-  var lastChange = Offset.zero
+  public var lastChange = Offset.zero
   /// The last write, or the last read that was recorded. The time to live counts from here.
   var renewed = WallTime(milliseconds: 0)
   /// The last `Stream-Seq`.
@@ -34,7 +31,7 @@ struct DurableStream: Sendable, Hashable {
   /// The producer whose last request has closed the stream.
   var closedBy: ProducerKey?
   /// The newest message when the stream was closed without another one.
-  var newestBeforeClose: Offset?
+  public var newestBeforeClose: Offset?
   /// The newest streams that were forked from this one, in the order of their creation.
   var forks: [Bytes] = []
 
@@ -42,6 +39,10 @@ struct DurableStream: Sendable, Hashable {
 
   /// The protocol reserves the name of a deleted stream while one of its forks exists.
   var isDeletedWithForks: Bool { properties == nil && !forks.isEmpty }
+  /// Whether the row means anything without messages.
+  public var reservesName: Bool { properties != nil || !forks.isEmpty }
+  /// The owner whose quota the stream uses; nil if it was not created, or is deleted.
+  var creator: Bytes? { properties == nil ? nil : owner }
 
   /// A read is not recorded within this many milliseconds after the last renewal. The stream lives that much longer, so that it never ends early.
   private static func renewalInterval(_ timeToLive: UInt32) -> Int64 { min(Int64(timeToLive) * 1000 / 16, 10_000) }
@@ -71,8 +72,7 @@ struct DurableStream: Sendable, Hashable {
     }
     guard properties != nil ? !hasExpired : hasMessages else { return .notFound }
     switch change.action {
-    case .create, .purge, .delete, .renew, .fork: return nil
-    case .part: return .incomplete
+    case .create, .purge, .delete, .renew, .fork, .part: return nil
     case .append: return refusalToAppend(change, record, isClosed: isClosed, at: time)
     }
   }
@@ -119,15 +119,13 @@ struct DurableStream: Sendable, Hashable {
 
   // MARK: Changing
 
-  /// Carries out a change that was not refused. `offsets` are those of all records of its request.
-  mutating func perform(_ change: StreamChange, _ record: RecordView, newest: Offset, at offsets: ClosedRange<Offset>, _ time: WallTime) {
+  /// Carries out a change that was not refused.
+  mutating func perform(_ change: StreamChange, _ record: RecordView, newest: Offset, at offset: Offset, _ time: WallTime) {
     switch change.action {
     case .create(let properties):
       self.properties = properties
       owner = change.owner
       renewed = time
-      // A reader need not look for earlier messages.
-      if newest == .zero { start = Offset(offsets.lowerBound.value - 1) }
     case .append:
       renewed = time
       if let producer = change.producer, let key = change.producerKey {
@@ -138,14 +136,13 @@ struct DurableStream: Sendable, Hashable {
     case .delete, .purge:
       let remembered = change.action == .delete ? forks : []
       self = DurableStream()
-      start = offsets.upperBound
       forks = remembered
     case .renew: renewed = time
     case .fork(let topic):
       if properties != nil { forks = forks.filter { $0 != topic }.suffix(StreamLimits.rememberedForks - 1) + [topic] }
     case .part: break
     }
-    lastChange = offsets.upperBound
+    lastChange = offset
     noteClose(record, newest: newest, by: change.producerKey)
   }
 

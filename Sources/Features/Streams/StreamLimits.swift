@@ -1,7 +1,9 @@
+internal import Feeds
+
 /// The limits of durable streams. Edges, shards and all decoders use the same ones.
 public enum StreamLimits {
   /// The messages of one request. For a fork, they include the inherited ones.
-  public static let messages = 10_000
+  public static let messages = TopicChange.maximumRecords
   /// The size of the records of a request with several messages. They must fit into one batch between nodes.
   public static let requestBytes = PublishBatch.maximumBytes
   /// The length of a `Producer-Id`, of a `Stream-Seq` and of an owner.

@@ -1,7 +1,7 @@
 internal import Core
 internal import Feeds
 
-/// The records of requests to durable streams whose last record is not in the log. Nobody may read them.
+/// The records of requests whose last record is not in the log. Nobody may read them.
 ///
 /// A leader appends all records of a request at once. But a crash can cut off the write, and the next leader may have received only the first
 /// ones. Any other entry after the parts shows that the rest will never follow.
@@ -33,7 +33,7 @@ struct IncompleteRequests: Hashable {
   /// Gives up the current parts and returns them, unless the entry is the next record of their request.
   mutating func abandon(unlessContinuedBy entry: RecordView) -> Parts? {
     guard let parts = current else { return nil }
-    if entry.kind == .record, entry.offset == parts.offsets.upperBound.next, let change = StreamChange(entry), UInt64(change.index) == parts.count {
+    if entry.kind == .record, entry.offset == parts.offsets.upperBound.next, let change = TopicChange(entry), UInt64(change.index) == parts.count {
       return nil
     }
     abandoned.append(parts.offsets)
@@ -68,7 +68,7 @@ extension IncompleteRequests {
     for _ in 0..<(try reader.u32()) { abandoned.append(try IncompleteRequests.range(&reader, upTo: applied)) }
     guard !reader.isAtEnd else { return }
     let parts = Parts(offsets: try IncompleteRequests.range(&reader, upTo: applied), bytes: try reader.u64())
-    guard parts.offsets.upperBound == applied, parts.count <= UInt64(StreamLimits.messages) else {
+    guard parts.offsets.upperBound == applied, parts.count <= UInt64(TopicChange.maximumRecords) else {
       throw FormatError(reason: "invalid parts of a request")
     }
     current = parts

@@ -1,4 +1,5 @@
 public import Core
+public import Feeds
 
 /// How a durable stream was created.
 public struct StreamProperties: Sendable, Hashable {
@@ -100,19 +101,6 @@ public struct StreamStatus: Sendable, Hashable {
   }
 }
 
-/// The reply to a request for the status of a stream. There is no status if the stream does not exist.
-public struct StreamReply: Sendable {
-  public var shard: ShardID
-  public var ticket: Ticket
-  public var result: Result<StreamStatus?, ShardError>
-
-  public init(shard: ShardID, ticket: Ticket, result: Result<StreamStatus?, ShardError>) {
-    self.shard = shard
-    self.ticket = ticket
-    self.result = result
-  }
-}
-
 /// Why a shard did not change a durable stream.
 public enum StreamRefusal: Sendable, Hashable {
   case notFound
@@ -135,6 +123,28 @@ public enum StreamRefusal: Sendable, Hashable {
   case sequenceGap(expected: UInt64)
   case tooManyStreams
   case tooManyProducers
-  /// The records of the request have not arrived together.
-  case incomplete
+
+  /// All refusals, in the order of their codes in a `ShardError`.
+  private static func all(_ number: UInt64) -> [StreamRefusal] {
+    [
+      .notFound, .deletedWithForks, .alreadyExists(isSame: number == 1), .expired, .closed, .otherContentType, .sequenceTooLow,
+      .alreadyAppended(number), .newerEpoch(number), .epochStartsAtZero, .sequenceGap(expected: number), .tooManyStreams, .tooManyProducers,
+    ]
+  }
+
+  public var error: ShardError {
+    let number: UInt64 =
+      switch self {
+      case .alreadyExists(let isSame): isSame ? 1 : 0
+      case .alreadyAppended(let number), .newerEpoch(let number), .sequenceGap(let number): number
+      default: 0
+      }
+    return .feature(.streams, code: UInt8(Self.all(number).prefix { $0 != self }.count), number: number)
+  }
+
+  /// Nil if the error is another one.
+  public init?(_ error: ShardError) {
+    guard case .feature(.streams, let code, let number) = error, let refusal = Self.all(number).dropFirst(Int(code)).first else { return nil }
+    self = refusal
+  }
 }

@@ -1,0 +1,54 @@
+public import Core
+public import Feeds
+
+/// A table with a row for some topics. Records change it instead of commands, and it takes part in deciding whether they may be appended.
+///
+/// It sees each record with a `TopicChange`, except parts. While it has rows, it also sees all other messages. A shard has at most one such table,
+/// because the details of a change do not say whose they are.
+public protocol TopicTable: FeatureTable {
+  associatedtype Row
+
+  var rows: ByteKeyTable<Row> { get }
+  /// The number of rows.
+  var count: Int { get }
+
+  /// Decides at the leader about a record that would be appended at `offset`. Only a change can be refused. Returns the topic's row as the record
+  /// will leave it, or nil if it has none. Until the record is applied, that row is `pending` for the next record of the topic.
+  func admit(_ record: RecordView, at offset: Offset, time: WallTime, head: TopicHead, pending: Row?) -> Result<Row?, ShardError>
+
+  /// Applies an admitted record on every replica. `newest` is the topic's newest offset before it.
+  mutating func apply(_ record: RecordView, newest: @autoclosure () -> Offset)
+
+  /// Not nil if the row keeps its topic: the topic is listed with this offset while it has no messages, and its retention does not delete it.
+  func keepsTopic(_ row: Row) -> Offset?
+
+  /// Retention has deleted the log before `first`. `newest` returns the newest offset of a topic.
+  mutating func forget(before first: Offset, _ newest: (UnsafeRawBufferPointer) -> Offset)
+}
+
+/// Where a topic ends.
+public struct TopicHead {
+  /// 0 if the topic has no messages.
+  public let newest: Offset
+  public let isClosed: Bool
+
+  package init(newest: Offset, isClosed: Bool) { (self.newest, self.isClosed) = (newest, isClosed) }
+}
+
+extension TopicTable {
+  public func apply(_ command: Never, at offset: Offset, time: WallTime) -> Result<Void, ShardError> {}
+
+  // For the shard, which does not know the types.
+
+  package func admit(_ record: RecordView, at offset: Offset, time: WallTime, head: TopicHead, after pending: Any?) -> Result<Any?, ShardError> {
+    admit(record, at: offset, time: time, head: head, pending: pending.map { $0 as! Row }).map { $0.map { $0 as Any } }
+  }
+
+  package func hasRow(for topic: UnsafeRawBufferPointer) -> Bool { rows.index(of: topic) != nil }
+  package func keeps(_ topic: UnsafeRawBufferPointer) -> Bool { rows[topic].flatMap(keepsTopic) != nil }
+
+  package func forEachKept(_ body: (UnsafeRawBufferPointer, Offset) -> Void) {
+    let rows = rows
+    for index in 0..<rows.count { if let offset = keepsTopic(rows[at: index]) { rows.withKey(at: index) { body($0, offset) } } }
+  }
+}

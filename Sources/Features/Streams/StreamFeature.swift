@@ -1,0 +1,72 @@
+public import Core
+public import FeatureKit
+public import Feeds
+
+extension FeatureTag {
+  public static let streams = FeatureTag(7)
+}
+
+/// Requests the status of a topic's stream.
+public struct StreamLookup: FeatureValue {
+  public static let feature = FeatureTag.streams
+  public static let blanks = [Self(.blank)]
+
+  public let topic: Topic
+  public var isBulk: Bool { true }
+
+  public init(_ topic: Topic) { self.topic = topic }
+
+  public func coded(by c: Coder) -> Self { Self(c.value(topic)) }
+}
+
+/// The answer to a `StreamLookup`.
+public struct StreamAnswer: FeatureValue {
+  public static let feature = FeatureTag.streams
+  public static let blanks = [Self(nil)]
+
+  /// Nil if the stream does not exist.
+  public let status: StreamStatus?
+  public var isBulk: Bool { true }
+
+  public init(_ status: StreamStatus?) { self.status = status }
+
+  public func coded(by c: Coder) -> Self { Self(c.optional(status)) }
+}
+
+/// Streams at the leader of a shard: their status, and the removal of those that have expired.
+public final class StreamFeature: ShardFeature {
+  public typealias Answer = StreamAnswer
+
+  public static let requirement = ShardRequirement.upToDate
+  public static let gauges: [FeatureGauge] = []
+  /// How many streams are examined at a time, to find those that have expired.
+  private static let examinedStreams = 10_000
+
+  /// The row that was examined last.
+  private var searchIndex = 0
+
+  public init(shard: ShardID, settlingTime: TimeSpan) {}
+
+  public func handle(_ lookup: StreamLookup, from requester: Requester, _ shard: ShardContext<StreamTable>) {
+    let (head, start) = shard.topic(lookup.topic)
+    let status = lookup.topic.bytes.withUnsafeBytes { shard.table.status(of: $0, head, start: start, at: shard.time) }
+    shard.reply(to: requester, .success(StreamAnswer(status)))
+  }
+
+  /// Deletes the messages of streams that have expired. Until then, nobody can read the streams, but subscribers of the topics see the messages.
+  public func handle(_ event: ShardEvent, _ shard: ShardContext<StreamTable>) {
+    guard case .maintenance = event else { return }
+    let (table, time) = (shard.table, shard.time)
+    for _ in 0..<min(Self.examinedStreams, table.count) {
+      searchIndex = (searchIndex + 1) % table.count
+      guard table.rows[at: searchIndex].hasExpired(at: time) else { continue }
+      var change = ByteBuffer()
+      StreamChange(.purge).encode(into: &change)
+      shard.append(change: change.freeze(), to: table.topic(at: searchIndex))
+    }
+  }
+
+  public func isIdle(_ shard: ShardContext<StreamTable>) -> Bool { true }
+
+  public func measure(_ shard: ShardContext<StreamTable>) -> [FeatureGauge: Int] { [:] }
+}
