@@ -19,6 +19,7 @@ extension ReplicaStatus {
     var status = ShardStatus(
       shard: shard, voters: raft.membership.voters, learners: learners, leader: node, isChanging: raft.membership.isJoint,
       load: UInt64(bytes), missingVoters: missing(besides: node))
+    status.unfitVoters = raft.members.filter { $0.isVoter && ($0.isBehind || fullMembers.contains($0.node)) }.map(\.node)
     status.committed = committed
     // A slow disk can make the leader itself the last one.
     status.replicated = raft.members.filter(\.isVoter).map(\.match).reduce(raft.durable, min)

@@ -32,6 +32,8 @@ public struct ReplicaStatus: Sendable, Equatable {
   /// Whether this replica leads and accepts publishes.
   public var isServing: Bool
   public var raft: RaftStatus
+  /// The other members that have reported a full disk.
+  public var fullMembers: [NodeID]
   public var first: Offset
   public var committed: Offset
   /// The size of the log on the disk.

@@ -7,7 +7,8 @@ internal import Shard
 extension ShardReplica {
   public var status: ReplicaStatus {
     ReplicaStatus(
-      shard: settings.shard, condition: condition, isServing: isServing, raft: group.status, first: store.log.first, committed: committed,
+      shard: settings.shard, condition: condition, isServing: isServing, raft: group.status, fullMembers: space.fullMembers,
+      first: store.log.first, committed: committed,
       bytes: store.log.retainedBytes,
       pendingBytes: store.pendingBytes, topics: state.topics.count, newestTopics: ReplicaStatus.newest(of: state.topics),
       retainedValues: state.topics.retainedCount,

@@ -36,6 +36,9 @@ struct ShardSpace {
   /// Whether any member waits for disk space, so that deleted messages are erased at once.
   var isNeeded: Bool { disk.level != .ample || !reports.isEmpty }
 
+  /// The other members that have reported a full disk.
+  var fullMembers: [NodeID] { reports.map(\.node) }
+
   private func level(of node: NodeID) -> DiskSpace.Level { reports.first { $0.node == node }?.level ?? .ample }
 
   /// Why a request that needs a disk below `level` is refused, or nil.

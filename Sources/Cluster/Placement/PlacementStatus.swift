@@ -65,6 +65,9 @@ public struct ShardStatus: Sendable, Hashable {
   public var load: UInt64
   /// Voters that do not answer the leader, or that lack part of the log.
   public var missingVoters: [NodeID]
+  /// Voters that should not lead: their disk is full, or they store entries too late. A transfer to such a voter stops the shard's writes until it
+  /// fails, or until the new leader hands over again.
+  public var unfitVoters: [NodeID] = []
   /// The newest committed entry, and the newest entry that every voter has on disk.
   public var committed = Offset.zero
   public var replicated = Offset.zero

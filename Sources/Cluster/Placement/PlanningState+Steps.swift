@@ -42,12 +42,14 @@ extension PlanningState {
     return nil
   }
 
-  /// The next leader: of the wanted voters, the one that leads the fewest shards.
+  /// The next leader: of the wanted voters, the one that leads the fewest shards. An unfit voter is the last choice, so that a broker can be drained
+  /// even if all disks are full.
   private func nextLeader(of index: Int) -> Int? {
     let leading = leaderCounts()
+    func rank(_ voter: Int) -> (Int, Int, Int) { (shards[index].unfit.contains(voter) ? 1 : 0, leading[voter], voter) }
     return shards[index].voters
       .filter { $0 != shards[index].leader && brokers[$0].canLead && targets[index].contains($0) }
-      .min { (leading[$0], $0) < (leading[$1], $1) }
+      .min { rank($0) < rank($1) }
   }
 
   private func leaderCounts() -> [Int] {
@@ -101,6 +103,7 @@ extension PlanningState {
         }
         for shard in resting where leaders[shard] == current {
           for voter in shards[shard].voters where brokers[voter].canLead && voter != start && cameBy[voter] == nil {
+            if shards[shard].unfit.contains(voter) { continue }
             cameBy[voter] = (shard, current)
             queue.append(voter)
           }

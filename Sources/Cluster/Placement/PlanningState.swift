@@ -25,6 +25,8 @@ struct PlanningState {
     let voters: [Int]
     let learners: [Int]
     let caughtUp: [Int]
+    /// The voters that are full, behind or missing.
+    let unfit: [Int]
     let leader: Int?
     let isChanging: Bool
     let load: UInt64
@@ -56,9 +58,10 @@ struct PlanningState {
       let voters = shard.voters.map { index(of: $0, &indexByID) }
       let learners = shard.learners.map { index(of: $0.id, &indexByID) }
       let caughtUp = zip(learners, shard.learners).filter { $0.1.isCaughtUp }.map(\.0)
+      let unfit = (shard.unfitVoters + shard.missingVoters).compactMap { indexByID[$0] }
       shards.append(
         Shard(
-          id: shard.shard, voters: voters, learners: learners, caughtUp: caughtUp,
+          id: shard.shard, voters: voters, learners: learners, caughtUp: caughtUp, unfit: unfit,
           leader: shard.leader.map { index(of: $0, &indexByID) }, isChanging: shard.isChanging, load: shard.load))
     }
     targets = Array(repeating: [], count: shards.count)

@@ -46,11 +46,23 @@ struct FollowerProgress {
   ///
   /// If the reply to a later heartbeat does not include this entry, the appends were lost.
   var heartbeatMark: (sentAt: Instant, upTo: Offset)?
+  /// Whether the member takes longer to store committed entries than a leadership transfer may take.
+  private(set) var isBehind = false
+  /// What was committed at a heartbeat. It is replaced when the member has it.
+  private var goal: (offset: Offset, since: Instant)
 
   init(node: NodeID, next: Offset, heardAt: Instant) {
     self.node = node
     self.next = next
     self.heardAt = heardAt
+    goal = (.zero, heardAt)
+  }
+
+  /// Call this at each heartbeat.
+  mutating func measureLag(committed: Offset, limit: TimeSpan, at now: Instant) {
+    let isLate = now - goal.since >= limit
+    if isLate || match >= goal.offset { isBehind = isLate }
+    if match >= goal.offset { goal = (committed, now) }
   }
 
   /// Returns to searching for the last entry that both logs share.

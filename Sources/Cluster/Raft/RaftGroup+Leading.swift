@@ -107,6 +107,7 @@ extension RaftGroup {
     lastHeartbeatInterval = clock.nanoseconds / settings.heartbeatInterval.nanoseconds
     let heartbeat = Heartbeat(term: term, committed: committed, sentAt: clock)
     for index in followers.indices {
+      followers[index].measureLag(committed: committed, limit: settings.minimumElectionTimeout, at: clock)
       if followers[index].heartbeatMark.map({ clock - $0.sentAt >= settings.minimumElectionTimeout }) ?? true {
         followers[index].heartbeatMark = (clock, Offset(followers[index].next.value - 1))
       }

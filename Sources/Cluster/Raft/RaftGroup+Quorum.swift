@@ -22,6 +22,7 @@ extension RaftGroup {
 
   /// Returns the largest value that a majority reaches. In a joint membership, both majorities must reach it.
   func quorum<Value: FixedWidthInteger & BitwiseCopyable>(own: Value, _ value: (borrowing FollowerProgress) -> Value) -> Value {
+    if followers.isEmpty { return own }
     let incoming = majority(membership.voters, own: own) { $0.isVoter ? value($0) : nil }
     guard membership.isJoint else { return incoming }
     return min(incoming, majority(membership.outgoing, own: own) { $0.isOutgoing ? value($0) : nil })

@@ -8,6 +8,8 @@ public struct RaftStatus: Hashable, Sendable {
     /// The offset up to which the log of the member is durable.
     public var match: Offset
     public var heardAt: Instant
+    /// Whether the member takes longer to store committed entries than a leadership transfer may take.
+    public var isBehind: Bool
   }
 
   public var term: Term
@@ -51,6 +53,6 @@ extension RaftGroup {
 
 extension FollowerProgress {
   fileprivate var status: RaftStatus.Member {
-    RaftStatus.Member(node: node, isVoter: isVoter || isOutgoing, match: match, heardAt: heardAt)
+    RaftStatus.Member(node: node, isVoter: isVoter || isOutgoing, match: match, heardAt: heardAt, isBehind: isBehind)
   }
 }

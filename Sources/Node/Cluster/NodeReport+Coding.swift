@@ -52,7 +52,7 @@ extension ShardStatus {
   /// The shard and the leader are known from the report.
   fileprivate func coded(by c: Coder) -> Self {
     var status = self
-    (status.voters, status.missingVoters) = (c.nodes(voters), c.nodes(missingVoters))
+    (status.voters, status.missingVoters, status.unfitVoters) = (c.nodes(voters), c.nodes(missingVoters), c.nodes(unfitVoters))
     (status.isChanging, status.load) = (c.flag(isChanging), c.number(load))
     (status.committed, status.replicated) = (Offset(c.number(committed.value)), Offset(c.number(replicated.value)))
     status.learners = c.list(learners, atMost: unlimited, blank: LearnerStatus(id: .blank, isCaughtUp: false)) {

@@ -33,6 +33,7 @@ import Testing
     situation.committed = Offset(random.next())
     situation.replicated = Offset(random.next())
     situation.missingVoters = (0..<random.below(3)).map { _ in NodeID(random.next()) }
+    situation.unfitVoters = (0..<random.below(3)).map { _ in NodeID(random.next()) }
     return situation
   }
 

@@ -87,6 +87,26 @@ import Testing
     #expect(group.run { new.replica?.status.lacksReplica(of: 3, on: new.node) == false })
   }
 
+  @Test("A leader reports a voter as unfit to lead while its disk is full, or while it lacks even one entry for long")
+  func unfitVoters() throws {
+    let group = try ReplicaGroupHarness(3)
+    let leader = try group.elect()
+    let follower = try #require(group.members.first { $0 !== leader })
+    func unfitAfterTwoSeconds() throws -> [NodeID]? {
+      _ = try group.publishUntilAccepted("at \(group.now)")
+      group.run(milliseconds: 2000)
+      return leader.replica?.status.situation(on: leader.node)?.unfitVoters
+    }
+    follower.replica?.diskSpace.level = .low
+    #expect(try unfitAfterTwoSeconds() == [follower.node])
+    follower.replica?.diskSpace.level = .ample
+    #expect(try unfitAfterTwoSeconds() == [])
+    follower.isStalled = true
+    #expect(try unfitAfterTwoSeconds() == [follower.node])
+    follower.isStalled = false
+    #expect(try unfitAfterTwoSeconds() == [])
+  }
+
   @Test("Without a majority nothing is acknowledged, and the messages of the majority replace what was appended")
   func truncation() throws {
     let group = try ReplicaGroupHarness(3)

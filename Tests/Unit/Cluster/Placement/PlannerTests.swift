@@ -99,6 +99,21 @@ struct PlannerTests {
     #expect(cluster.shards.allSatisfy { $0.voters.count == 2 && !$0.voters.contains(Cluster.id(0)) })
   }
 
+  @Test("A voter that is full or behind gets no leadership, unless a draining broker has no other successor")
+  func unfitVoters() {
+    var cluster = Cluster(brokers: 3, shards: 6)
+    func leads() -> [Int] {
+      cluster.settle()
+      return (0..<3).map { cluster.leads(Cluster.id($0)) }
+    }
+    for index in cluster.shards.indices { (cluster.shards[index].leader, cluster.shards[index].unfitVoters) = (Cluster.id(0), [Cluster.id(2)]) }
+    #expect(leads() == [3, 3, 0])
+    cluster.brokers[0].isDraining = true
+    #expect(leads() == [0, 6, 0])
+    cluster.brokers[1].isDraining = true
+    #expect(leads() == [0, 0, 6])
+  }
+
   @Test("A draining broker hands over its leaderships, keeps its replicas and gets no new ones")
   func drain() {
     var cluster = Cluster(brokers: 4, shards: 16)
