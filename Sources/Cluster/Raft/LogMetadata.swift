@@ -82,7 +82,7 @@ extension RaftGroup {
   /// Returns the metadata for a snapshot of the state at `offset`, which must be committed.
   public func logMetadata(at offset: Offset) -> LogMetadata {
     precondition(offset <= max(committed, log.base.offset), "the entry is not committed")
-    return LogMetadata(base: log.base, runs: log.runs(upTo: offset), membership: memberships.inForce(at: offset))
+    return LogMetadata(base: log.base, runs: log.terms.runs(upTo: offset), membership: log.memberships.inForce(at: offset))
   }
 }
 

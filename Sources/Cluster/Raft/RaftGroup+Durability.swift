@@ -1,17 +1,35 @@
 public import Core
 
-/// Reports from the disk.
+/// Changes of the log, and reports from the disk.
 extension RaftGroup {
+  /// Appends complete entries that follow `last`. If `cut` is set, it first truncates the log there. The caller has checked the
+  /// entries.
+  ///
+  /// If `isWritten` is true, the owner appends them to its log itself.
+  mutating func appendToLog(_ entries: Bytes, cut: Offset? = nil, isWritten: Bool = false, into output: inout RaftOutput) {
+    if let cut {
+      counters.truncations += 1
+      if log.truncate(from: cut) { membershipChanged(into: &output) }
+    }
+    let found = log.append(entries, partBytes: settings.maximumAppendBytes)
+    if !isWritten { output.writes.append(LogWrite(truncateFrom: cut, entries: entries, last: log.last, generation: generation)) }
+    for (offset, membership) in found {
+      log.memberships.append(membership, at: offset)
+      membershipChanged(into: &output)
+    }
+  }
+
+  /// Marks everything up to `offset` as committed.
+  mutating func commit(upTo offset: Offset, into output: inout RaftOutput) {
+    guard offset > committed else { return }
+    received = max(received, offset)
+    log.commit(upTo: offset, into: &output)
+  }
+
   /// Reports that the log is durable up to `offset`, written by writes of up to `generation`. Reports must be in order.
   public mutating func persisted(upTo offset: Offset, generation: UInt64, at now: Instant, into output: inout RaftOutput) {
     clock = now
-    precondition(generation <= self.generation, "the write was never requested")
-    var limit = min(offset, log.last)
-    if !truncations.isEmpty { truncations.removeAll { $0.generation <= generation } }
-    for cut in truncations { limit = min(limit, Offset(cut.from.value - 1)) }
-    guard limit > durable else { return }
-    durable = limit
-    entryCache.evict(durable: durable)
+    guard log.persisted(upTo: offset, generation: generation) else { return }
     if role == .leader {
       commitReplicatedEntries(into: &output)
     } else {
@@ -21,7 +39,7 @@ extension RaftGroup {
 
   /// Reports that the entries up to `offset` can be read from the disk. A leader without followers then does not keep them in memory.
   public mutating func readable(upTo offset: Offset) {
-    if role == .leader, followers.isEmpty { entryCache.evict(durable: offset, downTo: 0) }
+    if role == .leader, followers.isEmpty { log.entryCache.evict(durable: offset, downTo: 0) }
   }
 
   /// Reports that the term and vote are durable.
@@ -35,17 +53,13 @@ extension RaftGroup {
   }
 
   /// As a leader: the offset up to which all members have the log on their disks.
-  public var offsetOnAllMembers: Offset { followers.reduce(durable) { min($0, $1.match) } }
+  public var offsetOnAllMembers: Offset { followers.progress.reduce(durable) { min($0, $1.match) } }
 
   /// Reports that the log was trimmed up to `offset`. These entries must be applied and in the snapshot.
-  public mutating func compacted(upTo offset: Offset) {
-    precondition(offset <= committed, "an entry that is not committed was trimmed")
-    log.compact(upTo: offset)
-    memberships.compact(upTo: offset)
-  }
+  public mutating func compacted(upTo offset: Offset) { log.compact(upTo: offset) }
 
   /// Reports that a snapshot of the state at `offset` is durable and can be read.
   public mutating func snapshotTaken(_ offset: Offset) {
-    snapshot = max(snapshot ?? offset, offset)
+    log.snapshot = max(log.snapshot ?? offset, offset)
   }
 }

@@ -21,7 +21,7 @@ extension RaftGroup {
       }
       tally.record(node, isGranted: true)
       let request = VoteRequest(term: term + 1, last: log.end)
-      for voter in otherVoters { send(.preVote(request), to: voter, into: &output) }
+      for voter in otherVoters { output.send(.preVote(request), to: voter) }
       if tally.isWon(in: membership) { campaign(.vote, into: &output) }
       return
     }
@@ -30,7 +30,7 @@ extension RaftGroup {
     enterTerm(term + 1, voteFor: node, into: &output)
     // A vote request promises nothing, so it is sent now. The replica's own vote counts once it is durable.
     let request = VoteRequest(term: term, last: log.end, isTransfer: kind == .transfer)
-    for voter in otherVoters { send(.vote(request), to: voter, into: &output) }
+    for voter in otherVoters { output.send(.vote(request), to: voter) }
   }
 
   private var otherVoters: [NodeID] { membership.members.filter { $0 != node && membership.isVoter($0) } }
@@ -50,10 +50,10 @@ extension RaftGroup {
       }
       if isUpToDate(request.last) {
         // A pre-vote promises nothing, so it is neither remembered nor saved.
-        return send(.preVoteReply(VoteReply(term: request.term, isGranted: true)), to: node, into: &output)
+        return output.send(.preVoteReply(VoteReply(term: request.term, isGranted: true)), to: node)
       }
     }
-    send(.preVoteReply(VoteReply(term: term, isGranted: false)), to: node, into: &output)
+    output.send(.preVoteReply(VoteReply(term: term, isGranted: false)), to: node)
   }
 
   mutating func handle(preVoteReply reply: VoteReply, from node: NodeID, into output: inout RaftOutput) {
@@ -79,7 +79,7 @@ extension RaftGroup {
     guard request.term == term, role == .follower || role == .preCandidate, leader == nil, vote == nil || vote == node,
       !abstains, isUpToDate(request.last), !isDisputed(candidate: node, request)
     else {
-      return send(.voteReply(VoteReply(term: term, isGranted: false)), to: node, into: &output)
+      return output.send(.voteReply(VoteReply(term: term, isGranted: false)), to: node)
     }
     role = .follower
     if vote == nil {
@@ -95,7 +95,7 @@ extension RaftGroup {
   mutating func voteIsDurable(into output: inout RaftOutput) {
     if let candidate = pendingVote {
       pendingVote = nil
-      send(.voteReply(VoteReply(term: term, isGranted: true)), to: candidate, into: &output)
+      output.send(.voteReply(VoteReply(term: term, isGranted: true)), to: candidate)
     }
     if role == .candidate, vote == node {
       tally.record(node, isGranted: true)

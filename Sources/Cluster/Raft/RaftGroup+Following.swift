@@ -11,12 +11,12 @@ extension RaftGroup {
       guard previous.offset > received else { return reportContradiction(at: previous.offset, node, into: &output) }
       // This also applies to committed entries: the leader goes back to where the logs agree, and the first entry after that
       // shows exactly where they begin to differ.
-      let hint = log.newest(upTo: previous.offset, termAtMost: previous.term) ?? log.base.offset
+      let hint = log.terms.newest(upTo: previous.offset, termAtMost: previous.term) ?? log.base.offset
       let position = LogPosition(offset: hint, term: log.term(at: hint) ?? log.base.term)
       let rejection = AppendRejection(term: term, rejected: previous.offset, hint: position)
-      return send(.appendRejection(rejection), to: node, into: &output)
+      return output.send(.appendRejection(rejection), to: node)
     }
-    guard let (known, last) = knownPrefix(of: append) else { return reportContradiction(at: previous.offset, node, into: &output) }
+    guard let (known, last) = log.knownPrefix(of: append) else { return reportContradiction(at: previous.offset, node, into: &output) }
     let isNew = known < append.entries.count
     if isNew {
       // The entries stay in the cache. They may have arrived together with much larger ones of other shards.
@@ -25,9 +25,9 @@ extension RaftGroup {
         let entry = RecordView(trusting: memory.baseAddress!)
         return (entry.offset, entry.term)
       }
-      guard first > log.last || first > provenCommitted else { return dispute(at: first, node, into: &output) }
+      guard first > log.last || first > log.provenCommitted else { return dispute(at: first, node, into: &output) }
       // Entries that came from this same leader cannot conflict.
-      guard first > received, first <= log.last || firstTerm >= log.lastTerm else { return reportContradiction(at: first, node, into: &output) }
+      guard first > received, first <= log.last || firstTerm >= log.terms.lastTerm else { return reportContradiction(at: first, node, into: &output) }
       appendToLog(entries, cut: first <= log.last ? first : nil, into: &output)
     }
     received = max(received, min(last, log.last))
@@ -42,46 +42,11 @@ extension RaftGroup {
   public func sharedEntry(in append: AppendEntries) -> LogPosition? {
     guard append.term >= term, !append.entries.isEmpty else { return nil }
     let compared = append.term > term ? Offset.zero : received
-    return append.entries.withUnsafeBytes { memory in
-      var newest: LogPosition?
-      for entry in RecordSequence(trusting: memory) {
-        guard entry.offset <= log.last, log.term(at: entry.offset) == entry.term || entry.offset <= log.base.offset else { break }
-        if entry.offset > max(compared, log.base.offset) { newest = LogPosition(offset: entry.offset, term: entry.term) }
-      }
-      return newest
-    }
+    return log.newestShared(of: append.entries, after: compared)
   }
 
   /// Returns the first entry with the same term as the entry at `offset`, or `offset` if the entry is not in the log.
-  public func startOfTerm(at offset: Offset) -> Offset { log.startOfTerm(at: offset) ?? offset }
-
-  /// Returns the size of the entries that the log already contains, and the offset of the last entry.
-  ///
-  /// Returns nil if the entries are not consecutive.
-  private func knownPrefix(of append: AppendEntries) -> (known: Int, last: Offset)? {
-    append.entries.withUnsafeBytes { memory in
-      var known = 0
-      var isKnown = true
-      var previous = append.previous
-      for entry in RecordSequence(trusting: memory) {
-        let position = LogPosition(offset: entry.offset, term: entry.term)
-        guard position.offset == previous.offset.next, position.term >= previous.term, position.term <= append.term else { return nil }
-        if isKnown {
-          isKnown = hasEntry(at: position)
-          if isKnown { known += entry.length }
-        }
-        previous = position
-      }
-      return (known, previous.offset)
-    }
-  }
-
-  private func hasEntry(at position: LogPosition) -> Bool {
-    // Entries before the start of the log were committed, so every leader has the same ones.
-    if position.offset < log.base.offset { return true }
-    guard let term = log.term(at: position.offset) else { return false }
-    return term == position.term
-  }
+  public func startOfTerm(at offset: Offset) -> Offset { log.terms.startOfTerm(at: offset) ?? offset }
 
   mutating func reportContradiction(at offset: Offset, _ node: NodeID, into output: inout RaftOutput) {
     counters.refused += 1
@@ -117,6 +82,6 @@ extension RaftGroup {
     guard atOnce || kept > acknowledged else { return }
     acknowledged = max(acknowledged, kept)
     hasPendingReply = false
-    send(.appendReply(AppendReply(term: term, received: received, durable: kept)), to: leader, into: &output)
+    output.send(.appendReply(AppendReply(term: term, received: received, durable: kept)), to: leader)
   }
 }

@@ -12,8 +12,8 @@ extension RaftGroup {
     transfer = nil
     membershipChange = nil
     hasForfeitedLease = false
-    followers = []
-    updateFollowers()
+    followers = FollowerSet(settings: settings, term: term)
+    followers.update(from: log, at: clock)
     if membership.voters == [node], !membership.isJoint {
       // As the only voter, this replica has committed everything that is durable, in any term. No other leader can exist.
       leadershipStart = log.last
@@ -34,7 +34,7 @@ extension RaftGroup {
     }
     membershipChange = nil
     leader = nil
-    followers = []
+    followers.progress = []
     uncommitted.removeAll()
     uncommittedBytes = 0
     // The whole log now counts as that of this term.
@@ -70,16 +70,16 @@ extension RaftGroup {
 
   private mutating func appendAndReplicate(own entries: Bytes, isWritten: Bool, into output: inout RaftOutput) {
     appendToLog(entries, isWritten: isWritten, into: &output)
-    precondition(log.startOfLastTerm >= leadershipStart, "the entries are stamped with another term")
+    precondition(log.terms.startOfLastTerm >= leadershipStart, "the entries are stamped with another term")
     uncommitted.append((log.last, entries.count))
     uncommittedBytes += entries.count
-    for index in followers.indices { replicate(to: index, into: &output) }
+    for index in followers.progress.indices { followers.replicate(to: index, from: log, at: clock, &counters, into: &output) }
   }
 
   /// Appends an entry that consensus itself creates.
   mutating func appendControlEntry(_ kind: EntryKind, body: consuming ByteBuffer, into output: inout RaftOutput) {
     var buffer = ByteBuffer(capacity: RecordLayout.entryHeaderSize + body.count)
-    let stamp = RecordStamp(offset: log.last.next, previous: .zero, time: max(newestTime, wallTime), term: term)
+    let stamp = RecordStamp(offset: log.last.next, previous: .zero, time: max(log.newestTime, wallTime), term: term)
     body.withUnsafeBytes { ControlEntry.append(kind, body: $0, stamp: stamp, into: &buffer) }
     appendAndReplicate(own: buffer.freeze(), isWritten: false, into: &output)
   }
@@ -99,27 +99,64 @@ extension RaftGroup {
       return campaign(.transfer, into: &output)
     }
     if clock.nanoseconds / settings.heartbeatInterval.nanoseconds != lastHeartbeatInterval { sendHeartbeats(into: &output) }
-    for index in followers.indices { retrySnapshot(index, into: &output) }
+    for index in followers.progress.indices { followers.retrySnapshot(index, at: clock, into: &output) }
     checkMembershipChange(into: &output)
   }
 
   mutating func sendHeartbeats(into output: inout RaftOutput) {
     lastHeartbeatInterval = clock.nanoseconds / settings.heartbeatInterval.nanoseconds
-    let heartbeat = Heartbeat(term: term, committed: committed, sentAt: clock)
-    for index in followers.indices {
-      followers[index].measureLag(committed: committed, limit: settings.minimumElectionTimeout, at: clock)
-      if followers[index].heartbeatMark.map({ clock - $0.sentAt >= settings.minimumElectionTimeout }) ?? true {
-        followers[index].heartbeatMark = (clock, Offset(followers[index].next.value - 1))
-      }
-      output.heartbeats.append(AddressedHeartbeat(to: followers[index].node, heartbeat: heartbeat))
+    followers.sendHeartbeats(committed: committed, at: clock, into: &output)
+  }
+
+  /// Handles the result of a fetch: complete, checked entries from `fetch.from` on.
+  ///
+  /// `entries` is nil if they could not be read, for example because they were trimmed.
+  public mutating func fetched(_ fetch: EntryFetch, _ entries: Bytes?, at now: Instant, into output: inout RaftOutput) {
+    clock = now
+    followers.fetched(fetch, entries, from: log, at: clock, &counters, into: &output)
+  }
+
+  mutating func handle(_ reply: AppendReply, fromFollower index: Int, into output: inout RaftOutput) {
+    guard reply.received <= log.last, reply.durable <= reply.received else {
+      counters.refused += 1
+      return
     }
+    followers.note(reply, of: index)
+    acknowledge(reply.durable, by: index, into: &output)
+  }
+
+  mutating func handle(_ reply: HeartbeatReply, fromFollower index: Int, into output: inout RaftOutput) {
+    guard reply.sentAt <= clock, reply.received <= log.last, reply.durable <= reply.received else {
+      counters.refused += 1
+      return
+    }
+    if let membershipChange, reply.sentAt + settings.membersAnswerTimeout >= membershipChange.deadline {
+      followers.progress[index].answeredAt = reply.sentAt
+    }
+    followers.note(reply, of: index, base: log.base.offset, &counters)
+    acknowledge(reply.durable, by: index, into: &output)
+    checkMembershipChange(into: &output)
+  }
+
+  /// Records that the follower's log is durable up to `offset`, and continues to send.
+  private mutating func acknowledge(_ offset: Offset, by index: Int, into output: inout RaftOutput) {
+    var current = index
+    if followers.acknowledge(offset, by: index) {
+      let node = followers.progress[index].node
+      commitReplicatedEntries(into: &output)
+      // The commit may have changed the membership or ended this leadership.
+      guard let found = followers.index(of: node) else { return }
+      current = found
+      continueTransfer(current, into: &output)
+    }
+    followers.replicate(to: current, from: log, at: clock, &counters, into: &output)
   }
 
   /// Commits the entries that a majority has, if the newest of them is of this term.
   ///
   /// An older entry can still be replaced, no matter how many replicas have it (§3.6.2, figure 3.7).
   mutating func commitReplicatedEntries(into output: inout RaftOutput) {
-    let agreed = Offset(quorum(own: durable.value) { $0.match.value })
+    let agreed = Offset(followers.quorum(of: log.memberships, own: durable.value) { $0.match.value })
     guard agreed > committed, agreed >= leadershipStart else { return }
     commit(upTo: agreed, into: &output)
     while let oldest = uncommitted.first, oldest.last <= committed {

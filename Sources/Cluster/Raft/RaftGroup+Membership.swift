@@ -22,7 +22,7 @@ extension RaftGroup {
       return .accepted(log.last)
     }
     membershipChange = MembershipChange(target: target, deadline: clock + settings.membersAnswerTimeout)
-    for index in followers.indices { followers[index].answeredAt = nil }
+    for index in followers.progress.indices { followers.progress[index].answeredAt = nil }
     sendHeartbeats(into: &output)
     return continueMembershipChange(into: &output) ?? .asking
   }
@@ -33,9 +33,9 @@ extension RaftGroup {
     guard !target.isJoint, !target.voters.isEmpty, membership.nextStep(towards: target).members.count <= Membership.maximumMembers else {
       return .invalid
     }
-    guard !membership.isJoint, memberships.currentOffset <= committed, committed >= leadershipStart, transfer == nil else { return .busy }
+    guard !membership.isJoint, log.memberships.currentOffset <= committed, committed >= leadershipStart, transfer == nil else { return .busy }
     guard target != membership else { return .unchanged }
-    let behind = target.voters.filter { !membership.isVoter($0) && !isCaughtUp($0) }
+    let behind = target.voters.filter { !membership.isVoter($0) && !followers.isCaughtUp($0, with: log) }
     return behind.isEmpty ? nil : .behind(behind)
   }
 
@@ -70,13 +70,7 @@ extension RaftGroup {
   /// Returns whether `node` has answered a heartbeat that was sent after the change was requested.
   private func hasAnswered(_ node: NodeID) -> Bool {
     if node == self.node { return true }
-    return index(of: node).map { followers[$0].answeredAt != nil } ?? false
-  }
-
-  private func isCaughtUp(_ node: NodeID) -> Bool {
-    guard let index = index(of: node) else { return false }
-    let match = followers[index].match
-    return match.value + settings.promotionLagEntries >= log.last.value && match > erasedUpTo
+    return followers.index(of: node).map { followers.progress[$0].answeredAt != nil } ?? false
   }
 
   private mutating func append(_ membership: Membership, into output: inout RaftOutput) {
@@ -87,8 +81,8 @@ extension RaftGroup {
 
   /// Handles a membership that was appended or truncated. The newest one in the log is in force (§4.1).
   mutating func membershipChanged(into output: inout RaftOutput) {
-    output.facts.append(.membershipChanged(membership, at: memberships.currentOffset))
-    if role == .leader { updateFollowers() }
+    output.facts.append(.membershipChanged(membership, at: log.memberships.currentOffset))
+    if role == .leader { followers.update(from: log, at: clock) }
   }
 
   /// Forgets what `node` has acknowledged, because it has an empty log or a new disk.
@@ -96,52 +90,29 @@ extension RaftGroup {
   /// This is only allowed for a node that does not vote, because commits may have counted it.
   public mutating func resetProgress(of node: NodeID) {
     precondition(!membership.isVoter(node), "the node votes, so its acknowledgements count")
-    guard let index = index(of: node) else { return }
-    let known = followers[index]
-    followers[index] = FollowerProgress(node: node, next: firstProbeOffset, heardAt: known.heardAt)
+    followers.reset(node, in: log)
   }
-
-  /// The first entry to send to a new follower: the newest one, so that the follower can compare it with its own.
-  private var firstProbeOffset: Offset { max(log.last, log.base.offset.next) }
 
   /// The learners that lack few enough entries to become voters.
   public var promotableLearners: [NodeID] {
-    guard role == .leader, !membership.isJoint, memberships.currentOffset <= committed else { return [] }
-    return membership.learners.filter { isCaughtUp($0) }
+    guard role == .leader, !membership.isJoint, log.memberships.currentOffset <= committed else { return [] }
+    return membership.learners.filter { followers.isCaughtUp($0, with: log) }
   }
 
   /// Whether the current membership is committed, so that it cannot be undone.
-  public var isMembershipCommitted: Bool { memberships.currentOffset <= committed }
-
-  /// Updates the list of followers to the current membership.
-  mutating func updateFollowers() {
-    var list: [FollowerProgress] = []
-    for member in membership.members where member != node {
-      var progress = index(of: member).map { followers[$0] } ?? FollowerProgress(node: member, next: firstProbeOffset, heardAt: clock)
-      progress.isVoter = membership.voters.contains(member)
-      progress.isOutgoing = membership.outgoing.contains(member)
-      list.append(progress)
-    }
-    followers = list
-  }
+  public var isMembershipCommitted: Bool { log.memberships.currentOffset <= committed }
 
   /// After a commit, completes a joint membership, or steps down if this leader was removed.
   mutating func finishMembershipChange(into output: inout RaftOutput) {
-    guard memberships.currentOffset <= committed, committed >= leadershipStart else { return }
+    guard log.memberships.currentOffset <= committed, committed >= leadershipStart else { return }
     if membership.isJoint {
       append(membership.final, into: &output)
     } else if !membership.isVoter(node) {
-      if let successor = mostUpToDateVoter, followers[successor].match == log.last {
-        send(.timeoutNow(term: term), to: followers[successor].node, into: &output)
+      if let successor = followers.mostUpToDateVoter, followers.progress[successor].match == log.last {
+        output.send(.timeoutNow(term: term), to: followers.progress[successor].node)
       }
       becomeFollower(in: term, reason: .removed, into: &output)
     }
-  }
-
-  /// The voter with the longest log. Of two, the one that answered last.
-  var mostUpToDateVoter: Int? {
-    followers.indices.filter { followers[$0].isVoter }
-      .max { (followers[$0].match, followers[$0].heardAt) < (followers[$1].match, followers[$1].heardAt) }
   }
 }
 

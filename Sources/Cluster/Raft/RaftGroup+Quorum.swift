@@ -6,7 +6,9 @@ extension RaftGroup {
   ///
   /// If not, the leader is cut off: it cannot commit anything, and steps down at the next tick. Reject publishes immediately.
   public func hasQuorum(at now: Instant) -> Bool {
-    role == .leader && Instant(nanoseconds: quorum(own: now.nanoseconds) { $0.heardAt.nanoseconds }) + settings.minimumElectionTimeout > now
+    role == .leader
+      && Instant(nanoseconds: followers.quorum(of: log.memberships, own: now.nanoseconds) { $0.heardAt.nanoseconds })
+        + settings.minimumElectionTimeout > now
   }
 
   /// Returns whether no other leader can exist until `now`, so that this leader has everything that is committed.
@@ -16,39 +18,7 @@ extension RaftGroup {
   public func hasLease(at now: Instant) -> Bool {
     guard role == .leader, committed >= leadershipStart, !hasForfeitedLease else { return false }
     let never = Int64.min / 2
-    let leasedAt = quorum(own: now.nanoseconds) { $0.leasedAt?.nanoseconds ?? never }
+    let leasedAt = followers.quorum(of: log.memberships, own: now.nanoseconds) { $0.leasedAt?.nanoseconds ?? never }
     return Instant(nanoseconds: leasedAt) + settings.minimumElectionTimeout > now + settings.leaseMargin
-  }
-
-  /// Returns the largest value that a majority reaches. In a joint membership, both majorities must reach it.
-  func quorum<Value: FixedWidthInteger & BitwiseCopyable>(own: Value, _ value: (borrowing FollowerProgress) -> Value) -> Value {
-    if followers.isEmpty { return own }
-    let incoming = majority(membership.voters, own: own) { $0.isVoter ? value($0) : nil }
-    guard membership.isJoint else { return incoming }
-    return min(incoming, majority(membership.outgoing, own: own) { $0.isOutgoing ? value($0) : nil })
-  }
-
-  private func majority<Value: FixedWidthInteger & BitwiseCopyable>(
-    _ voters: [NodeID], own: Value, _ value: (borrowing FollowerProgress) -> Value?
-  ) -> Value {
-    withUnsafeTemporaryAllocation(of: Value.self, capacity: voters.count) { values in
-      var count = 0
-      // The values are in descending order, so more than half of the nodes reach the middle one.
-      func insert(_ value: Value) {
-        var position = count
-        while position > 0, values[position - 1] < value {
-          values[position] = values[position - 1]
-          position -= 1
-        }
-        values[position] = value
-        count += 1
-      }
-      if voters.contains(node) { insert(own) }
-      for index in followers.indices {
-        if let value = value(followers[index]) { insert(value) }
-      }
-      precondition(count == voters.count, "the followers do not match the membership")
-      return values[count / 2]
-    }
   }
 }

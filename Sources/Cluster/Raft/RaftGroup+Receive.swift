@@ -23,13 +23,15 @@ extension RaftGroup {
     case .appendReply(let reply):
       if let index = followerIndex(node, term: reply.term, into: &output) { handle(reply, fromFollower: index, into: &output) }
     case .appendRejection(let rejection):
-      if let index = followerIndex(node, term: rejection.term, into: &output) { handle(rejection, fromFollower: index, into: &output) }
+      if let index = followerIndex(node, term: rejection.term, into: &output) {
+        followers.handle(rejection, of: index, from: log, at: clock, &counters, into: &output)
+      }
     case .heartbeatReply(let reply):
       if let index = followerIndex(node, term: reply.term, into: &output) { handle(reply, fromFollower: index, into: &output) }
     case .snapshotReply(let reply):
-      if let index = followerIndex(node, term: reply.term, into: &output) { handle(reply, fromFollower: index, into: &output) }
+      if let index = followerIndex(node, term: reply.term, into: &output) { followers.handle(reply, of: index, into: &output) }
     case .timeoutNow(let term):
-      guard term >= self.term, memberships.allowsCampaign(by: self.node, committed: committed) else {
+      guard term >= self.term, log.memberships.allowsCampaign(by: self.node, committed: committed) else {
         counters.refused += 1
         return
       }
@@ -68,17 +70,12 @@ extension RaftGroup {
       becomeFollower(in: term, into: &output)
       return nil
     }
-    guard term == self.term, role == .leader, let index = index(of: node) else {
+    guard term == self.term, role == .leader, let index = followers.index(of: node) else {
       counters.refused += 1
       return nil
     }
-    followers[index].heardAt = clock
+    followers.progress[index].heardAt = clock
     return index
-  }
-
-  func index(of node: NodeID) -> Int? {
-    for index in followers.indices where followers[index].node == node { return index }
-    return nil
   }
 
   /// Becomes a follower. In a new term, all votes, promises and acknowledgements of the old one are void.
@@ -109,9 +106,5 @@ extension RaftGroup {
   mutating func saveHardState(into output: inout RaftOutput) {
     isHardStateDurable = false
     output.hardState = hardState
-  }
-
-  @inline(__always) mutating func send(_ message: RaftMessage, to node: NodeID, into output: inout RaftOutput) {
-    output.messages.append(AddressedRaftMessage(to: node, message: message))
   }
 }

@@ -17,23 +17,24 @@ extension RaftGroup {
     clock = now
     guard role == .leader else { return .notLeader(leader) }
     guard transfer == nil, !membership.isJoint else { return .busy }
-    var chosen = mostUpToDateVoter
-    if let target { chosen = index(of: target) }
+    var chosen = followers.mostUpToDateVoter
+    if let target { chosen = followers.index(of: target) }
     // A target that does not answer would block all proposals until the transfer is abandoned.
-    guard let index = chosen, followers[index].isVoter, followers[index].heardAt + settings.minimumElectionTimeout > clock else {
+    guard let index = chosen, followers.progress[index].isVoter, followers.progress[index].heardAt + settings.minimumElectionTimeout > clock else {
       return .invalidTarget
     }
-    transfer = LeadershipTransfer(target: followers[index].node, deadline: clock + settings.minimumElectionTimeout)
+    transfer = LeadershipTransfer(target: followers.progress[index].node, deadline: clock + settings.minimumElectionTimeout)
     continueTransfer(index, into: &output)
     return .started
   }
 
   /// Asks the target to start an election once it has the whole log.
   mutating func continueTransfer(_ index: Int, into output: inout RaftOutput) {
-    guard let transfer, !transfer.hasSentTimeoutNow, transfer.target == followers[index].node, followers[index].match == log.last else { return }
+    guard let transfer, !transfer.hasSentTimeoutNow, transfer.target == followers.progress[index].node, followers.progress[index].match == log.last
+    else { return }
     self.transfer?.hasSentTimeoutNow = true
     // The message can arrive at any time, so from now on another leader can be elected at any time in this term.
     hasForfeitedLease = true
-    send(.timeoutNow(term: term), to: transfer.target, into: &output)
+    output.send(.timeoutNow(term: term), to: transfer.target)
   }
 }

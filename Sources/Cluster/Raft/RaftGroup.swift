@@ -27,16 +27,6 @@ public struct RaftGroup: ~Copyable {
   public internal(set) var role = RaftRole.follower
   /// The leader of this term, if it is known.
   public internal(set) var leader: NodeID?
-  /// The offset up to which entries can be applied.
-  public internal(set) var committed: Offset
-  /// The offset up to which entries were committed, even if they are not in this log.
-  ///
-  /// A leader with other entries there has lost acknowledged messages.
-  var provenCommitted: Offset
-  /// The offset up to which the log is durable on this replica.
-  public internal(set) var durable: Offset
-  /// The number of truncations of the log. It is part of every write.
-  public internal(set) var generation: UInt64 = 0
   /// Whether the replica neither votes, campaigns nor acknowledges, because it may have forgotten earlier promises.
   ///
   /// It still follows a leader, as far as the leader sends entries without acknowledgements.
@@ -51,15 +41,7 @@ public struct RaftGroup: ~Copyable {
   var vote: NodeID?
   /// Whether `term` and `vote` are durable.
   var isHardStateDurable = true
-  var log: LogTerms
-  var entryCache: EntryCache
-  var memberships: MembershipHistory
-  /// The time of the newest entry.
-  var newestTime: WallTime
-  /// The truncations that reports of earlier writes may not include, oldest first.
-  var truncations: [Truncation] = []
-  /// The offset of the state in the newest durable snapshot.
-  var snapshot: Offset?
+  var log: RaftLog
 
   var random: SeededGenerator
   /// The time of the current event.
@@ -85,11 +67,7 @@ public struct RaftGroup: ~Copyable {
   /// The newest dispute. It is kept after its term, so that the replica does not vote for that leader.
   var dispute: Dispute?
 
-  /// Entries up to this offset may have been erased. A member without a log then needs a snapshot, even if the log begins with its first entry.
-  /// A learner that lacks such entries may have to start over, so it does not become a voter.
-  public var erasedUpTo = Offset.zero
-  /// As a leader: the other members, in ascending order.
-  var followers: [FollowerProgress] = []
+  var followers: FollowerSet
   /// The first entry of this leader. Once it is committed, all committed entries of earlier leaders are known.
   var leadershipStart = Offset.zero
   /// The entries of this leader that are not committed yet.
@@ -101,54 +79,56 @@ public struct RaftGroup: ~Copyable {
   /// Whether another replica was asked to campaign, so that the lease is no longer valid.
   var hasForfeitedLease = false
 
-  /// A truncation of the log. Writes of generations before `generation` count only below `from`.
-  struct Truncation {
-    var generation: UInt64
-    var from: Offset
-  }
-
   /// Starts a replica with an opened log and with the saved term and vote. `now` is the time of the start.
   public init(
     _ settings: RaftSettings, hardState: HardState, log summary: LogSummary, seed: UInt64, at now: Instant
   ) {
     precondition(settings.minimumElectionTimeout < settings.maximumElectionTimeout && settings.heartbeatInterval < settings.minimumElectionTimeout)
     let terms = summary.terms
-    let known = min(max(summary.committed, terms.base.offset), terms.last)
-    let kept = min(summary.durable ?? terms.last, terms.last)
     // Entries of a later term prove that term, in case of a crash between the two writes. A vote in that term cannot have
     // counted, because it would have been durable before it was sent.
     let isNewer = terms.lastTerm > hardState.term
     // Read no property before all are set: release builds have released a property here that was not set yet.
     self.settings = settings
-    log = terms
-    entryCache = EntryCache(limit: settings.entryCacheBytes)
-    memberships = summary.memberships
+    log = RaftLog(summary, cacheBytes: settings.entryCacheBytes)
+    followers = FollowerSet(settings: settings, term: 0)
     term = max(hardState.term, terms.lastTerm)
     vote = isNewer ? nil : hardState.vote
-    newestTime = summary.time
-    committed = known
-    provenCommitted = max(known, summary.provenCommitted)
     received = .zero
-    durable = kept
-    snapshot = summary.snapshot
     random = SeededGenerator(seed: seed)
     clock = now
     leaderHeardAt = now
     electionDeadline = now
-    if memberships.current != Membership(voters: [settings.node]) { resetElectionTimer() }
+    if log.memberships.current != Membership(voters: [settings.node]) { resetElectionTimer() }
   }
 
-  public var membership: Membership { memberships.current }
+  /// The offset up to which entries can be applied.
+  public var committed: Offset { log.committed }
+  /// The offset up to which the log is durable on this replica.
+  public var durable: Offset { log.durable }
+  /// The number of truncations of the log. It is part of every write.
+  public var generation: UInt64 { log.generation }
+
+  /// Entries up to this offset may have been erased. A member without a log then needs a snapshot, even if the log begins with its first entry.
+  /// A learner that lacks such entries may have to start over, so it does not become a voter.
+  public var erasedUpTo: Offset {
+    get { log.erasedUpTo }
+    set { log.erasedUpTo = newValue }
+  }
+
+  public var membership: Membership { log.memberships.current }
   /// Whether no other replica has a vote.
-  public var isOnlyVoter: Bool { memberships.current.voters.count == 1 && memberships.current.voters[0] == node && !memberships.current.isJoint }
-  public var hasLearners: Bool { !memberships.current.learners.isEmpty }
+  public var isOnlyVoter: Bool {
+    log.memberships.current.voters.count == 1 && log.memberships.current.voters[0] == node && !log.memberships.current.isJoint
+  }
+  public var hasLearners: Bool { !log.memberships.current.learners.isEmpty }
   public var last: Offset { log.last }
   public var end: LogPosition { log.end }
   /// The entry before the oldest one in the log.
   public var base: LogPosition { log.base }
   public var hardState: HardState { HardState(term: term, vote: vote) }
   /// The time of the newest entry. A leader never stamps an earlier one.
-  public var lastTime: WallTime { newestTime }
+  public var lastTime: WallTime { log.newestTime }
   public var node: NodeID { settings.node }
   /// Whether this replica leads, and everything that earlier leaders committed is committed here, too.
   public var isReadyToServe: Bool { role == .leader && committed >= leadershipStart }
@@ -166,7 +146,7 @@ public struct RaftGroup: ~Copyable {
   }
 
   var canCampaign: Bool {
-    mayLead && !abstains && incomingSnapshot?.isInstalling != true && memberships.allowsCampaign(by: node, committed: committed)
+    mayLead && !abstains && incomingSnapshot?.isInstalling != true && log.memberships.allowsCampaign(by: node, committed: committed)
   }
 
   /// Sets a new random time at which this replica campaigns if it hears from no leader (§3.4).

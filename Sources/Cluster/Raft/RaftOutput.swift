@@ -38,6 +38,8 @@ public struct RaftOutput: Sendable {
       && committed == nil && fetches.isEmpty && snapshotReads.isEmpty && snapshotWrites.isEmpty && facts.isEmpty
   }
 
+  @inline(__always) mutating func send(_ message: RaftMessage, to node: NodeID) { messages.append(AddressedRaftMessage(to: node, message: message)) }
+
   public mutating func removeAll() {
     hardState = nil
     writes.clear()

@@ -47,7 +47,7 @@ extension RaftGroup {
   public var status: RaftStatus {
     RaftStatus(
       term: term, role: role, leader: leader, committed: committed, durable: durable, last: log.last, membership: membership,
-      members: followers.map(\.status), counters: counters)
+      members: followers.progress.map(\.status), counters: counters)
   }
 }
 

@@ -7,8 +7,7 @@ struct TypeTests {
   static let maximumLines = 800
   static let maximumRequirements = 12
 
-  /// The types that must still be divided, each with a size that it must not exceed meanwhile.
-  static let largeTypes = ["Raft.RaftGroup": 1100]
+  /// The protocols that must still be divided, each with a size that it must not exceed meanwhile.
   static let largeProtocols = ["Edge.EdgeHost": 19, "FeatureKit.FeatureHost": 14]
 
   private static let sizes = ModuleTable.here.rows.filter { $0.path.hasPrefix("Sources/") }.reduce(into: TypeSizes()) { sizes, row in
@@ -16,7 +15,7 @@ struct TypeTests {
   }
 
   @Test("A type with all its extensions has at most 800 lines of code")
-  func lines() { check(Self.sizes.lines, "lines", limit: Self.maximumLines, exceptions: Self.largeTypes) }
+  func lines() { check(Self.sizes.lines, "lines", limit: Self.maximumLines, exceptions: [:]) }
 
   @Test("A protocol has at most a dozen requirements")
   func requirements() { check(Self.sizes.requirements, "requirements", limit: Self.maximumRequirements, exceptions: Self.largeProtocols) }

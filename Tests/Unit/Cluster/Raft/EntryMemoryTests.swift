@@ -13,7 +13,7 @@ struct EntryMemoryTests {
     let append = AppendEntries(
       term: 1, previous: LogPosition(offset: Offset(1), term: 1), entries: received.slice(0..<entries.count), committed: Offset(1))
     _ = node.receive(.append(append), from: 2)
-    let kept = try #require(node.machine.entryCache.entries(from: Offset(2), maximumBytes: 1000)).bytes
+    let kept = try #require(node.machine.log.entryCache.entries(from: Offset(2), maximumBytes: 1000)).bytes
     #expect(kept == entries && kept.readPointer != received.readPointer)
     extendLifetime(received)
   }
