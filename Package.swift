@@ -74,6 +74,7 @@ let modules: [Module] = [
       "Core", "Clocks", "JSON", "Security", "Access", "Feeds", "Reading", "EdgeKit", "Sessions", "SharedSubscriptions", "MQTT", "HTTP", "WebSocket",
       "HTTPServer",
     ]),
+  Module(path: "Sources/Protocols/Redis", kind: .plugin, imports: ["Core", "Security", "Access", "Feeds", "Reading", "EdgeKit", "SubscriberCounts"]),
   Module(
     path: "Sources/Protocols/Admin", kind: .plugin,
     imports: [
@@ -95,7 +96,7 @@ let modules: [Module] = [
     imports: [
       "Core", "Clocks", "Hosting", "JSON", "HTTP", "Security", "Access", "Feeds", "Journal", "GroupLogs", "Raft", "Replica", "Gossip",
       "Placement", "Sealing", "Wire", "Disks", "Links", "Broker", "EdgeKit", "Edge", "HTTPServer", "API", "WebSocketAPI", "DurableStreams",
-      "MQTTServer", "Admin", "FeatureKit", "Consumers", "Presence", "Sessions", "SharedSubscriptions", "Streams", "SubscriberCounts",
+      "MQTTServer", "Redis", "Admin", "FeatureKit", "Consumers", "Presence", "Sessions", "SharedSubscriptions", "Streams", "SubscriberCounts",
     ]),
   Module(
     path: "Tests/World", kind: .pure,
@@ -222,7 +223,8 @@ let testTargets: [Target] =
     tests(
       "Unit/Edge/Edge",
       [
-        "Edge", "EdgeKit", "HTTPServer", "API", "WebSocketAPI", "DurableStreams", "MQTTServer", "Admin", "Access", "Clocks", "HTTP", "JSON", "MQTT",
+        "Edge", "EdgeKit", "HTTPServer", "API", "WebSocketAPI", "DurableStreams", "MQTTServer", "Redis", "Admin", "Access", "Clocks", "HTTP", "JSON",
+        "MQTT",
         "WebSocket", "SSE", "Feeds", "Reading", "Presence", "Security", "Sessions", "Hosting",
         "Linux", "Consumers", "SharedSubscriptions", "Streams", "SubscriberCounts",
       ]),

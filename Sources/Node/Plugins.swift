@@ -7,6 +7,7 @@ public import FeatureKit
 internal import HTTPServer
 internal import MQTTServer
 internal import Presence
+internal import Redis
 internal import Sessions
 internal import SharedSubscriptions
 internal import Streams
@@ -32,6 +33,7 @@ extension NodeConfiguration {
       WebSocketPlugin(hasEcho: diagnostics),
       DurableStreamsPlugin(),
       MQTTPlugin(pluginValues),
+      RedisPlugin(),
       AdminPlugin(),
     ]
   }

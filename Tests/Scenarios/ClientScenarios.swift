@@ -27,6 +27,17 @@ struct ClientScenarios {
     }
   }
 
+  @Test("Redis clients stay connected and miss nothing while each broker dies")
+  func redisClients() {
+    let report = scenario(with: { $0.redisClients = 3 }) { cluster in
+      for broker in cluster.brokers {
+        try cluster.wait(.seconds(4))
+        cluster.restart(broker)
+      }
+    }
+    #expect(report.redisAcknowledged > 0 && report.redisDeliveries > 0, "\(report)")
+  }
+
   @Test("MQTT sessions, wills, presence and durable streams survive the death of every edge")
   func edgesDie() {
     let report = scenario(with: { ($0.clients, $0.workers, $0.members, $0.streamWriters, $0.clientMilliseconds) = (2, 2, 2, 1, 400) }) { cluster in

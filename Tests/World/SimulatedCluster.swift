@@ -39,6 +39,7 @@ public final class SimulatedCluster {
   var subscribers: [SimulatedSubscriber] = []
   var consumers: [SimulatedConsumer] = []
   var clients: [SimulatedMQTTClient] = []
+  var redisClients: [SimulatedRedisClient] = []
   var members: [SimulatedMember] = []
   var streamWriters: [SimulatedStreamWriter] = []
   var streamReaders: [SimulatedStreamReader] = []
@@ -86,6 +87,7 @@ public final class SimulatedCluster {
     }
     consumers = (0..<plan.consumers).map { SimulatedConsumer(index: $0, topics: TopicSet.all(of: plan)) }
     clients = SimulatedCluster.makeClients(plan)
+    redisClients = (0..<plan.redisClients).map { SimulatedRedisClient(index: $0, seed: plan.seed) }
     members = (0..<plan.members).map { SimulatedMember(index: $0) }
     streamWriters = (0..<plan.streamWriters).map { SimulatedStreamWriter(index: $0, seed: plan.seed) }
     streamReaders = streamWriters.map { SimulatedStreamReader(of: $0, seed: plan.seed) }
@@ -147,6 +149,7 @@ public final class SimulatedCluster {
     for subscriber in subscribers { soon { try self.performNextAction(of: subscriber) } }
     for consumer in consumers { soon { self.performNextAction(of: consumer) } }
     for client in clients { soon { self.performNextAction(of: client) } }
+    for client in redisClients { soon { client.performNextAction(self) } }
     for member in members { soon { self.performNextAction(of: member) } }
     for writer in streamWriters { soon { self.performNextAction(of: writer) } }
     for reader in streamReaders { soon { self.performNextAction(of: reader) } }

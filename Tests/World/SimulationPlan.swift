@@ -36,6 +36,7 @@ public struct SimulationPlan: Sendable {
   var clients = 0
   /// More MQTT clients, which share one subscription to all topics.
   var workers = 0
+  var redisClients = 0
   /// Clients that write durable streams. Each has a reader.
   var streamWriters = 0
   var hasAccessRules = false
@@ -158,6 +159,7 @@ public struct SimulationPlan: Sendable {
     streamWriters = draw(0, 0, 0, 1, 2, 3)
     clients = draw(0, 0, 1, 2, 3, 4)
     workers = clients > 0 ? draw(0, 0, 2, 4) : 0
+    redisClients = [0, 0, 1, 3][Int(seed / 3 % 4)]
     clientMilliseconds = draw(30, 100, 400)
     clientDisconnectsPerThousand = draw(3, 15, 60)
   }
@@ -184,7 +186,7 @@ public struct SimulationPlan: Sendable {
     case 4:
       // The disks of all brokers are damaged, one after another, between power cuts.
       (damagesMajority, damageableBrokers, sizes.logBytes) = (true, Array(0..<brokers), nil)
-      (clients, workers, consumers, streamWriters) = (0, 0, 0, 0)
+      (clients, workers, consumers, streamWriters, redisClients) = (0, 0, 0, 0, 0)
       (meanFaultMilliseconds, faultDurationPercent) = (draw(500, 2000), draw(20, 50))
       setFaults([
         .kill: 2, .allPowerCut: 3, .powerCut: 2, .isolation: 3, .shortFile: 1, .missingFile: 1, .bitRot: 2, .lostVote: 1, .damagedSnapshot: 1,
@@ -209,7 +211,7 @@ public struct SimulationPlan: Sendable {
   /// Publishers fill the small disks again and again. Only the expiry of their messages makes room.
   mutating func fillDisks() {
     (diskBytes, retentionAge, payloadBytes, thinkMilliseconds) = ((5 << 20) + (1000 << 10), "15s", 2000, 50)
-    (clients, workers, streamWriters, hasPipeliningProducer, clocksStartAhead) = (0, 0, 0, false, 0)
+    (clients, workers, redisClients, streamWriters, hasPipeliningProducer, clocksStartAhead) = (0, 0, 0, 0, false, 0)
     faults.removeAll { $0 == .fullDisk }
   }
 
@@ -239,7 +241,7 @@ public struct SimulationPlan: Sendable {
     var text = """
       --node \(machine.name) --http \(machine.address(.http)) --mqtt \(machine.address(.mqtt)) --data \(Self.dataPath) --shards \(shards)
       --retention \(retentionAge ?? "365d"),1GiB --drain-window 3s --write-timeout 20s
-      --mqtt-max-session-expiry 1h --mqtt-max-inflight 12 --mqtt-receive-maximum 32
+      --mqtt-max-session-expiry 1h --mqtt-max-inflight 12 --mqtt-receive-maximum 32 --redis \(machine.address(.redis))
       """
     text += hasAccessRules ? " --access \(Self.rulesPath) --jwt-secret-file \(Self.tokenSecretPath)" : " --auth none"
     if isClustered {

@@ -14,6 +14,8 @@ public struct SimulationReport: Sendable {
   public var mqttAcknowledged = 0
   public var mqttDeliveries = 0
   public var wills = 0
+  public var redisAcknowledged = 0
+  public var redisDeliveries = 0
   /// Durable streams: how many were created, closed, deleted and had expired, and how many responses to readers were checked.
   public var streamsCreated = 0
   public var streamsClosed = 0
@@ -51,7 +53,8 @@ public struct SimulationReport: Sendable {
     let counters: [WritableKeyPath<SimulationReport, Int>] = [
       \.interruptedStarts, \.acknowledged, \.deliveries, \.gaps, \.mqttAcknowledged, \.mqttDeliveries, \.wills, \.streamsCreated, \.streamsClosed,
       \.streamsDeleted, \.streamsExpired, \.streamReads, \.erasedBytes, \.damageFound, \.repaired, \.restarts, \.replacements, \.removals,
-      \.restores, \.stoppedShards, \.forks, \.revocations, \.guestDeliveries, \.hostileRequests, \.http2Connections,
+      \.restores, \.stoppedShards, \.forks, \.revocations, \.guestDeliveries, \.hostileRequests, \.http2Connections, \.redisAcknowledged,
+      \.redisDeliveries,
     ]
     for counter in counters { self[keyPath: counter] += other[keyPath: counter] }
   }

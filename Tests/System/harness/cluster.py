@@ -95,6 +95,13 @@ class Cluster:
             edge.options = (*edge.options, "--mqtt", f"127.0.0.1:{port}")
         return ports
 
+    def serve_redis(self):
+        """Does the same for Redis."""
+        ports = [free_port() for _ in self.edges]
+        for edge, port in zip(self.edges, ports):
+            edge.options = (*edge.options, "--redis", f"127.0.0.1:{port}")
+        return ports
+
     def start(self):
         for node in self.nodes:
             node.start(wait=False)

@@ -14,7 +14,7 @@ from .node import BINARY, ROOT, Node, free_port, until
 from .websocket import WebSocket
 
 ADDRESS = "127.0.0.1:8080"  # as written in the documentation; replaced by the address of the test's node
-MQTT_PORT = "1883"  # replaced in the same way
+MQTT_PORT, REDIS_PORT = "1883", "6379"  # replaced in the same way
 PAGE_PORT = "8000"  # of the web server for pages
 EXAMPLES = ROOT / "docs" / "examples"
 PYTHON_CLIENT = ROOT / "Sources" / "Clients" / "Python"
@@ -102,12 +102,13 @@ class Document:
         starts_own_node = any(re.search(r"tidings serve.*&", line) for line in console)
         named = console + [line for block in self.blocks if block.words for line in block.lines]
         needs_node = bool(console) or any(block.kind == "websocket" for block in self.blocks)
-        mqtt = []
+        listeners = []
         if needs_node and not starts_own_node:
-            if any(MQTT_PORT in line for line in named):
-                self.ports[MQTT_PORT] = str(free_port())
-                mqtt = ["--mqtt", f"127.0.0.1:{self.ports[MQTT_PORT]}"]
-            self.node = Node("--diagnostics", *mqtt, data=str(self.directory / "tidings-data")).start()
+            for option, port in (("--mqtt", MQTT_PORT), ("--redis", REDIS_PORT)):
+                if any(port in line for line in named):
+                    self.ports[port] = str(free_port())
+                    listeners += [option, f"127.0.0.1:{self.ports[port]}"]
+            self.node = Node("--diagnostics", *listeners, data=str(self.directory / "tidings-data")).start()
         elif any(f"--mqtt 127.0.0.1:{MQTT_PORT}" in line for line in console):
             self.ports[MQTT_PORT] = str(free_port())
         self.port = self.node.port if self.node else free_port()

@@ -66,6 +66,7 @@ final class SimulatedMachine {
 enum SimulatedPort: UInt16 {
   case http = 8080
   case mqtt = 1883
+  case redis = 6379
   case cluster = 7400
 }
 

@@ -35,6 +35,7 @@ extension SimulatedCluster {
     for consumer in consumers { consumer.isStopped = true }
     for writer in streamWriters { writer.isStopped = true }
     for client in clients { client.isStopped = true }
+    for client in redisClients { client.isStopped = true }
     try recover("after the last fault")
     report.recoveryTime = now - start
     try checkNothingIsLost()
@@ -59,10 +60,10 @@ extension SimulatedCluster {
         }
         throw CheckError("the cluster did not recover within \(recoveryTimeout.milliseconds / 1000) s \(occasion): \(problem)")
       }
-      let given = report.mqttDeliveries + ledger.checkedDeliveries
+      let given = report.mqttDeliveries + report.redisDeliveries + ledger.checkedDeliveries
       try wait(.milliseconds(200))
       // A subscriber that was disconnected for long receives many small pages. While messages are delivered, there is more time.
-      if report.mqttDeliveries + ledger.checkedDeliveries > given { deadline = max(deadline, now + .seconds(30)) }
+      if report.mqttDeliveries + report.redisDeliveries + ledger.checkedDeliveries > given { deadline = max(deadline, now + .seconds(30)) }
     }
   }
 
@@ -97,6 +98,7 @@ extension SimulatedCluster {
     for publisher in publishers where publisher.isPublishing && !isStoppedByDamage(plan.shard(ofTopic: publisher.topic)) {
       return "the message of publisher \(publisher.index) is not acknowledged"
     }
+    for client in redisClients { if let problem = client.recoveryProblem(self) { return problem } }
     return clientRecoveryProblem() ?? presenceRecoveryProblem() ?? streamRecoveryProblem()
   }
 

@@ -10,6 +10,7 @@ import Glibc
 import HTTPServer
 import Presence
 import SubscriberCounts
+import Redis
 import Testing
 import WebSocketAPI
 
@@ -60,7 +61,7 @@ final class EdgeHarness: ShardTransport {
       ConsumerPlugin(), PresencePlugin(), SubscriberCountPlugin(), HTTPPlugin(settings.http), APIPlugin(),
       WebSocketPlugin(hasEcho: settings.diagnostics),
       DurableStreamsPlugin(),
-      MQTTPlugin(settings.mqtt), AdminPlugin(), LinePlugin(),
+      MQTTPlugin(settings.mqtt), RedisPlugin(), AdminPlugin(), LinePlugin(),
     ]
     edge = EdgeReactor(edge: EdgeReactorID(0), settings: settings.edge, plugins: plugins, host: loop, nodeServices: pages, shards: self)
     pages.edge = edge

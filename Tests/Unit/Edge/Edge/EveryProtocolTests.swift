@@ -4,6 +4,7 @@ import EdgeKit
 import HTTPServer
 import MQTTServer
 import Reading
+import Redis
 import Testing
 
 @testable import Edge
@@ -71,7 +72,8 @@ struct EveryProtocolTests {
     }
   }
 
-  @Test("A client learns that its topic is closed, after the last message", arguments: transports)
+  /// Redis has no words for it, and a disconnect would cost its client the messages of other channels. See `RedisTests`.
+  @Test("A client learns that its topic is closed, after the last message", arguments: transports.filter { $0 != "redis" })
   func closed(transport: String) throws {
     let speaker = try Speaker(transport, subscribingTo: "news", harness)
     _ = try harness.connect(sending: post("/v1/topics/news", "<0>", "Tidings-Close: true", "Authorization: Bearer \(try Speaker.token())"))
@@ -79,7 +81,7 @@ struct EveryProtocolTests {
     #expect(speaker.client.hasEnded || speaker.text.split(separator: "<0>").last?.contains("close") == true || speaker.text.contains("tidings-close"))
   }
 
-  @Test("A user cannot publish more than its limit", arguments: ["http", "websocket", "mqtt", "lines"])
+  @Test("A user cannot publish more than its limit", arguments: ["http", "websocket", "mqtt", "redis", "lines"])
   func rateLimit(transport: String) throws {
     try Speaker(transport, publishing: 100, to: "news", harness)
     #expect((10..<50).contains(harness.shards[0].log.count))
@@ -116,6 +118,7 @@ private struct Speaker {
     case "ndjson": client.send(request("/v1/events?topic=\(topic)", "Accept: application/x-ndjson"))
     case "websocket": client.sendFrame("{\"op\":\"subscribe\",\"id\":1,\"topic\":\"\(topic)\"}")
     case "mqtt": client.send(RawMQTTClient.packet(0x82, [0, 1, 0] + RawMQTTClient.text(topic) + [0]))
+    case "redis": client.send("SUBSCRIBE \(topic)\r\n")
     case "lines": client.send("SUB \(topic)\n")
     default: throw UnknownTransport()
     }
@@ -132,6 +135,7 @@ private struct Speaker {
     for _ in 0..<count {
       switch transport {
       case "http": client.send(post("/v1/topics/\(topic)", payload, "Authorization: Bearer \(token)"))
+      case "redis": client.send("PUBLISH \(topic) \(payload)\r\n")
       case "websocket": client.sendFrame("{\"op\":\"publish\",\"topic\":\"\(topic)\",\"data\":\"\(payload)\"}")
       case "mqtt": client.send(RawMQTTClient.publish(topic, payload))
       default: client.send("PUB \(topic) \(payload)\n")
@@ -141,7 +145,8 @@ private struct Speaker {
   }
 
   private static func connect(_ transport: String, _ harness: EdgeHarness) throws -> TestClient {
-    let client = try harness.connect(buffer: 4096, speaking: transport == "mqtt" ? .mqtt : transport == "lines" ? LinePlugin.listener : .http)
+    let listeners: [String: ListenerProtocol] = ["mqtt": .mqtt, "redis": .redis, "lines": LinePlugin.listener]
+    let client = try harness.connect(buffer: 4096, speaking: listeners[transport] ?? .http)
     if transport == "websocket" { client.send(TestClient.upgrade) }
     if transport == "mqtt" { client.send(RawMQTTClient.packet(0x10, RawMQTTClient.text("MQTT") + [5, 2, 0, 0, 0] + RawMQTTClient.text("a"))) }
     harness.settle()

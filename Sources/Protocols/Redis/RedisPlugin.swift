@@ -1,0 +1,71 @@
+internal import Core
+public import EdgeKit
+internal import SubscriberCounts
+internal import Synchronization
+
+/// The commands of Redis for publishing and subscribing, on addresses of their own.
+public struct RedisPlugin: Plugin {
+  public static let listeners = [ListenerProtocol.redis]
+
+  private let clientIDs = RedisClientIDs()
+
+  public init() {}
+
+  public func install(in registry: Registry) {
+    let redis = registry.add(RedisService(registry, clientIDs))
+    registry.listeners[.redis] = Registry.Listener(makeSession: { RedisSession(redis) }, refusal: { Bytes(ListenerProtocol.redis.busyResponse) })
+  }
+}
+
+extension ListenerProtocol {
+  public static let redis = ListenerProtocol(
+    "Redis", option: "redis", tlsOption: "redis-tls", applicationProtocols: [], busyResponse: "-ERR max number of clients reached\r\n")
+}
+
+/// The limits of one client, besides those of `RedisDecoder`.
+enum RedisLimits {
+  /// How much longer than the largest message a request can be.
+  static var extraRequestBytes: Int { 2 << 20 }
+  /// Channels and patterns that are handled in one turn. The rest of a command waits.
+  static var namesPerStep: Int { 256 }
+  static var patterns: Int { 1024 }
+  /// The `Glob.cost` of one turn. Further messages wait.
+  static var matchingPerTurn: Int { 4 << 20 }
+  /// Publishes without a reply. Further commands wait.
+  static var unansweredPublishes: Int { 4096 }
+  static var nameLength: Int { 1024 }
+  /// How long a client that may do nothing else has to sign in.
+  static var signInTime: TimeSpan { .seconds(10) }
+}
+
+/// Numbers the clients of all event loops of a node.
+final class RedisClientIDs: Sendable {
+  private let last = Atomic<Int>(0)
+
+  func next() -> Int { last.add(1, ordering: .relaxed).newValue }
+}
+
+/// What the Redis clients of an event loop share.
+final class RedisService {
+  /// The release of Redis whose replies these are. Clients choose their commands by it.
+  static let version = "7.0.15"
+
+  unowned(unsafe) let edge: EdgeContext
+  let counts: SubscriberCountService
+  let transport: Transport
+  let clientIDs: RedisClientIDs
+  let maximumMessage: Int
+  let shardCount: Int
+  private let streams: [(encoder: RedisMessageEncoder, format: EventFormat)]
+
+  fileprivate init(_ registry: Registry, _ clientIDs: RedisClientIDs) {
+    let transport = registry.transport("redis")
+    edge = registry.edge
+    counts = registry.service()
+    (self.transport, self.clientIDs) = (transport, clientIDs)
+    (maximumMessage, shardCount) = (registry.edge.settings.maximumMessage, registry.edge.settings.shardCount)
+    streams = [RedisMessageEncoder(.two), RedisMessageEncoder(.three)].map { ($0, registry.addFormat($0, of: transport)) }
+  }
+
+  func stream(_ version: RESPVersion) -> (encoder: RedisMessageEncoder, format: EventFormat) { streams[version == .two ? 0 : 1] }
+}

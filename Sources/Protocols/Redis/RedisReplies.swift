@@ -1,0 +1,102 @@
+internal import Core
+internal import EdgeKit
+internal import Feeds
+internal import SubscriberCounts
+
+/// The version of the wire format. A client chooses it with HELLO.
+enum RESPVersion: Int { case two = 2, three = 3 }
+
+/// The values of RESP. Version 2 has no maps, pushes or null, and uses arrays and strings for them.
+extension ByteBuffer {
+  @inline(__always) mutating func appendHead(_ type: Unicode.Scalar, _ number: Int) {
+    append(UInt8(ascii: type))
+    append(decimal: number)
+    append("\r\n")
+  }
+
+  mutating func append(integer: Int) { appendHead(":", integer) }
+
+  @inline(__always) mutating func append(string: UnsafeRawBufferPointer) {
+    appendHead("$", string.count)
+    append(string)
+    append("\r\n")
+  }
+
+  mutating func append(string: String) {
+    var string = string
+    string.withUTF8 { append(string: UnsafeRawBufferPointer($0)) }
+  }
+
+  /// Text that is meant to be read by people.
+  mutating func append(verbatim text: String, _ version: RESPVersion) {
+    guard version == .three else { return append(string: text) }
+    appendHead("=", text.utf8.count + 4)
+    append(text: "txt:\(text)\r\n")
+  }
+
+  mutating func appendNull(_ version: RESPVersion) { if version == .two { append("$-1\r\n") } else { append("_\r\n") } }
+  mutating func appendMap(of pairs: Int, _ version: RESPVersion) { version == .two ? appendHead("*", 2 * pairs) : appendHead("%", pairs) }
+  mutating func appendPush(of count: Int, _ version: RESPVersion) { appendHead(version == .two ? "*" : ">", count) }
+
+  /// The text may repeat what the client has sent, so line breaks are replaced.
+  mutating func append(error: RedisError) {
+    append(UInt8(ascii: "-"))
+    for byte in error.text.utf8 { append(byte == UInt8(ascii: "\r") || byte == UInt8(ascii: "\n") ? UInt8(ascii: " ") : byte) }
+    append("\r\n")
+  }
+}
+
+/// The reply to a command that was refused. Clients look at its first word, and some at more, so the errors that Redis has too are its own.
+struct RedisError: Error {
+  let text: String
+
+  init(code: String = "ERR", _ text: String) { self.text = "\(code) \(text)" }
+
+  init(_ problem: Problem) {
+    let lacksGrant = problem.cause == nil && (problem.kind == .forbidden || problem.kind == .unauthorized)
+    self =
+      lacksGrant
+      ? RedisError(code: "NOPERM", "this user has no permissions to access one of the channels used as arguments") : RedisError(problem.detail)
+  }
+
+  static var syntax: RedisError { RedisError("syntax error") }
+  static var longChannel: RedisError { RedisError("The topic of a channel can have at most \(Topic.maximumLength) bytes.") }
+
+  static func argumentCount(of command: String) -> RedisError { RedisError("wrong number of arguments for '\(command)' command") }
+
+  static func unknownCommand(_ request: RedisRequest) -> RedisError {
+    RedisError("unknown command '\(request.text(0))'. Tidings stores no keys: it has only the commands for publishing and subscribing.")
+  }
+
+  static func unknownSubcommand(_ request: RedisRequest) -> RedisError {
+    RedisError("unknown subcommand '\(request.text(1))'. Tidings stores no keys: it has only the commands for publishing and subscribing.")
+  }
+}
+
+/// Encodes `message` and `smessage`. They are the same for all subscribers of a channel.
+final class RedisMessageEncoder: EventEncoder {
+  /// Redis has no words for the end of a channel.
+  let endsWithTopics = false
+  private let version: RESPVersion
+
+  init(_ version: RESPVersion) { self.version = version }
+
+  func appendMessage(_ record: RecordView, _ shard: ShardID, at time: WallTime, isCurrent: Bool, into buffer: inout ByteBuffer) {
+    if record.hasMessage { append(record, into: &buffer) }
+  }
+
+  func append(_ record: RecordView, into buffer: inout ByteBuffer) {
+    let isSharded = ChannelName.isSharded(record.topic)
+    ChannelName.withName(of: record.topic, sharded: isSharded) { channel in
+      buffer.append(UInt8(ascii: version == .two ? "*" : ">"))
+      if isSharded { buffer.append("3\r\n$8\r\nsmessage\r\n") } else { buffer.append("3\r\n$7\r\nmessage\r\n") }
+      buffer.append(string: channel)
+      buffer.append(string: record.payload)
+    }
+  }
+}
+
+extension RecordView {
+  /// False if the record only closes its topic, or removes the current value.
+  var hasMessage: Bool { flags.isDisjoint(with: [.noMessage, .clear]) }
+}

@@ -1,0 +1,130 @@
+internal import Access
+internal import Core
+internal import EdgeKit
+internal import Security
+
+/// How far a client is with signing in.
+struct RedisSignIn {
+  /// What has sent the credentials.
+  enum Request {
+    case certificate
+    case auth
+    case hello(RESPVersion, name: Bytes?)
+  }
+
+  /// Whether `start` has run.
+  var hasStarted = false
+  /// Its credentials are being checked.
+  var request: Request?
+  var deadline = Instant.zero
+}
+
+/// AUTH, HELLO and certificates.
+extension RedisSession {
+  /// Whether the client may do nothing until it signs in.
+  @inline(__always) func mustSignIn(_ client: Client) -> Bool {
+    redis.edge.isAccessEnforced && !client.access.identity.isSignedIn && client.access.permissions == .nothing
+  }
+
+  func expectSignIn(_ client: Client) {
+    signIn = RedisSignIn(deadline: redis.edge.now + RedisLimits.signInTime)
+    (isTimerSet, subscriptions.isReadingDelayed) = (false, false)
+    if mustSignIn(client) { client.setTimer(after: RedisLimits.signInTime) }
+  }
+
+  /// Disconnects a client that has not signed in, unless its credentials are being checked. Returns whether it stays.
+  func checkSignInTime(_ client: Client) -> Bool {
+    if !signIn.hasStarted { _ = start(client) }
+    if mustSignIn(client), signIn.request == nil, redis.edge.now >= signIn.deadline {
+      end(with: RedisError(code: "NOAUTH", "Authentication required."), client)
+    }
+    return !hasEnded
+  }
+
+  /// Runs before the first command, when the TLS handshake is complete. Returns whether the command can run now.
+  func start(_ client: Client) -> Bool {
+    let edge = redis.edge
+    signIn.hasStarted = true
+    if edge.isDraining || edge.settings.isForming {
+      let reason = edge.isDraining ? "This node is draining. Connect to another node." : "This node is not part of a cluster yet."
+      end(with: RedisError(code: "LOADING", reason), client)
+    } else if edge.isAccessEnforced, let certificate = client.socketCredentials {
+      check(certificate, for: .certificate, client)
+    }
+    return pause == .nothing && !hasEnded
+  }
+
+  func auth(_ request: RedisRequest, _ client: Client) throws(RedisError) {
+    guard request.count <= 3 else { throw .syntax }
+    check(credentials(request, user: request.count == 3 ? 1 : nil, password: request.count - 1), for: .auth, client)
+  }
+
+  func hello(_ request: RedisRequest, _ client: Client) throws(RedisError) {
+    var (version, name, credentials) = (version, name, Credentials?.none)
+    if request.count > 1 {
+      guard let number = Int(redisNumber: request[1]) else { throw RedisError("Protocol version is not an integer or out of range") }
+      guard let chosen = RESPVersion(rawValue: number) else { throw RedisError(code: "NOPROTO", "unsupported protocol version") }
+      version = chosen
+    }
+    var at = 2
+    while at < request.count {
+      switch request.keyword(at) {
+      case "auth" where at + 2 < request.count: (credentials, at) = (self.credentials(request, user: at + 1, password: at + 2), at + 3)
+      case "setname" where at + 1 < request.count: (name, at) = (try Self.clientName(request[at + 1]), at + 2)
+      default: throw RedisError("Syntax error in HELLO option '\(request.text(at))'")
+      }
+    }
+    if let credentials { return check(credentials, for: .hello(version, name: name), client) }
+    guard !mustSignIn(client) else {
+      throw RedisError(
+        code: "NOAUTH",
+        "HELLO must be called with the client already authenticated, otherwise the HELLO AUTH <user> <pass> option can be used to authenticate the "
+          + "client and select the RESP protocol version at the same time")
+    }
+    greet(version, name: name, client)
+  }
+
+  private func greet(_ version: RESPVersion, name: Bytes?, _ client: Client) {
+    self.name = name
+    // A subscriber needs the stream of its new version.
+    if exchange(&self.version, with: version) != version, !subscriptions.isEmpty { client.subscriptions.resume() }
+    reply(client) { output in
+      output.appendMap(of: 7, version)
+      for text in ["server", "redis", "version", RedisService.version, "proto"] { output.append(string: text) }
+      output.append(integer: version.rawValue)
+      output.append(string: "id")
+      output.append(integer: id)
+      for text in ["mode", "standalone", "role", "master", "modules"] { output.append(string: text) }
+      output.appendHead("*", 0)
+    }
+  }
+
+  /// A password alone belongs to the user `default`, as in Redis. A token is sent as the password.
+  private func credentials(_ request: RedisRequest, user: Int?, password: Int) -> Credentials {
+    .password(user: user.map { String(decoding: request[$0], as: UTF8.self) } ?? "default", password: Bytes(copying: request[password]))
+  }
+
+  private func check(_ credentials: Credentials, for request: RedisSignIn.Request, _ client: Client) {
+    signIn.request = request
+    if let result = client.signIn(with: credentials) { signedIn(result, client) } else { pause = .answer }
+  }
+
+  func signedIn(_ result: SignInResult, _ client: Client) {
+    guard let request = signIn.request.take() else { return }
+    let refusal: RedisError? =
+      switch result {
+      case .accepted(let access): client.use(access).map { RedisError($0) }
+      case .refused: RedisError(code: "WRONGPASS", "invalid username-password pair or user is disabled.")
+      case .unavailable(let reason): RedisError(reason)
+      }
+    switch (request, refusal) {
+    case (.certificate, let refusal?): return end(with: refusal, client)
+    case (_, let refusal?): reply(client) { $0.append(error: refusal) }
+    case (.certificate, nil): break
+    case (.auth, nil): reply(client) { $0.append("+OK\r\n") }
+    case (.hello(let version, let name), nil): greet(version, name: name, client)
+    }
+    // The client may have become another user.
+    if checkSignInTime(client), !subscriptions.isEmpty { client.enforceAccess() }
+  }
+}

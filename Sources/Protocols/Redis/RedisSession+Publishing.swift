@@ -1,0 +1,114 @@
+internal import Core
+internal import EdgeKit
+internal import Feeds
+internal import SubscriberCounts
+
+/// The publishes of one client that have no reply yet, in their order.
+struct RedisPublishes {
+  struct Entry {
+    let number: UInt32
+    let isSilent: Bool
+    /// The size of the record until the shard has acknowledged or refused it, and then 0.
+    var bytes = 0
+    var subscribers: Int?
+    var error: RedisError?
+
+    var isComplete: Bool { bytes == 0 && (isSilent || subscribers != nil || error != nil) }
+  }
+
+  var entries = Queue<Entry>()
+  /// The sum of the entries' `bytes`.
+  var bytes = 0
+  /// Where the messages that are not acknowledged yet are stored.
+  var shard: ShardID?
+
+  var isEmpty: Bool { entries.isEmpty }
+
+  /// Whether they have used a part of their limits.
+  func exceedsLimits(dividedBy divisor: Int = 1) -> Bool {
+    entries.count >= RedisLimits.unansweredPublishes / divisor || bytes >= RequestLimits.unansweredBytes / divisor
+  }
+}
+
+/// PUBLISH and SPUBLISH. The reply needs two answers of the shard, which travel together: the acknowledgement, and the number of subscribers.
+extension RedisSession: CountReceiver {
+  /// Returns false if the message must wait.
+  func publish(_ request: RedisRequest, sharded: Bool, _ client: Client) -> Bool {
+    let (channel, payload) = (request[1], request[2])
+    guard channel.count <= Topic.maximumLength else { return refusePublish(.longChannel, client) }
+    guard payload.count <= redis.maximumMessage else {
+      return refusePublish(RedisError("A message can have at most \(redis.maximumMessage) bytes."), client)
+    }
+    return ChannelName.withTopic(of: channel, sharded: sharded) { topic in
+      topic.count <= Topic.maximumLength ? publish(payload, to: topic, client) : refusePublish(.longChannel, client)
+    }
+  }
+
+  @inline(__always) private func publish(_ payload: UnsafeRawBufferPointer, to topic: UnsafeRawBufferPointer, _ client: Client) -> Bool {
+    // A shard keeps the order of its messages. Another shard could store the next one sooner, or while the first one elects a leader.
+    let shard = Topic.shard(of: topic, among: redis.shardCount)
+    if let busy = publishes.shard, busy != shard {
+      pause = .acknowledgements
+      return false
+    }
+    let number = redis.edge.requestNumbers.next()
+    var message = NewMessage(topic: topic, payload: payload)
+    (message.number, message.draft.flags) = (number, RecordFlags(payload: payload.bytes, isJSON: false))
+    if let problem = client.publish(&message) { return refusePublish(RedisError(problem), client) }
+    if !isSilent { redis.counts.countReceivers(ofPublished: topic, number: number, for: self, client) }
+    let bytes = RecordLayout.headerSize + topic.count + payload.count
+    publishes.entries.append(RedisPublishes.Entry(number: number, isSilent: isSilent, bytes: bytes))
+    publishes.bytes += bytes
+    publishes.shard = shard
+    if publishes.exceedsLimits() { pause = .room }
+    return true
+  }
+
+  private func refusePublish(_ error: RedisError, _ client: Client) -> Bool {
+    if publishes.isEmpty {
+      reply(client) { $0.append(error: error) }
+    } else {
+      publishes.entries.append(RedisPublishes.Entry(number: redis.edge.requestNumbers.next(), isSilent: isSilent, error: error))
+      if publishes.exceedsLimits() { pause = .room }
+    }
+    return true
+  }
+
+  func publishFinished(_ number: UInt32, _ shard: ShardID, _ outcome: PublishResult.Outcome, _ client: Client) {
+    guard let index = publishes.entries.index(ofRequest: number, { $0.number }) else { return }
+    publishes.bytes -= exchange(&publishes.entries[index].bytes, with: 0)
+    if publishes.bytes == 0 { publishes.shard = nil }
+    if case .refused(let error) = outcome {
+      publishes.entries[index].error =
+        error.outcome == .refused ? RedisError(Problem(error)) : RedisError("A broker failed or is too slow. The message may have been published.")
+    }
+    sendReplies(client)
+  }
+
+  func counted(_ number: UInt32, _ result: Result<Int, ShardError>, _ client: Client) {
+    guard !hasEnded, let index = publishes.entries.index(ofRequest: number, { $0.number }) else { return }
+    switch result {
+    case .success(let count): publishes.entries[index].subscribers = count
+    case .failure:
+      guard publishes.entries[index].error == nil else { break }
+      publishes.entries[index].error = RedisError("The message was published, but its subscribers could not be counted.")
+    }
+    sendReplies(client)
+  }
+
+  private func sendReplies(_ client: Client) {
+    while !publishes.isEmpty, publishes.entries[0].isComplete {
+      let entry = publishes.entries.removeFirst()
+      guard !entry.isSilent else { continue }
+      if let error = entry.error { client.output.own.append(error: error) } else { client.output.own.append(integer: entry.subscribers ?? 0) }
+      if !client.isWriteScheduled { client.scheduleWrite() }
+    }
+    guard !isEnding else { return publishes.isEmpty ? client.closeWhenSent() : () }
+    switch pause {
+    case .replies: if publishes.isEmpty { resume(client) }
+    case .acknowledgements: if publishes.shard == nil { resume(client) }
+    case .room: if !publishes.exceedsLimits(dividedBy: 2) { resume(client) }
+    case .nothing, .answer, .timer: break
+    }
+  }
+}

@@ -1,0 +1,234 @@
+internal import Core
+internal import EdgeKit
+internal import Feeds
+internal import Reading
+internal import SubscriberCounts
+
+/// Subscribes, unsubscribes and delivers.
+///
+/// ```
+///   SUBSCRIBE … ─▶ SubscriptionChange ─ commit ─┬─▶ the subscriptions have started ─┬─▶ confirmations, then messages
+///                                               └─▶ the cluster counts them ────────┘
+/// ```
+extension RedisSession: Subscriber {
+  /// The delay before a failed read is repeated.
+  private static let readRetryDelay = TimeSpan.milliseconds(250)
+
+  var namesSubscriptions: Bool { false }
+
+  /// A shared stream could neither repeat a message for each pattern, nor leave out a channel that is not confirmed yet.
+  var format: EventFormat { subscriptions.patterns.isEmpty && subscriptions.change?.request == nil ? redis.stream(version).format : .individual }
+
+  func canRead(_ client: Client) -> Bool { !subscriptions.isReadingDelayed }
+
+  // MARK: Commands
+
+  static func glob(_ text: UnsafeRawBufferPointer) throws(RedisError) -> Glob {
+    guard let glob = Glob(Bytes(copying: text)) else { throw RedisError("A pattern can have at most \(Glob.maximumLength) bytes.") }
+    return glob
+  }
+
+  private static func subscription(_ kind: SubscriptionKind, _ name: UnsafeRawBufferPointer) throws(RedisError) -> CountedSubscription {
+    guard kind == .pattern else {
+      guard let topic = Topic(channel: name, sharded: kind == .shardChannel) else { throw .longChannel }
+      return .channel(topic)
+    }
+    let glob = try glob(name)
+    guard let filter = Filter(covering: glob) else { throw .longChannel }
+    return .pattern(glob, within: filter)
+  }
+
+  /// Adds the next names of the command to the current change. Returns false if more remain.
+  func changeSubscriptions(_ command: RedisCommand, _ request: RedisRequest, _ client: Client) -> Bool {
+    guard let (kind, isAdding) = command.change else { return true }
+    let change = openChange(isAdding: isAdding)
+    func confirm(_ name: UnsafeRawBufferPointer?) {
+      change.replies.appendPush(of: 3, version)
+      change.replies.append(string: command.rawValue)
+      if let name { change.replies.append(string: name) } else { change.replies.appendNull(version) }
+      change.replies.append(integer: subscriptions.count(with: kind))
+      change.names += 1
+      namesDone += 1
+    }
+    guard request.count > 1 else {
+      while change.names < RedisLimits.namesPerStep, let subscription = subscriptions.last(kind) {
+        remove(subscription, change)
+        subscription.name.withUnsafeBytes(confirm)
+      }
+      if namesDone == 0 { confirm(nil) }
+      return subscriptions.last(kind) == nil
+    }
+    let step = (1 + namesDone)..<min(request.count, 1 + namesDone + RedisLimits.namesPerStep)
+    do throws(RedisError) {
+      var wanted: [Result<CountedSubscription, RedisError>] = []
+      for index in step { wanted.append(Result { () throws(RedisError) in try Self.subscription(kind, request[index]) }) }
+      // As in Redis, one name without a grant refuses the others too.
+      for each in wanted where isAdding { if let problem = client.refusal(of: [try each.get().filter]) { throw RedisError(problem) } }
+      for (index, each) in zip(step, wanted) {
+        if case .success(let subscription) = each, subscriptions.contains(subscription) != isAdding {
+          if isAdding { try add(subscription, change, client) } else { remove(subscription, change) }
+        }
+        confirm(request[index])
+      }
+    } catch {
+      if !isSilent { change.replies.append(error: error) }
+      change.names += step.count
+      return true
+    }
+    return step.upperBound == request.count
+  }
+
+  /// One step of RESET.
+  func unsubscribeSilently() {
+    let change = openChange(isAdding: false)
+    for _ in 0..<RedisLimits.namesPerStep { if let subscription = subscriptions.last { remove(subscription, change) } }
+  }
+
+  func stopCounting() {
+    while let subscription = subscriptions.last {
+      subscriptions.remove(subscription)
+      redis.counts.remove(subscription)
+    }
+  }
+
+  // MARK: Changes
+
+  private func openChange(isAdding: Bool) -> SubscriptionChange {
+    let change = subscriptions.change ?? SubscriptionChange(isAdding: isAdding)
+    subscriptions.change = change
+    return change
+  }
+
+  private func add(_ subscription: CountedSubscription, _ change: SubscriptionChange, _ client: Client) throws(RedisError) {
+    if case .pattern = subscription, subscriptions.patterns.count >= RedisLimits.patterns {
+      throw RedisError("A connection can have at most \(RedisLimits.patterns) patterns.")
+    }
+    if let problem = redis.counts.add(subscription, client) { throw RedisError(problem) }
+    let filter = subscription.filter
+    // A filter that the client has already is added again. Its start tells a client that is behind where the new subscription begins.
+    if !change.filters.contains(filter) {
+      var request = change.request.take() ?? client.subscriptions.makeRequest()
+      defer { if !request.isEmpty { change.request = request } }
+      switch client.subscriptions.add(filter, from: .latest, to: &request) {
+      case .forbidden(let problem), .tooMany(let problem):
+        redis.counts.remove(subscription)
+        throw RedisError(problem)
+      case .nameInUse, nil: change.filters.append(filter)
+      }
+    }
+    subscriptions.insert(subscription)
+    change.subscriptions.append(subscription)
+  }
+
+  private func remove(_ subscription: CountedSubscription, _ change: SubscriptionChange) {
+    subscriptions.remove(subscription)
+    if !subscriptions.needs(subscription.filter) { change.filters.append(subscription.filter) }
+    redis.counts.remove(subscription)
+    change.subscriptions.append(subscription)
+  }
+
+  /// Sends the change that the last commands have collected, if there is one. The input waits for its confirmation.
+  @inline(__always) func commitChange(_ client: Client) {
+    if let change = subscriptions.change, !change.isCommitted { commit(change, client) }
+  }
+
+  private func commit(_ change: SubscriptionChange, _ client: Client) {
+    change.isCommitted = true
+    if let request = change.request {
+      change.awaited += 1
+      client.subscriptions.subscribe(request, as: changeName)
+    } else if !change.filters.isEmpty {
+      client.subscriptions.unsubscribe(from: change.filters)
+    }
+    if !change.subscriptions.isEmpty {
+      change.awaited += 1
+      // After an error the counts are corrected later. That must not keep a client from its messages.
+      redis.counts.confirm(change.subscriptions, client) { [self] _ in if !hasEnded { answered(change, client) } }
+    }
+    guard change.awaited == 0 else { return pause = .answer }
+    confirm(change, client)
+    guard change.names >= RedisLimits.namesPerStep else { return }
+    pause = .timer
+    continueLater(client)
+  }
+
+  private var changeName: String { String(subscriptions.confirmedChanges + 1) }
+
+  private func answered(_ change: SubscriptionChange, _ client: Client) {
+    change.awaited -= 1
+    guard change.awaited == 0 else { return }
+    confirm(change, client)
+    // The edge continues with the input when the confirmations are sent. By then it has merged the new subscriptions with the others.
+    if change.replies.isEmpty { resume(client) } else { pause = .nothing }
+  }
+
+  private func confirm(_ change: SubscriptionChange, _ client: Client) {
+    let before = format
+    subscriptions.change = nil
+    subscriptions.confirmedChanges += 1
+    client.write { output in change.replies.withUnsafeBytes { output.append($0) } }
+    if format != before { client.subscriptions.resume() }
+  }
+
+  func handle(_ event: SubscriptionEvent, _ client: Client) {
+    switch event {
+    case .started(let cursors):
+      if let change = subscriptions.change, cursors.contains(where: { $0.subscriptionID == changeName }) { answered(change, client) }
+    case .failed(let error) where !error.isPermanent:
+      // The client has no cursor, so it would miss messages if it were disconnected.
+      subscriptions.isReadingDelayed = true
+      continueLater(after: Self.readRetryDelay, client)
+    case .failed(let error): end(with: RedisError(Problem(error)), client)
+    case .gap: end(with: RedisError("Messages that you have not received no longer exist. Subscribe again."), client)
+    case .revoked: end(with: RedisError(code: "NOPERM", AccessEnd.revoked.explanation), client)
+    case .overBudget: end(with: RedisError("The subscriptions of your connections have used up --user-memory."), client)
+    default: client.handleByDefault(event)
+    }
+  }
+
+  // MARK: Delivering
+
+  /// Writes the message once for its channel, and once for each pattern that matches.
+  func deliver(_ record: RecordView, _ shard: ShardID, isCurrent: Bool, _ client: Client) -> Bool {
+    guard !hasEnded, subscriptions.patterns.isEmpty || mayMatch(client) else { return false }
+    guard record.hasMessage else { return true }
+    if subscriptions.receives(record.topic) {
+      client.write { redis.stream(version).encoder.append(record, into: &$0) }
+      client.countDelivery(of: record)
+    }
+    if !subscriptions.patterns.isEmpty { ChannelName.withName(of: record.topic) { deliver(record, toPatternsOf: $0, client) } }
+    return true
+  }
+
+  private func mayMatch(_ client: Client) -> Bool {
+    let now = redis.edge.now
+    if subscriptions.matching.turn != now { subscriptions.matching = (now, 0) }
+    guard subscriptions.matching.cost >= RedisLimits.matchingPerTurn else { return true }
+    subscriptions.isReadingDelayed = true
+    continueLater(client)
+    return false
+  }
+
+  private func deliver(_ record: RecordView, toPatternsOf channel: UnsafeRawBufferPointer, _ client: Client) {
+    var hasMatched = false
+    var body: SharedBody?
+    for pattern in subscriptions.patterns where pattern.change <= subscriptions.confirmedChanges {
+      subscriptions.matching.cost += pattern.glob.cost
+      guard pattern.glob.matches(channel) else { continue }
+      client.write { output in
+        output.appendPush(of: 4, version)
+        output.append("$8\r\npmessage\r\n")
+        pattern.glob.text.withUnsafeBytes { output.append(string: $0) }
+        output.append(string: channel)
+        output.appendHead("$", record.payload.count)
+      }
+      // Many patterns must not multiply the memory of a large message.
+      if exchange(&hasMatched, with: true), body == nil, record.payload.count >= SharedBody.minimumBytes {
+        body = SharedBody(Bytes(copying: record.payload))
+      }
+      if let body { client.output.append(body) } else { client.output.own.append(record.payload) }
+      client.output.own.append("\r\n")
+      client.countDelivery(of: record)
+    }
+  }
+}

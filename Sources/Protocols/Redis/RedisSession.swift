@@ -1,0 +1,185 @@
+internal import Core
+internal import EdgeKit
+internal import Feeds
+internal import Security
+
+/// The connection of one Redis client. It runs commands in their order, and replies in the same order.
+///
+/// Publishes run together, and so do consecutive commands that subscribe or unsubscribe. Any other command waits for those before it. A command that
+/// waits, or that needs several steps, stays in the input and is passed again.
+final class RedisSession: ClientProtocol {
+  /// What further input waits for.
+  enum Pause {
+    case nothing
+    /// All publishes have their replies.
+    case replies
+    /// All publishes are stored or refused.
+    case acknowledgements
+    /// The publishes without a reply have used only half of their limits.
+    case room
+    /// The answer of the shards or of the check of a password.
+    case answer
+    case timer
+  }
+
+  /// The state of CLIENT REPLY.
+  enum ReplyMode { case on, off, skip }
+
+  let redis: RedisService
+  let id: Int
+  var version = RESPVersion.two
+  var name: Bytes?
+  var replyMode = ReplyMode.on
+  var pause = Pause.nothing
+
+  private var decoder = RedisDecoder()
+  /// The bytes of a request that is not complete yet.
+  private var incompleteBytes = 0
+  /// Whether the first command of the input has begun, and how many of its channels or patterns are done.
+  private var hasBegun = false
+  var namesDone = 0
+  /// Whether the last command that began gets no reply.
+  private(set) var isSilent = false
+
+  var signIn = RedisSignIn()
+  var publishes = RedisPublishes()
+  var subscriptions = RedisSubscriptions()
+  var subscriptionMemory = CompactCursors()
+  /// What PUBSUB NUMSUB has counted so far.
+  var subscriberCounts = Result<[Int], RedisError>.success([])
+
+  /// Whether `continueLater` has set the timer.
+  var isTimerSet = false
+  /// The connection closes when all publishes have their replies.
+  private(set) var isEnding = false
+  private(set) var hasEnded = false
+
+  init(_ redis: RedisService) { (self.redis, id) = (redis, redis.clientIDs.next()) }
+
+  var profile: ClientProfile { ClientProfile(redis.transport, traits: [.deliversItself, .keepsOutputMemory], subscriber: self) }
+
+  func status(of client: Client) -> ClientStatus {
+    ClientStatus(isIdle: subscriptions.isEmpty && publishes.isEmpty, heldBytes: incompleteBytes + decoder.heldBytes, mayContinue: true)
+  }
+
+  func isInputPaused(_ client: Client) -> Bool {
+    pause != .nothing || isEnding || client.output.pendingBytes > RequestLimits.queuedResponseBytes
+  }
+
+  // MARK: Commands
+
+  func receive(_ input: UnsafeMutableRawBufferPointer, from client: Client) -> Int {
+    var start = 0
+    while start < input.count, !isInputPaused(client), runFirstCommand(of: UnsafeMutableRawBufferPointer(rebasing: input[start...]), client) {
+      start += decoder.length
+      decoder.beginNext()
+      (hasBegun, namesDone) = (false, 0)
+    }
+    if hasEnded { return input.count }
+    commitChange(client)
+    if exchange(&incompleteBytes, with: input.count - start) + input.count - start > RedisDecoder.longestLine { client.countMemory() }
+    return start
+  }
+
+  /// Returns false if the command is incomplete, or must be passed again.
+  private func runFirstCommand(of input: UnsafeMutableRawBufferPointer, _ client: Client) -> Bool {
+    guard signIn.hasStarted || start(client) else { return false }
+    let mustSignIn = mustSignIn(client)
+    let request: RedisRequest?
+    do throws(RedisProtocolError) {
+      request = try decoder.decode(input, longestRequest: redis.maximumMessage + RedisLimits.extraRequestBytes, mustSignIn: mustSignIn)
+    } catch {
+      if finishEarlierCommands(client) {
+        redis.edge.counters.protocolErrors += 1
+        end(with: RedisError("Protocol error: \(error.text)"), client)
+      }
+      return false
+    }
+    guard let request else { return false }
+    guard request.count > 0 else { return true }
+    let command = RedisCommand(request)
+    let refusal = refusal(of: command, request, mustSignIn: mustSignIn)
+    let isPublish = refusal == nil && (command == .publish || command == .spublish)
+    let joinsChange = refusal == nil && subscriptions.change?.hasRoom(for: command, names: request.count - 1) == true
+    guard isPublish && subscriptions.change == nil || joinsChange || finishEarlierCommands(client) else { return false }
+    if !exchange(&hasBegun, with: true) {
+      isSilent = replyMode != .on
+      if replyMode == .skip { replyMode = .on }
+      redis.edge.counters.requests += 1
+    }
+    if isPublish { return publish(request, sharded: command == .spublish, client) }
+    do throws(RedisError) {
+      if let refusal { throw refusal }
+      guard let command else { return try runUnknownCommand(request, client) }
+      return try run(command, request, client)
+    } catch {
+      reply(client) { $0.append(error: error) }
+      return true
+    }
+  }
+
+  @inline(__always) private func refusal(of command: RedisCommand?, _ request: RedisRequest, mustSignIn: Bool) -> RedisError? {
+    guard let command else { return nil }
+    guard command.arguments.contains(request.count - 1) else { return .argumentCount(of: command.rawValue) }
+    if mustSignIn, !command.isAllowedBeforeSignIn { return RedisError(code: "NOAUTH", "Authentication required.") }
+    guard version == .two, !subscriptions.isEmpty, !command.isAllowedWhileSubscribed else { return nil }
+    return .notWhileSubscribed(command.hasSubcommands ? "\(command.rawValue)|\(request.keyword(1))" : command.rawValue)
+  }
+
+  /// Returns false if the next command must wait.
+  private func finishEarlierCommands(_ client: Client) -> Bool {
+    commitChange(client)
+    if !publishes.isEmpty { pause = .replies }
+    return pause == .nothing && !hasEnded
+  }
+
+  func reply(_ client: Client, _ content: (inout ByteBuffer) -> Void) { if !isSilent { client.write(content) } }
+
+  /// Continues with the input after a pause. Not while `receive` runs.
+  func resume(_ client: Client) {
+    pause = .nothing
+    client.resumeInput()
+  }
+
+  /// Lets other clients go first. The timer then continues what has waited, whether that is reading or the input.
+  func continueLater(after delay: TimeSpan = Sweep.pause, _ client: Client) {
+    if !exchange(&isTimerSet, with: true) { client.setTimer(after: delay) }
+  }
+
+  // MARK: Events
+
+  func handle(_ event: ClientEvent, _ client: Client) {
+    switch event {
+    case .started: expectSignIn(client)
+    case .timer:
+      isTimerSet = false
+      guard checkSignInTime(client) else { return }
+      if exchange(&subscriptions.isReadingDelayed, with: false) { client.continueReading() }
+      if pause == .timer { resume(client) }
+    case .signedIn(let result):
+      signedIn(result, client)
+      if !hasEnded { resume(client) }
+    case .accessEnded(let reason): end(with: RedisError(code: "NOPERM", reason.explanation), client)
+    case .inputEnded, .drain:
+      isEnding = true
+      if publishes.isEmpty { client.closeWhenSent() }
+    case .ended:
+      (isEnding, hasEnded) = (true, true)
+      stopCounting()
+    default: client.handleByDefault(event)
+    }
+  }
+
+  /// Closes the connection. The error says why, unless the client would take it for the reply to a command.
+  func end(with error: RedisError, _ client: Client) {
+    guard !hasEnded else { return }
+    if publishes.isEmpty { client.write { $0.append(error: error) } }
+    client.closeWhenSent()
+  }
+}
+
+extension RedisError {
+  static func notWhileSubscribed(_ command: String) -> RedisError {
+    RedisError("Can't execute '\(command)': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context")
+  }
+}

@@ -1,0 +1,133 @@
+internal import Core
+internal import EdgeKit
+internal import SubscriberCounts
+
+/// The channels and patterns of one client. Each has the number of the change that added it, and receives messages once that is confirmed.
+struct RedisSubscriptions {
+  struct Pattern {
+    let glob: Glob
+    /// Selects at least the topics whose channels match.
+    let filter: Filter
+    let change: Int
+  }
+
+  /// By their topics.
+  private(set) var channels = ByteKeyTable<Int>()
+  private(set) var shardChannels = ByteKeyTable<Int>()
+  private(set) var patterns: [Pattern] = []
+  /// The change that is not confirmed yet.
+  var change: SubscriptionChange?
+  var confirmedChanges = 0
+
+  /// Whether reading waits for the timer.
+  var isReadingDelayed = false
+  /// What matching patterns has cost in the turn with this time.
+  var matching = (turn: Instant.zero, cost: 0)
+
+  var isEmpty: Bool { channels.isEmpty && shardChannels.isEmpty && patterns.isEmpty }
+
+  /// The number in a confirmation. Redis counts shard channels separately.
+  func count(with kind: SubscriptionKind) -> Int { kind == .shardChannel ? shardChannels.count : channels.count + patterns.count }
+
+  func receives(_ topic: UnsafeRawBufferPointer) -> Bool { (channels[topic] ?? shardChannels[topic]).map { $0 <= confirmedChanges } ?? false }
+
+  func contains(_ subscription: CountedSubscription) -> Bool {
+    switch subscription {
+    case .channel(let topic): topic.bytes.withUnsafeBytes { channels[$0] ?? shardChannels[$0] } != nil
+    case .pattern(let glob, _): patterns.contains { $0.glob.text == glob.text }
+    }
+  }
+
+  /// Several patterns can have the same filter, and a pattern without wildcards has that of a channel.
+  func needs(_ filter: Filter) -> Bool { filter.bytes.withUnsafeBytes { channels[$0] != nil } || patterns.contains { $0.filter == filter } }
+
+  func last(_ kind: SubscriptionKind) -> CountedSubscription? {
+    func topic(_ table: ByteKeyTable<Int>) -> Topic? {
+      table.isEmpty ? nil : table.withKey(at: table.count - 1) { Topic(trusting: Bytes(copying: $0)) }
+    }
+    switch kind {
+    case .channel: return topic(channels).map { .channel($0) }
+    case .shardChannel: return topic(shardChannels).map { .channel($0) }
+    case .pattern: return patterns.last.map { .pattern($0.glob, within: $0.filter) }
+    }
+  }
+
+  var last: CountedSubscription? { last(.channel) ?? last(.shardChannel) ?? last(.pattern) }
+
+  mutating func insert(_ subscription: CountedSubscription) {
+    let number = confirmedChanges + 1
+    switch subscription {
+    case .channel(let topic):
+      topic.bytes.withUnsafeBytes { _ = ChannelName.isSharded($0) ? shardChannels.insert($0, default: number) : channels.insert($0, default: number) }
+    case .pattern(let glob, let filter): patterns.append(Pattern(glob: glob, filter: filter, change: number))
+    }
+  }
+
+  mutating func remove(_ subscription: CountedSubscription) {
+    switch subscription {
+    case .channel(let topic): topic.bytes.withUnsafeBytes { _ = channels.remove($0) ?? shardChannels.remove($0) }
+    case .pattern(let glob, _): if let index = patterns.lastIndex(where: { $0.glob.text == glob.text }) { patterns.remove(at: index) }
+    }
+  }
+}
+
+/// Channels and patterns that are added, or removed, in one step. They can belong to several commands.
+final class SubscriptionChange {
+  let isAdding: Bool
+  /// The confirmations and errors. They are sent when the subscriptions have started, and the whole cluster counts the change.
+  var replies = ByteBuffer()
+  var names = 0
+  /// The subscriptions and the filters that are added or removed.
+  var subscriptions: [CountedSubscription] = []
+  var filters: [Filter] = []
+  var request: SubscriptionRequest?
+  var isCommitted = false
+  /// How many answers are missing.
+  var awaited = 0
+
+  init(isAdding: Bool) { self.isAdding = isAdding }
+
+  func hasRoom(for command: RedisCommand?, names more: Int) -> Bool {
+    command?.change?.isAdding == isAdding && names + max(1, more) <= RedisLimits.namesPerStep
+  }
+}
+
+extension CountedSubscription {
+  var filter: Filter {
+    switch self {
+    case .channel(let topic): Filter(topic)
+    case .pattern(_, let filter): filter
+    }
+  }
+
+  /// The channel or the pattern, as the client has written it.
+  var name: Bytes {
+    switch self {
+    case .channel(let topic):
+      topic.bytes.withUnsafeBytes { ChannelName.withName(of: $0, sharded: ChannelName.isSharded($0)) { Bytes(copying: $0) } } ?? Bytes()
+    case .pattern(let glob, _): glob.text
+    }
+  }
+}
+
+extension Topic {
+  /// Nil if the channel is too long.
+  init?(channel: UnsafeRawBufferPointer, sharded: Bool = false) {
+    guard channel.count <= Topic.maximumLength else { return nil }
+    let bytes = ChannelName.withTopic(of: channel, sharded: sharded) { Bytes(copying: $0) }
+    guard bytes.count <= Topic.maximumLength else { return nil }
+    self.init(trusting: bytes)
+  }
+}
+
+extension Filter {
+  /// Selects everything below the levels with which all matches of the pattern begin. Nil if these are too long.
+  init?(covering glob: Glob) {
+    let prefix = glob.literalPrefix
+    let isLiteral = glob.isLiteral
+    let length = isLiteral ? prefix.count : prefix.withUnsafeBytes { $0.lastIndex(of: UInt8(ascii: "/")) }.map { $0 + 1 } ?? 0
+    let levels = isLiteral || length > 0 ? prefix.slice(0..<length).withUnsafeBytes { Topic(channel: $0) }?.bytes : Bytes()
+    guard let levels else { return nil }
+    do throws(TopicError) { try self.init(isLiteral ? levels : Bytes(joining: [levels, Bytes("#")])) } catch { return nil }
+  }
+}

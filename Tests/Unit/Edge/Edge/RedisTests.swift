@@ -1,0 +1,96 @@
+import Core
+import EdgeKit
+import Feeds
+import Reading
+import Redis
+import Testing
+
+@testable import Edge
+
+/// What depends on time, or on the order of events. `test_redis.py` checks the commands.
+@Suite("Redis")
+struct RedisTests {
+  @Test("A message waits for the previous one only if that belongs to another shard")
+  func order() throws {
+    let harness = try EdgeHarness()
+    let (one, other) = (harness.topic(in: 3), harness.topic(in: 0))
+    harness.shards[3].refusal = .diskFull
+    let client = try harness.connect(speaking: .redis)
+    client.send("PUBLISH \(other) a\r\nPUBLISH \(other) b\r\nPUBLISH \(one) c\r\nPUBLISH \(other) d\r\nPING\r\n")
+    harness.settle()
+    #expect(client.words().map { $0.prefix(5) } == [":0", ":0", "-ERR ", ":0", "+PONG"])
+    harness.shards[3].isSilent = true
+    client.send("PUBLISH \(one) e\r\nPUBLISH \(one) f\r\nPUBLISH \(other) g\r\n")
+    harness.settle()
+    #expect(harness.shards[0].log.count == 3 && harness.edge.connections[slot: 0]?.undecodedBytes == "PUBLISH \(other) g\r\n".utf8.count)
+  }
+
+  @Test("A subscriber that is behind gets no earlier messages for a new subscription")
+  func behind() throws {
+    let harness = try EdgeHarness(shards: 1) { ($0.fanout.recentCacheBytes, $0.reading.window, $0.reading.pageBytes) = (8 << 10, 8 << 10, 8 << 10) }
+    let client = try harness.connect(buffer: 4096, speaking: .redis, sending: "PSUBSCRIBE n*\r\n")
+    client.isStalled = true
+    for _ in 0..<100 { harness.publish("news", String(repeating: "x", count: 1000)) }
+    client.send("SUBSCRIBE news\r\nPSUBSCRIBE *s\r\n")
+    harness.settle()
+    client.isStalled = false
+    harness.settle()
+    harness.publish("news", "last")
+    let kinds = client.words().filter { $0.hasSuffix("message") || $0.hasSuffix("subscribe") }
+    #expect(kinds == ["psubscribe"] + repeatElement("pmessage", count: 100) + ["subscribe", "psubscribe", "message", "pmessage", "pmessage"])
+  }
+
+  @Test("A subscriber stays connected when one of its topics is closed, and is sent only messages")
+  func closed() throws {
+    let harness = try EdgeHarness()
+    let client = try harness.connect(speaking: .redis, sending: "SUBSCRIBE a b\r\n")
+    _ = try harness.connect(sending: post("/v1/topics/a", "", "Tidings-Close: true"))
+    harness.publish("b", "hello")
+    #expect(client.words().filter { $0.first?.isLetter == true } == ["subscribe", "a", "subscribe", "b", "message", "b", "hello"])
+  }
+
+  @Test("Many channels, and patterns that are costly to match, take several turns")
+  func steps() throws {
+    let harness = try EdgeHarness(shards: 1)
+    let client = try harness.connect(speaking: .redis)
+    client.send("SUBSCRIBE " + (0..<600).map { "c\($0)" }.joined(separator: " ") + "\r\n")
+    harness.turn()
+    #expect(harness.shards[0].heldFilters.count == 256)
+    harness.settle()
+    #expect(client.words().last == ":600")
+
+    let costly = try harness.connect(speaking: .redis, sending: "PSUBSCRIBE a/*\(String(repeating: "?", count: 100))*\r\n")
+    for _ in 0..<60 { harness.publish("a/" + String(repeating: "x", count: 100), "", settling: false) }
+    harness.settle()
+    let first = costly.words().count { $0 == "pmessage" }
+    harness.advance(by: .milliseconds(20))
+    #expect(first < 60 && costly.words().count { $0 == "pmessage" } == 60)
+  }
+
+  @Test("A client that may do nothing has ten seconds to sign in, also if its password is checked later")
+  func signInTime() throws {
+    let harness = try AccessFixture("user reader subscribe #").harness
+    let (silent, late, wrong) = (try harness.connect(speaking: .redis), try harness.connect(speaking: .redis), try harness.connect(speaking: .redis))
+    harness.advance(by: .seconds(9))
+    late.send("AUTH reader secret\r\nPING\r\n")
+    wrong.send("AUTH writer guess\r\n")
+    harness.advance(by: .seconds(2))
+    harness.pages.checkPasswords()
+    harness.advance(by: .seconds(30))
+    #expect([silent, late, wrong].map(\.hasEnded) == [true, false, true] && late.words() == ["+OK", "+PONG"])
+  }
+}
+
+extension EdgeHarness {
+  fileprivate func connect(buffer: Int? = nil, speaking listener: ListenerProtocol, sending text: String) throws -> TestClient {
+    let client = try connect(buffer: buffer, speaking: listener)
+    client.send(text)
+    settle()
+    return client
+  }
+}
+
+extension TestClient {
+  /// All lines so far.
+  fileprivate func words() -> [Substring] { String(decoding: received, as: UTF8.self).split(separator: "\r\n") }
+}

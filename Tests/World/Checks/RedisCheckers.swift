@@ -1,0 +1,56 @@
+internal import Core
+
+/// Checks that a Redis subscription receives each message of one topic once and in order, from its confirmation on.
+struct RedisDeliveryChecker {
+  let topic: Int
+  private let shard: Int
+  /// Indices in the records of the shard: after the last delivery, and from where on no message may be left out.
+  private var next = 0
+  private var firstRequired: Int
+
+  /// The client has just received the confirmation.
+  init(topic: Int, shard: Int, _ ledger: Ledger) { (self.topic, self.shard, firstRequired) = (topic, shard, ledger.shards[shard].records.count) }
+
+  /// Returns what is wrong with a delivery, or nil.
+  mutating func check(_ message: UInt32, _ ledger: Ledger) -> String? {
+    guard let index = ledger.shards[shard].records[next...].firstIndex(where: { $0.message == message && $0.topic == topic }) else {
+      return "received message \(message) (\(ledger.positionText(of: message))) twice, out of order, or in the wrong channel"
+    }
+    if let skipped = missing(before: index, ledger) { return "received message \(message), but not message \(skipped) before it" }
+    next = index + 1
+    // It is not known which copy of a repeated message this is.
+    firstRequired = ledger.topicMessages.mayRepeat(message) ? max(firstRequired, next) : next
+    return nil
+  }
+
+  /// A message that the client must still receive.
+  func missing(before end: Int = .max, _ ledger: Ledger) -> UInt32? {
+    ledger.shards[shard].records.prefix(end).dropFirst(firstRequired).first {
+      $0.topic == topic && $0.expiresAt == nil && !ledger.topicMessages.mayRepeat($0.message)
+    }?.message
+  }
+}
+
+/// Checks that the messages of one Redis connection are committed in the order in which it has sent them, also in different shards.
+struct RedisOrderChecker {
+  private var unanswered: [(message: UInt32, overtakenBy: UInt32?)] = []
+  private var lastAcknowledged: Position?
+
+  mutating func sent(_ message: UInt32) { unanswered.append((message, nil)) }
+
+  /// The ledger has no order between shards, so call this often.
+  mutating func observe(_ ledger: Ledger) {
+    guard let newest = unanswered.lastIndex(where: { ledger.isCommitted($0.message) }) else { return }
+    for index in 0..<newest where !ledger.isCommitted(unanswered[index].message) { unanswered[index].overtakenBy = unanswered[newest].message }
+  }
+
+  /// Returns what is wrong with the reply to the oldest message, or nil.
+  mutating func answered(_ message: UInt32, isAcknowledged: Bool, _ ledger: Ledger) -> String? {
+    let overtakenBy = unanswered.removeFirst().overtakenBy
+    guard isAcknowledged else { return nil }
+    guard let position = ledger.position(of: message) else { return "message \(message) was acknowledged, but it is not committed" }
+    if let overtakenBy { return "message \(overtakenBy) was committed before message \(message)" }
+    guard let last = exchange(&lastAcknowledged, with: position), last.shard == position.shard, last.offset > position.offset else { return nil }
+    return "message \(message) is at \(position), before the previous one at \(last)"
+  }
+}
