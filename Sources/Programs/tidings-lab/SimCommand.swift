@@ -126,6 +126,7 @@ enum SimCommand {
       "acknowledged      \(report.acknowledged)",
       "delivered         \(report.deliveries), all checked; \(report.gaps) gap notices",
       "MQTT              \(report.mqttAcknowledged) acknowledged, \(report.mqttDeliveries) delivered, all checked; \(report.wills) wills",
+      "Redis             \(report.redisAcknowledged) acknowledged, \(report.redisDeliveries) delivered, all checked",
       "streams           \(report.streamsCreated) created, \(report.streamsClosed) closed, \(report.streamsDeleted) deleted, "
         + "\(report.streamsExpired) expired; \(report.streamReads) reads, all checked; "
         + "\(report.erasedBytes / 1024) KiB of deleted messages removed from the disks",
