@@ -33,10 +33,10 @@ LABEL org.opencontainers.image.title="Tidings" \
       org.opencontainers.image.base.name="debian:bookworm-slim"
 # Loopback in a container cannot be reached from outside, so the node listens on all addresses. It therefore does not start until you
 # configure access (--auth).
-ENV TIDINGS_HTTP=0.0.0.0:8080 TIDINGS_MQTT=0.0.0.0:1883 TIDINGS_DATA=/var/lib/tidings
+ENV TIDINGS_HTTP=0.0.0.0:8080 TIDINGS_MQTT=0.0.0.0:1883 TIDINGS_REDIS=0.0.0.0:6379 TIDINGS_DATA=/var/lib/tidings
 USER tidings
 WORKDIR /var/lib/tidings
-EXPOSE 8080 1883 7400/tcp 7400/udp
+EXPOSE 8080 1883 6379 7400/tcp 7400/udp
 STOPSIGNAL SIGTERM
 # This checks http://127.0.0.1:8080, or the address in TIDINGS_URL.
 HEALTHCHECK --interval=3s --timeout=3s --start-period=30s --retries=3 CMD ["tidings", "status", "--ready"]

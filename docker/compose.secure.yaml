@@ -2,7 +2,7 @@
 #
 #     cat secure/env >>.env && docker compose up -d
 #
-# The load balancer then accepts only encrypted connections: https://localhost:8443, and MQTT on port 8883.
+# The load balancer then accepts only encrypted connections: https://localhost:8443, MQTT on port 8883, and Redis pub/sub on 7380.
 
 x-node: &node
   environment:

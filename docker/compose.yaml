@@ -1,4 +1,5 @@
-# Three brokers, any number of edges, and a load balancer on http://127.0.0.1:8080, with MQTT on 127.0.0.1:1883. In this folder, run:
+# Three brokers, any number of edges, and a load balancer on http://127.0.0.1:8080, with MQTT on port 1883 and Redis pub/sub on 7379.
+# In this folder, run:
 #
 #     docker compose up -d
 #
@@ -77,7 +78,10 @@ services:
   balancer:
     image: tidings-balancer
     build: balancer
-    ports: ["${TIDINGS_PUBLISH:-127.0.0.1:8080}:8080", "${TIDINGS_PUBLISH_MQTT:-127.0.0.1:1883}:1883"]
+    ports:
+      - "${TIDINGS_PUBLISH:-127.0.0.1:8080}:8080"
+      - "${TIDINGS_PUBLISH_MQTT:-127.0.0.1:1883}:1883"
+      - "${TIDINGS_PUBLISH_REDIS:-127.0.0.1:7379}:6379" # On many hosts, a Redis has port 6379.
     depends_on:
       edge: { condition: service_healthy }
     restart: unless-stopped

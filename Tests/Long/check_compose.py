@@ -83,7 +83,7 @@ def wait_scraped(prometheus, nodes):
 
 
 def check_page(release, other):
-    ports = {written: str(free_port()) for written in ("8080", "1883", "8443", "8883")}
+    ports = {written: str(free_port()) for written in ("8080", "1883", "7379", "8443", "8883", "7380")}
     prometheus = Port()
     with release_copy(release) as folder:
         run("tar", "-xzf", next(folder.glob("tidings-*-linux-*.tar.gz")), "-C", folder, "--strip-components=1")
@@ -111,7 +111,8 @@ class Containers:
     def __init__(self, folder):
         self.folder = folder
         self.balancer, self.mqtt = Port(), Port()
-        self.variables = os.environ | {"COMPOSE_PROJECT_NAME": PROJECT, "TIDINGS_PUBLISH": self.balancer.address, "TIDINGS_PUBLISH_MQTT": self.mqtt.address}
+        self.variables = os.environ | {
+            "COMPOSE_PROJECT_NAME": PROJECT, "TIDINGS_PUBLISH": self.balancer.address, "TIDINGS_PUBLISH_MQTT": self.mqtt.address, "TIDINGS_PUBLISH_REDIS": Port().address}
 
     def compose(self, *words):
         return run(*COMPOSE.split(), *words, cwd=self.folder, env=self.variables)

@@ -19,7 +19,7 @@ access:
   passwords: false
 
 tls:
-  # A Secret of type kubernetes.io/tls. With it, the Service offers only HTTPS and MQTT with TLS.
+  # A Secret of type kubernetes.io/tls. With it, the Service offers only HTTPS, and MQTT and Redis pub/sub with TLS.
   secret: ""
   # Whether the authority in its key ca.crt identifies clients by their certificates.
   clientCertificates: false

@@ -5,7 +5,7 @@ RUN apt-get update && apt-get install -y --no-install-recommends haproxy && rm -
 COPY haproxy.cfg /etc/haproxy/haproxy.cfg
 # A fixed number, because the certificate belongs to this user.
 USER 7401:7401
-EXPOSE 8080 1883
+EXPOSE 8080 1883 6379
 # With the default signal, USR1, HAProxy would wait until the last stream ends.
 STOPSIGNAL SIGTERM
 HEALTHCHECK --interval=3s --timeout=3s --start-period=30s --retries=3 CMD ["bash", "-c", "exec 3<>/dev/tcp/127.0.0.1/9999 && echo 'show stat' >&3 && grep -q '^edges,BACKEND,.*,UP,' <&3"]

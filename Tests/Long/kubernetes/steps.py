@@ -319,7 +319,7 @@ def outside(follow_page):
     # The API server checks the Ingress, but no controller serves it here.
     follow_page()
     service = get("service tidings")["spec"]
-    assert [port["port"] for port in service["ports"]] == [443, 8883]
+    assert [port["port"] for port in service["ports"]] == [443, 8883, 6380]
     context = ssl.create_default_context(cafile=FOLDER / "tidings-certificates" / "ca.pem")
 
     def answer(port, request):
@@ -328,6 +328,7 @@ def outside(follow_page):
             return connection.recv(4096)
     assert answer(443, f"GET /v1/events?topic=news/hello&since=earliest HTTP/1.1\r\nHost: {name}\r\n\r\n".encode()).startswith(b"HTTP/1.1 200")
     assert answer(8883, b"\x10\x0d\x00\x04MQTT\x04\x02\x00\x3c\x00\x01a") == b"\x20\x02\x00\x00"
+    assert answer(6380, b"PING\r\n") == b"+PONG\r\n"
 
 
 @step("Uninstall", load=False)

@@ -116,7 +116,7 @@ def processes_with(text):
 class UpTests(unittest.TestCase):
     def test_single(self):
         """cluster/up --single starts a node, prints commands that work, and stops on Ctrl-C"""
-        port = free_port()
+        port = free_ports(2)
         with tempfile.TemporaryDirectory(prefix="tidings-test-") as folder, Up("--single", "--data", f"{folder}/data", "--http", f"127.0.0.1:{port}") as up:
             self.assertEqual(len(up.commands()), 3, up.lines)
             *subscribe_commands, command = up.commands()
@@ -128,20 +128,21 @@ class UpTests(unittest.TestCase):
                 until(lambda: subscribers[0].stdout.readline() == "data: two coffees\n", 5, "the output of curl")
                 second = subprocess.run([UP, "--single", "--http", f"127.0.0.1:{port}"], capture_output=True, text=True)
                 self.assertEqual(second.returncode, 1)
-                self.assertIn("is in use", second.stderr)
+                self.assertIn(f"127.0.0.1:{port}, 127.0.0.1:{port + 1} are in use", second.stderr)
                 self.assertEqual(up.interrupt(), 0)
             finally:
                 kill_all(subscribers)
             self.assertEqual(processes_with(folder), [])
-            wrong = subprocess.run([UP, "--data", f"{folder}/data", "--http", f"127.0.0.1:{free_ports(12)}"], capture_output=True, text=True)
+            wrong = subprocess.run([UP, "--data", f"{folder}/data", "--http", f"127.0.0.1:{free_ports(14)}"], capture_output=True, text=True)
             self.assertEqual(wrong.returncode, 1)
             self.assertIn("holds the data of one node; run it with --single", wrong.stderr)
 
     def test_tls(self):
-        """cluster/up --tls also accepts HTTPS and MQTT with TLS, and prints commands that work"""
+        """cluster/up --tls also accepts HTTPS, and MQTT and Redis pub/sub with TLS, and prints commands that work"""
         with tempfile.TemporaryDirectory(prefix="tidings-test-") as folder:
-            with Up("--single", "--tls", "--data", f"{folder}/data", "--http", f"127.0.0.1:{free_ports(3)}") as up:
-                curl, subscribe = [line.strip() for line in up.lines if "ca.pem " in line]
+            with Up("--single", "--tls", "--data", f"{folder}/data", "--http", f"127.0.0.1:{free_ports(5)}") as up:
+                curl, subscribe, ping = [line.strip() for line in up.lines if "ca.pem " in line]
+                self.assertEqual(subprocess.check_output(ping, shell=True), b"PONG\n")
                 self.assertIn('"certificates"', subprocess.run(curl, shell=True, capture_output=True, text=True).stdout)
                 publish = subscribe.replace("mosquitto_sub", "mosquitto_pub").replace("orders/#", "orders/42") + " -r -m 'two coffees'"
                 subprocess.run(publish, shell=True, check=True)
@@ -150,7 +151,7 @@ class UpTests(unittest.TestCase):
 
     def test_cluster(self):
         """cluster/up starts a cluster of 3 brokers and 2 edges, survives and restarts a killed broker, stops on Ctrl-C, and keeps its data"""
-        first = free_ports(12)
+        first = free_ports(14)
         options = ["--data", None, "--http", f"127.0.0.1:{first}"]
         with tempfile.TemporaryDirectory(prefix="tidings-test-") as folder:
             options[1] = f"{folder}/data"
@@ -159,6 +160,8 @@ class UpTests(unittest.TestCase):
                 for name in ("edge-1", "edge-2", "broker-1", "broker-2", "broker-3"):
                     self.assertIn(name, output)
                 self.assertIn("The cluster is healthy (brokers: 3, edges: 2)", output)
+                backplane = next(line.split()[-2] for line in up.lines if line.strip().startswith("edge-2"))
+                self.assertEqual(subprocess.check_output(["redis-cli", "-u", f"redis://{backplane}", "ping"]), b"PONG\n")
                 *subscribe_commands, command = up.commands()
                 self.assertIn(str(first), subscribe_commands[0])
                 self.assertIn(str(first + 1), command, "the command must publish at the other edge")

@@ -87,12 +87,16 @@ tls:
 {{- /* Not the number of brokers: scaling would then restart all of them. The others join the cluster that the first ones form. */}}
 - {name: TIDINGS_BOOTSTRAP_EXPECT, value: "{{ include "tidings.replicasPerShard" $ }}"}
 - {name: TIDINGS_MQTT, value: "off"}
+- {name: TIDINGS_REDIS, value: "off"}
 {{- else if $.Values.tls.secret }}
 - {name: TIDINGS_HTTPS, value: "0.0.0.0:8443"}
 - {name: TIDINGS_MQTTS, value: "0.0.0.0:8883"}
+- {name: TIDINGS_REDIS_TLS, value: "0.0.0.0:6380"}
 - {name: TIDINGS_MQTT, value: "off"}
+- {name: TIDINGS_REDIS, value: "off"}
 {{- else }}
 - {name: TIDINGS_MQTT, value: "0.0.0.0:1883"}
+- {name: TIDINGS_REDIS, value: "0.0.0.0:6379"}
 {{- end }}
 {{- if not $.Values.access.enabled }}
 - {name: TIDINGS_AUTH, value: none}

@@ -14,9 +14,11 @@ spec:
     {{- if .Values.tls.secret }}
     - {name: https, port: 443, targetPort: https, appProtocol: https}
     - {name: mqtts, port: 8883, targetPort: mqtts}
+    - {name: redis-tls, port: 6380, targetPort: redis-tls}
     {{- else }}
     - {name: http, port: 80, targetPort: http, appProtocol: http}
     - {name: mqtt, port: 1883, targetPort: mqtt}
+    - {name: redis, port: 6379, targetPort: redis}
     {{- end }}
 ---
 apiVersion: apps/v1
@@ -42,8 +44,10 @@ spec:
             {{- if .Values.tls.secret }}
             - {name: https, containerPort: 8443}
             - {name: mqtts, containerPort: 8883}
+            - {name: redis-tls, containerPort: 6380}
             {{- else }}
             - {name: mqtt, containerPort: 1883}
+            - {name: redis, containerPort: 6379}
             {{- end }}
             - {name: cluster, containerPort: 7400}
             - {name: gossip, containerPort: 7400, protocol: UDP}

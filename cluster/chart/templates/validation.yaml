@@ -32,7 +32,7 @@
 {{- end }}
 {{- range $role := list "broker" "edge" }}
 {{- range $option, $_ := include "tidings.options" (list $ $role) | fromYaml }}
-{{- if has $option (splitList " " "role node http https mqtt mqtts cluster advertise join bootstrap-expect data drain-window auth access jwt-secret-file password-file cluster-secret-file certificate key client-ca") }}
+{{- if has $option (splitList " " "role node http https mqtt mqtts redis redis-tls cluster advertise join bootstrap-expect data drain-window auth access jwt-secret-file password-file cluster-secret-file certificate key client-ca") }}
 {{- fail (printf "The chart sets the option '%s' itself. Remove it from the options; values.yaml describes the values to use instead." $option) }}
 {{- end }}
 {{- end }}
