@@ -12,7 +12,7 @@ internal import Reading
 final class Polls {
   private let consumers: ConsumerService
   private let presence: PresenceService
-  private let transport: Transport
+  fileprivate let transport: Transport
   private let format: EventFormat
 
   init(_ registry: Registry) {
@@ -24,16 +24,19 @@ final class Polls {
 
   func start(_ query: ReadQuery, _ cursor: StoredCursor?, _ parameters: ReadParameters, _ request: Request) throws(Problem) {
     let (client, wait) = (request.client, TimeSpan.seconds(parameters.waitSeconds ?? 0))
-    let problem = client.poll(PollRequest(query, as: format, limit: parameters.limit, wait: wait)) { [self] result in
-      presence.pause(client)
-      switch result {
-      case .failure(let error): request.respond(Problem(error))
-      case .success(let result): acknowledge(result, cursor, request) { Self.respond(with: result, waits: wait > .zero, request) }
-      }
-    }
-    if let problem { throw problem }
-    if wait > .zero { client.speak(LongPoll(request, transport)) }
+    let poll = PendingPoll(request, self, advancing: cursor, waits: wait > .zero)
+    if let problem = client.poll(PollRequest(query, as: format, limit: parameters.limit, wait: wait), then: { poll.finish($0) }) { throw problem }
+    if poll.waits { client.speak(poll) }
     presence.apply(parameters.presence, client)
+  }
+
+  fileprivate func finish(_ poll: PendingPoll, _ result: Result<PollResult, ShardError>) {
+    let request = poll.request
+    presence.pause(request.client)
+    switch result {
+    case .failure(let error): request.respond(Problem(error))
+    case .success(let result): acknowledge(result, poll.cursor, request) { Self.respond(with: result, waits: poll.waits, request) }
+    }
   }
 
   /// A response with messages waits for the acknowledgement, which the client's next poll could otherwise overtake on another event loop or node.
@@ -82,13 +85,21 @@ final class Polls {
   }
 }
 
-/// A client whose poll may wait.
-private final class LongPoll: RequestProtocol {
+/// All that a poll needs for its response, in one small object. If the poll may wait, this is the protocol of its client meanwhile.
+private final class PendingPoll: RequestProtocol {
   let request: Request
-  private let transport: Transport
-  var profile: ClientProfile { ClientProfile(transport) }
+  private let polls: Polls
+  @OnDemand private(set) var cursor: StoredCursor?
+  let waits: Bool
 
-  init(_ request: Request, _ transport: Transport) { (self.request, self.transport) = (request, transport) }
+  init(_ request: Request, _ polls: Polls, advancing cursor: StoredCursor?, waits: Bool) {
+    (self.request, self.polls, self.waits) = (request, polls, waits)
+    self.cursor = cursor
+  }
+
+  var profile: ClientProfile { ClientProfile(polls.transport) }
+
+  func finish(_ result: Result<PollResult, ShardError>) { polls.finish(self, result) }
 
   func handle(_ event: ClientEvent, _ client: Client) {
     switch event {

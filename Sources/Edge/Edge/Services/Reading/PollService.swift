@@ -9,7 +9,8 @@ final class Poll {
   let limit: Int
   /// Nil if it does not wait.
   fileprivate var deadline: Instant?
-  let result = PollResult()
+  /// Nil until it is needed, and while the poll waits. Those that wait usually get a result that they share.
+  private(set) var collected: PollResult?
   fileprivate let then: (Result<PollResult, ShardError>) -> Void
 
   init(_ request: PollRequest, at now: Instant, then: @escaping (Result<PollResult, ShardError>) -> Void) {
@@ -18,6 +19,15 @@ final class Poll {
   }
 
   var waits: Bool { deadline != nil }
+
+  var result: PollResult {
+    let result = collected ?? PollResult()
+    collected = result
+    return result
+  }
+
+  /// Call this when the result has no message and no gap.
+  fileprivate func dropEmptyResult() { if collected?.isBehind == false { collected = nil } }
 
   func add(_ gap: SubscriptionGap) {
     var gap = gap
@@ -56,6 +66,7 @@ final class PollService: EdgeService {
     guard result.count == 0, result.gap == nil, !result.hasEnded, let audience = reader.audience, let deadline = poll.deadline, deadline > now,
       !edge.isDraining, connection.usesOnlyAllowedTopics
     else { return finish(poll, reader, connection) }
+    poll.dropEmptyResult()
     audience.remove(reader: connection.key)
     audience.waiters.append((connection.key, audience.stream.end))
     (connection.reader, connection.waitingPoll) = (nil, reader)

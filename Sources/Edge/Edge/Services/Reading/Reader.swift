@@ -23,7 +23,7 @@ final class Reader: LogReader {
   var isPageWatched = false
   var watchedProgress: UInt64 = 0
   /// Only for the only subscription of a client.
-  var storedCursor: StoredCursor?
+  @OnDemand var storedCursor: StoredCursor?
   /// Whether the reader has everything and is served individually. Its audience then keeps its offsets.
   var isParked = false
   /// Whether the reader is in its audience's list of parked readers, which are woken by matching messages.
