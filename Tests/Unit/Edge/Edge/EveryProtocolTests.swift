@@ -12,8 +12,9 @@ import Testing
 /// What the edge does for every protocol, whether or not the protocol has a line for it.
 @Suite("Every protocol")
 struct EveryProtocolTests {
-  /// The transports that the plug-ins have registered. One that `Speaker` does not know fails all tests.
-  static let transports = (try? EdgeHarness().edge.report().transports.map(\.name)) ?? ["none"]
+  /// The transports that the plug-ins have registered. One that `Speaker` does not know fails all tests. Durable Streams is counted as "sse" and
+  /// "longpoll", but has its own code for both.
+  static let transports = ((try? EdgeHarness().edge.report().transports.map(\.name)) ?? ["none"]) + ["stream-sse", "stream-longpoll"]
   private static let rules = "anyone subscribe news\nusers publish news, messages 10/s"
   private static let count = 600
 
@@ -65,7 +66,11 @@ struct EveryProtocolTests {
     let speaker = try fallBehind(transport)
     harness.shards[0].expire(before: Offset(UInt64(Self.count - 5)))
     let numbers = speaker.readAll()
-    if speaker.text.contains("gap") {
+    if transport.hasPrefix("stream-") {
+      // Durable Streams tells the client, and sends nothing after the gap.
+      #expect(numbers == Array(0..<numbers.count) && numbers.count < Self.count)
+      #expect(speaker.text.contains(transport == "stream-sse" ? "event: tidings.gap" : "HTTP/1.1 410"))
+    } else if speaker.text.contains("gap") {
       #expect(numbers.last == Self.count - 1 && numbers.count < Self.count)
     } else {
       #expect(numbers == Array(0..<numbers.count) && numbers.count < Self.count && speaker.client.hasEnded)
@@ -78,10 +83,11 @@ struct EveryProtocolTests {
     let speaker = try Speaker(transport, subscribingTo: "news", harness)
     _ = try harness.connect(sending: post("/v1/topics/news", "<0>", "Tidings-Close: true", "Authorization: Bearer \(try Speaker.token())"))
     #expect(speaker.readAll() == [0])
-    #expect(speaker.client.hasEnded || speaker.text.split(separator: "<0>").last?.contains("close") == true || speaker.text.contains("tidings-close"))
+    let isMarked = ["tidings-close", "Stream-Closed: true"].contains { speaker.text.contains($0) }
+    #expect(speaker.client.hasEnded || speaker.text.split(separator: "<0>").last?.contains("close") == true || isMarked)
   }
 
-  @Test("A user cannot publish more than its limit", arguments: ["http", "websocket", "mqtt", "redis", "lines"])
+  @Test("A user cannot publish more than its limit", arguments: transports.filter { !Speaker.onlyReceive.contains($0) })
   func rateLimit(transport: String) throws {
     try Speaker(transport, publishing: 100, to: "news", harness)
     #expect((10..<50).contains(harness.shards[0].log.count))
@@ -100,10 +106,15 @@ struct EveryProtocolTests {
 private struct Speaker {
   struct UnknownTransport: Error {}
 
+  /// The transports whose clients publish over another one.
+  static let onlyReceive = ["sse", "ndjson", "longpoll", "stream-sse"]
+
   let client: TestClient
   private let harness: EdgeHarness
   /// The request that a client of polls repeats, without its cursor.
   private var poll: String?
+  /// The header in which it gets its cursor, and the parameter in which it returns it.
+  private var cursor = (header: "Tidings-Cursor", parameter: "cursor")
 
   static func token() throws -> String { try #require(try TokenSigner(secret: AccessFixture.secret).sign(claims: Bytes("{\"sub\":\"ann\"}"))) }
 
@@ -116,6 +127,10 @@ private struct Speaker {
       client.send(request(poll!))
     case "sse": client.send(request("/v1/events?topic=\(topic)", eventStream))
     case "ndjson": client.send(request("/v1/events?topic=\(topic)", "Accept: application/x-ndjson"))
+    case "stream-sse": client.send(request("/v1/streams/\(topic)?live=sse&offset=now"))
+    case "stream-longpoll":
+      (poll, cursor) = ("/v1/streams/\(topic)?live=long-poll", ("Stream-Next-Offset", "offset"))
+      client.send(request(poll! + "&offset=now"))
     case "websocket": client.sendFrame("{\"op\":\"subscribe\",\"id\":1,\"topic\":\"\(topic)\"}")
     case "mqtt": client.send(RawMQTTClient.packet(0x82, [0, 1, 0] + RawMQTTClient.text(topic) + [0]))
     case "redis": client.send("SUBSCRIBE \(topic)\r\n")
@@ -138,7 +153,9 @@ private struct Speaker {
       case "redis": client.send("PUBLISH \(topic) \(payload)\r\n")
       case "websocket": client.sendFrame("{\"op\":\"publish\",\"topic\":\"\(topic)\",\"data\":\"\(payload)\"}")
       case "mqtt": client.send(RawMQTTClient.publish(topic, payload))
-      default: client.send("PUB \(topic) \(payload)\n")
+      case "stream-longpoll": client.send(post("/v1/streams/\(topic)", payload, "Content-Type: text/plain", "Authorization: Bearer \(token)"))
+      case "lines": client.send("PUB \(topic) \(payload)\n")
+      default: throw UnknownTransport()
       }
       harness.settle()
     }
@@ -160,8 +177,8 @@ private struct Speaker {
     client.isStalled = false
     harness.settle()
     var cursors: Set<String> = []
-    while let poll, let cursor = client.responses().last?["Tidings-Cursor"], cursors.insert(cursor).inserted {
-      client.send(request(poll + "&cursor=" + cursor))
+    while let poll, let next = client.responses().last?[cursor.header], cursors.insert(next).inserted {
+      client.send(request(poll + "&\(cursor.parameter)=" + next))
       harness.settle()
     }
     return client.received.split(separator: UInt8(ascii: "<")).dropFirst().compactMap {

@@ -98,11 +98,16 @@ final class ModelShard {
         groupRequests.append(GroupRequest(ticket: ticket, group: shared.group, operation: shared.operation))
         if repliesToGroups { sendGroupReply(.answer(ticket, refusal)) }
       }
-      // The model has no durable streams.
-      if request.operation(as: StreamLookup.self) != nil {
-        outbox.append(.answer(FeatureAnswer(shard: id, ticket: ticket, result: .success(StreamAnswer(nil)))))
+      if let lookup = request.operation(as: StreamLookup.self) {
+        outbox.append(.answer(FeatureAnswer(shard: id, ticket: ticket, result: .success(StreamAnswer(streamStatus(of: lookup.topic))))))
       }
     }
+  }
+
+  /// In the model, every topic is a durable stream of text.
+  private func streamStatus(of topic: Topic) -> StreamStatus {
+    let (properties, name) = (StreamProperties(contentType: Bytes("text/plain")), topic.description)
+    return StreamStatus(properties: properties, isClosed: closed.contains(name), start: .zero, newest: heads[name] ?? .zero)
   }
 
   struct GroupRequest {
