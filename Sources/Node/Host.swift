@@ -32,7 +32,7 @@ public protocol Connections: Sendable {
   func linkNetwork(on loop: any LoopControl) -> any LinkNetwork
 }
 
-/// The sockets that the listeners of one event loop have accepted. `EdgeHost` describes the functions.
+/// The sockets that the listeners of one event loop have accepted. `SocketHost` describes the functions.
 public protocol ClientSockets: AnyObject {
   /// nil if no listener uses TLS.
   var encryption: (any ClientEncryption)? { get }

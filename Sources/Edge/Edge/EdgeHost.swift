@@ -3,10 +3,7 @@ public import Clocks
 public import Core
 public import EdgeKit
 
-/// What an edge needs from the event loop on which it runs: the time, timers, and the sockets of its clients. Nodes provide real sockets, the
-/// simulator simulated ones.
-///
-/// A call costs a few nanoseconds more than a direct one. That is little compared with the system call behind it.
+/// What an edge needs from the event loop on which it runs: the time, timers, and what it shares with the other loops of its node.
 public protocol EdgeHost: AnyObject {
   /// The monotonic time and the time of day of the current turn.
   var instant: Instant { get }
@@ -19,6 +16,22 @@ public protocol EdgeHost: AnyObject {
   /// Requests a turn at this time, which is less than a millisecond away. The turn that was requested before is no longer needed.
   func requestTurn(at deadline: Instant)
 
+  /// Changes how many clients of a kind the node has, over all its event loops, and returns the new number.
+  func changeClientCount(_ count: ClientCount, by change: Int) -> Int
+
+  /// A number that reveals nothing about the others. A node takes it from the system's generator, the simulator from its seed.
+  func randomNumber() -> UInt64
+}
+
+extension EdgeHost {
+  /// Uses a timer that the edge ignores.
+  public func requestTurn(at deadline: Instant) { _ = schedule(TimerKey(PollToken(kind: EdgeReactor.turnTimer).rawValue), at: deadline) }
+}
+
+/// The sockets of an edge's clients. Nodes provide real sockets, the simulator simulated ones.
+///
+/// A call costs a few nanoseconds more than a direct one. That is little compared with the system call behind it.
+public protocol SocketHost: AnyObject {
   /// Starts reporting the socket's events to `EdgeReactor.socketReady`. Each change is reported once, so the edge reads and writes until a call
   /// would block. Returns false if the socket cannot be watched.
   func watch(_ socket: ClientSocket, for connection: PollToken) -> Bool
@@ -39,17 +52,9 @@ public protocol EdgeHost: AnyObject {
   func unacknowledgedBytes(of socket: ClientSocket) -> Int
   /// Closes the socket. With `discardsOutput`, bytes that the client has not received are discarded.
   func close(_ socket: ClientSocket, discardsOutput: Bool)
-
-  /// Changes how many clients of a kind the node has, over all its event loops, and returns the new number.
-  func changeClientCount(_ count: ClientCount, by change: Int) -> Int
-
-  /// A number that reveals nothing about the others. A node takes it from the system's generator, the simulator from its seed.
-  func randomNumber() -> UInt64
 }
 
-extension EdgeHost {
-  /// Uses a timer that the edge ignores.
-  public func requestTurn(at deadline: Instant) { _ = schedule(TimerKey(PollToken(kind: EdgeReactor.turnTimer).rawValue), at: deadline) }
+extension SocketHost {
   public func credentials(of socket: ClientSocket) -> Credentials? { nil }
   public func isEncrypted(_ socket: ClientSocket) -> Bool { false }
   public func applicationProtocol(of socket: ClientSocket) -> String? { nil }

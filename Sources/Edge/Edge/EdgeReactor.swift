@@ -23,7 +23,8 @@ public final class EdgeReactor: EdgeState {
   static let pushTimer: UInt8 = 10
   static let turnTimer: UInt8 = 11
 
-  let host: EdgeSockets
+  let host: any EdgeHost
+  let sockets: EdgeSockets
   unowned(unsafe) let shards: any ShardTransport
   unowned(unsafe) let nodeServices: any NodeServices
 
@@ -67,14 +68,15 @@ public final class EdgeReactor: EdgeState {
   static let readsPerTurn = 8
 
   public init(
-    edge: EdgeReactorID, settings: EdgeSettings, plugins: [any Plugin], host: any EdgeHost, nodeServices: any NodeServices, shards: any ShardTransport
+    edge: EdgeReactorID, settings: EdgeSettings, plugins: [any Plugin], host: any EdgeHost & SocketHost, nodeServices: any NodeServices,
+    shards: any ShardTransport
   ) {
-    let sockets = EdgeSockets(host)
-    self.host = sockets
+    self.host = host
+    sockets = EdgeSockets(host)
     connectionBudget = ConnectionBudget(limit: settings.maximumConnections, host: host)
     self.shards = shards
     self.nodeServices = nodeServices
-    fanout = Fanout(host: sockets, cluster: settings.cluster, shardCount: settings.shardCount, limits: settings.fanout)
+    fanout = Fanout(host: host, sockets: sockets, cluster: settings.cluster, shardCount: settings.shardCount, limits: settings.fanout)
     publishing = PublishingService(shardCount: settings.shardCount, key: EdgeKey(edge: host.randomNumber()))
     super.init(id: edge, settings: settings, node: nodeServices)
     memory = MemoryBudgets(self)
@@ -282,7 +284,7 @@ extension EdgeReactor: EdgeCommands {
   public func hasRoom(for bytes: Int, in shard: ShardID) -> Bool { publishing.hasRoom(for: bytes, in: shard) }
 
   public func accept(_ socket: any CarriedSocket, within carrier: Client, speaking listener: ListenerProtocol) {
-    accept(host.add(socket, within: carrier.connection), speaking: listener)
+    accept(sockets.add(socket, within: carrier.connection), speaking: listener)
   }
 }
 

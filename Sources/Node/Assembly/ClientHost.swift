@@ -7,7 +7,7 @@ internal import Hosting
 internal import Synchronization
 
 /// Gives an edge the sockets and timers of its event loop.
-final class ClientHost: EdgeHost {
+final class ClientHost: EdgeHost, SocketHost {
   /// nil if no listener uses TLS.
   let encryption: (any ClientEncryption)?
   private let loop: EventLoop<NodeReactor>

@@ -193,7 +193,7 @@ extension MQTTSession {
       message.draft = draft
       message.encode(key: message.key, into: &record)
     }
-    if access.identity.isSignedIn { WillSender(access.identity, password: access.password, topic: will.topic.text).encode(into: &record) }
+    if access.identity.isSignedIn { AbsentSender(access.identity, password: access.password, topic: will.topic.text).encode(into: &record) }
     return SessionWill(record: record.freeze(), delay: will.properties.willDelay ?? 0)
   }
 

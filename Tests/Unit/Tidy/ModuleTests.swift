@@ -1,3 +1,4 @@
+import Foundation
 import Testing
 
 /// Rules for the dependencies between modules.
@@ -41,6 +42,21 @@ struct ModuleTests {
     for row in plugins {
       #expect(Set(row.imports).isDisjoint(with: inner), "\(row.name) imports the inside of the edge, the broker or the cluster")
       #expect(row.isPlugin || !row.imports.contains("EdgeKit"), "\(row.name) must be of the kind plugin")
+    }
+  }
+
+  @Test("The code of the edge, the broker and the cluster names no protocol and no feature")
+  func pluginNames() {
+    let names = ["HTTP", "MQTT", "WebSocket", "SSE", "NDJSON", "LongPoll", "Redis", "Consumer", "Presence", "SharedSubscription", "SharedGroup"]
+    // Within an identifier, or at its beginning.
+    let spellings = names.flatMap { name in
+      let lower = name == name.uppercased() ? name.lowercased() : name.prefix(1).lowercased() + name.dropFirst()
+      return [name] + [" ", ".", "(", "["].map { $0 + lower }
+    }
+    for file in SourceTree.here.files where ["Edge", "Broker", "Cluster"].contains(where: { file.path.hasPrefix("Sources/\($0)/") }) {
+      // Comments and literals may name them.
+      let code = file.codeLines.map(\.code).joined(separator: " ")
+      for name in spellings where strstr(code, name) != nil { Issue.record("\(file.path) names '\(name)'; move that code into its plug-in") }
     }
   }
 

@@ -73,7 +73,7 @@ extension Connection: ClientCommands {
   func countMemory() { edge.memory.count(self) }
   func setTimer(after span: TimeSpan) { edge.setTimer(self, after: span) }
   func clearTimer() { edge.clearTimer(self) }
-  var applicationProtocol: String? { edge.host.applicationProtocol(of: socket) }
+  var applicationProtocol: String? { edge.sockets.applicationProtocol(of: socket) }
   var isCarried: Bool { socket.isCarried }
   func closeWhenSent() { edge.closeWhenSent(self) }
   func close() { edge.close(self) }

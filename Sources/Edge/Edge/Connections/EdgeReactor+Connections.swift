@@ -10,16 +10,16 @@ extension EdgeReactor {
     counters.accepted += 1
     guard let served = registry.listeners[listener], let pool = connectionBudget.acquire(mayUseReserve: listener.servesHealthChecks) else {
       refuse(socket, as: listener)
-      return host.close(socket, discardsOutput: false)
+      return sockets.close(socket, discardsOutput: false)
     }
     let now = now
     let key = connections.insert { Connection(self, key: $0, socket: socket, session: served.makeSession(), now: now) }
     guard let connection = connections[key] else { return }
     connection.isFromReserve = pool == .reserve
-    guard host.watch(socket, for: PollToken(kind: Self.connectionKind, key)) else {
+    guard sockets.watch(socket, for: PollToken(kind: Self.connectionKind, key)) else {
       connectionBudget.release(pool)
       connections.remove(key)
-      return host.close(socket, discardsOutput: false)
+      return sockets.close(socket, discardsOutput: false)
     }
     connection.notify(.started)
     // Most clients send something immediately after connecting.
@@ -31,10 +31,10 @@ extension EdgeReactor {
     counters.refused += 1
     guard let refusal = registry.listeners[listener]?.refusal(), !refusal.isEmpty else { return }
     // This fits into the kernel's buffer of a new socket. If the client has already gone, the result does not matter.
-    _ = refusal.withUnsafeBytes { host.send($0.baseAddress.unsafelyUnwrapped, count: $0.count, to: socket) }
-    host.finishSending(socket)
+    _ = refusal.withUnsafeBytes { sockets.send($0.baseAddress.unsafelyUnwrapped, count: $0.count, to: socket) }
+    sockets.finishSending(socket)
     // Unread input would turn the close into a reset, and the client might lose the response.
-    _ = host.receive(from: socket, into: readBuffer)
+    _ = sockets.receive(from: socket, into: readBuffer)
   }
 
   // MARK: Reading
@@ -46,7 +46,7 @@ extension EdgeReactor {
     }
     connection.mayReadMore = false
     for _ in 0..<Self.readsPerTurn where !publishing.isFull {
-      switch host.receive(from: connection.socket, into: readBuffer) {
+      switch sockets.receive(from: connection.socket, into: readBuffer) {
       case .bytes(let count, let mayHaveMore):
         connection.lastActive = now
         receive(UnsafeMutableRawBufferPointer(rebasing: readBuffer[..<count]), on: connection)
@@ -152,7 +152,7 @@ extension EdgeReactor {
   /// Returns whether everything was sent.
   func sendQueued(_ connection: Connection) -> Bool {
     while let segment = connection.output.sharedSegments.first {
-      switch host.send(segment.start, count: segment.count, to: connection.socket) {
+      switch sockets.send(segment.start, count: segment.count, to: connection.socket) {
       case .bytes(let sent):
         fanout.counters.bytes += sent
         connection.transport.sharedBytes += sent
@@ -174,7 +174,7 @@ extension EdgeReactor {
     }
     while connection.output.sent < connection.output.own.count {
       let start = connection.output.own.readPointer + connection.output.sent
-      switch host.send(start, count: connection.output.own.count - connection.output.sent, to: connection.socket) {
+      switch sockets.send(start, count: connection.output.own.count - connection.output.sent, to: connection.socket) {
       case .bytes(let sent):
         fanout.counters.bytes += sent
         connection.output.sent += sent
@@ -219,7 +219,7 @@ extension EdgeReactor {
   /// Closes the sending side, and gives the peer time to notice. An immediate close with unread input would reset the
   /// connection, and the peer might lose the response.
   func finishSending(_ connection: Connection) {
-    host.finishSending(connection.socket)
+    sockets.finishSending(connection.socket)
     drainInput(connection)
     if !connection.isClosed {
       connection.closesWhenSent = false
@@ -230,7 +230,7 @@ extension EdgeReactor {
 
   func drainInput(_ connection: Connection) {
     for _ in 0..<Self.readsPerTurn {
-      switch host.receive(from: connection.socket, into: readBuffer) {
+      switch sockets.receive(from: connection.socket, into: readBuffer) {
       case .bytes: continue
       case .wouldBlock: return
       case .closed, .failed:
@@ -263,7 +263,7 @@ extension EdgeReactor {
     for segment in connection.output.sharedSegments { release(segment) }
     connection.output.sharedSegments.removeAll()
     clearTimer(connection)
-    host.close(connection.socket, discardsOutput: connection.discardsOutput)
+    sockets.close(connection.socket, discardsOutput: connection.discardsOutput)
     if connection.access.digest != nil { connection.setAccess(access.everybody) }
     connections.remove(connection.key)
     connectionBudget.release(connection.budgetPool)

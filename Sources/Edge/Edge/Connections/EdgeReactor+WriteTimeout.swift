@@ -25,7 +25,7 @@ extension EdgeReactor {
         connection.progress = nil
         continue
       }
-      let unacknowledgedBytes = host.unacknowledgedBytes(of: connection.socket)
+      let unacknowledgedBytes = sockets.unacknowledgedBytes(of: connection.socket)
       if unacknowledgedBytes != progress.unacknowledgedBytes {
         connection.progress = (now, unacknowledgedBytes)
       } else if now - progress.at >= settings.writeTimeout {

@@ -4,20 +4,12 @@ internal import Core
 internal import EdgeKit
 
 /// The sockets of the event loop, and the carried ones, which have negative numbers.
-final class EdgeSockets: EdgeHost {
-  private let host: any EdgeHost
+final class EdgeSockets {
+  private let host: any SocketHost
   private var carried = SlotTable<(socket: any CarriedSocket, carrier: Connection)>()
 
-  init(_ host: any EdgeHost) { self.host = host }
+  init(_ host: any SocketHost) { self.host = host }
 
-  var instant: Instant { host.instant }
-  var wallTime: WallTime { host.wallTime }
-  func schedule(_ timer: TimerKey, at deadline: Instant) -> TimerID { host.schedule(timer, at: deadline) }
-  func cancel(_ timer: TimerID) { host.cancel(timer) }
-  func requestImmediateTurn() { host.requestImmediateTurn() }
-  func requestTurn(at deadline: Instant) { host.requestTurn(at: deadline) }
-  func changeClientCount(_ count: ClientCount, by change: Int) -> Int { host.changeClientCount(count, by: change) }
-  func randomNumber() -> UInt64 { host.randomNumber() }
   func applicationProtocol(of socket: ClientSocket) -> String? { socket.isCarried ? nil : host.applicationProtocol(of: socket) }
 
   func add(_ socket: any CarriedSocket, within carrier: Connection) -> ClientSocket {

@@ -10,7 +10,8 @@ protocol EdgeService: AnyObject {
 extension EdgeService {
   var id: EdgeReactorID { edge.id }
   var settings: EdgeSettings { _read { yield edge.settings } }
-  var host: EdgeSockets { edge.host }
+  var host: any EdgeHost { edge.host }
+  var sockets: EdgeSockets { edge.sockets }
   var now: Instant { edge.host.instant }
   var fanout: Fanout { edge.fanout }
   var nodeServices: any NodeServices { edge.nodeServices }

@@ -110,7 +110,7 @@ extension MQTTSessionService {
   /// Publishes a will that is due. The shard's leader sends it to the edge on its own node.
   func publishWill(_ record: Bytes, _ shard: ShardID, _ number: UInt64) {
     guard let length = record.withUnsafeBytes({ RecordView.draftLength($0) }) else { return }
-    let sender = length == record.count ? WillSender.anonymous : WillSender(decoding: record.slice(length..<record.count))
+    let sender = length == record.count ? AbsentSender.anonymous : AbsentSender(decoding: record.slice(length..<record.count))
     record.slice(0..<length).withUnsafeBytes { bytes in
       let view = RecordView(trusting: bytes.baseAddress.unsafelyUnwrapped)
       // The client may have lost the permission during the will's delay, or its node may have failed.

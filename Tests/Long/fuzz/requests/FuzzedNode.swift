@@ -25,7 +25,7 @@ import Wire
 @testable import Replica
 
 /// A real edge with real shards. Only sockets, files and time are simulated.
-final class FuzzedNode: EdgeHost, NodeServices, ShardTransport {
+final class FuzzedNode: EdgeHost, SocketHost, NodeServices, ShardTransport {
   static let cluster = ClusterID(7)
   static let secret = Bytes("a secret of 32 bytes for the fuzzer")
 
@@ -248,7 +248,7 @@ final class FuzzedNode: EdgeHost, NodeServices, ShardTransport {
 
   private func report(_ event: SocketEvents, _ socket: Socket) { if socket.isOpen, let token = socket.token { events.append((token, event)) } }
 
-  // MARK: EdgeHost
+  // MARK: EdgeHost and SocketHost
 
   private subscript(id: ClientSocket) -> Socket { sockets[Int(id.rawValue)] }
 

@@ -8,7 +8,7 @@ import Testing
 @testable import Linux
 
 /// An event loop for tests: a real poller with real sockets, and a clock that only tests advance.
-final class FakeLoop: EdgeHost {
+final class FakeLoop: EdgeHost, SocketHost {
   private(set) var instant = Instant.zero + .seconds(1000)
   private(set) var wallTime = WallTime(milliseconds: 1_760_000_000_000)
   private let poller: EPoller

@@ -71,7 +71,7 @@ final class AccessService: EdgeService {
     }
     // A connection that repeats its own password does not guess. After any other password, it loses this shortcut.
     if connection.access.digest == CredentialDigest(credentials, key: digestKey), isCurrent(connection.access) { return .accepted(connection.access) }
-    let source = host.source(of: connection.socket, forwardedFor: forwardedFor())
+    let source = sockets.source(of: connection.socket, forwardedFor: forwardedFor())
     let attempt = PasswordAttempt(user: user, password: password, from: source, key: gate.key)
     return awaitTurn(WaitingPassword(connection: connection.key, credentials: credentials, attempt: attempt), gate, connection)
   }

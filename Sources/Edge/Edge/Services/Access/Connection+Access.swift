@@ -6,8 +6,8 @@ internal import Reading
 internal import Security
 
 extension Connection {
-  var isEncrypted: Bool { edge.host.isEncrypted(socket) }
-  var socketCredentials: Credentials? { edge.host.credentials(of: socket) }
+  var isEncrypted: Bool { edge.sockets.isEncrypted(socket) }
+  var socketCredentials: Credentials? { edge.sockets.credentials(of: socket) }
   var isAccessCurrent: Bool { edge.access.isCurrent(access) }
 
   func signIn(with credentials: Credentials, forwardedFor: @autoclosure () -> String?) -> SignInResult? {

@@ -75,8 +75,8 @@ extension Fanout {
     let socket = audience.members[index].socket
     let result =
       gathered.count == 1
-      ? host.send(vectors[0].start, count: vectors[0].count, to: socket)
-      : host.send(parts: UnsafePointer(vectors.baseAddress.unsafelyUnwrapped), count: gathered.count, to: socket)
+      ? sockets.send(vectors[0].start, count: vectors[0].count, to: socket)
+      : sockets.send(parts: UnsafePointer(vectors.baseAddress.unsafelyUnwrapped), count: gathered.count, to: socket)
     switch result {
     case .bytes(let sent):
       counters.writes += 1

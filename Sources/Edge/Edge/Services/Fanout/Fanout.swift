@@ -15,7 +15,8 @@ internal import Reading
 /// A delivery to a member that keeps up costs one system call and two written words. Nothing is copied, counted or
 /// allocated. It is confined to its reactor.
 final class Fanout {
-  let host: EdgeSockets
+  let host: any EdgeHost
+  let sockets: EdgeSockets
   let shardCount: Int
   let limits: FanoutLimits
   let renderer: EventRenderer
@@ -49,8 +50,8 @@ final class Fanout {
   private var audiencesWithReaders: [Int] = []
   var counters = FanoutCounters()
 
-  init(host: EdgeSockets, cluster: ClusterID, shardCount: Int, limits: FanoutLimits) {
-    self.host = host
+  init(host: any EdgeHost, sockets: EdgeSockets, cluster: ClusterID, shardCount: Int, limits: FanoutLimits) {
+    (self.host, self.sockets) = (host, sockets)
     self.shardCount = shardCount
     self.limits = limits
     renderer = EventRenderer(cluster: cluster)

@@ -16,7 +16,8 @@ final class FanoutTests {
   private let time = WallTime(milliseconds: 1000)
 
   init() throws {
-    fanout = Fanout(host: EdgeSockets(try FakeLoop()), cluster: ClusterID(1), shardCount: 2, limits: FanoutLimits())
+    let loop = try FakeLoop()
+    fanout = Fanout(host: loop, sockets: EdgeSockets(loop), cluster: ClusterID(1), shardCount: 2, limits: FanoutLimits())
     fanout.addFormat(ServerSentEventEncoder(fanout.renderer, isJSON: false, isChunked: false), of: Transport("sse", index: 0))
     fanout.addFormat(JSONLineEncoder(fanout.renderer, isChunked: false), of: Transport("ndjson", index: 1))
   }

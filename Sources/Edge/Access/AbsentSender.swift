@@ -1,7 +1,8 @@
 public import Core
 internal import Security
 
-/// Who has left an MQTT will. It is stored with the will, so that the node that publishes it can apply the rules of that moment.
+/// The sender of a message that is published after the sender has gone, such as an MQTT will. It is stored with the message, so that the node that
+/// publishes it can apply the rules of that moment.
 ///
 /// ```
 ///   u8 flags (1 from a token, 2 the token itself allows the topic)   optional user, token ID, token key, salt of the password
@@ -9,14 +10,14 @@ internal import Security
 /// ```
 ///
 /// A text is u32 length and bytes. An optional field begins with a byte that says whether it is there.
-public struct WillSender: Sendable {
+public struct AbsentSender: Sendable {
   /// Without its grants.
   private var identity: Identity
   private var isAllowedByToken: Bool
   /// Changes with the user's password, and reveals nothing about it.
   private var passwordSalt: Bytes?
 
-  public static let anonymous = WillSender(.anonymous, password: nil, topic: "")
+  public static let anonymous = AbsentSender(.anonymous, password: nil, topic: "")
 
   public init(_ identity: Identity, password: PasswordCheck?, topic: String) {
     isAllowedByToken = AccessPolicy(AccessFile()).permissions(of: identity).allows(.publish, topic)
@@ -25,7 +26,7 @@ public struct WillSender: Sendable {
     self.identity.grants = []
   }
 
-  /// Whether the client could still publish to the topic. A token that has only expired counts: its expiry is a usual reason for a will.
+  /// Whether the client could still publish to the topic. A token that has only expired counts: its expiry is a usual reason to be gone.
   public func mayPublish(to topic: UnsafeRawBufferPointer, by control: AccessControl, at now: WallTime) -> Bool {
     // The client may have continued with newer tokens, long after the key of its first one was retired.
     let hasExpired = identity.expiresAt.map { $0 <= now } ?? false
@@ -60,9 +61,9 @@ public struct WillSender: Sendable {
 
   /// Returns nil if the bytes end too early.
   public init?(decoding bytes: Bytes) {
-    var reader = FieldReader<WillSenderError>(bytes.bytes)
+    var reader = FieldReader<AbsentSenderError>(bytes.bytes)
     var identity = Identity()
-    do throws(WillSenderError) {
+    do throws(AbsentSenderError) {
       let flags = try reader.u8()
       identity.isFromToken = flags & 1 != 0
       identity.user = try reader.optionalField()?.text
@@ -84,18 +85,18 @@ public struct WillSender: Sendable {
   }
 }
 
-private enum WillSenderError: FieldReaderError { case truncated }
+private enum AbsentSenderError: FieldReaderError { case truncated }
 
-extension FieldReader where Failure == WillSenderError {
+extension FieldReader where Failure == AbsentSenderError {
   @_lifetime(self: copy self)
-  fileprivate mutating func field() throws(WillSenderError) -> Bytes {
+  fileprivate mutating func field() throws(AbsentSenderError) -> Bytes {
     let count = Int(try u32())
     let range = try skip(count)
     return Bytes(copying: bytes.extracting(range))
   }
 
   @_lifetime(self: copy self)
-  fileprivate mutating func optionalField() throws(WillSenderError) -> Bytes? {
+  fileprivate mutating func optionalField() throws(AbsentSenderError) -> Bytes? {
     guard try u8() != 0 else { return nil }
     return try field()
   }
