@@ -62,6 +62,8 @@ public struct CountQuestions: Sendable {
   private static let headerLength = 3
 
   let packed: Bytes
+  /// Whether they are for messages that arrive in the same turn. The leader then counts when it commits those, which is when it delivers them.
+  var awaitsCommit = false
 
   static func append(_ topic: UnsafeRawBufferPointer, withPatterns: Bool, to buffer: inout ByteBuffer) {
     buffer.append(withPatterns ? 1 : 0)
@@ -158,7 +160,8 @@ extension CountQuestions: Coded {
   public static let blanks = [CountQuestions(packed: Bytes())]
 
   public func coded(by c: Coder) -> Self {
-    let questions = Self(packed: c.bytes(packed, atMost: CountLimits.messageBytes + Self.headerLength + Topic.maximumLength))
+    let questions = Self(
+      packed: c.bytes(packed, atMost: CountLimits.messageBytes + Self.headerLength + Topic.maximumLength), awaitsCommit: c.flag(awaitsCommit))
     var (position, count) = (0, 0)
     while let length = questions.read(at: &position, { topic, _ in topic.count }) {
       c.require(length <= Topic.maximumLength, .tooLong(limit: Topic.maximumLength))

@@ -27,6 +27,9 @@ public final class SubscriberCountFeature: ShardFeature {
   /// Until then, a count could be too low.
   private var isSettled: Bool
   private var waiting = Queue<Question>()
+  /// The questions of this turn that wait for its messages.
+  private var uncommitted: [Question] = []
+  /// The size of all questions that wait, for whatever reason.
   private var waitingBytes = 0
 
   public init(shard: ShardID, settlingTime: TimeSpan) { (longestSettlingTime, isSettled) = (settlingTime, settlingTime == .zero) }
@@ -35,31 +38,58 @@ public final class SubscriberCountFeature: ShardFeature {
     if case .report(let report) = operation {
       return reply(to: requester, .success(.receipt(isAccepted: table.apply(report, from: requester.edge, at: shard.now))), shard)
     }
-    var (question, steps) = (Question(operation: operation, requester: requester), 0)
+    let question = Question(operation: operation, requester: requester)
+    guard case .count(let questions) = operation, questions.awaitsCommit, waitingBytes + question.size <= CountLimits.waitingBytes else {
+      return begin(question, shard)
+    }
+    waitingBytes += question.size
+    uncommitted.append(question)
+    shard.observeTurns(true)
+  }
+
+  private func begin(_ question: Question, _ shard: ShardContext<NoTable>) {
+    var (question, steps) = (question, 0)
     if isSettled, answer(&question, steps: &steps, shard) { return }
-    guard waitingBytes + question.size <= CountLimits.waitingBytes else { return reply(to: requester, .failure(.overloaded), shard) }
+    guard waitingBytes + question.size <= CountLimits.waitingBytes else { return reply(to: question.requester, .failure(.overloaded), shard) }
     waitingBytes += question.size
     waiting.append(question)
+  }
+
+  /// A subscription that ends before the commit does not get the message, and one that begins before it does.
+  private func awaitCommit(_ shard: ShardContext<NoTable>) {
+    shard.observeTurns(false)
+    shard.afterProposals { [self, questions = exchange(&uncommitted, with: [])] error in
+      for question in questions {
+        waitingBytes -= question.size
+        if let error { reply(to: question.requester, .failure(error), shard) } else { begin(question, shard) }
+      }
+    }
   }
 
   public func handle(_ event: ShardEvent, _ shard: ShardContext<NoTable>) {
     switch event {
     case .leads: (leadsSince, isSettled) = (shard.now, longestSettlingTime == .zero)
     case .steppedDown(let error):
-      while !waiting.isEmpty { reply(to: waiting.removeFirst().requester, .failure(error), shard) }
+      for question in exchange(&uncommitted, with: []) { waiting.append(question) }
+      while !waiting.isEmpty {
+        let question = waiting.removeFirst()
+        waitingBytes -= question.size
+        reply(to: question.requester, .failure(error), shard)
+      }
       for edge in table.edges { shard.detach(edge, error) }
-      (table, waitingBytes) = (CountTable(), 0)
+      table = CountTable()
     case .edgeLost(let edge): table.edgeLost(edge, at: shard.now)
     case .tick:
       table.removeExpired(at: shard.now)
       let age = shard.now - leadsSince
       if age >= longestSettlingTime || (age >= CountLimits.settlingTime && table.isComplete) { isSettled = true }
       if isSettled, !waiting.isEmpty, shard.meets(Self.requirement) { answerWaiting(shard) }
-    case .applied, .turnEnded, .maintenance: break
+    case .turnEnded: awaitCommit(shard)
+    case .applied, .maintenance: break
     }
   }
 
-  public func isIdle(_ shard: ShardContext<NoTable>) -> Bool { isSettled && table.isEmpty && waiting.isEmpty }
+  public func isIdle(_ shard: ShardContext<NoTable>) -> Bool { isSettled && table.isEmpty && waitingBytes == 0 }
 
   public func measure(_ shard: ShardContext<NoTable>) -> [FeatureGauge: Int] { [:] }
 

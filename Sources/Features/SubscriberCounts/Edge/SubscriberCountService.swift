@@ -43,6 +43,7 @@ public final class SubscriberCountService {
     /// The questions of this turn. A publisher often repeats its topic, which then needs no further question.
     var questions = ByteBuffer()
     var questionCount = 0
+    var awaitsCommit = false
     var lastQuestion = (topic: 0..<0, withPatterns: false)
     var askers: [Asker] = []
     var unanswered = Queue<(number: UInt32, askers: [Asker])>()
@@ -130,8 +131,10 @@ public final class SubscriberCountService {
   /// Counts the subscriptions to a topic's channel and to the patterns that match it. It checks no grant, so call it only for an accepted message.
   ///
   /// The questions of a turn are one request for each shard, which leaves together with the messages.
-  public func countReceivers(ofPublished topic: UnsafeRawBufferPointer, number: UInt32, for receiver: any CountReceiver, _ client: Client) {
-    ask(topic, withPatterns: true, number: number, receiver, client.key)
+  public func countReceivers(
+    ofPublished topic: UnsafeRawBufferPointer, isStored: Bool, number: UInt32, for receiver: any CountReceiver, _ client: Client
+  ) {
+    ask(topic, withPatterns: true, awaitsCommit: isStored, number: number, receiver, client.key)
   }
 
   /// Returns a count for each topic. It is 0 for a topic that the client may neither publish nor subscribe to.
@@ -144,7 +147,9 @@ public final class SubscriberCountService {
     if collector.remaining == 0 { results.append { if !client.isClosed { collector.finish(client) } } }
   }
 
-  private func ask(_ topic: UnsafeRawBufferPointer, withPatterns: Bool, number: UInt32, _ receiver: any CountReceiver, _ client: SlotKey) {
+  private func ask(
+    _ topic: UnsafeRawBufferPointer, withPatterns: Bool, awaitsCommit: Bool = false, number: UInt32, _ receiver: any CountReceiver, _ client: SlotKey
+  ) {
     let shard = state(of: Topic.shard(of: topic, among: edge.settings.shardCount))
     let last = shard.lastQuestion
     let isRepeated =
@@ -157,6 +162,7 @@ public final class SubscriberCountService {
       shard.questionCount += 1
       schedule(shard)
     }
+    if awaitsCommit { shard.awaitsCommit = true }
     shard.askers.append(Asker(client: client, number: number, receiver: receiver, question: shard.questionCount - 1))
   }
 
@@ -197,7 +203,8 @@ public final class SubscriberCountService {
   }
 
   private func sendQuestions(to shard: ShardState) {
-    let (questions, number) = (CountQuestions(packed: Bytes(copying: shard.questions.bytes)), edge.requestNumbers.next())
+    let questions = CountQuestions(packed: Bytes(copying: shard.questions.bytes), awaitsCommit: exchange(&shard.awaitsCommit, with: false))
+    let number = edge.requestNumbers.next()
     // The next turn probably has as many.
     let askers = exchange(&shard.askers, with: [])
     shard.askers.reserveCapacity(min(askers.count, CountLimits.messageNames))

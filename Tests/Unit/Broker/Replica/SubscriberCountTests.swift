@@ -38,10 +38,10 @@ import Testing
       }
     }
 
-    func ask(_ topics: [String]) -> Ticket {
+    func ask(_ topics: [String], awaitsCommit: Bool = false) -> Ticket {
       var buffer = ByteBuffer()
       for topic in topics { Bytes(topic).withUnsafeBytes { CountQuestions.append($0, withPatterns: true, to: &buffer) } }
-      return send(.count(CountQuestions(packed: buffer.freeze())))
+      return send(.count(CountQuestions(packed: buffer.freeze(), awaitsCommit: awaitsCommit)))
     }
 
     func counts(_ ticket: Ticket) -> [UInt32]? { if case .success(.counts(let counts)) = answer(ticket) { counts } else { nil } }
@@ -50,6 +50,19 @@ import Testing
 
   private func channel(_ topic: String) -> CountedSubscription { .channel(try! Topic(topic)) }
   private func pattern(_ text: String) -> CountedSubscription { .pattern(Glob(Bytes(text))!, within: try! Filter("#")) }
+
+  @Test("The subscribers of a stored message are those at its commit")
+  func atCommit() throws {
+    let cluster = try Cluster()
+    let (early, late) = (cluster.ask(["a"]), cluster.ask(["a"], awaitsCommit: true))
+    let message = cluster.harness.publish("x", at: cluster.leader)
+    cluster.harness.step()
+    #expect(cluster.harness.outcome(of: message, at: cluster.leader) == nil)
+    cluster.reporters[0].change(channel("a"), by: 1)
+    cluster.report(0)
+    cluster.harness.run { cluster.harness.outcome(of: message, at: cluster.leader) != nil }
+    #expect([early, late].map(cluster.counts) == [[0], [1]])
+  }
 
   @Test("The subscriptions of all edges add up. Those of a lost edge count for one more second, and those of a silent one for ten")
   func edges() throws {
