@@ -10,7 +10,7 @@ struct BatchOrder {
   /// Why a batch is refused, or nil. `other` is the reason that applies to all batches now.
   @inline(__always) mutating func refusal(_ other: ShardError?, from edge: EdgeReactorID, followsUnanswered: Bool) -> ShardError? {
     if let other, other.isRetryable {
-      repeating.insert(edge)
+      add(edge)
     } else if !repeating.isEmpty {
       if followsUnanswered, repeating.contains(edge) { return other ?? .electing }
       remove(edge)
@@ -18,5 +18,6 @@ struct BatchOrder {
     return other
   }
 
+  mutating func add(_ edge: EdgeReactorID) { repeating.insert(edge) }
   mutating func remove(_ edge: EdgeReactorID) { repeating.remove(edge) }
 }

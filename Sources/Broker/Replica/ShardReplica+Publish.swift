@@ -16,6 +16,7 @@ extension ShardReplica {
     }
     var batch = batch
     if let refusal = space.refusal(from: .low, bytes: batch.records.count) {
+      if followsUnanswered != nil, refusal.isRetryable { admission.order.add(edge) }
       let (rest, results) = space.refuseMessages(of: batch, refusal)
       counters.refused += UInt64(batch.entries.count - rest.entries.count)
       answers.add(edge, results)

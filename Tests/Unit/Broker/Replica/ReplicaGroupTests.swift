@@ -56,6 +56,23 @@ import Testing
     #expect(try group.contents(of: leader).map(\.payload) == ["first", "second"])
   }
 
+  @Test("Nor does a message overtake one that a leader has refused while its disk was full and it could not hand over")
+  func orderAcrossFullDisk() throws {
+    let group = try ReplicaGroupHarness(3)
+    let leader = try group.elect()
+    // No transfer begins while the members change.
+    for member in group.members { member.isStalled = true }
+    let rest = group.members.filter { $0 !== leader }
+    _ = leader.replica?.changeMembership(to: Membership(voters: rest.map(\.node)), at: group.now, into: &leader.output)
+    group.run(milliseconds: 200)
+    leader.replica?.diskSpace.level = .low
+    group.run(milliseconds: 200)
+    let first = group.publish("first", at: leader)
+    leader.replica?.diskSpace.level = .ample
+    let second = group.publish("second", followsUnanswered: true, at: leader)
+    #expect([first, second].map { group.outcome(of: $0, at: leader) } == [.refused(.electing), .refused(.electing)])
+  }
+
   @Test("A leader that fails is replaced within three seconds, and every acknowledged message remains", arguments: 1...10 as ClosedRange<UInt64>)
   func failover(seed: UInt64) throws {
     let group = try ReplicaGroupHarness(3, seed: seed)
