@@ -43,7 +43,7 @@ let modules: [Module] = [
   Module(
     path: "Sources/Features/Presence", kind: .plugin, imports: ["Core", "Clocks", "JSON", "Security", "Feeds", "Reading", "EdgeKit", "FeatureKit"]),
   Module(path: "Sources/Features/SubscriberCounts", kind: .plugin, imports: ["Core", "Clocks", "Security", "Feeds", "EdgeKit", "FeatureKit"]),
-  Module(path: "Sources/Features/SharedSubscriptions", kind: .plugin, imports: ["Core", "Feeds", "FeatureKit"]),
+  Module(path: "Sources/Features/SharedSubscriptions", kind: .plugin, imports: ["Core", "Feeds", "Reading", "EdgeKit", "FeatureKit"]),
   Module(path: "Sources/Features/Sessions", kind: .plugin, imports: ["Core", "Feeds", "FeatureKit", "MQTT", "SharedSubscriptions"]),
   Module(path: "Sources/Features/Streams", kind: .plugin, imports: ["Core", "Feeds", "FeatureKit"]),
   Module(path: "Sources/Cluster/Gossip", kind: .pure, imports: ["Core"]),
@@ -60,11 +60,15 @@ let modules: [Module] = [
   Module(
     path: "Sources/Protocols/API", kind: .plugin,
     imports: [
-      "Core", "JSON", "Security", "Access", "Feeds", "Reading", "EdgeKit", "Consumers", "Presence", "SubscriberCounts", "HTTP", "SSE", "HTTPServer",
+      "Core", "JSON", "Security", "Access", "Feeds", "Reading", "EdgeKit", "Consumers", "Presence", "SharedSubscriptions", "SubscriberCounts", "HTTP",
+      "SSE", "HTTPServer",
     ]),
   Module(
     path: "Sources/Protocols/WebSocketAPI", kind: .plugin,
-    imports: ["Core", "JSON", "Access", "Feeds", "Reading", "EdgeKit", "Consumers", "Presence", "HTTP", "WebSocket", "HTTPServer", "API"]),
+    imports: [
+      "Core", "JSON", "Access", "Feeds", "Reading", "EdgeKit", "Consumers", "Presence", "SharedSubscriptions", "HTTP", "WebSocket", "HTTPServer",
+      "API",
+    ]),
   Module(
     path: "Sources/Protocols/DurableStreams", kind: .plugin,
     imports: ["Core", "JSON", "Security", "Feeds", "Reading", "EdgeKit", "Streams", "HTTP", "SSE", "HTTPServer"]),

@@ -24,7 +24,7 @@ tags:
   - {name: publish, description: Publish messages and set current values}
   - {name: subscribe, description: Subscribe to messages and read them}
   - {name: streams, description: Durable streams}
-  - {name: consumers, description: Manage named cursors that the cluster stores}
+  - {name: consumers, description: Manage consumers and groups of workers}
   - {name: operate, description: Monitor and manage nodes}
   - {name: pages, description: Files for browsers}
 
@@ -345,6 +345,8 @@ paths:
         - {name: retained, in: query, description: Start with the current values., schema: {type: boolean, default: false}}
         - {name: consumer, in: query, description: Resume where this consumer stopped., schema: {$ref: "#/components/schemas/ConsumerName"}}
         - {name: ack, in: query, description: "Whether the node acknowledges for the consumer, or the client.", schema: {enum: [auto, explicit], default: auto}}
+        - {name: group, in: query, description: "Share the messages of one filter with the other workers of this group. `limit` and `wait` then default to 1.", schema: {$ref: "#/components/schemas/GroupName"}}
+        - {name: ackWait, in: query, description: "With `group`: seconds after which an unacknowledged message is delivered again.", schema: {type: integer, minimum: 1, maximum: 43200}}
         - {name: wait, in: query, description: "Long-poll: seconds to wait for the first event. Higher values than 60 count as 60.", schema: {type: integer, minimum: 0, default: 0}}
         - {name: limit, in: query, description: Maximum number of events in the answer of a poll. Higher values than 1000 count as 1000., schema: {type: integer, minimum: 1, default: 1000}, example: 10}
         - {name: format, in: query, description: "SSE only. `json`: `data` has the whole event; `raw`: only the payload.", schema: {enum: [raw, json], default: raw}}
@@ -878,6 +880,59 @@ paths:
         "429": {$ref: "#/components/responses/TooMany"}
         "431": {$ref: "#/components/responses/HeadTooLarge"}
         "503": {$ref: "#/components/responses/Unavailable"}
+  /v1/groups/{name}:
+    parameters:
+      - {name: name, in: path, required: true, schema: {$ref: "#/components/schemas/GroupName"}, example: printers}
+      - {name: topic, in: query, required: true, description: The group's filter., schema: {$ref: "#/components/schemas/Filter"}, example: pages}
+    delete:
+      operationId: deleteGroup
+      tags: [consumers]
+      summary: Delete a group that has no members
+      responses:
+        "204": {description: The group is deleted.}
+        "400": {$ref: "#/components/responses/Malformed"}
+        "401": {$ref: "#/components/responses/Unauthorized"}
+        "403": {$ref: "#/components/responses/Forbidden"}
+        "404": {$ref: "#/components/responses/NotFound"}
+        "408": {$ref: "#/components/responses/TooSlow"}
+        "409": {$ref: "#/components/responses/Conflict"}
+        "413": {$ref: "#/components/responses/TooLarge"}
+        "414": {$ref: "#/components/responses/TargetTooLong"}
+        "417": {$ref: "#/components/responses/NoSuchExpectation"}
+        "429": {$ref: "#/components/responses/TooMany"}
+        "431": {$ref: "#/components/responses/HeadTooLarge"}
+        "503": {$ref: "#/components/responses/Unavailable"}
+  /v1/groups/{name}/ack:
+    parameters:
+      - {name: name, in: path, required: true, schema: {$ref: "#/components/schemas/GroupName"}, example: printers}
+      - {name: topic, in: query, required: true, description: The group's filter., schema: {$ref: "#/components/schemas/Filter"}, example: pages}
+    post:
+      operationId: acknowledgeForGroup
+      tags: [consumers]
+      summary: Acknowledge messages that a worker has received
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              required: [positions]
+              properties:
+                positions: {type: array, minItems: 1, maxItems: 1024, items: {type: string, pattern: '^[0-9]+\.[0-9]+$'}}
+            example: {positions: ["2.1"]}
+      responses:
+        "204": {description: The acknowledgement is stored.}
+        "400": {$ref: "#/components/responses/Malformed"}
+        "401": {$ref: "#/components/responses/Unauthorized"}
+        "403": {$ref: "#/components/responses/Forbidden"}
+        "404": {$ref: "#/components/responses/NotFound"}
+        "408": {$ref: "#/components/responses/TooSlow"}
+        "413": {$ref: "#/components/responses/TooLarge"}
+        "414": {$ref: "#/components/responses/TargetTooLong"}
+        "417": {$ref: "#/components/responses/NoSuchExpectation"}
+        "429": {$ref: "#/components/responses/TooMany"}
+        "431": {$ref: "#/components/responses/HeadTooLarge"}
+        "503": {$ref: "#/components/responses/Unavailable"}
 
   /v1/cluster:
     get:
@@ -1332,6 +1387,7 @@ components:
         - {type: string, pattern: "^([0-9]{1,6}(ms|s|m)|[0-9]{1,4}(h|d))$", description: A time ago.}
         - {type: string, format: date-time}
     ConsumerName: {type: string, pattern: '^[A-Za-z0-9._:-]{1,128}$'}
+    GroupName: {type: string, minLength: 1, maxLength: 256, pattern: '^[^/+#\x00]+$', description: At most 256 bytes.}
     MemberName: {type: string, minLength: 1, maxLength: 128, pattern: '^[^\x00-\x1f\x7f]+$', description: At most 128 bytes.}
     Identity: {type: string, pattern: '^[0-9a-f]{16}$'}
     OneOrMoreTopics: {anyOf: [{$ref: "#/components/schemas/Topic"}, {type: array, maxItems: 256, items: {$ref: "#/components/schemas/Topic"}}]}
@@ -1350,6 +1406,8 @@ components:
         retained: {type: boolean}
         consumer: {$ref: "#/components/schemas/ConsumerName"}
         ack: {enum: [auto, explicit]}
+        group: {$ref: "#/components/schemas/GroupName"}
+        ackWait: {type: integer, minimum: 1, maximum: 43200}
         wait: {type: integer, minimum: 0}
         limit: {type: integer, minimum: 1}
         format: {enum: [raw, json]}
@@ -1438,12 +1496,14 @@ components:
         skipped: {type: integer, minimum: 0}
     Events:
       type: object
-      required: [events, cursor]
+      required: [events]
       additionalProperties: false
+      description: With `group`, it has `gaps` instead of `gap`, and no `cursor`.
       properties:
         events: {type: array, maxItems: 1000, items: {$ref: "#/components/schemas/Event"}}
         cursor: {$ref: "#/components/schemas/Cursor"}
         gap: {$ref: "#/components/schemas/Gap"}
+        gaps: {type: array, items: {$ref: "#/components/schemas/Gap"}}
         closed: {const: true, description: "All topics are closed, and this is the end."}
     Consumer:
       type: object

@@ -26,6 +26,7 @@ extension NodeConfiguration {
     (httpSettings.origins, httpSettings.hosts) = (origins, hostPolicy)
     return [
       ConsumerPlugin(),
+      GroupPlugin(),
       PresencePlugin(),
       SubscriberCountPlugin(),
       HTTPPlugin(httpSettings),

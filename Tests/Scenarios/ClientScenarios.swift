@@ -91,7 +91,7 @@ struct ClientScenarios {
 
   @Test("Workers that share a subscription move to another edge, and neither lose nor repeat a message", arguments: Trouble.allCases)
   func workersMove(trouble: Trouble) {
-    let report = scenario(with: { ($0.clients, $0.workers, $0.clientMilliseconds) = (1, 4, 100) }) { cluster in
+    let report = scenario(with: { ($0.clients, $0.workers, $0.hasHTTPWorker, $0.clientMilliseconds) = (1, 4, true, 100) }) { cluster in
       try cluster.wait(until: "the workers have joined") { cluster.clients.allSatisfy { !$0.isWorker || $0.hasJoinedGroup } }
       for edge in cluster.machines[3...] {
         try cluster.waitForAcknowledgements()
@@ -103,7 +103,7 @@ struct ClientScenarios {
         try cluster.wait(.seconds(9))
       }
     }
-    #expect(report.mqttDeliveries > 0)
+    #expect(report.mqttDeliveries > 0 && report.workerDeliveries > 0)
   }
 
   @Test("A leader that is cut off while it erases deleted streams follows its successor")

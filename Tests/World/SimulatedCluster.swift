@@ -155,6 +155,7 @@ public final class SimulatedCluster {
     for reader in streamReaders { soon { self.performNextAction(of: reader) } }
     if plan.hasAccessRules { soon { SimulatedGuest().performNextAction(self) } }
     if plan.hasHostileClient { soon { HostileClient(random: SeededGenerator(seed: self.clientRandom.next())).performNextAction(self) } }
+    if plan.workers > 0, plan.hasHTTPWorker { soon { SimulatedWorker(index: self.clients.count).poll(self) } }
     if plan.hasPoller { soon { SimulatedPoller().poll(self) } }
     if plan.hasPipeliningProducer { soon { PipeliningProducer().begin(self) } }
     soon(checkMemory)

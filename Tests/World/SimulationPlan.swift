@@ -36,6 +36,8 @@ public struct SimulationPlan: Sendable {
   var clients = 0
   /// More MQTT clients, which share one subscription to all topics.
   var workers = 0
+  /// Whether a worker that polls belongs to their group.
+  var hasHTTPWorker = false
   var redisClients = 0
   /// Clients that write durable streams. Each has a reader.
   var streamWriters = 0
@@ -160,6 +162,7 @@ public struct SimulationPlan: Sendable {
     clients = draw(0, 0, 1, 2, 3, 4)
     workers = clients > 0 ? draw(0, 0, 2, 4) : 0
     redisClients = [0, 0, 1, 3][Int(seed / 3 % 4)]
+    hasHTTPWorker = seed % 3 > 0
     clientMilliseconds = draw(30, 100, 400)
     clientDisconnectsPerThousand = draw(3, 15, 60)
   }

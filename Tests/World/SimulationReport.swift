@@ -35,6 +35,7 @@ public struct SimulationReport: Sendable {
   /// How often the guest lost its grant, and the messages that it received.
   public var revocations = 0
   public var guestDeliveries = 0
+  public var workerDeliveries = 0
   public var hostileRequests = 0
   public var http2Connections = 0
   /// Shards that stopped because a majority of their replicas was damaged.
@@ -54,7 +55,7 @@ public struct SimulationReport: Sendable {
       \.interruptedStarts, \.acknowledged, \.deliveries, \.gaps, \.mqttAcknowledged, \.mqttDeliveries, \.wills, \.streamsCreated, \.streamsClosed,
       \.streamsDeleted, \.streamsExpired, \.streamReads, \.erasedBytes, \.damageFound, \.repaired, \.restarts, \.replacements, \.removals,
       \.restores, \.stoppedShards, \.forks, \.revocations, \.guestDeliveries, \.hostileRequests, \.http2Connections, \.redisAcknowledged,
-      \.redisDeliveries,
+      \.redisDeliveries, \.workerDeliveries,
     ]
     for counter in counters { self[keyPath: counter] += other[keyPath: counter] }
   }

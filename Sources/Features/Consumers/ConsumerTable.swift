@@ -3,89 +3,50 @@ public import FeatureKit
 public import Feeds
 
 /// The durable consumers of one shard.
-public struct ConsumerTable: FeatureTable {
+public struct ConsumerTable: RowTable {
+  public typealias Item = Consumer
+
   public static let feature = FeatureTag.consumers
   /// The maximum number of consumers per shard, and the maximum of their total size.
   public static let maximumCount = 10_000
   public static let maximumBytes = 64 << 20
 
-  /// Not ordered: `all` sorts by name.
-  private var byName: [String: Consumer] = [:]
-  private var quota = Quota(count: ConsumerTable.maximumCount, bytes: ConsumerTable.maximumBytes)
+  public var rows = Rows<Consumer>()
 
   public init() {}
-
-  public var count: Int { byName.count }
-  public subscript(name: String) -> Consumer? { byName[name] }
-  public var all: [Consumer] { byName.values.sorted { $0.name < $1.name } }
 
   /// Returns the consumer as the command leaves it, or as it was before its deletion.
   public mutating func apply(_ command: ConsumerOperation, at offset: Offset, time: WallTime) -> Result<Consumer, ShardError> {
     switch command {
-    case .show(let name): find(name)
-    case .open(let name, let filters, let cursor): open(name, filters, cursor, at: time)
-    case .acknowledge(let name, let cursor, let reset): acknowledge(name, cursor, reset: reset, at: time)
-    case .delete(let name): delete(name)
-    }
-  }
-
-  func find(_ name: String) -> Result<Consumer, ShardError> { byName[name].map { .success($0) } ?? .failure(.noSuchConsumer) }
-
-  private mutating func open(_ name: String, _ filters: [Filter], _ cursor: Cursor, at time: WallTime) -> Result<Consumer, ShardError> {
-    if let existing = byName[name] {
-      return Set(existing.filters) == Set(filters) ? .success(existing) : .failure(.consumerDiffers)
-    }
-    let consumer = Consumer(name: name, filters: filters, cursor: cursor, created: time, updated: time)
-    guard quota.allows(consumer.amount, for: consumer.owner) else { return .failure(.quotaExceeded) }
-    _ = restore(consumer)
-    return .success(consumer)
-  }
-
-  /// Moves a consumer's cursor. Edges accept only cursors of their cluster.
-  private mutating func acknowledge(_ name: String, _ cursor: Cursor, reset: Bool, at time: WallTime) -> Result<Consumer, ShardError> {
-    guard var consumer = byName[name] else { return .failure(.noSuchConsumer) }
-    if reset {
-      consumer.cursor = cursor
-    } else {
-      consumer.cursor.cluster = cursor.cluster
-      for position in cursor.positions { consumer.cursor.advance(to: position) }
-    }
-    consumer.updated = time
-    byName[name] = consumer
-    return .success(consumer)
-  }
-
-  private mutating func delete(_ name: String) -> Result<Consumer, ShardError> {
-    guard let consumer = byName.removeValue(forKey: name) else { return .failure(.noSuchConsumer) }
-    quota.remove(consumer.amount, for: consumer.owner)
-    return .success(consumer)
-  }
-
-  public func list(into listing: inout OwnedListing) {
-    for consumer in all {
-      Bytes(consumer.name).withUnsafeBytes {
-        listing.offer($0) {
-          do throws(CodingError) { return try consumer.encoded() } catch { preconditionFailure("a stored consumer exceeds a limit: \(error)") }
-        }
+    case .show(let name): return find(name)
+    case .open(let name, let filters, let cursor):
+      guard let existing = rows[name] else {
+        return rows.insert(Consumer(name: name, filters: filters, cursor: cursor, created: time, updated: time))
       }
+      return Set(existing.filters) == Set(filters) ? .success(existing) : .failure(.consumerDiffers)
+    case .acknowledge(let name, let cursor, let reset):
+      rows.update(name) { consumer in
+        // Edges accept only cursors of their cluster.
+        if reset { consumer.cursor = cursor } else { consumer.cursor.cluster = cursor.cluster }
+        for position in cursor.positions { consumer.cursor.advance(to: position) }
+        consumer.updated = time
+      }
+      return find(name)
+    case .delete(let name): return rows.remove(name).map { .success($0) } ?? .failure(.noSuchConsumer)
     }
   }
 
-  public mutating func remove(_ selection: OwnedSelection) -> (count: Int, removal: Void) {
-    let names = byName.keys.filter { Bytes($0).withUnsafeBytes { selection.contains($0) } }
-    for name in names { _ = delete(name) }
-    return (names.count, ())
-  }
-
-  public func snapshot() -> (count: Int, item: (Int) -> Consumer) { (count, { [all] in all[$0] }) }
-
-  public mutating func restore(_ consumer: Consumer) -> Bool {
-    quota.add(consumer.amount, for: consumer.owner)
-    return byName.updateValue(consumer, forKey: consumer.name) == nil
-  }
+  func find(_ name: String) -> Result<Consumer, ShardError> { rows[name].map { .success($0) } ?? .failure(.noSuchConsumer) }
 }
 
-extension Consumer {
-  fileprivate var owner: Owner { Owner(of: Bytes(name)) }
-  fileprivate var amount: Quota.Amount { Quota.Amount(count: 1, bytes: byteCount) }
+extension Consumer: Row {
+  public static var quota: Quota { Quota(count: ConsumerTable.maximumCount, bytes: ConsumerTable.maximumBytes) }
+
+  public var key: String { name }
+  public var label: (name: Bytes, topic: Bytes) { (Bytes(name), Bytes()) }
+  public var amount: Quota.Amount { Quota.Amount(count: 1, bytes: byteCount) }
+
+  public var detail: Bytes {
+    do throws(CodingError) { return try encoded() } catch { preconditionFailure("a stored consumer exceeds a limit: \(error)") }
+  }
 }

@@ -1,19 +1,19 @@
 public import Core
 internal import Feeds
 public import MQTT
-internal import SharedSubscriptions
+public import SharedSubscriptions
 
 /// One shared subscription of a session.
-public struct MQTTSharedMembership<Member: Hashable & Sendable> {
+public struct MQTTSharedMembership {
   /// The filter as the client sent it, including `$share/`.
   public let filter: Bytes
-  public let group: SharedGroup<Member>
+  public let group: SharedGroup
   public var subscription: MQTTSubscription
   public var identifier: UInt32?
   /// Whether the client has received a SUBACK for it.
   public var isConfirmed = false
 
-  public init(filter: Bytes, group: SharedGroup<Member>, subscription: MQTTSubscription, identifier: UInt32?) {
+  public init(filter: Bytes, group: SharedGroup, subscription: MQTTSubscription, identifier: UInt32?) {
     self.filter = filter
     self.group = group
     self.subscription = subscription
@@ -22,20 +22,20 @@ public struct MQTTSharedMembership<Member: Hashable & Sendable> {
 }
 
 /// The shared subscriptions of a session, and the deliveries in progress from them.
-public struct MQTTSharedSubscriptions<Member: Hashable & Sendable>: UsuallyUnused {
+public struct MQTTSharedSubscriptions: UsuallyUnused {
   public struct Delivery {
-    public let group: SharedGroup<Member>
-    public let message: SharedGroup<Member>.Message
+    public let group: SharedGroup
+    public let message: SharedGroup.Message
     public let qos: MQTTQoS
 
-    public init(group: SharedGroup<Member>, message: SharedGroup<Member>.Message, qos: MQTTQoS) {
+    public init(group: SharedGroup, message: SharedGroup.Message, qos: MQTTQoS) {
       self.group = group
       self.message = message
       self.qos = qos
     }
   }
 
-  private var byGroup: [ObjectIdentifier: MQTTSharedMembership<Member>] = [:]
+  private var byGroup: [ObjectIdentifier: MQTTSharedMembership] = [:]
   /// Deliveries that the client has not acknowledged, by token.
   private var deliveries: [UInt64: Delivery] = [:]
 
@@ -54,12 +54,12 @@ public struct MQTTSharedSubscriptions<Member: Hashable & Sendable>: UsuallyUnuse
   public var filterBytes: Int { byGroup.values.reduce(0) { $0 + $1.filter.count } }
   public var isEmpty: Bool { byGroup.isEmpty && deliveries.isEmpty }
   public var isUnused: Bool { isEmpty && unsaved.isEmpty && pendingClaims == 0 }
-  public var groups: [SharedGroup<Member>] { byGroup.values.map(\.group) }
+  public var groups: [SharedGroup] { byGroup.values.map(\.group) }
 
-  public subscript(group: SharedGroup<Member>) -> MQTTSharedMembership<Member>? { byGroup[ObjectIdentifier(group)] }
+  public subscript(group: SharedGroup) -> MQTTSharedMembership? { byGroup[ObjectIdentifier(group)] }
 
   /// Adds a subscription, or replaces the one with the same filter.
-  public mutating func add(_ membership: MQTTSharedMembership<Member>) {
+  public mutating func add(_ membership: MQTTSharedMembership) {
     let isConfirmed = byGroup[ObjectIdentifier(membership.group)]?.isConfirmed == true
     byGroup[ObjectIdentifier(membership.group)] = membership
     byGroup[ObjectIdentifier(membership.group)]?.isConfirmed = isConfirmed
@@ -79,13 +79,13 @@ public struct MQTTSharedSubscriptions<Member: Hashable & Sendable>: UsuallyUnuse
 
   public func contains(_ filter: Bytes) -> Bool { byGroup.values.contains { $0.filter == filter } }
 
-  public mutating func remove(_ filter: Bytes) -> SharedGroup<Member>? {
+  public mutating func remove(_ filter: Bytes) -> SharedGroup? {
     guard let (key, membership) = byGroup.first(where: { $0.value.filter == filter }) else { return nil }
     byGroup[key] = nil
     return membership.group
   }
 
-  public mutating func remove(_ group: SharedGroup<Member>) { byGroup[ObjectIdentifier(group)] = nil }
+  public mutating func remove(_ group: SharedGroup) { byGroup[ObjectIdentifier(group)] = nil }
 
   /// Records a delivery. With `isKept` the session completes it, once it is saved.
   public mutating func track(_ holding: Delivery, token: UInt64, isKept: Bool) {
@@ -109,14 +109,14 @@ public struct MQTTSharedSubscriptions<Member: Hashable & Sendable>: UsuallyUnuse
   }
 
   /// Everything, newest first. If the messages are put back one by one at the front of the queue, they are in order again.
-  public mutating func removeAll() -> (groups: [SharedGroup<Member>], holdings: [Delivery]) {
+  public mutating func removeAll() -> (groups: [SharedGroup], holdings: [Delivery]) {
     defer { self = MQTTSharedSubscriptions() }
     return (groups, deliveries.sorted { $0.key > $1.key }.map(\.value))
   }
 
   /// Combines saved messages into one claim for each group and shard.
-  public static func claims(of holdings: [Delivery]) -> [(group: SharedGroup<Member>, shardIndex: Int, offsets: [Offset])] {
-    var claims: [(group: SharedGroup<Member>, shardIndex: Int, offsets: [Offset])] = []
+  public static func claims(of holdings: [Delivery]) -> [(group: SharedGroup, shardIndex: Int, offsets: [Offset])] {
+    var claims: [(group: SharedGroup, shardIndex: Int, offsets: [Offset])] = []
     for holding in holdings {
       if let index = claims.firstIndex(where: {
         $0.group === holding.group && $0.shardIndex == holding.message.shardIndex && $0.offsets.count < GroupLimits.offsets

@@ -12,11 +12,13 @@ extension Ticket.Owner {
 extension ShardError {
   /// Another member of the group has received one of the messages.
   public static let claimedByOther = feature(.sharedSubscriptions, code: 1)
+  public static let noSuchGroup = feature(.sharedSubscriptions, code: 2)
+  public static let groupHasMembers = feature(.sharedSubscriptions, code: 3)
 }
 
 extension ShardRequest.Operation {
-  public static func group(_ group: GroupName, _ operation: GroupOperation) -> Self {
-    .feature(FeatureRequest(GroupRequest(group: group, operation: operation), .attaching))
+  public static func group(_ group: GroupName, _ operation: GroupOperation, routing: FeatureRequest.Routing = .attaching) -> Self {
+    .feature(FeatureRequest(GroupRequest(group: group, operation: operation), routing))
   }
 }
 
@@ -44,7 +46,8 @@ extension GroupReply {
     if let answer = FeatureAnswer<GroupAnswer>(reply) {
       self.init(shard: reply.shard, .answer(answer.ticket, answer.result.refusal))
     } else if let (push, pieces) = reply.pushed(as: GroupPush.self) {
-      self.init(shard: reply.shard, .push(GroupPush(group: push.group, opening: push.opening, pieces: pieces, gap: push.gap)))
+      self.init(
+        shard: reply.shard, .push(GroupPush(group: push.group, opening: push.opening, pieces: pieces, gap: push.gap, finished: push.finished)))
     } else if case .feature(let reply) = reply, reply.feature == .sharedSubscriptions, case .ended(let reason) = reply.content {
       self.init(shard: reply.shard, .ended(reason))
     } else {
@@ -62,7 +65,9 @@ extension GroupPush: FeatureValue {
   public static let feature = FeatureTag.sharedSubscriptions
   public static let blanks = [Self(group: .blank, opening: 0, pieces: [])]
 
-  public func coded(by c: Coder) -> Self { Self(group: c.value(group), opening: c.number(opening), pieces: pieces, gap: c.optional(gap)) }
+  public func coded(by c: Coder) -> Self {
+    Self(group: c.value(group), opening: c.number(opening), pieces: pieces, gap: c.optional(gap), finished: c.offsets(finished))
+  }
 }
 
 extension GroupName: Coded {
@@ -74,7 +79,7 @@ extension GroupName: Coded {
 extension GroupOperation: Coded {
   public static let blanks: [Self] = [
     .join(.blank), .leave(opening: 0, isPermanent: false), .acknowledge([]), .release(opening: 0, []), .claim(session: 0, []),
-    .extendExpiry(seconds: 0),
+    .extendExpiry(seconds: 0), .finish([]), .delete,
   ]
 
   public func coded(by c: Coder) -> Self {
@@ -85,6 +90,8 @@ extension GroupOperation: Coded {
     case .release(let opening, let offsets): c.kind(3, .release(opening: c.number(opening), c.offsets(offsets)))
     case .claim(let session, let offsets): c.kind(4, .claim(session: c.number(session), c.offsets(offsets)))
     case .extendExpiry(let seconds): c.kind(5, .extendExpiry(seconds: c.number(seconds)))
+    case .finish(let offsets): c.kind(6, .finish(c.offsets(offsets)))
+    case .delete: c.kind(7, .delete)
     }
   }
 }

@@ -267,6 +267,26 @@ struct GroupAssignments {
     }
   }
 
+  /// Acknowledges offsets that a client has chosen, and returns those that each edge had.
+  ///
+  /// A message that no scan has found may have been assigned by an earlier leader. Each can add a range to the group's progress, so only a limited
+  /// number is accepted. The others are delivered again.
+  mutating func finish(_ offsets: [Offset], _ progress: GroupProgress, committed: Offset) -> [(edge: EdgeReactorID, offsets: [Offset])] {
+    var holders = edges.map { (edge: $0.edge, offsets: [Offset]()) }
+    for offset in offsets {
+      let index = pendingIndex(of: offset)
+      if index < pending.count, pending[index].offset == offset {
+        if let holder = holders.firstIndex(where: { $0.edge == pending[index].edge }) { holders[holder].offsets.append(offset) }
+      } else {
+        guard offset > scanned, offset <= committed, !progress.isDone(offset), !doneAhead.contains(offset),
+          max(doneAhead.count, progress.doneRanges.count) < GroupLimits.pending
+        else { continue }
+      }
+      acknowledge([offset])
+    }
+    return holders.filter { !$0.offsets.isEmpty }
+  }
+
   /// Decides on the claim of a session that has the message in progress. The message may come from an earlier edge, which failed after the session
   /// was saved and before the group was informed. The session keeps the message unless another member has received it since.
   ///

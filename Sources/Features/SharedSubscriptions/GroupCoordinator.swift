@@ -19,8 +19,8 @@ struct GroupCoordinator {
     var gap: ReadGap?
     /// Requests whose acknowledgements are not in the log yet.
     var acknowledging: [Requester] = []
-    /// Requests of edges that have left permanently. They are answered when it is known whether the group has other members.
-    var leaving: [Requester] = []
+    /// Requests that end the group, each with its answer if the group turns out to have members.
+    var leaving: [(requester: Requester, refusal: ShardError?)] = []
 
     var isEmpty: Bool { !isStarted && assignments.edges.isEmpty && assignments.acknowledged.isEmpty && acknowledging.isEmpty && leaving.isEmpty }
   }

@@ -55,6 +55,9 @@ public final class GroupFeature: ShardFeature {
       let index = groups.entry(name)
       let isKnown = groups[index].isStarted && groups[index].assignments.opening(of: requester.edge) == membership.opening
       groups[index].assignments.join(requester.edge, membership)
+      // The acknowledgement of a worker can have reached this leader before the edge that has the message.
+      let finished = shard.table[name].map { membership.holding.filter($0.isDone) } ?? []
+      if !finished.isEmpty { shard.push(GroupPush(group: name, opening: 0, pieces: [], finished: finished), to: requester.edge) }
       answerLeaving(index, shard)
       if isKnown { return answer(requester, nil, shard) }
       shard.propose(.open(name)) { [self] in finishJoining(name, requester, $0.refusal, shard) }
@@ -62,12 +65,12 @@ public final class GroupFeature: ShardFeature {
       if let index = groups.index(of: name) {
         _ = groups[index].assignments.leave(requester.edge, opening: opening)
         if isPermanent || shard.table[name]?.expiry == 0 {
-          groups[index].leaving.append(requester)
+          groups[index].leaving.append((requester, nil))
           return finishLeaving(index, shard)
         }
       } else if isPermanent, shard.table[name] != nil {
         // If this leader is new, it will soon learn which other edges have members.
-        return groups[groups.entry(name)].leaving.append(requester)
+        return groups[groups.entry(name)].leaving.append((requester, nil))
       }
       answer(requester, nil, shard)
     case .acknowledge(let offsets):
@@ -90,7 +93,22 @@ public final class GroupFeature: ShardFeature {
       propose(.claim(name, session: session, offsets), for: .client, answering: [requester], shard)
       appendAcknowledgements(index, shard)
     case .extendExpiry(let seconds): propose(.extendExpiry(name, seconds: seconds), for: .client, answering: [requester], shard)
+    case .finish, .delete:
+      guard shard.meets(.upToDate) else { return answer(requester, .electing, shard) }
+      guard let progress = shard.table[name] else { return answer(requester, .noSuchGroup, shard) }
+      let index = groups.entry(name)
+      if case .finish(let offsets) = request.operation { return finish(offsets, index, progress, requester, shard) }
+      groups[index].leaving.append((requester, .groupHasMembers))
+      finishLeaving(index, shard)
     }
+  }
+
+  /// Acknowledges what a client has named, and tells the edges that have these messages.
+  private func finish(_ offsets: [Offset], _ index: Int, _ progress: GroupProgress, _ requester: Requester, _ shard: Shard) {
+    for (edge, finished) in groups[index].assignments.finish(offsets, progress, committed: shard.log.committed) {
+      shard.push(GroupPush(group: progress.group, opening: 0, pieces: [], finished: finished), to: edge)
+    }
+    groups[index].acknowledging.append(requester)
   }
 
   private func answer(_ requester: Requester, _ refusal: ShardError?, _ shard: Shard) {
@@ -192,13 +210,13 @@ public final class GroupFeature: ShardFeature {
     if groups[index].assignments.members > 0 { return answerLeaving(index, shard) }
     guard hasSettled(shard), shard.mayPropose else { return }
     // Later acknowledgements belong to a group that no longer exists.
-    propose(.close(groups[index].group), for: .upkeep, answering: groups[index].leaving + groups[index].acknowledging, shard)
+    propose(.close(groups[index].group), for: .upkeep, answering: groups[index].leaving.map(\.requester) + groups[index].acknowledging, shard)
     groups.remove(groups[index].group)
   }
 
   /// Answers the edges that have left permanently, because the group has members again.
   private func answerLeaving(_ index: Int, _ shard: Shard) {
-    for requester in groups[index].leaving { answer(requester, nil, shard) }
+    for (requester, refusal) in groups[index].leaving { answer(requester, refusal, shard) }
     groups[index].leaving.removeAll()
   }
 
@@ -234,7 +252,7 @@ public final class GroupFeature: ShardFeature {
   private func endMemberships(of entries: [GroupCoordinator.Entry], _ reason: ShardError, _ shard: Shard) {
     var notifiedEdges: [EdgeReactorID] = []
     for entry in entries {
-      for requester in entry.acknowledging + entry.leaving { answer(requester, reason, shard) }
+      for requester in entry.acknowledging + entry.leaving.map(\.requester) { answer(requester, reason, shard) }
       for holder in entry.assignments.edges where !notifiedEdges.contains(holder.edge) {
         notifiedEdges.append(holder.edge)
         shard.detach(holder.edge, reason)

@@ -43,4 +43,6 @@ public enum GroupLimits {
   public static let emptyTimeout = TimeSpan.seconds(60)
   /// A group that was not used for this long, by the time stamps of the log, is removed.
   public static let idleMilliseconds: Int64 = 7 * 24 * 3600 * 1000
+  /// For how many seconds a group that has had a `GroupWorker` remains without members.
+  public static let workerExpiry = UInt32(idleMilliseconds / 1000)
 }

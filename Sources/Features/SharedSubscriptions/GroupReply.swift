@@ -28,11 +28,14 @@ public struct GroupPush: Sendable {
   public var pieces: [Bytes]
   /// Messages before these that have expired. Only one edge receives this notice.
   public var gap: ReadGap?
+  /// Messages of this edge that were acknowledged with `finish`. Such a push contains nothing else.
+  public var finished: [Offset]
 
-  public init(group: GroupName, opening: UInt64, pieces: [Bytes], gap: ReadGap? = nil) {
+  public init(group: GroupName, opening: UInt64, pieces: [Bytes], gap: ReadGap? = nil, finished: [Offset] = []) {
     self.group = group
     self.opening = opening
     self.pieces = pieces
     self.gap = gap
+    self.finished = finished
   }
 }

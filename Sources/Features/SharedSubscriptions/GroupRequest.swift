@@ -9,6 +9,8 @@ public import Core
 ///       ── claim(session, offsets) ─▶            a session will deliver these messages, unless another member has received them
 ///       ── extendExpiry(seconds) ───▶ log        a session in the group outlives its connections
 ///       ── leave ───────────────────▶            the group keeps its progress, but ends if the last member left permanently
+///   any edge ── finish(offsets) ────▶ log        a worker acknowledges; the edge that has the messages gets a push
+///            ── delete ─────────────▶ log        the group ends, unless it has members
 /// ```
 public enum GroupOperation: Sendable {
   case join(GroupMembership)
@@ -22,6 +24,9 @@ public enum GroupOperation: Sendable {
   case claim(session: UInt64, [Offset])
   /// A session in the group outlives its connections by this many seconds. The group remains at least as long without members.
   case extendExpiry(seconds: UInt32)
+  /// Like `acknowledge`, but a client has chosen the offsets, and another edge may have the messages.
+  case finish([Offset])
+  case delete
 }
 
 /// The members of a group at one edge.

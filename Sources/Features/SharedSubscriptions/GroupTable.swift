@@ -50,96 +50,44 @@ public enum GroupCommand: Sendable, Hashable {
 }
 
 /// The groups of one shard.
-public struct GroupTable: FeatureTable {
+public struct GroupTable: RowTable {
+  public typealias Item = GroupProgress
+
   public static let feature = FeatureTag.sharedSubscriptions
 
-  /// Not ordered: `all` sorts.
-  private var byName: [GroupName: GroupProgress] = [:]
-  private var quota = Quota(count: GroupLimits.perShard)
+  public var rows = Rows<GroupProgress>()
 
   public init() {}
 
-  public var count: Int { byName.count }
-  public subscript(group: GroupName) -> GroupProgress? { byName[group] }
-
-  /// Sorted by filter and name, so that the order is the same on all replicas.
-  public var all: [GroupProgress] {
-    byName.values.sorted { a, b in
-      a.group.filter.bytes == b.group.filter.bytes ? a.group.name.precedes(b.group.name) : a.group.filter.bytes.precedes(b.group.filter.bytes)
-    }
-  }
-
+  /// Only `open` has an effect on a group that does not exist.
   public mutating func apply(_ command: GroupCommand, at offset: Offset, time: WallTime) -> Result<Void, ShardError> {
     switch command {
-    case .open(let group): open(group, at: offset, time)
-    case .acknowledge(let group, let ranges): acknowledge(group, ranges, time)
-    case .claim(let group, let session, let offsets): claim(group, by: session, offsets)
-    case .close(let group): .success(close(group))
-    case .extendExpiry(let group, let seconds): .success(extendExpiry(group, to: seconds))
+    case .open(let group):
+      if rows[group] == nil { return rows.insert(GroupProgress(group: group, cursor: offset, created: time, updated: time)).map { _ in } }
+      rows.update(group) { $0.updated = time }
+    case .acknowledge(let group, let ranges): if rows.update(group, { $0.markDone(ranges, at: time) }) == false { return .failure(.overloaded) }
+    case .claim(let group, let session, let offsets):
+      if rows.update(group, { $0.claim(offsets, by: session) }) == false { return .failure(.claimedByOther) }
+    case .close(let group): rows.remove(group)
+    case .extendExpiry(let group, let seconds): rows.update(group) { $0.expiry = max($0.expiry, seconds) }
     }
-  }
-
-  /// Creates a group that starts after the entry at `offset`. An existing group keeps its progress; only `updated` changes.
-  mutating func open(_ group: GroupName, at offset: Offset, _ time: WallTime) -> Result<Void, ShardError> {
-    if byName[group] != nil {
-      byName[group]!.updated = time
-      return .success(())
-    }
-    let owner = Owner(of: group.name)
-    guard quota.allows(Quota.Amount(count: 1), for: owner) else { return .failure(.quotaExceeded) }
-    quota.add(Quota.Amount(count: 1), for: owner)
-    byName[group] = GroupProgress(group: group, cursor: offset, created: time, updated: time)
     return .success(())
   }
 
-  /// Marks `ranges`, which must be in order, as done. Has no effect if the group no longer exists.
-  mutating func acknowledge(_ group: GroupName, _ ranges: [OffsetRange], _ time: WallTime) -> Result<Void, ShardError> {
-    guard var progress = byName[group] else { return .success(()) }
-    guard progress.markDone(ranges) else { return .failure(.overloaded) }
-    progress.updated = time
-    byName[group] = progress
-    return .success(())
-  }
-
-  /// Assigns messages to a session. Refused if another session has received one of them.
-  mutating func claim(_ group: GroupName, by session: UInt64, _ offsets: [Offset]) -> Result<Void, ShardError> {
-    guard byName[group] != nil else { return .success(()) }
-    return byName[group]!.claim(offsets, by: session) ? .success(()) : .failure(.claimedByOther)
-  }
-
-  mutating func extendExpiry(_ group: GroupName, to seconds: UInt32) {
-    guard let progress = byName[group] else { return }
-    byName[group]!.expiry = max(progress.expiry, seconds)
-  }
-
-  mutating func close(_ group: GroupName) {
-    if byName.removeValue(forKey: group) != nil { quota.remove(Quota.Amount(count: 1), for: Owner(of: group.name)) }
-  }
+  public mutating func restore(_ progress: GroupProgress) -> Bool { count < GroupLimits.perShard && progress.isValid && rows.restore(progress) }
 
   /// Groups without acknowledgements and joins since `time`, in the same order on all replicas.
   public func idle(since time: WallTime) -> [GroupProgress] {
-    byName.values.contains { $0.updated < time } ? all.filter { $0.updated < time } : []
-  }
-
-  public func list(into listing: inout OwnedListing) {
-    for progress in all { progress.group.name.withUnsafeBytes { listing.offer($0, topic: progress.group.filter.bytes) } }
-  }
-
-  public mutating func remove(_ selection: OwnedSelection) -> (count: Int, removal: [GroupName]) {
-    let names = all.map(\.group).filter { $0.name.withUnsafeBytes { selection.contains($0) } }
-    for name in names { close(name) }
-    return (names.count, names)
-  }
-
-  public func snapshot() -> (count: Int, item: (Int) -> GroupProgress) { (count, { [all] in all[$0] }) }
-
-  public mutating func restore(_ progress: GroupProgress) -> Bool {
-    quota.add(Quota.Amount(count: 1), for: Owner(of: progress.group.name))
-    return count < GroupLimits.perShard && progress.isValid && byName.updateValue(progress, forKey: progress.group) == nil
+    rows.values.contains { $0.updated < time } ? all.filter { $0.updated < time } : []
   }
 }
 
-extension GroupProgress {
+extension GroupProgress: Row {
+  public static var quota: Quota { Quota(count: GroupLimits.perShard) }
+
+  public var key: GroupName { group }
+  public var label: (name: Bytes, topic: Bytes) { (group.name, group.filter.bytes) }
+
   /// The same group at another offset, in a log where nothing else of its progress applies.
   public func moved(to cursor: Offset) -> GroupProgress {
     GroupProgress(group: group, cursor: cursor, created: created, updated: updated, expiry: expiry)
@@ -156,7 +104,7 @@ extension GroupProgress {
   }
 
   /// Marks ranges as done. Returns false and changes nothing if the result exceeds `GroupLimits.doneRanges`. O(ranges).
-  fileprivate mutating func markDone(_ ranges: [OffsetRange]) -> Bool {
+  fileprivate mutating func markDone(_ ranges: [OffsetRange], at time: WallTime) -> Bool {
     var merged: [OffsetRange] = []
     merged.reserveCapacity(doneRanges.count + ranges.count)
     var (old, new) = (0, 0)
@@ -179,8 +127,7 @@ extension GroupProgress {
       }
     }
     guard merged.count <= GroupLimits.doneRanges else { return false }
-    cursor = reached
-    doneRanges = merged
+    (cursor, doneRanges, updated) = (reached, merged, time)
     return true
   }
 

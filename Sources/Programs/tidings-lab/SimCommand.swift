@@ -130,6 +130,7 @@ enum SimCommand {
       "streams           \(report.streamsCreated) created, \(report.streamsClosed) closed, \(report.streamsDeleted) deleted, "
         + "\(report.streamsExpired) expired; \(report.streamReads) reads, all checked; "
         + "\(report.erasedBytes / 1024) KiB of deleted messages removed from the disks",
+      "HTTP workers      \(report.workerDeliveries) messages, all checked",
       "forks             \(report.forks) of streams with pipelining producers, all checked",
       "access            \(report.revocations) revocations; \(report.guestDeliveries) messages to that user, all checked",
       "other clients     \(report.http2Connections) connections with HTTP/2, \(report.hostileRequests) hostile requests",

@@ -6,13 +6,14 @@ internal import HTTPServer
 internal import Presence
 internal import SubscriberCounts
 
-/// The routes with which applications read messages, publish batches, and use consumers and presence.
+/// The routes with which applications read messages, publish batches, and use consumers, groups and presence.
 public struct APIPlugin: Plugin {
   public init() {}
 
   public func install(in registry: Registry) {
     let http: HTTPService = registry.service()
-    let (events, topics, consumers) = (Events(registry), TopicReads(registry), ConsumerRoutes(consumers: registry.service()))
+    let workers = Workers(registry)
+    let (events, topics, consumers) = (Events(registry, workers), TopicReads(registry), ConsumerRoutes(consumers: registry.service()))
     http.add([.post], "/v1/publish", .isPipelined, Batch.publish)
     http.add([.get, .head, .post, .query], "/v1/events", .isLongLived, events.read)
     http.add([.get, .head], "/v1/topics/*", [], topics.readCurrentValue)
@@ -22,6 +23,8 @@ public struct APIPlugin: Plugin {
     http.add([.get, .head], "/v1/subscribers", [], SubscriberQuery(counts: registry.service()).run)
     http.add([.get, .head, .delete], "/v1/consumers/*", [], consumers.showOrDelete)
     http.add([.post], "/v1/consumers/*/ack", [], consumers.acknowledge)
+    http.add([.delete], "/v1/groups/*", [], workers.delete)
+    http.add([.post], "/v1/groups/*/ack", [], workers.acknowledge)
   }
 }
 
@@ -34,6 +37,9 @@ extension RequestLimits {
   static let last = 10_000
   /// The longest `wait` of a long-poll, in seconds.
   static let waitSeconds = 60
+  /// How long a worker has a message if it gives no `ackWait`, and the longest `ackWait` in seconds.
+  static let defaultAckWait = TimeSpan.seconds(30)
+  static let ackWaitSeconds = 12 * 3600
   /// The largest `limit` of a history query.
   static let history = 1000
 }

@@ -6,6 +6,7 @@ internal import HTTP
 internal import HTTPServer
 internal import Presence
 internal import Reading
+internal import SharedSubscriptions
 
 /// `/v1/events`: the header `Accept` selects a stream, a poll or a long-poll.
 final class Events {
@@ -16,8 +17,10 @@ final class Events {
   private let presence: PresenceService
   private let payloads, wholeEvents, lines: Streams
   private let polls: Polls
+  private let workers: Workers
 
-  init(_ registry: Registry) {
+  init(_ registry: Registry, _ workers: Workers) {
+    self.workers = workers
     consumers = registry.service()
     presence = registry.service()
     let renderer = registry.edge.renderer
@@ -40,15 +43,17 @@ final class Events {
     try request.parameters { parameters.apply($0, $1) }
     let body = request.body
     if method == .post || method == .query, let problem = parameters.parseBody(body.bytes) { throw problem }
+    let worker = try parameters.workerOptions()
     if let problem = parameters.resolveStart(lastEventID: request.field(.lastEventID), now: request.edge.wallTime) { throw problem }
     // No consumer is created for a request that is refused.
     if let problem = client.refusal(of: parameters.filters) ?? client.budgetProblem(of: parameters.filters) { throw problem }
     let stream = try stream(for: request, parameters)
     // Browsers send such a request for an image of another site, without an origin that could be checked.
     let isForeign = request.options.origin == nil && request.field(.secFetchSite) == "cross-site"
-    if isForeign, parameters.consumer != nil || !parameters.presence.topicsToEnter.isEmpty {
-      throw Problem(.forbidden, "Pages of other sites cannot be durable consumers or enter topics.")
+    if isForeign, parameters.consumer != nil || worker != nil || !parameters.presence.topicsToEnter.isEmpty {
+      throw Problem(.forbidden, "Pages of other sites cannot be durable consumers or workers, or enter topics.")
     }
+    if let worker { return try workers.join(worker, stream?.session, waitSeconds: parameters.waitSeconds, request) }
     if stream == nil, !parameters.presence.topicsToWatch.isEmpty {
       throw Problem(.badRequest, "presence=TOPIC requires a stream. Accept text/event-stream, or query GET /v1/presence.")
     }

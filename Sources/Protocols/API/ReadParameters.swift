@@ -5,6 +5,7 @@ internal import Feeds
 internal import JSON
 public import Presence
 public import Reading
+public import SharedSubscriptions
 
 /// The parameters of a read request, from the query or from a JSON body. Each one is validated as it is parsed, and
 /// errors name the parameter.
@@ -33,6 +34,10 @@ public struct ReadParameters {
   private var cursor: ReadQuery.Start?
   private var since: Since?
   private var last: Int?
+  private var group: String?
+  private var ackWait: TimeSpan?
+  /// Whether the client has given `limit` and `ack`. Their defaults are different for workers.
+  private var hasLimit = false, hasAck = false
 
   public init() {}
 
@@ -47,7 +52,7 @@ public struct ReadParameters {
         return Problem(.badRequest, "A subscriber can have at most \(RequestLimits.filters) filters.")
       }
       if value.utf8.starts(with: "$share/".utf8) {
-        return Problem(.badRequest, "Shared subscriptions ('$share/…') are supported only over MQTT. For a stored cursor, use consumer=NAME.")
+        return Problem(.badRequest, "Only MQTT writes a shared subscription as '$share/NAME/FILTER'. Use group=NAME and topic=FILTER.")
       }
       do throws(TopicError) {
         let filter = try Filter(value)
@@ -87,7 +92,13 @@ public struct ReadParameters {
       consumer = value
     case "ack":
       guard value == "auto" || value == "explicit" else { return Problem(.badRequest, "ack must be 'auto' or 'explicit'.") }
-      acknowledgesAutomatically = value == "auto"
+      (acknowledgesAutomatically, hasAck) = (value == "auto", true)
+    case "group": group = value
+    case "ackWait":
+      guard let seconds = Int(value), (1...RequestLimits.ackWaitSeconds).contains(seconds) else {
+        return Problem(.badRequest, "ackWait must be a number of seconds from 1 to \(RequestLimits.ackWaitSeconds).")
+      }
+      ackWait = .seconds(seconds)
     case "wait":
       guard let seconds = Int(value.hasSuffix("s") ? String(value.dropLast()) : value), seconds >= 0 else {
         return Problem(.badRequest, "wait must be a number of seconds.")
@@ -96,7 +107,7 @@ public struct ReadParameters {
       waitSeconds = min(seconds, RequestLimits.waitSeconds)
     case "limit":
       guard let count = Int(value), count >= 1 else { return Problem(.badRequest, "limit must be a number of at least 1.") }
-      limit = min(count, RequestLimits.eventsPerResponse)
+      (limit, hasLimit) = (min(count, RequestLimits.eventsPerResponse), true)
     case "format":
       guard value == "json" || value == "raw" else { return Problem(.badRequest, "format must be 'json' or 'raw'.") }
       wantsWholeEvents = value == "json"
@@ -115,6 +126,19 @@ public struct ReadParameters {
       return Problem(.badRequest, "Unknown parameter '\(name.prefix(64))'.")
     }
     return nil
+  }
+
+  /// Nil unless the client wants to be a worker of a group.
+  public func workerOptions() throws(Problem) -> GroupWorker.Options? {
+    guard let group else {
+      if ackWait != nil { throw Problem(.badRequest, "ackWait requires group=NAME.") }
+      return nil
+    }
+    guard filters.count == 1 else { throw Problem(.badRequest, "A group has exactly one topic=FILTER.") }
+    guard consumer == nil, cursor == nil, since == nil, last == nil, !retained, presence.isEmpty, !(hasAck && acknowledgesAutomatically) else {
+      throw Problem(.badRequest, "group cannot be combined with consumer, cursor, since, last, retained, presence or ack=auto.")
+    }
+    return GroupWorker.Options(group: group, filter: filters[0], limit: hasLimit ? limit : 1, ackWait: ackWait ?? RequestLimits.defaultAckWait)
   }
 
   public static func isConsumerName(_ text: String) -> Bool {

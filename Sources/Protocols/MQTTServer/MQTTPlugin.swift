@@ -32,16 +32,9 @@ public struct MQTTPlugin: Plugin {
     let mqtt = registry.add(MQTTService(registry, settings, clients))
     registry.listeners[.mqtt] = Registry.Listener(makeSession: { MQTTSession(mqtt) })
     registry.service(HTTPService.self).add([.get], "/mqtt", .isLongLived) { [unowned mqtt] request throws(Problem) in try mqtt.upgrade(request) }
-    registry.requests.append(
-      Registry.Batch {
-        mqtt.groups.registry.hasScheduled || !mqtt.sessions.registry.urgentSaves.isEmpty
-      } flush: {
-        mqtt.groups.flush()
-        mqtt.sessions.saveUrgent()
-      })
+    registry.requests.append(Registry.Batch(isDue: { !mqtt.sessions.registry.urgentSaves.isEmpty }, flush: mqtt.sessions.saveUrgent))
     registry.receive[.sessions] = mqtt.sessions.receive
-    registry.receive[.feature(.sharedSubscriptions)] = mqtt.groups.receive
-    registry.everySecond += [mqtt.systemTopics.refresh, mqtt.groups.runMaintenance]
+    registry.everySecond += [mqtt.systemTopics.refresh, mqtt.groups.retryPostponedClaims]
     registry.reports.append(mqtt.report)
   }
 }
@@ -91,7 +84,7 @@ final class MQTTService {
   private let formats: [EventFormat]
   private let subscriptions: Gauge
   let sessions: MQTTSessionService
-  let groups = SharedSubscriptionService()
+  let groups: SharedSubscriptionService
   let systemTopics: SystemTopicService
   var redelivery: Redelivery { Redelivery(mqtt: self) }
   /// The output of the channels. It is empty between two calls.
@@ -115,6 +108,7 @@ final class MQTTService {
     }
     subscriptions = registry.addGauge { $0.mqttSession?.subscriptions.totals.count ?? 0 }
     sessions = MQTTSessionService(edge)
+    groups = SharedSubscriptionService(registry.service())
     systemTopics = SystemTopicService(at: edge.now)
     (sessions.mqtt, groups.mqtt, systemTopics.mqtt) = (self, self, self)
     sessions.timer = registry.addTimer(sessions.timerFired)

@@ -5,6 +5,7 @@ internal import MQTT
 internal import Reading
 internal import Security
 internal import Sessions
+internal import SharedSubscriptions
 
 /// Handles the SUBSCRIBE and UNSUBSCRIBE packets of MQTT clients.
 extension MQTTService {

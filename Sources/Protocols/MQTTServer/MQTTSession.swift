@@ -4,6 +4,7 @@ internal import Feeds
 internal import MQTT
 internal import Reading
 internal import Sessions
+internal import SharedSubscriptions
 internal import WebSocket
 
 /// One MQTT client: its channel, its subscriptions, and its publishes that wait for a result.

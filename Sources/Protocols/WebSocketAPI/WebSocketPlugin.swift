@@ -4,6 +4,7 @@ public import EdgeKit
 internal import HTTP
 internal import HTTPServer
 internal import Presence
+internal import SharedSubscriptions
 internal import WebSocket
 
 /// The protocol `tidings.v1` at `/v1/ws`.
@@ -28,6 +29,7 @@ final class WebSocketService {
   unowned(unsafe) let edge: EdgeContext
   let http: HTTPService
   let consumers: ConsumerService
+  let groups: GroupService
   let presence: PresenceService
   let transport: Transport
   /// The same frames, as they are and compressed once for all subscribers.
@@ -40,6 +42,7 @@ final class WebSocketService {
     edge = registry.edge
     http = registry.service()
     consumers = registry.service()
+    groups = registry.service()
     presence = registry.service()
     transport = registry.transport("websocket")
     plain = registry.addFormat(WebSocketEventEncoder(edge.renderer, isCompressed: false), of: transport)

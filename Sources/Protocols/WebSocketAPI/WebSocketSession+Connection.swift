@@ -4,6 +4,7 @@ internal import EdgeKit
 internal import Feeds
 internal import HTTPServer
 internal import JSON
+internal import SharedSubscriptions
 internal import WebSocket
 
 /// The limits of one WebSocket.
@@ -13,6 +14,8 @@ enum WebSocketLimits {
   /// The subscription changes that wait for an earlier one. With this many, or this many bytes of them, no further one is accepted.
   static let deferredOperations = 256
   static let deferredBytes = 1 << 20
+  /// The groups that it is a worker of.
+  static let workers = 64
   /// Bytes of an `id` or a `ref`.
   static let nameLength = 256
   /// The maximum message size on `/v1/echo`, which is for protocol tests. External test suites send up to 16 MiB.
@@ -32,6 +35,7 @@ extension WebSocketSession: ClientProtocol {
     case .accessExpires(let time): send(.expires(at: time), client)
     case .accessEnded(let end): accessEnded(end, client)
     case .drain: drain(client)
+    case .ended: removeWorkers { _, _ in true }
     default: client.handleByDefault(event)
     }
   }
@@ -161,6 +165,7 @@ extension ShardError {
     case .quotaExceeded: "quota-exceeded"
     case .noSuchConsumer: "no-such-consumer"
     case .consumerDiffers: "consumer-differs"
+    case .noSuchGroup: "no-such-group"
     case .incomplete, .feature: "unavailable"
     }
   }

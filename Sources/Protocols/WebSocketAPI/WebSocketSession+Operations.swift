@@ -129,15 +129,16 @@ extension WebSocketSession {
   ) throws(JSONError) {
     var name: String?
     var cursor: String?
+    var position: String?
     var members = JSONObjectReader(text)
     while let member = try members.next() {
       guard member.kind == .string else { continue }
       if JSONText.member(member, in: text, isNamed: "consumer") { name = try JSONText.string(text, member.value) }
       if JSONText.member(member, in: text, isNamed: "cursor") { cursor = try JSONText.string(text, member.value) }
-      if JSONText.member(member, in: text, isNamed: "position") {
-        cursor = "v1~\(edge.settings.cluster)~" + (try JSONText.string(text, member.value))
-      }
+      if JSONText.member(member, in: text, isNamed: "position") { position = try JSONText.string(text, member.value) }
     }
+    if name == nil, let worker = worker(id) { return acknowledge(position, of: worker, id, reference, client) }
+    if let position { cursor = "v1~\(edge.settings.cluster)~\(position)" }
     let parsedCursor = cursor.flatMap { try? Cursor(parsing: $0) }
     let bindings = client.subscriptions.cursors.filter { name != nil || $0.subscriptionID == id?.text }.compactMap(\.storedCursor?.name)
     // The subscription keeps its consumer if the client continues with a token of another owner.

@@ -7,6 +7,7 @@ internal import HTTPServer
 internal import JSON
 internal import Presence
 internal import Reading
+internal import SharedSubscriptions
 internal import WebSocket
 
 /// The subscriptions of a `tidings.v1` client. Each has its own start; when all have caught up, the client receives a
@@ -40,6 +41,13 @@ extension WebSocketSession: Subscriber {
     }
     if !parameters.presence.isEmpty { return refuse(Problem(.badRequest, ReadParameters.presenceElsewhere)) }
     guard let id, !id.isEmpty else { return refuse(Problem(.badRequest, "A subscription requires an 'id', which the client chooses.")) }
+    guard worker(id) == nil else { return send(.nameInUse, id, client) }
+    do throws(Problem) {
+      if let options = try parameters.workerOptions() {
+        if let refusal = client.subscriptions.refusal(of: [], as: id.text, hasStoredCursor: false) { return send(refusal, id, client) }
+        return join(options, id, client)
+      }
+    } catch { return refuse(error) }
     if let problem = parameters.resolveStart(lastEventID: nil, now: edge.wallTime) { return refuse(problem) }
     if let consumer = parameters.consumer { return subscribe(as: consumer, parameters, id, client) }
     if let refusal = client.subscriptions.subscribe(to: parameters.query, as: id.text, advancing: nil) { send(refusal, id, client) }
@@ -81,7 +89,7 @@ extension WebSocketSession: Subscriber {
   }
 
   func unsubscribe(_ id: Bytes?, _ client: Client) {
-    guard let id, client.subscriptions.unsubscribe(id.text) else {
+    guard let id, removeWorkers(where: { other, _ in other == id }) || client.subscriptions.unsubscribe(id.text) else {
       return sendError(client, OperationError(code: "no-such-id", detail: "There is no subscription with this 'id'."), id: id)
     }
     send("unsubscribed", id: id, client)
@@ -119,7 +127,9 @@ extension WebSocketSession: Subscriber {
     case .leftStream: client.setTimer(after: edge.settings.heartbeat)
     case .caughtUp: runDeferred(client)
     case .closed(let name): send("closed", id: Bytes(name), client)
-    case .revoked(let filters): send(.revoked(filters.map(\.bytes)), client)
+    case .revoked(let filters):
+      removeWorkers { filters.contains($1.options.filter) }
+      send(.revoked(filters.map(\.bytes)), client)
     case .failed(let error):
       sendError(client, OperationError(Problem(error)))
       client.closeWebSocket(error.isPermanent ? .internalError : .tryAgainLater, "a subscribed topic cannot be read")

@@ -2,6 +2,7 @@ internal import Core
 internal import EdgeKit
 internal import Feeds
 internal import Reading
+internal import SharedSubscriptions
 internal import WebSocket
 
 /// One `tidings.v1` connection: its subscriptions, and the publishes that wait for their results.
@@ -25,8 +26,10 @@ final class WebSocketSession {
     var deferredBytes = 0
     /// The client's ID of an `auth` that waits for its result.
     var signInReference: Bytes?
+    /// The subscriptions with `group`, which last until the client ends them.
+    var workers: [(id: Bytes, worker: GroupWorker)] = []
 
-    var isUnused: Bool { publishes.isEmpty && acknowledgements == 0 && deferredOperations.isEmpty && signInReference == nil }
+    var isUnused: Bool { publishes.isEmpty && acknowledgements == 0 && deferredOperations.isEmpty && signInReference == nil && workers.isEmpty }
     var isFull: Bool { payloadBytes >= RequestLimits.unansweredBytes }
 
     /// Returns `isFull`.

@@ -134,9 +134,8 @@ def log_tail(browser, example):
 def worker_group(browser, example):
     workers = {name: example.start(example.command_with(f"worker.py {name}")) for name in ("ann", "bob", "cid")}
     text = lambda name: example.text(workers[name][1])
-    until(lambda: all("takes" in text(name) for name in workers), 20, "the workers to share all topics")
-    example.run_command(example.command_with("seq 40"))
-    example.run_command(example.command_with("/v1/publish"))
+    until(lambda: all("waits" in text(name) for name in workers), 20, "the workers to join")
+    example.run_command(example.command_with("tidings pub"))
     until(lambda: text("bob").count("did") >= 3, 20, "bob's third job")
     os.killpg(workers["bob"][0].pid, signal.SIGKILL)
     until(lambda: len(example.published("results")) == 40, 40, "all results")

@@ -318,34 +318,25 @@ class ExampleTests(BrowserTestCase):
         """Worker group: the others do a killed worker's jobs, a new worker gets its share, and each result is stored once"""
         with Example("worker-group") as example:
             workers = {name: example.start(example.command_with(f"worker.py {name}")) for name in ("ann", "bob", "cid")}
-            topics_of = lambda name: set(re.findall(r"jobs/\d+", "".join(re.findall(rf"^{name} takes .*$", example.text(workers[name][1]), re.MULTILINE))))
-            job_topics = {f"jobs/{number}" for number in range(16)}
-            until(lambda: set.union(*map(topics_of, workers)) == job_topics, 20, "the workers to share all topics")
-            self.assertEqual(sum(len(topics_of(name)) for name in workers), 16)
+            text = lambda name: example.text(workers[name][1])
+            until(lambda: all("waits" in text(name) for name in workers), 20, "the workers to join")
 
-            example.run_command(example.command_with("seq 40"))
-            example.run_command(example.command_with("/v1/publish"))
-            until(lambda: "bob did" in example.text(workers["bob"][1]), 20, "bob's first job")
+            example.run_command(example.command_with("tidings pub"))
+            until(lambda: "bob did" in text("bob"), 20, "bob's first job")
             kill(workers["bob"][0])
-            dead = topics_of("bob")
             results = lambda: [data.split(",")[0] for _, data in example.published("results")]
-            until(lambda: len(results()) == 40, 40, "all results")
+            until(lambda: len(results()) == 40, 25, "all results")
             self.assertEqual(sorted(results(), key=lambda text: int(text.split()[1])), [f"picture {number}" for number in range(1, 41)])
-            self.assertLessEqual(dead, topics_of("ann") | topics_of("cid"))
 
             # The node is killed during the next forty jobs, and bob is started again.
-            example.run_command(example.command_with("/v1/publish"))
+            example.run_command(example.command_with("tidings pub"))
             until(lambda: len(results()) > 44, 20, "results of the second forty")
             example.kill_node()
             example.restart_node()
             workers["bob"] = example.start(example.command_with("worker.py bob"))
             until(lambda: len(results()) == 80, 60, "all results of the second forty")
-            until(lambda: topics_of("bob") == dead, 20, "bob to get his topics back")
+            self.assertIn("bob did", text("bob"))
             self.assertEqual(sorted(results()), sorted(f"picture {number}" for number in [*range(1, 41)] * 2))
-            behind = [each["name"] for each in example.node.json("/v1/consumers")["consumers"]]
-            self.assertEqual(len(behind), 16)
-            for name in behind:
-                until(lambda: example.node.json(f"/v1/events?consumer={name}&ack=explicit")["events"] == [], 10, f"{name} to have no unfinished jobs")
 
     def test_readme(self):
         """The page in the README shows what its program publishes"""

@@ -10,6 +10,8 @@ from paho.mqtt.properties import Properties
 
 from harness.mqtt import V5, V31, V311, Client, ClusterTestCase, wire
 from harness.node import Node, free_port, until
+from harness.sse import SSEStream
+from harness.websocket import WebSocket
 
 NAMES = {V31: "mqttv31", V311: "mqttv311", V5: "mqttv5"}
 
@@ -81,6 +83,36 @@ class ClusterTests(GroupTestCase):
             for topic in {topic for topic, _ in member.received}:
                 received_on_topic = [payload for each, payload in member.received if each == topic]
                 self.assertEqual(received_on_topic, sorted(received_on_topic))
+
+    def test_mixed_workers(self):
+        """Workers over WebSocket, SSE, MQTT and a poll share one group. What one does not acknowledge goes to another, and any node accepts acknowledgements"""
+        first, second = self.cluster.edges
+        query = "group=mixed&topic=mixed"
+        socket = WebSocket(first.port)
+        self.addCleanup(socket.close)
+        socket.subscribe("mixed", group="mixed")
+        stream = SSEStream(second.port, query, {"Accept": "text/event-stream"})
+        self.addCleanup(stream.close)
+        device = self.unacknowledging(1, "$share/mixed/mixed", 1)
+        publish_all(first, ["mixed"], "abcd")
+        streamed = lambda: json.loads(stream.message()[2])
+        acknowledge = lambda event: first.request("POST", "/v1/groups/mixed/ack?topic=mixed", json.dumps({"positions": [event["position"]]}))[0]
+
+        of_socket, of_stream, of_device = socket.message("event"), streamed(), device.message().payload.decode()
+        [polled] = first.json(f"/v1/events?{query}&wait=9&ackWait=1")["events"]
+        self.assertEqual(sorted([of_socket["data"], of_stream["data"], of_device, polled["data"]]), list("abcd"))
+        self.assertEqual(acknowledge(of_stream), 204)
+        self.assertEqual(streamed(), polled)
+        device.close()
+        socket.send({"op": "ack", "id": "s1", "position": of_socket["position"]})
+        of_socket = socket.message("event")
+        self.assertEqual(of_socket["data"], of_device)
+
+        self.assertEqual([acknowledge(of_socket), acknowledge(polled), second.request("DELETE", "/v1/groups/mixed?topic=mixed")[0]], [204, 204, 409])
+        socket.close()
+        stream.close()
+        publish_all(first, ["mixed"], "e")
+        self.assertEqual([event["data"] for event in second.json(f"/v1/events?{query}&wait=9&limit=9")["events"]], ["e"])
 
     def test_groups_apart(self):
         """Each group, and each normal subscriber, receives all messages. Members may use different MQTT versions"""

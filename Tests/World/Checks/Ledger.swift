@@ -155,10 +155,10 @@ struct Ledger {
     } catch { return CheckError("a committed command of shard \(shard) cannot be decoded: \(error)") }
   }
 
-  /// Checks a message that an MQTT client received through its shared subscription.
+  /// Checks a message that a client received through its shared subscription.
   mutating func checkSharedDelivery(_ message: UInt32, _ qos: MQTTQoS, to client: Int) throws(CheckError) {
     guard isCommitted(message) else {
-      throw CheckError("MQTT client \(client) received message \(message) through its shared subscription, but the message is not committed")
+      throw CheckError("client \(client) received message \(message) through its shared subscription, but the message is not committed")
     }
     try sharedSubscriptionChecker.checkDelivery(message, qos, to: client, mayRepeat: topicMessages.mayRepeat(message))
   }

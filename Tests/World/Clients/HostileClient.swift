@@ -29,7 +29,7 @@ struct HostileClient {
   private mutating func nextRequest(_ cluster: SimulatedCluster) -> (method: String, target: String, headers: [String], body: String) {
     let consumer = "hostile-\(random.below(3))"
     let plain = "Content-Type: text/plain"
-    switch random.below(12) {
+    switch random.below(14) {
     case 0:
       return ("GET", "/v1/events?consumer=\(consumer)-\(random.below(50))&" + (0..<count()).map { "topic=h/\($0)" }.joined(separator: "&"), [], "")
     case 1: return ("GET", "/v1/events?consumer=\(consumer)&topic=\(topic())&limit=\(number())&wait=\(number())&ack=explicit", [], "")
@@ -56,8 +56,12 @@ struct HostileClient {
       return (
         pick(["GET", "HEAD"]), "/v1/streams/\(topic())?offset=\(pick(["-1", "now", number()]))&timeout=\(number())&cursor=\(number())\(live)", [], ""
       )
-    case 9: return ("DELETE", pick(["/v1/streams/\(topic())", "/v1/consumers/\(consumer)"]), [], "")
+    case 9: return ("DELETE", pick(["/v1/streams/\(topic())", "/v1/consumers/\(consumer)", "/v1/groups/\(consumer)?topic=\(topic())"]), [], "")
     case 10: return ("GET", "/v1/events?topic=h/0&wait=1&enter=\(topic())&member=\(text())&memberData=%22\(text())%22", [], "")
+    case 11: return ("GET", "/v1/events?group=\(consumer)&topic=\(topic())&limit=\(number())&ackWait=\(number())", [], "")
+    case 12:
+      let positions = (0..<count()).map { _ in "\"\(random.below(2)).\(number())\"" }.joined(separator: ",")
+      return ("POST", "/v1/groups/\(consumer)/ack?topic=\(topic())", [], "{\"positions\":[\(positions)]}")
     default: return ("GET", pick(["/v1/owned?kind=keys&limit=", "/v1/topics?topic=h/%23&limit=", "/readyz/cluster?wait="]) + number(), [], "")
     }
   }

@@ -13,7 +13,7 @@ public import Security
 public final class EventStreamProtocol: ClientProtocol {
   public let profile: ClientProfile
   public let isChunked: Bool
-  private let isLines: Bool
+  let isLines: Bool
   private let privilege: Permissions.Privilege?
 
   /// The stream ends when the client loses the `privilege`.

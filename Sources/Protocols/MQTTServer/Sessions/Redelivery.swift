@@ -122,7 +122,8 @@ struct Redelivery {
     guard let group = session.sharedSubscriptions.groups.first(where: { $0.name.filter.matches(topic) }), let shardIndex = group.shardIndex(of: shard)
     else { return false }
     persistence.redeliveryRequest = edge.requestNumbers.next()
-    mqtt.groups.claim([record.offset], group, shardIndex, client, persistence, isRecall: true)
+    mqtt.groups.send(
+      .init(group: group, shardIndex: shardIndex, offsets: [record.offset], session: persistence.identity, claimant: client.key, isRedelivery: true))
     return true
   }
 

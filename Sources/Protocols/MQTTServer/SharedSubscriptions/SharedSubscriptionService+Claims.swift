@@ -16,51 +16,59 @@ internal import SharedSubscriptions
 /// If a node fails in between, either this session or another member has the message. The claim of the other one is
 /// rejected.
 extension SharedSubscriptionService {
-  func claim(
-    _ offsets: [Offset], _ group: SharedGroup, _ shardIndex: Int, _ client: Client, _ persistence: MQTTSessionPersistence,
-    isRecall: Bool = false
-  ) {
-    let request = SharedGroups.PendingRequest(
-      group, shardIndex, .claim(session: persistence.identity, offsets), claimant: client.key, isRedelivery: isRecall)
-    edge.ask(group.memberships[shardIndex].shard, registry.makeRequest(request, from: edge.id))
+  struct Claim {
+    let group: SharedGroup
+    let shardIndex: Int
+    let offsets: [Offset]
+    /// The identity of the session, and its client unless the session has been closed.
+    let session: UInt64
+    let claimant: SlotKey?
+    /// The session was resumed, and had the messages before.
+    var isRedelivery = false
   }
 
-  /// Claims messages for a session that has been closed with them. Its client may already be connected to another edge,
-  /// so they must be claimed for this session in particular.
-  func claim(_ deliveries: [MQTTSharedSubscriptions.Delivery], for session: UInt64) {
-    for (group, shardIndex, offsets) in MQTTSharedSubscriptions.claims(of: deliveries) {
-      edge.ask(
-        group.memberships[shardIndex].shard,
-        registry.makeRequest(SharedGroups.PendingRequest(group, shardIndex, .claim(session: session, offsets)), from: edge.id))
+  func send(_ claim: Claim) {
+    service.send(.claim(session: claim.session, claim.offsets), claim.group, claim.shardIndex) { [unowned self] in handleResult(of: claim, $0) }
+  }
+
+  /// Returns the number of claims. A session that has been closed has no claimant: its client may already be connected to another edge.
+  @discardableResult func claim(_ deliveries: [MQTTSharedSubscriptions.Delivery], for session: UInt64, at claimant: SlotKey?) -> Int {
+    let claims = MQTTSharedSubscriptions.claims(of: deliveries)
+    for (group, shardIndex, offsets) in claims {
+      send(Claim(group: group, shardIndex: shardIndex, offsets: offsets, session: session, claimant: claimant))
     }
+    return claims.count
+  }
+
+  /// Claims messages that the session has just been saved with. All output that waited for the save also waits for the
+  /// claims.
+  func claimSaved(
+    _ session: MQTTSession, _ deliveries: [MQTTSharedSubscriptions.Delivery], _ client: Client, _ persistence: MQTTSessionPersistence
+  ) {
+    session.sharedSubscriptions.pendingClaims = claim(deliveries, for: persistence.identity, at: client.key)
   }
 
   func retryPostponedClaims() {
-    for request in registry.removePostponed() {
-      guard case .claim(_, let offsets) = request.operation else { continue }
-      handleClaimResult(offsets, request, .electing)
-    }
+    for claim in exchange(&postponedClaims, with: []) { handleResult(of: claim, .electing) }
   }
 
-  /// Handles the group's reply to a claim.
-  func handleClaimResult(_ offsets: [Offset], _ request: SharedGroups.PendingRequest, _ refusal: ShardError?) {
-    let (group, shardIndex) = (request.group, request.shardIndex)
-    let claimant = request.claimant.flatMap { edge.client($0) }
+  private func handleResult(of claim: Claim, _ refusal: ShardError?) {
+    let claimant = claim.claimant.flatMap { edge.client($0) }
     guard let client = claimant, client.isMQTT, let session = client.mqttSession, let persistence = session.persistence,
       !persistence.isLost
     else {
       // The session has the messages. It claims them again when it is resumed.
-      return applyClaimResult(offsets, group, shardIndex, refusal)
+      return applyResult(of: claim, refusal)
     }
     switch refusal {
-    case nil, .claimedByOther: applyClaimResult(offsets, group, shardIndex, refusal)
-    case .unknownOutcome where request.isRedelivery: return registry.postpone(request)
+    case nil, .claimedByOther: applyResult(of: claim, refusal)
+    case .unknownOutcome where claim.isRedelivery: return postponedClaims.append(claim)
     // The shard had lost this edge in the meantime and has given the messages to another member.
-    case .unknownOutcome: applyClaimResult(offsets, group, shardIndex, .claimedByOther)
+    case .unknownOutcome: applyResult(of: claim, .claimedByOther)
     // The shard had no leader. The claim is repeated until one replies.
-    case .some: return claim(offsets, group, shardIndex, client, persistence, isRecall: request.isRedelivery)
+    case .some: return send(claim)
     }
-    if request.isRedelivery { return mqtt.redelivery.finishRedeliveryClaim(session, isGranted: refusal == nil, client, persistence) }
+    if claim.isRedelivery { return mqtt.redelivery.finishRedeliveryClaim(session, isGranted: refusal == nil, client, persistence) }
     guard refusal == nil else {
       // The client has not seen these messages, but later output depends on them. The session corrects this over the
       // next connection.
@@ -70,20 +78,8 @@ extension SharedSubscriptionService {
     if session.sharedSubscriptions.pendingClaims == 0 { mqtt.sessions.releaseHeldOutput(session, client, persistence) }
   }
 
-  func applyClaimResult(_ offsets: [Offset], _ group: SharedGroup, _ shardIndex: Int, _ refusal: ShardError?) {
-    group.handleClaimReply(offsets, shardIndex, refusal)
-    registry.schedule(group)
-  }
-}
-
-extension SharedSubscriptionService {
-  /// Claims messages that the session has just been saved with. All output that waited for the save also waits for the
-  /// claims.
-  func claimSaved(
-    _ session: MQTTSession, _ deliveries: [MQTTSharedSubscriptions.Delivery], _ client: Client, _ persistence: MQTTSessionPersistence
-  ) {
-    let claims = MQTTSharedSubscriptions.claims(of: deliveries)
-    session.sharedSubscriptions.pendingClaims = claims.count
-    for (group, shardIndex, offsets) in claims { claim(offsets, group, shardIndex, client, persistence) }
+  private func applyResult(of claim: Claim, _ refusal: ShardError?) {
+    claim.group.handleClaimReply(claim.offsets, claim.shardIndex, refusal)
+    service.schedule(claim.group)
   }
 }

@@ -90,7 +90,8 @@ final class FuzzedNode: EdgeHost, SocketHost, NodeServices, ShardTransport {
     settings.access = access
     settings.reading.pageBytes = 8 << 10
     let plugins: [any Plugin] = [
-      ConsumerPlugin(), PresencePlugin(), SubscriberCountPlugin(), HTTPPlugin(HTTPSettings()), APIPlugin(), WebSocketPlugin(hasEcho: false),
+      ConsumerPlugin(), GroupPlugin(), PresencePlugin(), SubscriberCountPlugin(), HTTPPlugin(HTTPSettings()), APIPlugin(),
+      WebSocketPlugin(hasEcho: false),
       DurableStreamsPlugin(),
       MQTTPlugin(MQTTSettings()), AdminPlugin(),
     ]

@@ -1,5 +1,6 @@
 import Consumers
 import Core
+import FeatureKit
 import Feeds
 import Journal
 import Testing

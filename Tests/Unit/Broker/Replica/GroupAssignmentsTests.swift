@@ -1,4 +1,5 @@
 import Core
+import FeatureKit
 import Feeds
 import Testing
 
@@ -262,7 +263,7 @@ private final class GroupStorm {
   init(seed: UInt64) {
     self.seed = seed
     random = SeededGenerator(seed: seed)
-    _ = table.open(group, at: .zero, WallTime(milliseconds: 0))
+    _ = table.apply(.open(group), at: .zero, time: WallTime(milliseconds: 0))
   }
 
   func run() {
@@ -361,9 +362,9 @@ private final class GroupStorm {
         #expect(done.contains(offset), "seed \(seed): \(offset) is not done")
       }
     }
-    #expect(table.acknowledge(group, ranges, WallTime(milliseconds: 0)).refusal == nil)
+    #expect(table.apply(.acknowledge(group, ranges), at: .zero, time: WallTime(milliseconds: 0)).refusal == nil)
     if let idle = assignments.idleRange(cursor: table[group]!.cursor) {
-      #expect(table.acknowledge(group, [idle], WallTime(milliseconds: 0)).refusal == nil)
+      #expect(table.apply(.acknowledge(group, [idle]), at: .zero, time: WallTime(milliseconds: 0)).refusal == nil)
     }
   }
 

@@ -1,4 +1,5 @@
 import Core
+import FeatureKit
 import Feeds
 import Journal
 import SharedSubscriptions
@@ -176,6 +177,35 @@ extension Harness {
     harness.tick()
     harness.settleTurns()
     #expect(harness.removeAssigned(edge: 2).map(\.payload) == ["1", "3", "4", "6"])
+  }
+
+  @Test("Any edge can acknowledge for a worker, but nothing that is not committed; only a group without members can be deleted")
+  func finishesElsewhere() throws {
+    let harness = try Harness { $0.settlingTime = .zero }
+    func ask(_ operation: GroupOperation) -> ShardError?? {
+      let ticket = harness.share(operation, edge: 2)
+      harness.tick()
+      harness.settleTurns()
+      return harness.answer(ticket)
+    }
+    _ = harness.join(1)
+    harness.settleTurns()
+    harness.publish([Draft("a/1", "one"), Draft("a/1", "two")])
+    harness.settleTurns()
+    let given = harness.removeAssigned().map { Offset($0.offset) }
+    let future = (1...20).map { Offset(given[1].value + $0) } + [Offset(.max)]
+    #expect(ask(.finish([given[1]] + future)) == .some(nil))
+    #expect(harness.replies.filter { $0.edge == EdgeReactorID(1) }.compactMap { GroupReply($0.reply)?.push?.finished } == [[given[1]]])
+    harness.share(.release(opening: 1, given))
+    harness.publish([Draft("a/1", "three")])
+    harness.settleTurns()
+    let again = harness.removeAssigned().map { Offset($0.offset) }
+    #expect(again.count == 2 && again.first == given[0] && again.last.map(future.contains) == true)
+    #expect(ask(.delete) == .some(.groupHasMembers))
+    harness.share(.extendExpiry(seconds: 90))
+    harness.settleTurns()
+    harness.share(.leave(opening: 1, isPermanent: false))
+    #expect([ask(.delete), ask(.delete), ask(.finish(given))] == [.some(nil), .some(.noSuchGroup), .some(.noSuchGroup)])
   }
 
   @Test("A group ends when its last member leaves permanently, and not before")

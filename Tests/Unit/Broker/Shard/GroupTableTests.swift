@@ -1,4 +1,5 @@
 import Core
+import FeatureKit
 import Feeds
 import Testing
 
@@ -128,7 +129,7 @@ import Testing
   @Test("A message that one session has received is refused to every other session, also after a snapshot")
   func claims() throws {
     var table = GroupTable()
-    _ = table.open(group, at: .zero, WallTime(milliseconds: 1))
+    _ = table.apply(.open(group), at: .zero, time: WallTime(milliseconds: 1))
     let offsets = (1...GroupLimits.claims).map { Offset(UInt64($0)) }
     #expect(Outcome(table.claim(group, by: 7, offsets)) == .done)
     #expect(Outcome(table.claim(group, by: 7, [Offset(5)])) == .done)
@@ -168,4 +169,10 @@ import Testing
     #expect(throws: ShardError.self) { try encoded([.openGroup(long)]) }
   }
 
+}
+
+extension GroupTable {
+  fileprivate mutating func claim(_ group: GroupName, by session: UInt64, _ offsets: [Offset]) -> Result<Void, ShardError> {
+    apply(.claim(group, session: session, offsets), at: .zero, time: WallTime(milliseconds: 0))
+  }
 }

@@ -14,6 +14,7 @@ extension MessageSource {
       .join(GroupMembership(opening: 1, members: 1, credit: 0)), .leave(opening: random.next(), isPermanent: random.below(2) == 0),
       .acknowledge(offsets),
       .release(opening: random.next(), offsets), .claim(session: random.next(), offsets), .extendExpiry(seconds: UInt32(random.below(1000))),
+      .finish(offsets), .delete,
     ]
   }
 
@@ -23,6 +24,7 @@ extension MessageSource {
       .answer(ticket(), nil), .answer(ticket(), .overloaded), .answer(ticket(), .notLeader(node())), .ended(.notLeader(nil)),
       .push(GroupPush(group: group(), opening: random.next(), pieces: [records(2, from: 5), records(1, from: 12)])),
       .push(GroupPush(group: group(), opening: 1, pieces: [], gap: gap)),
+      .push(GroupPush(group: group(), opening: 0, pieces: [], finished: [offset()])),
     ]
     return contents.map { .group(GroupReply(shard: shard(), $0)) }
   }

@@ -1,6 +1,7 @@
 import Core
 import EdgeKit
 import Sessions
+import SharedSubscriptions
 import Testing
 
 @testable import Edge
@@ -195,7 +196,7 @@ struct TokenRenewalTests {
     _ = client.packets()
     client.client.send(RawMQTTClient.packet(0xf0, [0x19] + RawMQTTClient.withLength(method + [0x16] + RawMQTTClient.text("a.b.c"))))
     #expect(client.subscribe([("$share/g/orders/1", 1)]).map { $0[0] } == [0xe0])
-    #expect(harness.mqtt.groups.registry.all.isEmpty)
+    #expect(harness.groups.all.isEmpty)
   }
 
   @Test("A weaker token also applies to a consumer that is just being created", arguments: 0...8)

@@ -9,6 +9,7 @@ import Feeds
 import Glibc
 import HTTPServer
 import Presence
+import SharedSubscriptions
 import SubscriberCounts
 import Redis
 import Testing
@@ -58,7 +59,7 @@ final class EdgeHarness: ShardTransport {
     var settings = Settings(edge: EdgeSettings(cluster: Self.cluster, node: Self.node, nodeName: "test", version: "0.0.0", shardCount: count))
     change(&settings)
     let plugins: [any Plugin] = [
-      ConsumerPlugin(), PresencePlugin(), SubscriberCountPlugin(), HTTPPlugin(settings.http), APIPlugin(),
+      ConsumerPlugin(), GroupPlugin(), PresencePlugin(), SubscriberCountPlugin(), HTTPPlugin(settings.http), APIPlugin(),
       WebSocketPlugin(hasEcho: settings.diagnostics),
       DurableStreamsPlugin(),
       MQTTPlugin(settings.mqtt), RedisPlugin(), AdminPlugin(), LinePlugin(),
@@ -76,6 +77,7 @@ final class EdgeHarness: ShardTransport {
 
   var mqtt: MQTTService { edge.registry.service() }
   var presence: PresenceService { edge.registry.service() }
+  var groups: GroupService { edge.registry.service() }
 
   // MARK: Clients
 

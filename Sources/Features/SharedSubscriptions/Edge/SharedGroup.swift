@@ -1,15 +1,14 @@
 public import Core
 public import Feeds
-public import SharedSubscriptions
 
-/// The members of one group at one edge, and the messages that the shards have assigned to them. `Member` identifies the edge's connections.
+/// The members of one group at one edge, and the messages that the shards have assigned to them.
 ///
 /// ```
 ///  shards ── push ──▶ queue ── each message to the next member ──▶ clients
 ///         ◀─ acknowledge ──── the client has the message ◀────────── │
 ///         ◀─ release ──────── there is no member left, or none accepts messages
 /// ```
-public final class SharedGroup<Member: Hashable & Sendable> {
+public final class SharedGroup {
   public struct Message {
     public let shardIndex: Int
     public let offset: Offset
@@ -19,12 +18,12 @@ public final class SharedGroup<Member: Hashable & Sendable> {
   }
 
   /// This edge's membership in the group at one shard.
-  public struct ShardMembership {
-    public let shard: ShardID
+  struct ShardMembership {
+    let shard: ShardID
     /// A new number whenever the shard has another leader; 0 until the edge has chosen it.
-    public var opening: UInt64 = 0
+    var opening: UInt64 = 0
     /// The leader has answered, and assigns messages to this edge.
-    public var isJoined = false
+    var isJoined = false
     /// The numbers that the leader received last.
     var reported: (members: Int, credit: Int) = (0, 0)
     /// The expiry that the leader received last.
@@ -34,9 +33,11 @@ public final class SharedGroup<Member: Hashable & Sendable> {
     /// The leader has refused the membership. The request is repeated later.
     var isRefused = false
     /// Messages that clients have received and not acknowledged.
-    public var held: Set<Offset> = []
+    var held: Set<Offset> = []
+    /// How many of them are leased to workers that have left. They must not use the credit of the members.
+    var leasedToAbsent = 0
     /// To be sent to the leader.
-    public var acknowledged: [Offset] = []
+    var acknowledged: [Offset] = []
     var released: [Offset] = []
     /// Memberships that have ended and that the leader still assumes, with the messages that it has assigned to them.
     var obsolete: [(opening: UInt64, offsets: [Offset])] = []
@@ -64,7 +65,7 @@ public final class SharedGroup<Member: Hashable & Sendable> {
   }
 
   /// The meaning of a shard's reply for the members.
-  public enum Answer {
+  enum Answer {
     case nothing
     /// From now on, a member will receive each published message.
     case live
@@ -76,22 +77,25 @@ public final class SharedGroup<Member: Hashable & Sendable> {
   private static var idleRoundLimit: Int { 2 }
 
   public let name: GroupName
-  public var memberships: [ShardMembership]
+  var memberships: [ShardMembership]
   /// All members. They take turns.
-  public var members: [Member] = []
-  public var nextMember = 0
+  var members: [(key: SlotKey, member: any GroupMember)] = []
+  private var memberKeys: Set<SlotKey> = []
+  var nextMember = 0
   /// The members whose subscription is confirmed when the group is live.
-  public var waitingMembers: Set<Member> = []
+  public var waitingMembers: Set<SlotKey> = []
   /// Messages that are assigned to this edge and not to a member.
-  public var queue: [Message] = []
+  var queue: [Message] = []
+  /// The held messages that a `GroupWorker` has.
+  var leases: [Position: WorkerLease] = [:]
   /// Notices of expired messages, for the next member.
-  public var gaps: [(shard: ShardID, gap: ReadGap)] = []
-  /// How many seconds the group outlives its members: the longest expiry of the sessions here, or 0 if all end with their connections.
-  public var expiry: UInt32 = 0
+  var gaps: [(shard: ShardID, gap: ReadGap)] = []
+  /// How many seconds the group outlives its members: the longest that one of them has asked for.
+  var expiry: UInt32 = 0
   /// Whether the last member left permanently.
   private var hasLeftPermanently = false
   /// No member has accepted messages for some time. Other edges should receive them.
-  public var isStalled = false
+  var isStalled = false
   /// How many rounds of maintenance messages have been waiting.
   private var idleRounds = 0
   var isScheduled = false
@@ -103,29 +107,34 @@ public final class SharedGroup<Member: Hashable & Sendable> {
 
   /// Whether a member will receive each message that is published from now on, even while the stored sessions here are disconnected.
   public var isLive: Bool { memberships.allSatisfy { $0.isJoined && $0.confirmedExpiry >= expiry } }
-  public var isFinished: Bool { members.isEmpty && queue.isEmpty && memberships.allSatisfy(\.isIdle) }
+  var isFinished: Bool { members.isEmpty && queue.isEmpty && memberships.allSatisfy(\.isIdle) }
 
   public func shardIndex(of shard: ShardID) -> Int? { memberships.firstIndex { $0.shard == shard } }
+  public func shard(of message: Message) -> ShardID { memberships[message.shardIndex].shard }
 
   /// Adds a member. It may accept messages that no other one did.
-  public func join(_ member: Member) {
-    members.append(member)
+  func join(_ key: SlotKey, as member: any GroupMember) {
+    guard memberKeys.insert(key).inserted else { return }
+    members.append((key, member))
     isStalled = false
   }
 
-  public func leave(_ member: Member, isPermanent: Bool) {
-    members.removeAll { $0 == member }
-    waitingMembers.remove(member)
+  func leave(_ key: SlotKey, isPermanent: Bool) {
+    members.removeAll { $0.key == key }
+    memberKeys.remove(key)
+    waitingMembers.remove(key)
     guard members.isEmpty else { return }
     hasLeftPermanently = isPermanent
     releaseQueue()
   }
 
   /// The shard has another leader, which assigns the messages in the queue again.
-  public func handleLeaderChange(_ index: Int, opening: UInt64) {
+  func handleLeaderChange(_ index: Int, opening: UInt64) {
     memberships[index].opening = opening
     memberships[index].isJoined = false
     memberships[index].reported = (0, 0)
+    // An administrator may have removed the group, and its expiry with it.
+    memberships[index].reportedExpiry = 0
     memberships[index].released.removeAll()
     queue.removeAll { $0.shardIndex == index }
   }
@@ -136,7 +145,7 @@ public final class SharedGroup<Member: Hashable & Sendable> {
   ///
   /// A request to join can reach a new leader after the membership has ended. This leader then assigns messages that no one here would
   /// deliver, so they are returned.
-  public func receive(_ push: GroupPush, from shard: ShardID) {
+  func receive(_ push: GroupPush, from shard: ShardID) {
     guard let shardIndex = shardIndex(of: shard) else { return }
     guard memberships[shardIndex].opening == push.opening else {
       let offsets = push.pieces.flatMap { piece in piece.withUnsafeBytes { RecordSequence(trusting: $0).map(\.offset) } }
@@ -161,7 +170,7 @@ public final class SharedGroup<Member: Hashable & Sendable> {
   }
 
   /// Distributes the queue, one message after another, until `deliver` returns false because no member accepts the message.
-  public func distribute(_ deliver: (Message) -> Bool) {
+  func distribute(_ deliver: (Message) -> Bool) {
     var given = 0
     while given < queue.count, deliver(queue[given]) { given += 1 }
     guard given > 0 else { return }
@@ -210,9 +219,9 @@ public final class SharedGroup<Member: Hashable & Sendable> {
   // MARK: Shards
 
   /// The operations to send to the shard's leader now, in this order. `credit` is how many messages the members accept at once, or nil if none.
-  public func nextOperations(for shardIndex: Int, credit: Int?) -> [GroupOperation] {
+  func nextOperations(for shardIndex: Int, credit: Int?) -> [GroupOperation] {
     let opening = memberships[shardIndex].opening
-    let credit = credit ?? min(memberships[shardIndex].held.count, GroupLimits.credit)
+    let credit = min(credit.map { $0 + memberships[shardIndex].leasedToAbsent } ?? memberships[shardIndex].held.count, GroupLimits.credit)
     var operations = parts(of: memberships[shardIndex].acknowledged).map { GroupOperation.acknowledge($0) }
     memberships[shardIndex].acknowledged.removeAll()
     let members = min(self.members.count, GroupLimits.members)
@@ -237,6 +246,8 @@ public final class SharedGroup<Member: Hashable & Sendable> {
     if members == 0, memberships[shardIndex].reported.members > 0 {
       memberships[shardIndex].reported = (0, 0)
       memberships[shardIndex].isJoined = false
+      // Without members, the group can end. The next member would then create one without an expiry.
+      (memberships[shardIndex].reportedExpiry, memberships[shardIndex].confirmedExpiry) = (0, 0)
       operations.append(.leave(opening: opening, isPermanent: hasLeftPermanently))
     }
     return operations
@@ -247,7 +258,7 @@ public final class SharedGroup<Member: Hashable & Sendable> {
   }
 
   /// Handles a leader's reply to an operation. The reply to a claim is handled by the sender of the claim.
-  public func handleReply(_ operation: GroupOperation, _ shardIndex: Int, opening: UInt64, _ refusal: ShardError?) -> Answer {
+  func handleReply(_ operation: GroupOperation, _ shardIndex: Int, opening: UInt64, _ refusal: ShardError?) -> Answer {
     switch operation {
     case .join(let membership):
       memberships[shardIndex].joinAnswered(membership, isAccepted: refusal == nil)
@@ -274,7 +285,7 @@ public final class SharedGroup<Member: Hashable & Sendable> {
       }
       memberships[shardIndex].confirmedExpiry = max(memberships[shardIndex].confirmedExpiry, seconds)
       return isLive ? .live : .nothing
-    case .claim: break
+    case .claim, .finish, .delete: break
     case .leave:
       // The leave is repeated, unless there are members again.
       if refusal != nil, opening == memberships[shardIndex].opening, members.isEmpty { memberships[shardIndex].reported = (1, 0) }
@@ -284,7 +295,7 @@ public final class SharedGroup<Member: Hashable & Sendable> {
 
   /// Releases messages that no member has accepted for a while, and repeats refused requests. Call this periodically. Returns true if there is
   /// something to send.
-  public func runMaintenance() -> Bool {
+  func runMaintenance() -> Bool {
     var hasOutput = members.isEmpty || memberships.contains(where: \.hasUnsent)
     for shardIndex in memberships.indices where memberships[shardIndex].isRefused {
       memberships[shardIndex].isRefused = false

@@ -1,9 +1,19 @@
 import Core
+import EdgeKit
 import Feeds
-import SharedSubscriptions
 import Testing
 
-@testable import Sessions
+@testable import SharedSubscriptions
+
+private final class IdleMember: GroupMember {
+  func credit(in group: SharedGroup) -> Int { 0 }
+  func deliver(_ message: SharedGroup.Message, _ record: RecordView, of group: SharedGroup, to client: Client) -> GroupDelivery { .refused }
+  func handle(_ event: GroupEvent, of group: SharedGroup, _ client: Client) {}
+}
+
+extension SharedGroup {
+  fileprivate func join(_ number: UInt32) { join(SlotKey(index: number, generation: 0), as: IdleMember()) }
+}
 
 /// How the members of a shared subscription at one edge get their messages.
 @Suite struct SharedGroupTests {
@@ -11,8 +21,8 @@ import Testing
 
   init() throws { name = GroupName(name: Bytes("g"), filter: try Filter("a")) }
 
-  private func makeGroup() -> SharedGroup<Int> {
-    let group = SharedGroup<Int>(name, shards: [ShardID(0)])
+  private func makeGroup() -> SharedGroup {
+    let group = SharedGroup(name, shards: [ShardID(0)])
     group.memberships[0].opening = 1
     return group
   }
@@ -27,7 +37,7 @@ import Testing
   }
 
   /// The credit that the group reports to the shard; nil if it reports nothing new.
-  private func reportedCredit(_ group: SharedGroup<Int>, _ credit: Int) -> Int? {
+  private func reportedCredit(_ group: SharedGroup, _ credit: Int) -> Int? {
     for case .join(let membership) in group.nextOperations(for: 0, credit: group.isStalled ? nil : credit) { return membership.credit }
     return nil
   }
@@ -52,7 +62,7 @@ import Testing
     }
     confirm()
     group.receive(push(5), from: ShardID(0))
-    var given: [SharedGroup<Int>.Message] = []
+    var given: [SharedGroup.Message] = []
     group.distribute {
       given.append($0)
       return true
@@ -92,7 +102,7 @@ import Testing
     let message = group.queue.removeFirst()
     group.memberships[0].held.insert(message.offset)
     let join = try #require(group.nextOperations(for: 0, credit: 9).first)
-    group.leave(1, isPermanent: false)
+    group.leave(SlotKey(index: 1, generation: 0), isPermanent: false)
     group.requeue(message)
     #expect(!releases())
     if hasLeaderChanged { group.handleLeaderChange(0, opening: 2) }

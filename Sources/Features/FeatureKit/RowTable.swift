@@ -1,0 +1,90 @@
+public import Core
+public import Feeds
+
+/// Something that a client has created under a name, such as a consumer.
+public protocol Row: Coded {
+  associatedtype Key: Hashable
+
+  /// What the rows of a shard may use together. Each owner has a share of it.
+  static var quota: Quota { get }
+
+  var key: Key { get }
+  /// The name, which begins with the `Owner`, and the topic or filter if it is part of the key.
+  var label: (name: Bytes, topic: Bytes) { get }
+  /// What it counts in the quota. That must not change.
+  var amount: Quota.Amount { get }
+  /// What an administrator's list tells besides the label.
+  var detail: Bytes { get }
+}
+
+extension Row {
+  public var amount: Quota.Amount { Quota.Amount(count: 1) }
+  public var detail: Bytes { Bytes() }
+}
+
+/// Rows by their keys, within the quota of each owner.
+public struct Rows<Element: Row> {
+  private var byKey: [Element.Key: Element] = [:]
+  private var quota = Element.quota
+
+  public init() {}
+
+  /// In no particular order.
+  public var values: Dictionary<Element.Key, Element>.Values { byKey.values }
+  public subscript(key: Element.Key) -> Element? { byKey[key] }
+
+  /// Adds a row whose key is new.
+  public mutating func insert(_ row: Element) -> Result<Element, ShardError> {
+    quota.allows(row.amount, for: Owner(of: row.label.name)) && restore(row) ? .success(row) : .failure(.quotaExceeded)
+  }
+
+  /// Returns nil if there is no such row.
+  @discardableResult public mutating func update<Value>(_ key: Element.Key, _ change: (inout Element) -> Value) -> Value? {
+    byKey.index(forKey: key).map { change(&byKey.values[$0]) }
+  }
+
+  @discardableResult public mutating func remove(_ key: Element.Key) -> Element? {
+    guard let row = byKey.removeValue(forKey: key) else { return nil }
+    quota.remove(row.amount, for: Owner(of: row.label.name))
+    return row
+  }
+
+  /// Adds a row regardless of the quota: a backup can be restored into fewer shards. Returns false if its key exists.
+  public mutating func restore(_ row: Element) -> Bool {
+    guard byKey[row.key] == nil else { return false }
+    quota.add(row.amount, for: Owner(of: row.label.name))
+    byKey[row.key] = row
+    return true
+  }
+}
+
+/// A table that consists of rows. It only has to apply its commands: snapshots, and an administrator's lists and removals, are provided.
+public protocol RowTable: FeatureTable where Item: Row, Removal == [Item.Key] {
+  var rows: Rows<Item> { get set }
+}
+
+extension RowTable {
+  public var count: Int { rows.values.count }
+  public subscript(key: Item.Key) -> Item? { rows[key] }
+
+  /// Sorted by label, so that the order is the same on all replicas.
+  public var all: [Item] {
+    let labelled = rows.values.map { (label: $0.label, row: $0) }
+    return labelled.sorted { $0.label.name == $1.label.name ? $0.label.topic.precedes($1.label.topic) : $0.label.name.precedes($1.label.name) }.map(
+      \.row)
+  }
+
+  public func snapshot() -> (count: Int, item: (Int) -> Item) { (count, { [all] in all[$0] }) }
+
+  public mutating func restore(_ item: Item) -> Bool { rows.restore(item) }
+
+  public func list(into listing: inout OwnedListing) {
+    for row in all { row.label.name.withUnsafeBytes { listing.offer($0, topic: row.label.topic) { row.detail } } }
+  }
+
+  public mutating func remove(_ selection: OwnedSelection) -> (count: Int, removal: [Item.Key]) {
+    let keys = all.filter { $0.label.name.withUnsafeBytes(selection.contains) }.map(\.key)
+    for key in keys { rows.remove(key) }
+    return (keys.count, keys)
+  }
+}

@@ -1,0 +1,188 @@
+public import Core
+public import EdgeKit
+internal import Feeds
+internal import HTTP
+internal import HTTPServer
+internal import JSON
+internal import Reading
+internal import Security
+internal import SharedSubscriptions
+
+/// Workers of groups: `/v1/events?group=NAME` and `/v1/groups/{name}`.
+final class Workers {
+  fileprivate let groups: GroupService
+  fileprivate let transport: Transport
+  /// A worker needs the position of each message, so it always receives whole events.
+  fileprivate let poll, events, lines: any EventEncoder
+
+  init(_ registry: Registry) {
+    let renderer = registry.edge.renderer
+    groups = registry.service()
+    transport = registry.transport("longpoll")
+    poll = PollEventEncoder(renderer)
+    events = ServerSentEventEncoder(renderer, isJSON: true, isChunked: false)
+    lines = JSONLineEncoder(renderer, isChunked: false)
+  }
+
+  /// Without a stream, the worker is a member only until its response.
+  func join(_ options: GroupWorker.Options, _ stream: EventStreamProtocol?, waitSeconds: Int?, _ request: Request) throws(Problem) {
+    guard !request.options.isHead else {
+      _ = try groups.name(options.group, options.filter, request.client)
+      return stream?.begin(request) ?? request.respond(.noContent)
+    }
+    // The shards assign messages only after they have accepted the worker, so it cannot know at once that there are none.
+    try WorkerRequest(self, request, stream, wait: .seconds(max(1, waitSeconds ?? 0))).join(options)
+  }
+
+  /// The body is `{"positions":["3.17",…]}`.
+  func acknowledge(_ request: Request) throws(Problem) {
+    let (name, body) = (try group(of: request), request.body)
+    if let error = JSONValidator.validate(body.bytes) { throw Problem(.badRequest, "The body is not JSON: \(error.description).") }
+    var positions: [Position] = []
+    do throws(JSONError) {
+      var members = JSONObjectReader(body.bytes)
+      while let member = try members.next() {
+        guard member.kind == .array, JSONText.member(member, in: body.bytes, isNamed: "positions") else { continue }
+        var elements = JSONArrayReader(body.bytes, in: member.value)
+        while positions.count <= GroupLimits.offsets, let element = try elements.next() {
+          guard element.kind == .string, let position = request.edge.position(try JSONText.string(body.bytes, element.range)) else {
+            return request.respond(Problem(.badRequest, "Each of 'positions' must be the 'position' of an event, such as \"3.17\"."))
+          }
+          positions.append(position)
+        }
+      }
+    } catch { throw Problem(.badRequest, "The body is not a JSON object: \(error.description).") }
+    groups.acknowledge(positions, of: name, request.client, then: request.onSuccess { _ in request.respond(.noContent) })
+  }
+
+  func delete(_ request: Request) throws(Problem) {
+    groups.delete(try group(of: request), request.client, then: request.onSuccess { _ in request.respond(.noContent) })
+  }
+
+  private func group(of request: Request) throws(Problem) -> GroupName {
+    var parameters = ReadParameters()
+    try request.parameters { $0 == "topic" ? parameters.apply($0, $1) : Problem(unknownParameter: $0) }
+    guard parameters.filters.count == 1 else {
+      throw Problem(.badRequest, "Add topic=FILTER once. The same name with another filter is another group.")
+    }
+    return try groups.name(request.nameAsText(), parameters.filters[0], request.client)
+  }
+}
+
+extension EdgeCommands {
+  /// Reads the `position` of an event.
+  public func position(_ text: String) -> Position? {
+    guard let positions = (try? Cursor(parsing: "v1~\(settings.cluster)~\(text)"))?.positions, positions.count == 1 else { return nil }
+    return positions[0]
+  }
+}
+
+/// A worker whose response has not begun. It joins its group, and then becomes a stream or waits for messages.
+private final class WorkerRequest: RequestProtocol {
+  /// After this time without an answer of all shards, the request fails.
+  private static let joinTimeout = TimeSpan.seconds(10)
+
+  let request: Request
+  var profile: ClientProfile { ClientProfile(workers.transport) }
+  private let workers: Workers
+  private let stream: EventStreamProtocol?
+  private let wait: TimeSpan
+  private var worker: GroupWorker!
+  private var hasStarted = false
+  private var events = ByteBuffer()
+  private var gaps: [SubscriptionGap] = []
+
+  init(_ workers: Workers, _ request: Request, _ stream: EventStreamProtocol?, wait: TimeSpan) {
+    (self.workers, self.request, self.stream, self.wait) = (workers, request, stream, wait)
+  }
+
+  func join(_ options: GroupWorker.Options) throws(Problem) {
+    worker = try GroupWorker(options, workers.groups, request.client) { [self] in handle($0, $1) }
+    request.client.speak(self)
+    request.client.setTimer(after: Self.joinTimeout)
+  }
+
+  func status(of client: Client) -> ClientStatus {
+    ClientStatus(heldBytes: request.heldBytes + events.count, mayContinue: client.allows(.subscribe, worker.options.filter.bytes))
+  }
+
+  private func handle(_ event: GroupWorker.Event, _ client: Client) {
+    switch event {
+    case .refused(let problem): request.respond(problem)
+    case .started:
+      hasStarted = true
+      guard let stream else { return client.setTimer(after: wait) }
+      stream.begin(request)
+      WorkerStream(worker, stream, stream.isLines ? workers.lines : workers.events).begin(client)
+    // The response follows in the next turn, with all that has arrived until then.
+    case .message(let record, let shard):
+      if events.count == 0 { client.setTimer(after: .zero) }
+      workers.poll.appendMessage(record, shard, at: client.context.wallTime, isCurrent: false, into: &events)
+      worker.isPaused = events.count >= RequestLimits.bytesPerResponse
+    case .gap(let gap):
+      gaps.append(gap)
+      client.setTimer(after: .zero)
+    }
+  }
+
+  func handle(_ event: ClientEvent, _ client: Client) {
+    switch event {
+    case .timer, .drain, .accessEnded: respond()
+    case .ended:
+      worker.leave()
+      handleWhileWaiting(event, client)
+    default: handleWhileWaiting(event, client)
+    }
+  }
+
+  private func respond() {
+    worker.leave(keepingMessages: true)
+    guard hasStarted else { return request.respond(Problem(.unavailable, "The worker could not join its group. Try again.")) }
+    guard events.count > 0 || !gaps.isEmpty else { return request.respond(.noContent) { $0.appendNoStoreField() } }
+    request.respond(json: { json in
+      events.withUnsafeBytes { json.member(events: $0) }
+      if !gaps.isEmpty { json.array("gaps") { json in for gap in gaps { json.object { $0.members(of: gap) } } } }
+    })
+  }
+}
+
+/// A worker that receives server-sent events or NDJSON.
+private final class WorkerStream: ClientProtocol {
+  var profile: ClientProfile { stream.profile }
+  private let worker: GroupWorker
+  private let stream: EventStreamProtocol
+  private let encoder: any EventEncoder
+
+  init(_ worker: GroupWorker, _ stream: EventStreamProtocol, _ encoder: any EventEncoder) {
+    (self.worker, self.stream, self.encoder) = (worker, stream, encoder)
+  }
+
+  func begin(_ client: Client) {
+    worker.handler = { [self] in handle($0, $1) }
+    client.speak(self)
+    client.setTimer(after: client.context.settings.heartbeat)
+  }
+
+  func receive(_ input: UnsafeMutableRawBufferPointer, from client: Client) -> Int { input.count }
+  func isInputPaused(_ client: Client) -> Bool { false }
+  func status(of client: Client) -> ClientStatus { ClientStatus(mayContinue: client.allows(.subscribe, worker.options.filter.bytes)) }
+
+  private func handle(_ event: GroupWorker.Event, _ client: Client) {
+    switch event {
+    case .message(let record, let shard):
+      client.write(asChunk: stream.isChunked) { encoder.appendMessage(record, shard, at: client.context.wallTime, isCurrent: false, into: &$0) }
+    case .gap(let gap): stream.handle(.notice(Notice("gap") { $0.members(of: gap) }), client)
+    case .started, .refused: break
+    }
+  }
+
+  func handle(_ event: ClientEvent, _ client: Client) {
+    switch event {
+    case .timer:
+      if client.output.isEmpty { client.write(asChunk: stream.isChunked) { encoder.appendHeartbeat(nil, into: &$0) } }
+      client.setTimer(after: client.context.settings.heartbeat)
+    case .ended: worker.leave()
+    default: stream.handle(event, client)
+    }
+  }
+}

@@ -1,0 +1,126 @@
+import Core
+import EdgeKit
+import Feeds
+import SharedSubscriptions
+import Testing
+
+@testable import Edge
+
+@Suite("Workers over HTTP and WebSocket") struct WorkerTests {
+  private static let subscribe = #"{"op":"subscribe","id":"w","group":"g","topic":"orders/1","limit":2,"ackWait":3}"#
+  private static let path = "/v1/events?group=g&topic=orders/1&limit=2&ackWait=3"
+
+  private let fixture: AccessFixture
+  private let bearer: String
+  private var harness: EdgeHarness { fixture.harness }
+  private var shard: ModelShard { harness.shard(of: "orders/1") }
+  private let group = GroupName(name: Bytes("user:reader\0g"), filter: try! Filter("orders/1"))
+
+  init() throws {
+    fixture = try AccessFixture()
+    bearer = try fixture.bearer("reader")
+  }
+
+  /// `transport` is "websocket" or a value of `Accept`.
+  private func connect(_ transport: String) throws -> TestClient {
+    guard transport == "websocket" else { return try harness.connect(sending: request(Self.path, "Accept: \(transport)", bearer)) }
+    let client = try harness.connect(sending: String(TestClient.upgrade.dropLast()) + bearer + "\r\n\r\n")
+    client.sendFrame(Self.subscribe)
+    harness.settle()
+    return client
+  }
+
+  /// Assigns new messages to the edge, which must have joined.
+  private func assign(_ payloads: String...) throws -> [Offset] {
+    let openings = shard.drainGroupRequests().compactMap { if case .join(let join) = $0.operation, $0.group == group { join.opening } else { nil } }
+    let offsets = payloads.map { harness.publish("orders/1", $0, settling: false).offset }
+    shard.sendGroupReply(.push(GroupPush(group: group, opening: try #require(openings.last), pieces: offsets.map { shard.log[Int($0.value) - 1] })))
+    harness.settle()
+    return offsets
+  }
+
+  /// What the edge has said about messages since the last call.
+  private func reports() -> [String] {
+    shard.drainGroupRequests().compactMap {
+      switch $0.operation {
+      case .acknowledge(let offsets): "acknowledge \(offsets.map(\.value))"
+      case .release(_, let offsets): "release \(offsets.map(\.value))"
+      case .finish(let offsets): "finish \(offsets.map(\.value))"
+      default: nil
+      }
+    }
+  }
+
+  private func jobs(of client: TestClient) -> [String] {
+    let text = String(decoding: client.received, as: UTF8.self)
+    return ["job1", "job2", "job3"].filter { text.contains(#""data":"\#($0)""#) }
+  }
+
+  @Test(
+    "A worker has at most its limit, gets more after an acknowledgement at any node, and returns the rest when it loses its grant",
+    arguments: ["text/event-stream", "application/x-ndjson", "websocket"])
+  func window(transport: String) throws {
+    let client = try connect(transport)
+    let offsets = try assign("job1", "job2", "job3")
+    #expect(jobs(of: client) == ["job1", "job2"])
+    shard.sendGroupReply(.push(GroupPush(group: group, opening: 0, pieces: [], finished: [offsets[0]])))
+    harness.settle()
+    #expect(jobs(of: client) == ["job1", "job2", "job3"] && reports() == [])
+    try fixture.setRules("anyone subscribe news/#")
+    #expect(reports() == ["release [2, 3]"] && client.hasEnded && harness.groups.all.isEmpty)
+  }
+
+  @Test("A message returns to its shard after ackWait, and a late acknowledgement still reaches the shard")
+  func lease() throws {
+    let client = try connect("websocket")
+    func acknowledge(_ offset: Offset) {
+      client.sendFrame(#"{"op":"ack","id":"w","position":"\#(Position(shard.id, offset))"}"#)
+      harness.settle()
+    }
+    let offsets = try assign("job1", "job2")
+    acknowledge(offsets[0])
+    harness.advance(by: .seconds(2))
+    #expect(reports() == ["acknowledge [1]"])
+    harness.advance(by: .seconds(2))
+    acknowledge(offsets[1])
+    #expect(reports() == ["release [2]", "finish [2]"])
+  }
+
+  @Test("A WebSocket that loses the grant for its group continues with its other subscriptions")
+  func partlyRevoked() throws {
+    let client = try connect("websocket")
+    client.sendFrame(#"{"op":"subscribe","id":"n","topic":"news/1"}"#)
+    harness.settle()
+    _ = try assign("job1")
+    try fixture.setRules("anyone subscribe news/#")
+    #expect(reports() == ["release [1]"] && client.messages().last == #"{"op":"revoked","topics":["orders/1"]}"#)
+  }
+
+  @Test("A poll keeps its messages until ackWait, and they do not use the credit of the next poll")
+  func poll() throws {
+    let client = try connect("application/json")
+    _ = try assign("job1", "job2", "job3")
+    harness.advance(by: .milliseconds(100))
+    #expect(jobs(of: client) == ["job1", "job2"] && reports() == ["release [3]"])
+    let next = try connect("application/json")
+    #expect(shard.drainGroupRequests().compactMap { if case .join(let join) = $0.operation { join.credit } else { nil } } == [4])
+    harness.advance(by: .seconds(4))
+    #expect(next.responses().map(\.status) == [204] && reports() == ["release [1, 2]"] && harness.groups.all.isEmpty)
+  }
+
+  @Test("Nothing reaches a shard without a user, a grant and valid parameters, and a full shard refuses the worker")
+  func refusals() throws {
+    let (writer, ack) = (try fixture.bearer("writer"), "/v1/groups/g/ack?topic=orders/1")
+    let other = #"{"positions":["\#((shard.id.index + 1) % 4).1"]}"#
+    let requests = [
+      request("/v1/events?group=g&topic=news/1"), request(Self.path, writer), post(ack, other, writer),
+      request("/v1/groups/g?topic=orders/1", method: "DELETE", writer), post(ack, other, bearer), post(ack, #"{"positions":[]}"#, bearer),
+      request(Self.path + "&since=earliest", bearer), request(Self.path + "&ack=auto", bearer), request(Self.path + "&topic=orders/2", bearer),
+      request("/v1/events?group=a/b&topic=orders/1", bearer),
+    ]
+    #expect(try requests.map(fixture.status) == [401, 403, 403, 403, 400, 400, 400, 400, 400, 400])
+    #expect(harness.shards.flatMap { $0.drainGroupRequests() }.isEmpty)
+    shard.refusal = .quotaExceeded
+    #expect(try fixture.status(request(Self.path, bearer)) == 403)
+  }
+}

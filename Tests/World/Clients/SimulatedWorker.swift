@@ -1,0 +1,47 @@
+internal import Core
+internal import MQTT
+
+/// Long-polls as a worker in the group of the MQTT workers. Each request goes to another node. It ignores some messages, which must then reach a
+/// member again, and acknowledges some after their lease has ended.
+struct SimulatedWorker {
+  let index: Int
+
+  func poll(_ cluster: SimulatedCluster) {
+    guard !cluster.isHealing else { return }
+    guard let node = cluster.randomEdge else { return cluster.after(.seconds(1)) { poll(cluster) } }
+    let filter = "topic=\(SimulationPlan.encode(cluster.plan.wildcard))"
+    let target = "/v1/events?group=workers&\(filter)&ackWait=2&wait=2&limit=\(1 + cluster.clientRandom.below(8))"
+    cluster.request("GET", target, to: node) { response throws(CheckError) in
+      cluster.after(.milliseconds(cluster.clientRandom.below(600))) { poll(cluster) }
+      guard let response, try isSuccess(response) else { return }
+      cluster.ledger.sharedSubscriptionChecker.start(cluster.ledger.topicMessages)
+      guard response.status == 200 else { return }
+      var positions: [String] = []
+      for event in try ReceivedJSON.elements(of: ReceivedJSON.members(of: response.body)["events"] ?? "") where cluster.clientRandom.below(5) > 0 {
+        let event = try ReceivedJSON.members(of: event)
+        let position = try ReceivedJSON.position(event["position"] ?? "")
+        let number = SimulatedMessage.number(in: event["data"] ?? "")
+        cluster.log("the HTTP worker receives message \(number) (\(position))")
+        try cluster.ledger.checkSharedDelivery(number, .atLeastOnce, to: index)
+        cluster.report.workerDeliveries += 1
+        positions.append("\"\(position)\"")
+      }
+      guard !positions.isEmpty else { return }
+      let body = "{\"positions\":[\(positions.joined(separator: ","))]}"
+      cluster.after(.milliseconds(cluster.clientRandom.below(6) == 0 ? 3500 : 10)) {
+        guard let node = cluster.randomEdge else { return }
+        cluster.request("POST", "/v1/groups/workers/ack?\(filter)", body: body, to: node) { response throws(CheckError) in
+          // When the clocks catch up, the group can expire.
+          if let response, !cluster.ledger.haveSessionsAged { _ = try isSuccess(response) }
+        }
+      }
+    }
+  }
+
+  private func isSuccess(_ response: SimulatedRequest.Response) throws(CheckError) -> Bool {
+    guard [200, 204, 503, 507].contains(response.status) else {
+      throw CheckError("a worker received status \(response.status): \(response.body.text)")
+    }
+    return response.status < 300
+  }
+}
