@@ -27,6 +27,21 @@ struct ClientScenarios {
     }
   }
 
+  @Test("The first subscriber count of a new leader is right, and the subscribers of killed edges stop counting")
+  func subscriberCounts() {
+    scenario(with: { ($0.redisClients, $0.brokersServeClients) = (3, false) }) { cluster in
+      try cluster.wait(until: "clients subscribe") { cluster.redisSubscriptionCount(of: 1) >= 3 }
+      for client in cluster.redisClients { client.isStopped = true }
+      try cluster.wait(.seconds(1))
+      cluster.restart(try cluster.requireLeader(of: cluster.plan.shard(ofTopic: 1)))
+      let (counted, expected) = (try cluster.subscriberCount(of: 1), cluster.redisSubscriptionCount(of: 1))
+      #expect(counted == expected && expected > 0)
+      for edge in cluster.machines where !cluster.brokers.contains(where: { $0 === edge }) { cluster.restart(edge) }
+      try cluster.wait(.milliseconds(1500))
+      #expect(try cluster.subscriberCount(of: 1) == 0)
+    }
+  }
+
   @Test("Redis clients stay connected and miss nothing while each broker dies")
   func redisClients() {
     let report = scenario(with: { $0.redisClients = 3 }) { cluster in

@@ -156,6 +156,8 @@ final class SimulatedRedisClient: SimulatedClient {
     unanswered.removeFirst()
   }
 
+  func confirmedSubscriptions(to topic: Int) -> Int { subscriptions.count { $0.checkers.contains { $0.topic == topic } } }
+
   /// What the client still waits for after the last fault, or nil.
   func recoveryProblem(_ cluster: SimulatedCluster) -> String? {
     guard isNodeRunning else { return "\(description) is not connected" }

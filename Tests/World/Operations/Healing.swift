@@ -38,6 +38,7 @@ extension SimulatedCluster {
     for client in redisClients { client.isStopped = true }
     try recover("after the last fault")
     report.recoveryTime = now - start
+    try checkSubscriberCounts()
     try checkNothingIsLost()
   }
 
@@ -126,6 +127,7 @@ extension SimulatedCluster {
     report.stoppedShards += stopped.count
     // The nodes must know what the simulator knows.
     try require(stopped.isEmpty ? 200 : 503, "GET", "/readyz/cluster")
+    try checkSubscriberCounts()
     guard !plan.hasShortRetention else { return }
     if stopped.isEmpty { try checkCurrentValues() }
     // All subscribers read everything again from the beginning, over a reliable network.
@@ -136,6 +138,27 @@ extension SimulatedCluster {
     }
     try recover("after everything was read again")
   }
+
+  /// Checks that the count of each topic is the number of its confirmed Redis subscriptions.
+  private func checkSubscriberCounts() throws {
+    guard !redisClients.isEmpty, !(0..<plan.shards).contains(where: isStoppedByDamage) else { return }
+    // An edge may still be waiting to connect to a broker again.
+    let deadline = now + .seconds(10)
+    for topic in 0..<plan.topics {
+      while case let (counted, expected) = (try subscriberCount(of: topic), redisSubscriptionCount(of: topic)), counted != expected {
+        guard now < deadline else { throw CheckError("t\(topic) has \(expected) Redis subscriptions, but the cluster counts \(counted)") }
+        try wait(.milliseconds(500))
+      }
+    }
+  }
+
+  func subscriberCount(of topic: Int) throws -> Int {
+    let body = try require(200, "GET", "/v1/subscribers?topic=t\(topic)")
+    guard let count = try ReceivedJSON.members(of: body)["count"].flatMap({ Int($0) }) else { throw CheckError("\(body.text) has no count") }
+    return count
+  }
+
+  func redisSubscriptionCount(of topic: Int) -> Int { redisClients.reduce(0) { $0 + $1.confirmedSubscriptions(to: topic) } }
 
   /// Checks that the current value of each topic is the one that was published last, unless that has expired.
   private func checkCurrentValues() throws {
