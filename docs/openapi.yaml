@@ -45,6 +45,7 @@ paths:
         - $ref: "#/components/parameters/If-Match"
         - $ref: "#/components/parameters/Tidings-Close"
         - $ref: "#/components/parameters/Tidings-Lease"
+        - {name: Tidings-Stored, in: header, description: "`false`: the message is not stored, and only reaches current subscribers.", schema: {enum: ["true", "false"], default: "true"}}
         - $ref: "#/components/parameters/Tidings-Ack"
       requestBody: {$ref: "#/components/requestBodies/Payload"}
       responses:
@@ -342,6 +343,7 @@ paths:
         - {name: lastEventId, in: query, description: The same as `cursor`., schema: {$ref: "#/components/schemas/CursorOrNone"}}
         - {name: since, in: query, description: "Where to start: `latest`, `earliest`, a time ago such as `5m`, or an RFC 3339 time.", schema: {$ref: "#/components/schemas/Since"}, example: earliest}
         - {name: last, in: query, description: Start with the last messages of each topic., schema: {type: integer, minimum: 0, maximum: 10000}}
+        - {name: newest, in: query, description: "While the subscriber is behind, it gets only the newest message of each topic. Not with `consumer`.", schema: {type: boolean, default: false}}
         - {name: retained, in: query, description: Start with the current values., schema: {type: boolean, default: false}}
         - {name: consumer, in: query, description: Resume where this consumer stopped., schema: {$ref: "#/components/schemas/ConsumerName"}}
         - {name: ack, in: query, description: "Whether the node acknowledges for the consumer, or the client.", schema: {enum: [auto, explicit], default: auto}}
@@ -1241,8 +1243,8 @@ components:
           schema: {$ref: "#/components/schemas/Published"}
           example: {topic: orders/42, cursor: v1~0123456789ab~2.1, position: "2.1", time: "2026-11-21T16:00:00.000Z", duplicate: false}
     Accepted:
-      description: "With `Tidings-Ack: none`. It is not known whether the message will be stored."
-      content: {application/json: {schema: {const: {accepted: true}}}}
+      description: "With `Tidings-Ack: none`. It is not known whether the message will be stored. Or the message is unstored, and has been sent."
+      content: {application/json: {schema: {oneOf: [{const: {accepted: true}}, {$ref: "#/components/schemas/Unstored"}]}}}
     Unchanged: {description: Not modified.}
     Consumer:
       description: The consumer.
@@ -1404,6 +1406,7 @@ components:
         since: {$ref: "#/components/schemas/Since"}
         last: {type: integer, minimum: 0, maximum: 10000}
         retained: {type: boolean}
+        newest: {type: boolean}
         consumer: {$ref: "#/components/schemas/ConsumerName"}
         ack: {enum: [auto, explicit]}
         group: {$ref: "#/components/schemas/GroupName"}
@@ -1430,6 +1433,7 @@ components:
         lease: {$ref: "#/components/schemas/Span"}
         ifMatch: {type: [string, integer]}
         retain: {type: boolean}
+        stored: {type: boolean, default: true, description: "`false`: the message only reaches current subscribers."}
         close: {type: boolean, description: "The message is the last one of its topic. Without data, it only closes the topic."}
         specversion: {const: "1.0"}
       not: {required: [data, data_base64]}
@@ -1443,6 +1447,14 @@ components:
         position: {$ref: "#/components/schemas/Position"}
         time: {$ref: "#/components/schemas/Time"}
         duplicate: {type: boolean}
+    Unstored:
+      type: object
+      required: [topic, stored, time]
+      additionalProperties: false
+      properties:
+        topic: {$ref: "#/components/schemas/Topic"}
+        stored: {const: false}
+        time: {$ref: "#/components/schemas/Time"}
     PublishedBody:
       type: object
       required: [messages]
@@ -1461,6 +1473,7 @@ components:
           items:
             oneOf:
               - $ref: "#/components/schemas/Published"
+              - $ref: "#/components/schemas/Unstored"
               - type: object
                 required: [index, error]
                 additionalProperties: false
@@ -1471,7 +1484,8 @@ components:
         failed: {type: integer, minimum: 0}
     Event:
       type: object
-      required: [topic, position, time]
+      required: [topic, time]
+      oneOf: [{required: [position]}, {required: [stored]}]
       additionalProperties: false
       properties:
         topic: {$ref: "#/components/schemas/Topic"}
@@ -1481,6 +1495,7 @@ components:
         type: {type: string, minLength: 1}
         datacontenttype: {type: string, minLength: 1}
         retained: {const: true}
+        stored: {const: false, description: "Instead of `position`, if the message is not stored."}
         data: {description: "JSON if the content type is JSON and the payload is valid; otherwise a string."}
         data_base64: {type: string, description: "Instead of `data`, if the payload is not UTF-8."}
       not: {required: [data, data_base64]}

@@ -370,6 +370,7 @@ final class NodeBootstrap {
 
   private func edgeSettings(_ cluster: ClusterID, shards: Int) -> EdgeSettings {
     var settings = EdgeSettings(cluster: cluster, node: identity.node, nodeName: configuration.name, version: TidingsNode.version, shardCount: shards)
+    settings.unstoredTopics = configuration.unstoredTopics
     settings.userMemory = configuration.userMemoryBytes
     settings.fanout.readerBuffer = configuration.readerBufferBytes
     settings.writeTimeout = configuration.writeTimeout

@@ -53,6 +53,15 @@ struct ClientScenarios {
     #expect(report.redisAcknowledged > 0 && report.redisDeliveries > 0, "\(report)")
   }
 
+  @Test("Unstored messages continue after a leader has died, and slow subscribers with 'newest' end with the last ones")
+  func unstored() {
+    let report = scenario(with: { $0.hasTicker = true }) { cluster in
+      cluster.restart(try cluster.requireLeader())
+      try cluster.wait(.seconds(5))
+    }
+    #expect(report.unstoredDeliveries > 0)
+  }
+
   @Test("MQTT sessions, wills, presence and durable streams survive the death of every edge")
   func edgesDie() {
     let report = scenario(with: { ($0.clients, $0.workers, $0.members, $0.streamWriters, $0.clientMilliseconds) = (2, 2, 2, 1, 400) }) { cluster in

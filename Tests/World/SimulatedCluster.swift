@@ -43,6 +43,7 @@ public final class SimulatedCluster {
   var members: [SimulatedMember] = []
   var streamWriters: [SimulatedStreamWriter] = []
   var streamReaders: [SimulatedStreamReader] = []
+  private(set) var ticker: SimulatedTicker?
   var nextMessage: UInt32 = 1
   /// All faults have ended, and the cluster must recover.
   var isHealing = false
@@ -158,6 +159,10 @@ public final class SimulatedCluster {
     if plan.workers > 0, plan.hasHTTPWorker { soon { SimulatedWorker(index: self.clients.count).poll(self) } }
     if plan.hasPoller { soon { SimulatedPoller().poll(self) } }
     if plan.hasPipeliningProducer { soon { PipeliningProducer().begin(self) } }
+    if plan.hasTicker {
+      ticker = SimulatedTicker()
+      soon { self.ticker?.begin(self) }
+    }
     soon(checkMemory)
   }
 

@@ -45,6 +45,8 @@ public struct SimulationPlan: Sendable {
   var hasHostileClient = false
   var hasPoller = false
   var hasPipeliningProducer = false
+  /// Unstored messages, and subscribers that want only the newest ones.
+  var hasTicker = false
   /// How many of the connections for plain HTTP use HTTP/2.
   var http2Percent = 0
   /// The mean time between two actions of an MQTT client.
@@ -154,6 +156,7 @@ public struct SimulationPlan: Sendable {
     hasAccessRules = draw.one(in: 2)
     hasHostileClient = draw.one(in: 4)
     hasPoller = draw.one(in: 3)
+    hasTicker = seed % 3 == 1
     http2Percent = draw(0, 30, 100)
     // The following clients need all messages when they reconnect.
     guard !hasShortRetention else { return }
@@ -201,7 +204,7 @@ public struct SimulationPlan: Sendable {
       // If all other nodes restart too, none knows the name of a broker that was replaced. Only this time helps then.
       replaceAfterSeconds = 30
       // These clients cannot return to the time of a backup.
-      (hasPoller, hasPipeliningProducer) = (false, false)
+      (hasPoller, hasPipeliningProducer, hasTicker) = (false, false, false)
       faults.removeAll { $0 == .failedSync || $0 == .fullDisk || $0 == .drain }
     case 9, 10:
       // Replicas move away from each broker that is down for a moment.
@@ -226,7 +229,7 @@ public struct SimulationPlan: Sendable {
   func shard(ofTopic topic: Int) -> Int { Bytes("t\(topic)").withUnsafeBytes { Topic.shard(of: $0, among: shards) }.index }
 
   /// The filter for all numbered topics. Those of durable streams and of scripts have several levels, so `+` does not select them.
-  var wildcard: String { duration == .zero || streamWriters > 0 || hasHostileClient || hasPipeliningProducer ? "+" : "#" }
+  var wildcard: String { duration == .zero || streamWriters > 0 || hasHostileClient || hasPipeliningProducer || hasTicker ? "+" : "#" }
 
   /// A topic filter as it is written in an address.
   static func encode(_ filter: String) -> String { filter == "#" ? "%23" : filter == "+" ? "%2B" : filter }
@@ -247,6 +250,7 @@ public struct SimulationPlan: Sendable {
       --mqtt-max-session-expiry 1h --mqtt-max-inflight 12 --mqtt-receive-maximum 32 --redis \(machine.address(.redis))
       """
     text += hasAccessRules ? " --access \(Self.rulesPath) --jwt-secret-file \(Self.tokenSecretPath)" : " --auth none"
+    if hasTicker { text += " --unstored n/rule" }
     if isClustered {
       text += """
          --role \(!machine.isBroker ? "edge" : brokersServeClients ? "all" : "broker") --cluster \(machine.address(.cluster))
@@ -278,6 +282,7 @@ struct NodeSizes {
   func adjust(_ settings: inout EdgeSettings) {
     settings.fanout.recentCacheBytes = cache
     settings.fanout.readerBuffer = readerBuffer
+    settings.fanout.newestBytes = readerBuffer / 2
     settings.fanout.sharedFilters = sharedFilters
     settings.reading.pageBytes = page
     settings.reading.smallestPageBytes = min(page, settings.reading.smallestPageBytes)

@@ -36,6 +36,7 @@ public struct SimulationReport: Sendable {
   public var revocations = 0
   public var guestDeliveries = 0
   public var workerDeliveries = 0
+  public var unstoredDeliveries = 0
   public var hostileRequests = 0
   public var http2Connections = 0
   /// Shards that stopped because a majority of their replicas was damaged.
@@ -55,7 +56,7 @@ public struct SimulationReport: Sendable {
       \.interruptedStarts, \.acknowledged, \.deliveries, \.gaps, \.mqttAcknowledged, \.mqttDeliveries, \.wills, \.streamsCreated, \.streamsClosed,
       \.streamsDeleted, \.streamsExpired, \.streamReads, \.erasedBytes, \.damageFound, \.repaired, \.restarts, \.replacements, \.removals,
       \.restores, \.stoppedShards, \.forks, \.revocations, \.guestDeliveries, \.hostileRequests, \.http2Connections, \.redisAcknowledged,
-      \.redisDeliveries, \.workerDeliveries,
+      \.redisDeliveries, \.workerDeliveries, \.unstoredDeliveries,
     ]
     for counter in counters { self[keyPath: counter] += other[keyPath: counter] }
   }

@@ -48,6 +48,8 @@ public enum RecordLayout {
   public static let headerSize = 64
   /// The size of the header that every kind of entry has.
   public static let entryHeaderSize = 48
+  /// The first byte of the properties of MQTT.
+  @inlinable public static var mqttProperties: UInt8 { 1 }
   /// The longest name of a sender.
   public static let longestSender = 128
   /// The most bytes of properties that leave room for a sender.
@@ -83,6 +85,8 @@ public struct RecordFlags: OptionSet, Sendable {
   public static let close = RecordFlags(rawValue: 16)
   /// There is no message. The record only closes its topic, renews its lease, or changes it in another way.
   public static let noMessage = RecordFlags(rawValue: 32)
+  /// The message is in no log. Its offset is 0, it has no checksum, and its time is that of the edge.
+  @inlinable public static var unstored: RecordFlags { RecordFlags(rawValue: 64) }
   /// The record contains the name of the user that has published it.
   public static let sender = RecordFlags(rawValue: 128)
 }

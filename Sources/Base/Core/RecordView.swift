@@ -63,6 +63,8 @@ public struct RecordView {
   /// Whether subscribers do not see the record, because it only renews the lease of its topic, or contains a `TopicChange`.
   @inlinable public var isSilent: Bool { flags.isSuperset(of: .noMessage) && !flags.contains(.close) }
 
+  @inlinable public var isUnstored: Bool { flags.contains(.unstored) }
+
   /// The content after the header of an entry that is not a message.
   @inlinable public var body: UnsafeRawBufferPointer {
     UnsafeRawBufferPointer(start: start + RecordLayout.entryHeaderSize, count: length - RecordLayout.entryHeaderSize)

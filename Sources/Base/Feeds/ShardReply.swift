@@ -11,6 +11,10 @@ public enum ShardReply: Sendable {
   indirect case interest(InterestReply)
   indirect case owned(OwnedReply)
   case push(FeedPush)
+  /// Unstored messages. They follow the stored ones up to `upTo`, and move no feed.
+  case unstored(FeedPush)
+  /// Why the broker discards unstored messages; nil if it leads the shard and has pushed all earlier ones.
+  indirect case unstoredAnswer(ShardID, ShardError?)
   /// The feed and all its filters have ended. The edge must open it again, at the leader that the error names.
   indirect case feedEnded(ShardID, ShardError)
   indirect case feature(FeatureReply)
@@ -23,12 +27,12 @@ public enum ShardReply: Sendable {
   /// The shard that sent this.
   public var shard: ShardID {
     switch self {
-    case .published(let shard, _), .feedEnded(let shard, _), .newLeader(_, let shard): shard
+    case .published(let shard, _), .feedEnded(let shard, _), .newLeader(_, let shard), .unstoredAnswer(let shard, _): shard
     case .read(let reply): reply.shard
     case .history(let reply): reply.shard
     case .interest(let reply): reply.shard
     case .owned(let reply): reply.shard
-    case .push(let push): push.shard
+    case .push(let push), .unstored(let push): push.shard
     case .feature(let reply): reply.shard
     }
   }
@@ -40,7 +44,7 @@ public struct PublishResult: Sendable {
   public var outcome: Outcome
 
   public enum Outcome: Sendable, Equatable {
-    /// Committed, at this offset and time.
+    /// Committed, at this offset and time. An unstored message has the offset 0, and has only been sent to the leader.
     case accepted(Offset, WallTime)
     /// The key was used before. This is the position of the first message.
     case duplicate(Offset, WallTime)

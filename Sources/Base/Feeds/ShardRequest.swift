@@ -19,6 +19,8 @@ public struct ShardRequest: Sendable {
   /// All cases are one reference, so that a copy is cheap.
   public enum Operation: Sendable {
     case publish(PublishBatch)
+    /// Records that the leader pushes at once and does not store. Without records, it asks for an `unstoredAnswer`. Only the router sends it.
+    indirect case unstored(Bytes)
     indirect case read(ReadRequest)
     indirect case history(HistoryRequest)
     /// Also opens the feed.
@@ -55,6 +57,8 @@ public final class PublishBatch: @unchecked Sendable {
   /// The encoded records, in the order of `entries`.
   public var records: ByteBuffer
   public var entries: [PublishEntry]
+  /// Whether its messages are not stored. Then the router takes its records, and answers it.
+  public var isUnstored = false
 
   /// The most bytes of records in a batch, unless it has only one record. Edges build no larger batch, and nodes accept none from each other.
   public static let maximumBytes = 4 << 20

@@ -133,6 +133,25 @@ struct FeedTable {
     pushing.clear()
   }
 
+  /// Sends unstored messages to each feed that matches them. They follow what is committed.
+  mutating func push(unstored records: Bytes, _ shard: ShardID, after committed: Offset, into output: inout ReplicaOutput) {
+    guard !isEmpty else { return }
+    beginBatch()
+    records.withUnsafeBytes { memory in
+      var at = 0
+      for record in RecordSequence(trusting: memory) {
+        offer(record.topic, at: at..<at + record.length, of: records)
+        at += record.length
+      }
+    }
+    endBatch(records)
+    for number in pushing {
+      let push = FeedPush(shard: shard, pieces: exchange(&feeds[Int(number)].pieces, with: []), upTo: committed)
+      output.replies.append(AddressedReply(edge: feeds[Int(number)].edge, reply: .unstored(push)))
+    }
+    pushing.clear()
+  }
+
   /// Reports the shard's progress to the feeds without matching records.
   mutating func pushProgress(_ shard: ShardID, upTo committed: Offset, into output: inout ReplicaOutput) {
     for index in feeds.indices {

@@ -89,6 +89,7 @@ public final class ShardReplica {
     let requester = Requester(edge: request.edge, ticket: request.ticket)
     switch request.operation {
     case .publish(let batch): publish(batch, from: request.edge, followsUnanswered: request.followsUnanswered, wall: wall, into: &output)
+    case .unstored(let records): return push(unstored: records, from: request.edge, into: &output)
     case .read(let read): reader.read(read, for: requester, readContext, into: &output)
     case .history(let history): reader.history(history, for: requester, readContext, into: &output)
     case .interest(let change): changeInterest(change, for: requester, into: &output)
@@ -182,6 +183,12 @@ public final class ShardReplica {
     feeds.remove(edge)
     admission.order.remove(edge)
     featureHost.announce(.edgeLost(edge))
+  }
+
+  private func push(unstored records: Bytes, from edge: EdgeReactorID, into output: inout ReplicaOutput) {
+    let refusal = isServing || isOnlyReplica ? nil : readRefusal
+    if refusal == nil, !records.isEmpty { return feeds.push(unstored: records, settings.shard, after: committed, into: &output) }
+    output.replies.append(AddressedReply(edge: edge, reply: .unstoredAnswer(settings.shard, refusal)))
   }
 
   private func changeInterest(_ change: InterestChange, for requester: Requester, into output: inout ReplicaOutput) {

@@ -94,7 +94,9 @@ export interface Subscription {
 
 export interface TidingsEvent<Data = unknown> {
   topic: string;
-  position: string;
+  /** An unstored message has none. */
+  position?: string;
+  stored?: false;
   time: string;
   /** The user that has published the message, if a rule or its token has `stamp` for the topic. No client can forge it. */
   sender?: string;
@@ -129,12 +131,16 @@ export interface PublishOptions extends RelayOptions {
   key?: string;
   /** Makes the message the last one of its topic. */
   close?: boolean;
+  /** With `false`, the message only reaches those who are subscribed now. */
+  stored?: boolean;
 }
 
 export interface Published {
-  position: string;
+  /** An unstored message has none. */
+  position?: string;
+  stored?: false;
   time: string;
-  duplicate: boolean;
+  duplicate?: boolean;
 }
 
 export type Source = Iterable<unknown> | AsyncIterable<unknown>;

@@ -131,7 +131,7 @@ public final class LinkPort {
     guard let key = dialByNode[node], let link = dials[key]?.connection, let connection = connections[link],
       connection.phase == .linked
     else { return false }
-    guard connection.channel!.queued(message.lane) < settings.limit(of: message.lane) else {
+    guard hasRoom(for: message, on: connection) else {
       counts.overflows += 1
       return false
     }
@@ -143,12 +143,19 @@ public final class LinkPort {
   @discardableResult
   public func answer(_ message: NodeMessage, on id: ConnectionID) -> Bool {
     guard let connection = connections[id.key], connection.phase == .linked else { return false }
-    guard connection.channel!.queued(message.lane) < settings.limit(of: message.lane) else {
+    guard hasRoom(for: message, on: connection) else {
       counts.overflows += 1
-      if connection.isAccepted { closeSlow(connection) }
+      if connection.isAccepted, !message.isUnstored { closeSlow(connection) }
       return false
     }
     return enqueue(message, on: connection)
+  }
+
+  /// Unstored messages get only a quarter of their lane.
+  @inline(__always) private func hasRoom(for message: NodeMessage, on connection: LinkConnection) -> Bool {
+    let lane = message.lane
+    let (queued, limit) = (connection.channel!.queued(lane), settings.limit(of: lane))
+    return queued < limit / 4 || (queued < limit && !message.isUnstored)
   }
 
   /// Sends a page of the status on the connection of the request, unless it would take the last quarter of its lane. The peer asks

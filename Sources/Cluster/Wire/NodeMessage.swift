@@ -65,17 +65,26 @@ public enum NodeMessage: Sendable {
     case .replica(_, .repair): .urgent
     case .request(_, let request):
       switch request.operation {
-      case .publish, .interest: .live
+      case .publish, .unstored, .interest: .live
       case .feature(let request): request.isBulk ? .bulk : .live
       case .read, .history, .owned: .bulk
       }
     case .reply(_, let reply):
       switch reply {
-      case .published, .interest, .push, .feedEnded, .newLeader: .live
+      case .published, .interest, .push, .unstored, .unstoredAnswer, .feedEnded, .newLeader: .live
       case .feature(let reply): reply.isBulk ? .bulk : .live
       case .read, .history, .owned: .bulk
       }
     case .statusRequest, .statusReply: .bulk
+    }
+  }
+
+  /// Whether it contains unstored messages. A link that is busy drops them, so that they cannot displace anything else.
+  public var isUnstored: Bool {
+    switch self {
+    case .request(_, let request): if case .unstored(let records) = request.operation { !records.isEmpty } else { false }
+    case .reply(_, .unstored): true
+    default: false
     }
   }
 

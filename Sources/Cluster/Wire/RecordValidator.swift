@@ -16,6 +16,21 @@ enum RecordValidator {
     return length
   }
 
+  /// Validates the records of unstored messages, and returns them.
+  static func validateUnstored(_ records: Bytes) throws(WireError) -> Bytes {
+    try records.withUnsafeBytes { memory throws(WireError) in
+      var at = 0
+      while let base = memory.baseAddress, at < memory.count {
+        let length = try validateDraft(UnsafeRawBufferPointer(rebasing: memory[at...]))
+        let record = RecordView(trusting: base + at)
+        guard record.flags.subtracting([.text, .json, .sender]) == .unstored, record.offset == .zero else { throw .contradiction }
+        guard RaftLimits.times.contains(record.time.milliseconds) else { throw .outOfBounds }
+        at += length
+      }
+    }
+    return records
+  }
+
   /// Validates the stamped record at the start of `memory`, and returns it.
   static func validateRecord(_ memory: UnsafeRawBufferPointer) throws(WireError) -> RecordView {
     guard case .valid = RecordView.check(memory), let base = memory.baseAddress else { throw .damagedRecords }

@@ -5,12 +5,14 @@ public import Feeds
 //   1 published   u32 count, then u64 ticket, u8 outcome, and either u64 offset and i64 time or an error, each
 //   2 push        u64 up to   records
 //   3 other       a `ReplyHead`   records
-// The first two are the hot path, and are coded by hand. Several pieces of records are written one after the other and decoded as one.
+//   4 unstored    u64 up to   records
+// All but the third are the hot path, and are coded by hand. Several pieces of records are written one after the other and decoded as one.
 
 private enum Part: UInt8 {
   case published = 1
   case push = 2
   case other = 3
+  case unstored = 4
 }
 
 private enum Outcome: UInt8 {
@@ -26,7 +28,7 @@ private struct ReplyHead: Coded {
     .history(HistoryReply(shard: .blank, ticket: .none, result: .failure(.blank))),
     .interest(InterestReply(shard: .blank, ticket: .none, liveFrom: .zero)), .feedEnded(.blank, .blank), .newLeader(.blank, of: .blank),
     .owned(OwnedReply(shard: .blank, ticket: .none, result: .failure(.blank))),
-    .feature(FeatureReply(shard: .blank, feature: .blank, .blank)),
+    .feature(FeatureReply(shard: .blank, feature: .blank, .blank)), .unstoredAnswer(.blank, nil),
   ].map(ReplyHead.init)
 
   let reply: ShardReply
@@ -56,7 +58,8 @@ private struct ReplyHead: Coded {
       return c.kind(5, .owned(OwnedReply(shard: .blank, ticket: ticket(reply.ticket), result: c.result(reply.result, blank: .blank, c.value))))
     case .feature(let reply):
       return c.kind(6, .feature(FeatureReply(shard: .blank, feature: c.value(reply.feature), c.value(reply.content), isBulk: c.flag(reply.isBulk))))
-    case .published, .push: preconditionFailure("the hot path has its own encoder")
+    case .unstoredAnswer(_, let refusal): return c.kind(7, .unstoredAnswer(.blank, c.optional(refusal)))
+    case .published, .push, .unstored: preconditionFailure("the hot path has its own encoder")
     }
   }
 
@@ -98,7 +101,8 @@ private struct ReplyHead: Coded {
     case .feedEnded(_, let refusal): whole = .feedEnded(shard, refusal)
     case .newLeader(let leader, _): whole = .newLeader(leader, of: shard)
     case .owned(let reply): whole = .owned(OwnedReply(shard: shard, ticket: reply.ticket, result: reply.result))
-    case .published, .push: preconditionFailure("the hot path has its own decoder")
+    case .unstoredAnswer(_, let refusal): whole = .unstoredAnswer(shard, refusal)
+    case .published, .push, .unstored: preconditionFailure("the hot path has its own decoder")
     }
     guard rest.isEmpty else { throw .trailingBytes }
     return whole
@@ -142,6 +146,10 @@ extension ShardReply {
       buffer.append(Part.push.rawValue)
       buffer.append(push.upTo)
       for piece in push.pieces { buffer.append(piece) }
+    case .unstored(let push):
+      buffer.append(Part.unstored.rawValue)
+      buffer.append(push.upTo)
+      for piece in push.pieces { buffer.append(piece) }
     default:
       let head = ReplyHead(reply: self)
       buffer.append(Part.other.rawValue)
@@ -181,6 +189,9 @@ extension FieldReader<WireError> {
       let records = try rest(of: payload)
       guard try RecordValidator.validateAll(records, isAscending: true) <= upTo else { throw .contradiction }
       return .push(FeedPush(shard: shard, pieces: records.isEmpty ? [] : [records], upTo: upTo))
+    case .unstored:
+      let upTo = try offset()
+      return .unstored(FeedPush(shard: shard, pieces: [try RecordValidator.validateUnstored(try rest(of: payload))], upTo: upTo))
     case .other: return try value(ReplyHead.self).reply(of: shard, records: try rest(of: payload))
     case nil: throw .unknownPart(number)
     }

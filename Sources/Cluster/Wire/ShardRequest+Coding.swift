@@ -1,9 +1,15 @@
 public import Core
 public import Feeds
 
-// A request is u32 edge and u8 is publish, then u64 ticket and the operation, or a batch. A batch is the hot path, and is coded by hand:
+// A request is u32 edge and u8 part, then u64 ticket and the operation, or unstored records, or a batch. A batch is coded by hand:
 //   u8 follows unanswered, u32 count,
 //   then u8 flags (1 wants answer, 2 condition, 4 continues request), u64 ticket, and u64 expected head if there is one, each; records
+
+private enum Part: UInt8 {
+  case other = 0
+  case publish = 1
+  case unstored = 2
+}
 
 private let wantsAnswer: UInt8 = 1
 private let hasCondition: UInt8 = 2
@@ -13,11 +19,15 @@ extension ShardRequest {
   func encode(into buffer: inout ByteBuffer) throws(WireError) {
     buffer.append(littleEndian: edge.value)
     if case .publish(let batch) = operation {
-      buffer.append(boolean: true)
+      buffer.append(Part.publish.rawValue)
       buffer.append(boolean: followsUnanswered)
       return try buffer.append(batch)
     }
-    buffer.append(boolean: false)
+    if case .unstored(let records) = operation {
+      buffer.append(Part.unstored.rawValue)
+      return buffer.append(records)
+    }
+    buffer.append(Part.other.rawValue)
     buffer.append(littleEndian: ticket.value)
     try buffer.append(value: operation)
   }
@@ -54,7 +64,7 @@ extension ShardRequest.Operation: Coded {
     case .owned(let operation): c.kind(3, .owned(c.value(operation)))
     case .feature(let request):
       c.kind(4, .feature(FeatureRequest(feature: c.value(request.feature), message: c.value(request.message), isBulk: c.flag(request.isBulk))))
-    case .publish: preconditionFailure("a batch has its own encoder")
+    case .publish, .unstored: preconditionFailure("records have their own encoder")
     }
   }
 }
@@ -110,11 +120,17 @@ extension FieldReader<WireError> {
   @_lifetime(self: copy self)
   mutating func request(in payload: Bytes) throws(WireError) -> ShardRequest {
     let edge = try edge()
-    guard try boolean() else { return ShardRequest(edge: edge, ticket: try ticket(), try value()) }
-    let followsUnanswered = try boolean()
-    var request = ShardRequest.publish(try batch(in: payload), from: edge)
-    request.followsUnanswered = followsUnanswered
-    return request
+    let number = try u8()
+    switch Part(rawValue: number) {
+    case .publish:
+      let followsUnanswered = try boolean()
+      var request = ShardRequest.publish(try batch(in: payload), from: edge)
+      request.followsUnanswered = followsUnanswered
+      return request
+    case .unstored: return ShardRequest(edge: edge, ticket: .none, .unstored(try RecordValidator.validateUnstored(try rest(of: payload))))
+    case .other: return ShardRequest(edge: edge, ticket: try ticket(), try value())
+    case nil: throw .unknownPart(number)
+    }
   }
 
   /// The unstamped records are copied in one step, because the shard's leader writes stamps into them.

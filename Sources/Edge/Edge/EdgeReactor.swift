@@ -28,6 +28,7 @@ public final class EdgeReactor: EdgeState {
   unowned(unsafe) let shards: any ShardTransport
   unowned(unsafe) let nodeServices: any NodeServices
 
+  let hasUnstoredTopics: Bool
   let publishing: PublishingService
   let fanout: Fanout
   // Set at the end of `init`. They are not `lazy`, which would cost a call for each use.
@@ -75,6 +76,7 @@ public final class EdgeReactor: EdgeState {
     sockets = EdgeSockets(host)
     connectionBudget = ConnectionBudget(limit: settings.maximumConnections, host: host)
     self.shards = shards
+    hasUnstoredTopics = !settings.unstoredTopics.isEmpty
     self.nodeServices = nodeServices
     fanout = Fanout(host: host, sockets: sockets, cluster: settings.cluster, shardCount: settings.shardCount, limits: settings.fanout)
     publishing = PublishingService(shardCount: settings.shardCount, key: EdgeKey(edge: host.randomNumber()))
@@ -150,12 +152,13 @@ public final class EdgeReactor: EdgeState {
   public func receive(_ reply: ShardReply) {
     switch reply {
     case .push(let push): reading.receive(push)
+    case .unstored(let push): reading.receive(unstored: push)
     case .published(let shard, let results): route(results, of: shard)
     case .read(let reply): if !reading.handleFeedCatchUp(reply) { reading.handle(reply) }
     case .interest(let reply): reading.receive(reply)
     case .feedEnded(let shard, _): reading.feedEnded(shard)
     // Only the router needs to know.
-    case .newLeader: break
+    case .newLeader, .unstoredAnswer: break
     case .history(let answer): connection(of: answer.ticket)?.answer(answer.ticket.number, with: reply)
     case .owned(let answer): connection(of: answer.ticket)?.answer(answer.ticket.number, with: reply)
     case .feature(let message):
@@ -211,6 +214,7 @@ public final class EdgeReactor: EdgeState {
       reading.advanceReaders()
     }
     registry.requests.flush()
+    if publishing.hasUnstored { publishing.unstored.flush { shards.send(.publish($1, from: id), to: $0) } }
     if publishing.hasMessages, publishWaitEnd == nil { publishing.flush(at: now) { shards.send(.publish($1, from: id), to: $0) } }
     reading.flushFeeds()
     hasLateRequests = false
@@ -218,7 +222,7 @@ public final class EdgeReactor: EdgeState {
 
   /// Whether `flushRequests` has more to send, for example because replies allowed readers to continue.
   public var hasRequests: Bool {
-    reading.hasWork || registry.requests.isDue || fanout.feedClients.needsCatchUpRead
+    reading.hasWork || publishing.hasUnstored || registry.requests.isDue || fanout.feedClients.needsCatchUpRead
   }
 
   /// Writes the output of this turn. Responses go first, so that publishers can continue while subscribers are served.
@@ -270,7 +274,10 @@ public final class EdgeReactor: EdgeState {
 extension EdgeReactor: EdgeCommands {
   public var now: Instant { host.instant }
   public var wallTime: WallTime { host.wallTime }
-  public func time(of record: RecordView, _ shard: ShardID) -> WallTime { fanout.time(of: record, shard, now: now, wallTime: host.wallTime) }
+  public func time(of record: RecordView, _ shard: ShardID) -> WallTime {
+    // The time of an unstored message comes from an edge, and must not move the clock of its shard.
+    record.isUnstored ? record.time : fanout.time(of: record, shard, now: now, wallTime: host.wallTime)
+  }
   public func schedule(_ timer: TimerKey, after span: TimeSpan) { _ = host.schedule(timer, at: now + span) }
   public func requestImmediateTurn() { host.requestImmediateTurn() }
   public func randomNumber() -> UInt64 { host.randomNumber() }

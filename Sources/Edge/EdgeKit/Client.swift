@@ -102,6 +102,7 @@ public protocol AccessCommands: ClientState {
 
 public protocol PublishingCommands: ClientState {
   /// Returns why the message is refused, or nil. Its parts must be within `RequestLimits`, and its topic must be valid.
+  /// If the rule `--unstored` applies, the message has that flag afterwards.
   func publish(_ message: inout NewMessage) -> Problem?
   /// Counts messages for the user's rate limit. Returns why they must be refused, or nil.
   func countPublishes(_ count: Int) -> Problem?

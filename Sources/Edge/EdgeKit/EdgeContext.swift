@@ -97,6 +97,9 @@ public struct EdgeCounters: Sendable {
   public var requests = 0
   public var published = 0
   public var publishErrors = 0
+  public var unstored = 0
+  /// Unstored messages that a subscriber did not receive because it was behind, once for each such subscriber.
+  public var unstoredDropped = 0
   public var pushes = 0
   public var gaps = 0
   public var fellBehind = 0

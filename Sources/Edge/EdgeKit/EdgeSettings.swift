@@ -16,6 +16,9 @@ public struct EdgeSettings: Sendable {
   /// Whether the node is not part of a cluster yet. It then reports what it waits for, and serves nothing else.
   public var isForming = false
 
+  /// The messages of these topics are not stored.
+  public var unstoredTopics: [Filter] = []
+
   /// The maximum size of a message, and of a request that contains several.
   public var maximumMessage = 1 << 20
   /// The maximum number of connections of the node. Further ones are refused.
@@ -41,6 +44,8 @@ public struct EdgeSettings: Sendable {
     self.version = version
     self.shardCount = shardCount
   }
+
+  public func isUnstored(_ topic: UnsafeRawBufferPointer) -> Bool { unstoredTopics.contains { $0.matches(topic) } }
 }
 
 /// The limits of a single client.

@@ -18,7 +18,7 @@ public protocol EventEncoder: AnyObject {
   var endsWithTopics: Bool { get }
   var hasHeartbeats: Bool { get }
 
-  /// Appends the part of a message that is the same for all subscribers. A current value has no head.
+  /// Appends the part of a message that is the same for all subscribers. A current value and an unstored message have no head.
   func appendMessage(_ record: RecordView, _ shard: ShardID, at time: WallTime, isCurrent: Bool, into buffer: inout ByteBuffer)
   /// Appends what precedes a message of `length` bytes.
   func appendHead(cursor: UnsafeRawBufferPointer, before length: Int, into buffer: inout ByteBuffer)

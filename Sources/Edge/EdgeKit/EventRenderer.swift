@@ -84,12 +84,16 @@ public final class EventRenderer {
     }
   }
 
-  /// Appends `{"topic","cursor","position","time","duplicate"}`.
+  /// Appends `{"topic","cursor","position","time","duplicate"}`, or `{"topic","stored","time"}` for the offset 0.
   public func appendPublished(
     _ topic: UnsafeRawBufferPointer, _ shard: ShardID, _ offset: Offset, _ time: WallTime, isDuplicate: Bool, into buffer: inout ByteBuffer
   ) {
     buffer.append("{\"topic\":")
     buffer.append(jsonString: topic)
+    guard offset > .zero else {
+      appendPosition(shard, offset, time, into: &buffer)
+      return buffer.append(UInt8(ascii: "}"))
+    }
     buffer.append(",\"cursor\":\"")
     buffer.append(cursorPrefix)
     // The cursor ends with a separator and the position.
@@ -103,13 +107,17 @@ public final class EventRenderer {
     if isDuplicate { buffer.append("\",\"duplicate\":true}") } else { buffer.append("\",\"duplicate\":false}") }
   }
 
-  /// Appends the members `position` and `time`, each after a comma.
+  /// Appends the members `position` and `time`, each after a comma. An unstored message has `stored` instead of a position.
   public func appendPosition(_ shard: ShardID, _ offset: Offset, _ time: WallTime, into buffer: inout ByteBuffer) {
-    buffer.append(",\"position\":\"")
-    buffer.append(decimal: UInt64(shard.value))
-    buffer.append(UInt8(ascii: "."))
-    buffer.append(decimal: offset.value)
-    buffer.append("\",\"time\":\"")
+    if offset == .zero {
+      buffer.append(",\"stored\":false,\"time\":\"")
+    } else {
+      buffer.append(",\"position\":\"")
+      buffer.append(decimal: UInt64(shard.value))
+      buffer.append(UInt8(ascii: "."))
+      buffer.append(decimal: offset.value)
+      buffer.append("\",\"time\":\"")
+    }
     appendTimestamp(time, into: &buffer)
     buffer.append(UInt8(ascii: "\""))
   }

@@ -7,6 +7,8 @@ public struct FanoutLimits: Sendable {
 
   /// Bytes that may wait for one subscriber. Beyond this, only its cursor is kept.
   public var readerBuffer = 256 << 10
+  /// Bytes of stored messages that are collected for a subscriber that wants only the newest ones. Beyond this, they are sent.
+  public var newestBytes = 1 << 20
   /// Bytes of recently pushed messages that are kept for reconnecting subscribers, per shard and reactor.
   public var recentCacheBytes = 2 << 20
   /// Writes to subscribers in one turn. A low number means that messages published in the meantime are included, so

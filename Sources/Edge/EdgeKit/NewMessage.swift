@@ -38,8 +38,26 @@ public struct NewMessage {
     return withExtendedLifetime((topic, type, contentType, key, properties, payload)) { body(&message) }
   }
 
+  /// What the message asks for that only a stored one can do, as the subject of a sentence; nil if there is nothing.
+  /// A key is only ignored, because libraries send one with every message, also to the topics of `--unstored`.
+  package var needOfStorage: String? {
+    if !draft.flags.isDisjoint(with: [.retain, .clear]) { return "A current value (retained message)" }
+    if draft.flags.contains(.close) { return "Closing a topic" }
+    if draft.lease != nil { return "A lease" }
+    if expectedHead != nil { return "A condition (If-Match)" }
+    let isPlain = !draft.flags.contains(.noMessage) && (properties.isEmpty || properties[0] == RecordLayout.mqttProperties)
+    return isPlain && endsRequest && !continuesRequest ? nil : "A durable stream"
+  }
+
   @inline(__always) public func encode(key: UnsafeRawBufferPointer, into buffer: inout ByteBuffer) {
     draft.encode(topic: topic, type: type, contentType: contentType, key: key, properties: properties, payload: payload, into: &buffer)
+  }
+}
+
+extension Problem {
+  /// Refuses an unstored message that asks for something which needs the log.
+  public init(needsStorage subject: String) {
+    self.init(.badRequest, "\(subject) requires a stored message, but this one is marked as unstored, or its topic is listed in --unstored.")
   }
 }
 

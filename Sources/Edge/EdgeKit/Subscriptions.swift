@@ -91,7 +91,7 @@ public enum CompactCursors {
 
   public init(_ cursors: [SubscriptionCursor] = []) {
     // Only `reduced(for:)` removes the cursors of the shards.
-    let isSingle = cursors.count == 1 && cursors[0].shardCursors.isEmpty && cursors[0].startOffsets.count == 1
+    let isSingle = cursors.count == 1 && cursors[0].shardCursors.isEmpty && cursors[0].startOffsets.count == 1 && !cursors[0].wantsNewest
     self = isSingle ? .single(id: cursors[0].subscriptionID, filters: cursors[0].filters, start: cursors[0].startOffsets[0]) : .list(cursors)
   }
 

@@ -65,9 +65,9 @@ extension LogReader.SubscriptionCursor {
     (self.index, isAnnounced) = (index, true)
   }
 
-  /// A subscription with a stored cursor keeps its own offsets.
+  /// A subscription with a stored cursor keeps its own offsets, and the index does not know which ones want only the newest messages.
   fileprivate func canInclude(_ other: Self, _ least: [ShardID: Offset], _ feeds: FeedClients) -> Bool {
-    guard other.isAnnounced, other.storedCursor == nil else { return false }
+    guard other.isAnnounced, other.storedCursor == nil, !other.wantsNewest else { return false }
     return zip(other.shardCursors, other.startOffsets).allSatisfy { part, start in
       guard part.heldPage == nil, part.values == nil, part.offset >= start, part.offset == least[part.shard] else { return false }
       guard let own = shardCursors.first(where: { $0.shard == part.shard }) else { return true }

@@ -91,6 +91,20 @@ open class LogReader {
   /// Removes the pages that can be read again, while the client accepts nothing.
   public final func dropPages() { for index in cursors.indices where pendingReads.isEmpty { cursors[index].dropPages() } }
 
+  /// What the subscriptions want of a topic.
+  public enum Interest { case nothing, newest, everything }
+
+  /// With `onlyAnnounced`, subscriptions do not count before the client knows their start.
+  public final func interest(in topic: UnsafeRawBufferPointer, onlyAnnounced: Bool = false) -> Interest {
+    var found = Interest.nothing
+    for cursor in cursors where cursor.isAnnounced || !onlyAnnounced {
+      guard cursor.index?.matches(topic) == true || cursor.filters.contains(where: { $0.matches(topic) }) else { continue }
+      guard cursor.wantsNewest else { return .everything }
+      found = .newest
+    }
+    return found
+  }
+
   /// Increases with every message.
   public final var progress: UInt64 {
     cursors.reduce(0) { sum, cursor in cursor.shardCursors.reduce(sum) { $0 &+ $1.offset.value &+ ($1.values?.after.value ?? 0) } }

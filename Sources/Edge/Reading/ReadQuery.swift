@@ -4,6 +4,8 @@ public import Core
 public struct ReadQuery {
   public var filters: [Filter]
   public var start: Start
+  /// Whether the client wants only the newest message of each topic while it is behind.
+  public var wantsNewest: Bool
 
   public enum Start: Equatable {
     case latest
@@ -31,9 +33,10 @@ public struct ReadQuery {
     }
   }
 
-  public init(filters: [Filter], start: Start) {
+  public init(filters: [Filter], start: Start, wantsNewest: Bool = false) {
     self.filters = filters
     self.start = start
+    self.wantsNewest = wantsNewest
   }
 }
 

@@ -16,6 +16,8 @@ extension LogReader {
     public var isAnnounced = false
     /// Whether the subscription continues from a cursor of the client.
     public var isResumed = false
+    /// See `ReadQuery.wantsNewest`.
+    public var wantsNewest = false
     /// Further subscriptions at these offsets. Only the first cursor of a reader can have them.
     public internal(set) var index: SubscriptionIndex?
     /// One word for both, because they are rare.
@@ -64,6 +66,7 @@ extension LogReader {
         return ShardCursor(shard: shard, filters: query.filters.matching(shard, among: shardCount), offset: offset, phase: phase)
       }
       self.init(filters: query.filters, subscriptionID: subscriptionID, shardCursors: shardCursors)
+      wantsNewest = query.wantsNewest
       if case .remainingValues(let cursor, let last) = query.start, cursor.cluster == cluster {
         for index in shardCursors.indices where shardCursors[index].shard >= last.shard {
           self.shardCursors[index].values = PendingValues(after: shardCursors[index].shard == last.shard ? last.offset : .zero)

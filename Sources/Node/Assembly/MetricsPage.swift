@@ -102,6 +102,10 @@ struct MetricsPage {
     writer.write(
       .counter("tidings_readers_fell_behind_total", "Times that a subscriber fell behind and continued from its cursor."),
       sum { $0.edge.counters.fellBehind })
+    writer.write(.counter("tidings_unstored_total", "Unstored messages that clients have published."), sum { $0.edge.counters.unstored })
+    writer.write(
+      .counter("tidings_unstored_dropped_total", "Unstored messages that a subscriber did not receive because it was behind."),
+      sum { $0.edge.counters.unstoredDropped })
     writer.write(
       .counter("tidings_write_timeouts_total", "Clients disconnected because they accepted no data for --write-timeout, or exceeded --user-memory."),
       sum { $0.edge.counters.writeTimeouts })

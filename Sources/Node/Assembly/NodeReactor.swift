@@ -333,7 +333,7 @@ final class NodeReactor: EventLoopApplication {
       flushMailboxes()
       deliverReplies()
       exchanges += 1
-    } while (edge.hasRequests || !localReplies.isEmpty) && exchanges < Self.maximumExchangesPerTurn
+    } while (edge.hasRequests || !localReplies.isEmpty || routing.needsFlush) && exchanges < Self.maximumExchangesPerTurn
     flushOutgoing()
     edge.flushOutput()
     flushOutgoing()

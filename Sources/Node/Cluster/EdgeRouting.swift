@@ -14,6 +14,8 @@ final class EdgeRouting {
 
   var hasReachableBroker: Bool { router.hasReachableBroker }
 
+  var needsFlush: Bool { router.needsFlush }
+
   var counters: RouterCounters { router.counters }
 
   func submit(_ shard: ShardID, _ request: ShardRequest, at now: Instant) {

@@ -42,6 +42,7 @@ extension NodeConfiguration {
     case "shards": (shards, areShardsExplicit) = (try OptionValue.number(text, in: ServeOption.Bounds.shards, of: location), true)
     case "retention": retention = try NodeConfiguration.retention(text, at: location)
     case "topic-retention": topicRetention = try NodeConfiguration.topicRetention(text, at: location)
+    case "unstored": unstoredTopics = try NodeConfiguration.unstoredTopics(text, at: location)
     case "max-retained": maximumRetainedBytes = try OptionValue.size(text, in: ServeOption.Bounds.retainedBytes, of: location)
     case "reactors": reactors = try OptionValue.number(text, in: ServeOption.Bounds.reactors, of: location)
     case "durability": durability = try NodeConfiguration.choice(text, option, at: location)
@@ -176,6 +177,21 @@ extension NodeConfiguration {
       rules.append(TopicRetention(filter, milliseconds: UInt32(age.milliseconds)))
     }
     return rules
+  }
+
+  /// Each publish compares its topic with all filters of `--unstored`.
+  static let maximumUnstoredFilters = 64
+
+  private static func unstoredTopics(_ text: String, at location: String) throws(UsageError) -> [Filter] {
+    let hint = "write 1 to \(maximumUnstoredFilters) topic filters: chat/+/typing,cursors/#"
+    let parts = splitList(text)
+    guard !parts.isEmpty, parts.count <= maximumUnstoredFilters else { throw UsageError("\(location) cannot be '\(text)'", hint: hint) }
+    return try parts.map { part throws(UsageError) in
+      guard part.utf8.first != UInt8(ascii: "$") else { throw UsageError("\(location): '\(part)' is reserved for the system", hint: hint) }
+      do throws(TopicError) { return try Filter(part) } catch {
+        throw UsageError("\(location): '\(part)' is not a topic filter: \(error)", hint: hint)
+      }
+    }
   }
 
   private static func origins(_ text: String, at location: String) throws(UsageError) -> OriginPolicy {

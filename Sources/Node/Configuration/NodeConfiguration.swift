@@ -68,6 +68,7 @@ public struct NodeConfiguration: Sendable {
   public var areShardsExplicit = false
   public var retention = Retention(age: .seconds(24 * 3600), bytes: 1 << 30)
   var topicRetention: [TopicRetention] = []
+  var unstoredTopics: [Filter] = []
   var maximumRetainedBytes = ReplicaSettings.largestRetainedBytes
   public var reactors: Int
   public var durability = Durability.fsync

@@ -94,6 +94,9 @@ public enum ServeOption {
       "topic-retention", "FILTER=AGE,…", .list, default: "none",
       "deliver messages on these topics only for this time; the first filter that matches decides; the same on all brokers"),
     Option(
+      "unstored", "FILTER,…", .list, default: "none",
+      "do not store the messages on these topics; only current subscribers receive them; the same on all nodes"),
+    Option(
       "max-retained", "SIZE", .size(Bounds.retainedBytes), default: "256MiB", "maximum size of the current values in each shard"),
     Option(
       "durability", "KIND", .choice(["fsync", "memory"]), default: "fsync",

@@ -132,6 +132,7 @@ enum SimCommand {
         + "\(report.erasedBytes / 1024) KiB of deleted messages removed from the disks",
       "HTTP workers      \(report.workerDeliveries) messages, all checked",
       "forks             \(report.forks) of streams with pipelining producers, all checked",
+      "unstored          \(report.unstoredDeliveries) messages delivered, all checked",
       "access            \(report.revocations) revocations; \(report.guestDeliveries) messages to that user, all checked",
       "other clients     \(report.http2Connections) connections with HTTP/2, \(report.hostileRequests) hostile requests",
       "operator          restarted \(report.restarts) brokers, replaced \(report.replacements), removed and added \(report.removals); "

@@ -19,6 +19,7 @@ enum PubCommand {
       OptionDescription(switch: "clear", "clear the topic's current value instead of publishing"),
       OptionDescription(
         switch: "close", "close the topic after the message, or after the last line: subscribers are told, and later messages are refused"),
+      OptionDescription(switch: "unstored", "do not store the message; only current subscribers receive it"),
       OptionDescription("ttl", "TIME", "time to live"),
       OptionDescription("key", "KEY", "idempotency key: the message is published only once, even if you repeat the command"),
       OptionDescription("if-match", "OFFSET", "publish only if the topic's newest message has this offset"),
@@ -87,6 +88,7 @@ enum PubCommand {
       options.timeToLive = arguments.text("ttl")
     }
     options.retain = arguments.has("retain")
+    options.isStored = !arguments.has("unstored")
     options.closesTopic = arguments.has("close")
     options.waitsForCommit = try arguments.choice("ack", of: ["committed", "none"]) != "none"
     return options
@@ -124,7 +126,7 @@ enum PubCommand {
     guard arguments.operands.isEmpty || arguments.operands == ["-"] else {
       throw UsageError("--events takes no topic", hint: "each event has its own topic: tidings pub --events <FILE")
     }
-    for name in ["type", "event", "retain", "clear", "close", "ttl", "key", "if-match"] where arguments.text(name) != nil {
+    for name in ["type", "event", "retain", "clear", "close", "unstored", "ttl", "key", "if-match"] where arguments.text(name) != nil {
       throw UsageError("--\(name) and --events cannot be used together", hint: "set this in each event instead")
     }
     var options = PublishOptions(topic: "")

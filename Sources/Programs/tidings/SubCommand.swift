@@ -21,6 +21,7 @@ enum SubCommand {
         "start after the cursor in this file, if the file exists, and keep the file up to date; a restarted command misses no message"),
       OptionDescription("consumer", "NAME", "subscribe as this consumer, whose cursor the cluster stores; a new consumer starts at --since"),
       OptionDescription(switch: "retained", "start with the current value of each topic"),
+      OptionDescription(switch: "newest", "while behind, receive only the newest message of each topic"),
       OptionDescription("count", "COUNT", letter: "n", "stop after this number of messages"),
       OptionDescription(switch: "json", "print events as JSON, with their topic and position"),
     ] + NodeConnection.options,
@@ -46,7 +47,8 @@ enum SubCommand {
         throw UsageError("'\(filter)': \(error)")
       }
     }
-    let request = SubscriptionRequest(filters: arguments.operands, start: try start(arguments), retained: arguments.has("retained"))
+    var request = SubscriptionRequest(filters: arguments.operands, start: try start(arguments), retained: arguments.has("retained"))
+    request.wantsNewest = arguments.has("newest")
     let printer = EventPrinter(style: arguments.has("json") ? .json : .payload) { Console.printNotice("tidings: \($0)") }
     var generator = SystemRandomNumberGenerator()
     let subscriber = Subscriber(

@@ -13,6 +13,7 @@ public struct EventDraft {
   public var payload = Bytes()
   var isJSON = false
   var retain = false
+  var isStored = true
   /// Whether the message is the last one of its topic. Without data, it only closes the topic.
   var closesTopic = false
   /// Whether the event clears the topic's current value. It then has no data.
@@ -60,6 +61,9 @@ public struct EventDraft {
         case "retain":
           guard member.kind == .boolean else { return .failure(Problem(.badRequest, "'retain' must be true or false.")) }
           event.retain = input.byte(at: member.value.lowerBound) == UInt8(ascii: "t")
+        case "stored":
+          guard member.kind == .boolean else { return .failure(Problem(.badRequest, "'stored' must be true or false.")) }
+          event.isStored = input.byte(at: member.value.lowerBound) == UInt8(ascii: "t")
         case "close":
           guard member.kind == .boolean else { return .failure(Problem(.badRequest, "'close' must be true or false.")) }
           event.closesTopic = input.byte(at: member.value.lowerBound) == UInt8(ascii: "t")
@@ -117,6 +121,7 @@ public struct EventDraft {
   public func publish(by client: Client, as number: UInt32, isCounted: Bool = false) -> Problem? {
     NewMessage.with(topic: Bytes(topic), type: Bytes(type), contentType: Bytes(contentType), key: Bytes(key), payload: payload) { message in
       message.draft.flags = clearsValue ? [.clear, .text] : RecordFlags(payload: payload.bytes, isJSON: isJSON).union(retain ? .retain : [])
+      if !isStored { message.draft.flags.insert(.unstored) }
       let hasMessage = retain || clearsValue || payload.count > 0 || !type.isEmpty
       if closesTopic { message.draft.close(hasMessage: hasMessage) }
       if let lease { message.draft.renew(lease, hasMessage: hasMessage) }

@@ -22,6 +22,7 @@ public struct ReadParameters {
   var limit = RequestLimits.eventsPerResponse
   var wantsWholeEvents = false
   var retained = false
+  var wantsNewest = false
   var before: Cursor?
   public var presence = PresenceOptions()
 
@@ -41,7 +42,7 @@ public struct ReadParameters {
 
   public init() {}
 
-  public var query: ReadQuery { ReadQuery(filters: filters, start: start) }
+  public var query: ReadQuery { ReadQuery(filters: filters, start: start, wantsNewest: wantsNewest) }
 
   /// Applies one parameter and returns a problem if it is invalid. Unknown names are rejected, because a misspelt
   /// `cursor` must not silently start at the end.
@@ -114,6 +115,9 @@ public struct ReadParameters {
     case "retained":
       guard value == "true" || value == "false" else { return Problem(.badRequest, "retained must be 'true' or 'false'.") }
       retained = value == "true"
+    case "newest":
+      guard value == "true" || value == "false" else { return Problem(.badRequest, "newest must be 'true' or 'false'.") }
+      wantsNewest = value == "true"
     case "before":
       do throws(CursorError) { before = try Cursor(parsing: value) } catch { return Problem(.badRequest, "before: \(error.description).") }
     case "enter": return presence.addTopicToEnter(value)
@@ -135,8 +139,9 @@ public struct ReadParameters {
       return nil
     }
     guard filters.count == 1 else { throw Problem(.badRequest, "A group has exactly one topic=FILTER.") }
-    guard consumer == nil, cursor == nil, since == nil, last == nil, !retained, presence.isEmpty, !(hasAck && acknowledgesAutomatically) else {
-      throw Problem(.badRequest, "group cannot be combined with consumer, cursor, since, last, retained, presence or ack=auto.")
+    guard consumer == nil, cursor == nil, since == nil, last == nil, !retained, !wantsNewest, presence.isEmpty, !(hasAck && acknowledgesAutomatically)
+    else {
+      throw Problem(.badRequest, "group cannot be combined with consumer, cursor, since, last, retained, newest, presence or ack=auto.")
     }
     return GroupWorker.Options(group: group, filter: filters[0], limit: hasLimit ? limit : 1, ackWait: ackWait ?? RequestLimits.defaultAckWait)
   }
@@ -189,6 +194,9 @@ public struct ReadParameters {
     if let problem = presence.problem { return problem }
     if filters.isEmpty, consumer == nil {
       return Problem(.badRequest, "Add topic=FILTER at least once. '+' matches one level, '#' all remaining levels.")
+    }
+    if wantsNewest, consumer != nil {
+      return Problem(.badRequest, "newest and consumer cannot be combined, because a consumer receives every message.")
     }
     if let lastEventID, !lastEventID.isEmpty {
       do throws(CursorError) { cursor = try ReadQuery.Start(cursor: lastEventID) } catch {

@@ -48,6 +48,7 @@ public enum HTTPFieldName: UInt8, CaseIterable, Sendable {
   case tidingsEvent
   case tidingsLease
   case tidingsSplit
+  case tidingsStored
   case tidingsTTL
   case trailer
   case transferEncoding
@@ -106,6 +107,7 @@ public enum HTTPFieldName: UInt8, CaseIterable, Sendable {
     case .tidingsEvent: "tidings-event"
     case .tidingsLease: "tidings-lease"
     case .tidingsSplit: "tidings-split"
+    case .tidingsStored: "tidings-stored"
     case .tidingsTTL: "tidings-ttl"
     case .trailer: "trailer"
     case .transferEncoding: "transfer-encoding"
@@ -172,6 +174,7 @@ public enum HTTPFieldName: UInt8, CaseIterable, Sendable {
       if name.equals("content-length") { return .contentLength }
       if name.equals("sec-fetch-site") { return .secFetchSite }
       if name.equals("tidings-cursor") { return .tidingsCursor }
+      if name.equals("tidings-stored") { return .tidingsStored }
     case 15:
       if name.equals("accept-encoding") { return .acceptEncoding }
       if name.equals("accept-language") { return .acceptLanguage }

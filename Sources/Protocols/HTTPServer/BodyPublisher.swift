@@ -307,6 +307,7 @@ extension HTTPSession {
     if problem == nil, facts.expectedHead != nil || !facts.key.isEmpty {
       problem = Problem(.badRequest, "Tidings-Split cannot be combined with If-Match or Idempotency-Key, because the body becomes several messages.")
     }
+    if problem == nil, !facts.isStored || topic.withUnsafeBytes(edge.settings.isUnstored) { problem = Problem(needsStorage: "Tidings-Split") }
     let response = reserveResponse(options)
     if let problem {
       respondWithProblem(client, response, problem)

@@ -58,7 +58,7 @@ public final class HTTPService {
   /// The headers that pages of other origins may send.
   public var allowedHeaders = [
     "Authorization", "Content-Type", "Accept", "Cache-Control", "Idempotency-Key", "If-Match", "If-None-Match", "Last-Event-ID", "Tidings-Ack",
-    "Tidings-Close", "Tidings-Event", "Tidings-Lease", "Tidings-Split", "Tidings-TTL",
+    "Tidings-Close", "Tidings-Event", "Tidings-Lease", "Tidings-Split", "Tidings-Stored", "Tidings-TTL",
   ]
   /// For all protocols over WebSocket.
   public let inflater = Inflater()
@@ -143,8 +143,8 @@ public final class HTTPService {
     publishBody.removeAll()
     renderer.appendPublished(topic, position.shard, position.offset, time, isDuplicate: isDuplicate, into: &publishBody)
     let body = UnsafeRawBufferPointer(start: publishBody.readPointer, count: publishBody.count)
-    guard options.connection == .persistent, options.origin == nil else {
-      return appendResponse(.ok, "application/json", body, options, into: &buffer) { _ in }
+    guard options.connection == .persistent, options.origin == nil, position.offset > .zero else {
+      return appendResponse(position.offset > .zero ? .ok : .accepted, "application/json", body, options, into: &buffer) { _ in }
     }
     let second = edge.wallTime.milliseconds / 1000
     if lastPublish != (second, body.count) {

@@ -108,6 +108,7 @@ extension HTTPSession {
     let problem = body.withUnsafeBytes { payload in
       var message = makeMessage(topic: topic, payload, headers)
       if headers.isRetained { message.draft.flags.insert(.retain) }
+      if !headers.isStored { message.draft.flags.insert(.unstored) }
       message.draft.timeToLiveMilliseconds = headers.timeToLive
       let hasMessage = headers.isRetained || payload.count > 0 || !headers.type.isEmpty
       if headers.closesTopic { message.draft.close(hasMessage: hasMessage) }
@@ -148,6 +149,7 @@ extension HTTPSession {
     (headers.type, headers.contentType) = (0..<0, 0..<0)
     var message = makeMessage(topic: topicStart..<topics.count, UnsafeRawBufferPointer(start: nil, count: 0), headers)
     (message.draft.flags, message.number) = ([.clear, .text], request.number)
+    if !headers.isStored { message.draft.flags.insert(.unstored) }
     if headers.closesTopic { message.draft.close(hasMessage: true) }
     if let problem = request.client.publish(&message) { throw problem }
     pendingResponses[pendingResponses.count - 1].topic = topicStart..<topics.count

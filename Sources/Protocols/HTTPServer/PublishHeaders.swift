@@ -14,6 +14,7 @@ struct PublishHeaders {
   var closesTopic = false
   var isJSON = false
   var isRetained = false
+  var isStored = true
 
   /// `head` is `inout` only to avoid a copy.
   mutating func parse(_ head: inout HTTPRequestHead, _ span: RawSpan, _ http: HTTPService) -> Problem? {
@@ -60,6 +61,13 @@ struct PublishHeaders {
       case "true": self.closesTopic = true
       case "false": break
       default: return Problem(.badRequest, "Tidings-Close must be 'true' or 'false'.")
+      }
+    }
+    if let stored = head.first(.tidingsStored) {
+      switch span.text(stored) {
+      case "true": break
+      case "false": self.isStored = false
+      default: return Problem(.badRequest, "Tidings-Stored must be 'true' or 'false'.")
       }
     }
     if let condition = head.first(.ifMatch) {

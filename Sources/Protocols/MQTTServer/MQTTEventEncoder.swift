@@ -51,6 +51,7 @@ final class MQTTEventEncoder: EventEncoder {
       own.appendUserProperty(Bytes(static: MQTTRecordProperties.typeName), Bytes(copying: record.type.bytes))
     }
     if record.flags.contains(.close) { own.appendUserProperty(Bytes(static: MQTTRecordProperties.closeName), Bytes("true")) }
+    if record.isUnstored { own.appendUserProperty(Bytes(static: MQTTRecordProperties.storedName), Bytes("false")) }
     if !record.sender.isEmpty { own.appendUserProperty(Bytes(static: MQTTRecordProperties.senderName), Bytes(copying: record.sender)) }
     if let position { own.appendUserProperty(Bytes(static: MQTTRecordProperties.positionName), position) }
     own.append(into: &properties)

@@ -9,7 +9,7 @@ internal import MQTT
 ///  2      MQTT 5.0 properties: payload format, response topic, correlation data, user properties
 /// ```
 enum MQTTRecordProperties {
-  static let layout: UInt8 = 1
+  static var layout: UInt8 { RecordLayout.mqttProperties }
   static let headerSize = 2
   /// The user properties that correspond to fields of a record.
   static let typeName: StaticString = "tidings-event"
@@ -17,6 +17,8 @@ enum MQTTRecordProperties {
   static let cursorName: StaticString = "tidings-cursor"
   /// The message is the last one of its topic.
   static let closeName: StaticString = "tidings-close"
+  /// It is `false` in a message that is not stored.
+  static let storedName: StaticString = "tidings-stored"
   /// Requests the position of each message in SUBSCRIBE, and contains it in PUBLISH.
   static let positionName: StaticString = "tidings-position"
   /// The verified name of the publisher.
@@ -24,8 +26,9 @@ enum MQTTRecordProperties {
   /// The most bytes of a publisher's properties. The rest of the record's field is for their framing.
   static let maximumLength = RecordLayout.longestProperties - 16
 
-  /// Messages that were not published over MQTT have no QoS of their own, so the subscription decides.
+  /// Messages that were not published over MQTT have no QoS of their own, so the subscription decides. An unstored one cannot be sent again.
   static func qos(of record: RecordView) -> MQTTQoS {
+    if record.isUnstored { return .atMostOnce }
     let properties = record.properties
     guard properties.count >= headerSize, properties[0] == layout else { return .exactlyOnce }
     return MQTTQoS(rawValue: properties[1]) ?? .exactlyOnce
@@ -53,6 +56,7 @@ struct MQTTRecordFields {
   var key = Bytes()
   /// Whether the message closes its topic.
   var closesTopic = false
+  var isStored = true
   /// The remaining properties.
   var properties = MQTTProperties()
 
@@ -71,6 +75,8 @@ struct MQTTRecordFields {
         key = property.value
       } else if property.name.isEqual(to: MQTTRecordProperties.closeName) {
         closesTopic = property.value.isEqual(to: "true")
+      } else if property.name.isEqual(to: MQTTRecordProperties.storedName) {
+        isStored = !property.value.isEqual(to: "false")
       } else if property.name.isEqual(to: MQTTRecordProperties.positionName) || property.name.isEqual(to: MQTTRecordProperties.senderName) {
         // Subscribers rely on these, so only the node sets them.
         continue

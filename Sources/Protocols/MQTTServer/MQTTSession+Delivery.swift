@@ -15,7 +15,8 @@ extension MQTTService {
     if let known = rendered[slot].source, known == (shard, record.offset, wall.milliseconds) { return }
     rendered[slot].bytes.removeAll()
     rendered[slot].rendering = rendered[slot].encoder.appendPacket(record, wall: wall, into: &rendered[slot].bytes)
-    rendered[slot].source = (shard, record.offset, wall.milliseconds)
+    // All unstored messages have the same offset.
+    rendered[slot].source = record.isUnstored ? nil : (shard, record.offset, wall.milliseconds)
   }
 }
 
@@ -41,12 +42,12 @@ extension MQTTSession {
     guard var delivery = self.delivery(of: record, isCurrent: isCurrent) else { return true }
     // The previous owner of the session has failed, so this QoS 0 message may already have been delivered.
     if delivery.qos == .atMostOnce, !isCurrent, let persistence = self.persistence, persistence.isDurable,
-      record.time <= persistence.possibleDuplicatesUntil
+      record.time <= persistence.possibleDuplicatesUntil, !record.isUnstored
     {
       return true
     }
     if delivery.qos != .atMostOnce { delivery.token = MQTTDeliveryToken.make(shard, record.offset, isCurrent: isCurrent) }
-    return send(delivery, record, shard, client, tellsPosition: !isCurrent && wantsPosition(of: record)) != .windowFull
+    return send(delivery, record, shard, client, tellsPosition: !isCurrent && wantsPosition(of: record) && !record.isUnstored) != .windowFull
   }
 
   /// Sends the message if the client can receive it now.

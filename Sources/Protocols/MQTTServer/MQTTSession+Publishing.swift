@@ -40,7 +40,10 @@ extension MQTTService {
   }
 
   func refusal(of request: MQTTPublishRequest, _ facts: MQTTRecordFields, _ client: Client) -> (MQTTReasonCode, String)? {
-    refusal(of: request.topic, request.payload, request.contentType, request.responseTopic, request.correlationData, facts, client)
+    let found = refusal(of: request.topic, request.payload, request.contentType, request.responseTopic, request.correlationData, facts, client)
+    guard found == nil, !facts.isStored || request.topic.withUnsafeBytes(edge.settings.isUnstored) else { return found }
+    let needs = [(request.qos == .exactlyOnce, "QoS 2"), (request.isRetained, "A retained message"), (facts.closesTopic, "tidings-close")]
+    return needs.first(where: \.0).map { (.implementationSpecificError, Problem(needsStorage: $0.1).detail) }
   }
 
   func refusal(
@@ -114,6 +117,7 @@ extension MQTTSession {
   @inline(__always) private func publishPlain(_ request: MQTTPublishRequest, _ client: Client, _ edge: EdgeContext) -> Bool {
     request.withTopicAndPayload { topic, payload in
       guard !Topic.isSystem(topic), payload.count <= edge.settings.maximumMessage, client.allows(.publish, topic) else { return false }
+      if request.qos == .exactlyOnce, edge.settings.isUnstored(topic) { return false }
       countPublish(client)
       var message = NewMessage(topic: topic, payload: payload)
       (message.draft.publisher, message.draft.flags) = (publisher, RecordFlags(payload: payload.bytes, isJSON: false))
@@ -152,6 +156,7 @@ extension MQTTSession {
     draft.publisher = publisher
     if let seconds = request.messageExpiry { draft.timeToLiveMilliseconds = mqtt.milliseconds(seconds) }
     mqtt.setFlags(&draft, isRetained: request.isRetained, request.payload, request.contentType)
+    if !facts.isStored { draft.flags.insert(.unstored) }
     if facts.closesTopic { draft.close(hasMessage: request.payload.count > 0 || request.isRetained) }
     var properties = facts.properties
     if request.isPayloadText { properties.isPayloadText = true }

@@ -55,7 +55,8 @@ extension RedisSession: CountReceiver {
     var message = NewMessage(topic: topic, payload: payload)
     (message.number, message.draft.flags) = (number, RecordFlags(payload: payload.bytes, isJSON: false))
     if let problem = client.publish(&message) { return refusePublish(RedisError(problem), client) }
-    if !isSilent { redis.counts.countReceivers(ofPublished: topic, isStored: true, number: number, for: self, client) }
+    let isStored = !message.draft.flags.contains(.unstored)
+    if !isSilent { redis.counts.countReceivers(ofPublished: topic, isStored: isStored, number: number, for: self, client) }
     let bytes = RecordLayout.headerSize + topic.count + payload.count
     publishes.entries.append(RedisPublishes.Entry(number: number, isSilent: isSilent, bytes: bytes))
     publishes.bytes += bytes

@@ -90,7 +90,7 @@ extension WebSocketSession {
     }
     let number = edge.requestNumbers.next()
     if let problem = event.publish(by: client, as: number) {
-      return sendError(client, OperationError(problem, fallback: "overloaded"), reference: reference)
+      return sendError(client, OperationError(problem, fallback: problem.kind == .badRequest ? "bad-request" : "overloaded"), reference: reference)
     }
     isWaitingForResults = pending.begin(PendingPublish(sequence: number, reference: reference ?? Bytes(), payloadBytes: event.payload.count))
   }

@@ -88,6 +88,7 @@ struct LineBatch: ~Copyable {
     if let type = options.eventType { json.member("type", type, into: &body) }
     json.member("datacontenttype", options.contentType, into: &body)
     if options.retain { json.member("retain", true, into: &body) }
+    if !options.isStored { json.member("stored", false, into: &body) }
     if let span = options.timeToLive { json.member("ttl", span, into: &body) }
     if let keyPrefix { json.member("key", "\(keyPrefix)-\(number)", into: &body) }
     // The node treats a string in `data` as text, so a payload that is a JSON string is sent as base64.

@@ -21,6 +21,7 @@ public struct PublishOptions: Sendable {
   public var linesAreEvents = false
   /// Whether the message is the last one of its topic. If it is empty, it only closes the topic.
   public var closesTopic = false
+  public var isStored = true
   /// Whether to wait until the message is committed.
   public var waitsForCommit = true
 
@@ -68,6 +69,7 @@ public struct Publisher {
     if let span = options.timeToLive { request.headers.append(("Tidings-TTL", span)) }
     if let match = options.ifMatch { request.headers.append(("If-Match", match)) }
     if !options.waitsForCommit { request.headers.append(("Tidings-Ack", "none")) }
+    if !options.isStored { request.headers.append(("Tidings-Stored", "false")) }
     if options.closesTopic { request.headers.append(("Tidings-Close", "true")) }
     request.body = payload
     return request

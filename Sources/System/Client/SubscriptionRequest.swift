@@ -16,6 +16,8 @@ public struct SubscriptionRequest: Sendable {
   public var start: Start
   /// Whether the stream begins with the current value of each matching topic.
   public var retained: Bool
+  /// Whether a subscriber that is behind gets only the newest message of each topic.
+  public var wantsNewest = false
 
   public init(filters: [String], start: Start = .latest, retained: Bool = false) {
     self.filters = filters
@@ -27,6 +29,7 @@ public struct SubscriptionRequest: Sendable {
   public func target(resumingAt cursor: String?) -> String {
     var parameters = filters.map { "topic=" + RequestTarget.percentEncoded($0) }
     parameters.append("format=json")
+    if wantsNewest { parameters.append("newest=true") }
     if case .consumer(let name, let since) = start {
       parameters.append("consumer=" + RequestTarget.percentEncoded(name))
       if let since { parameters.append("since=" + RequestTarget.percentEncoded(since)) }

@@ -45,6 +45,8 @@ struct Ledger {
   private(set) var acknowledgedCount = 0
   private(set) var checkedDeliveries = 0
   private(set) var committedCount = 0
+  /// The stored messages of the `SimulatedTicker`.
+  private(set) var committedTicks = 0
   /// The messages of each topic, against which MQTT deliveries are checked.
   private(set) var topicMessages: TopicMessages
   var sessionChecker: SessionChecker
@@ -113,6 +115,10 @@ struct Ledger {
       }
     }
     if entry.kind == .command { return applyCommands(of: entry, shard) }
+    if entry.kind == .record, entry.topic.starts(with: "n/".utf8) {
+      committedTicks += 1
+      if entry.payload.first == UInt8(ascii: "u") { return CheckError("an unstored message was committed at offset \(offset) of shard \(shard)") }
+    }
     guard entry.kind == .record, !CheckedStream.isTopic(entry.topic), entry.topic.first != UInt8(ascii: "$") else { return nil }
     committedCount += 1
     let message = SimulatedMessage(entry)

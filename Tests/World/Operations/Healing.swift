@@ -39,6 +39,7 @@ extension SimulatedCluster {
     try recover("after the last fault")
     report.recoveryTime = now - start
     try checkSubscriberCounts()
+    try ticker?.checkLastMessages(self)
     try checkNothingIsLost()
   }
 

@@ -21,13 +21,15 @@ struct ShardRoute {
   var publishes: [RoutedBatch] = []
   var heldBytes = 0
   var requests: [RoutedRequest] = []
+  var unstored = UnstoredRoute()
   var isScheduled = false
 
   init(shard: ShardID) { self.shard = shard }
 
-  var isBusy: Bool { !publishes.isEmpty || !requests.isEmpty || !changes.isEmpty }
+  var isBusy: Bool { !publishes.isEmpty || !requests.isEmpty || !changes.isEmpty || unstored.isWaiting }
   var hasUnsent: Bool {
     !changes.isEmpty || publishes.indices.contains { publishes[$0].sentTo == nil } || requests.contains { $0.sentTo == nil }
+      || unstored.isWaiting
   }
 
   func broker(attachedTo feature: FeatureTag) -> NodeID? { attachments.first { $0.feature == feature }?.broker }
@@ -101,6 +103,7 @@ struct ShardRoute {
   /// Refuses requests that were not answered in time. With `resends`, requests that one broker did not answer in time are marked to be sent again.
   mutating func refuseExpired(at now: Instant, resends: Bool, _ settings: RouterSettings) -> [ShardReply] {
     var refused: [ShardReply] = []
+    unstored.refuseExpired(shard, at: now, settings, into: &refused)
     let timeout = isLeaderless(at: now, settings) ? settings.probeTimeout : settings.requestTimeout
     for index in publishes.indices {
       if resends, publishes[index].sentTo != nil, now - publishes[index].sentAt >= settings.brokerTimeout { publishes[index].requeue() }

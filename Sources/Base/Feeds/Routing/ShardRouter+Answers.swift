@@ -4,12 +4,19 @@ extension ShardRouter {
   /// Handles a reply or a push from a broker.
   public mutating func receive(_ reply: ShardReply, from broker: NodeID, at now: Instant, into output: inout RouterOutput) {
     switch reply {
-    case .push(let push):
+    case .push(let push), .unstored(let push):
       if routes[push.shard.index].feedBroker == broker { output.replies.append(reply) }
     case .interest(let answer):
       guard routes[answer.shard.index].feedBroker == broker else { return }
       routes[answer.shard.index].clearLeaderless()
       output.replies.append(reply)
+    case .unstoredAnswer(let shard, nil):
+      guard routes[shard.index].unstored.confirm(broker) else { return }
+      routes[shard.index].clearLeaderless()
+      schedule(shard.index)
+    case .unstoredAnswer(let shard, let refusal?):
+      routes[shard.index].unstored.distrust(broker)
+      redirect(shard.index, refusal, from: broker, at: now, into: &output)
     case .newLeader(let leader, let shard):
       if leader == broker { setLeader(leader, of: shard, at: now, into: &output) }
     case .feedEnded(let shard, let refusal):

@@ -57,6 +57,7 @@ public struct ShardRouter: ~Copyable {
     brokers.remove(at: position)
     for index in routes.indices {
       routes[index].requeueAll(from: broker)
+      routes[index].unstored.distrust(broker)
       if routes[index].feedBroker == broker { endFeed(index, .notLeader(nil), into: &output) }
       for (feature, known) in routes[index].attachments where known == broker { detach(feature, index, .notLeader(nil), into: &output) }
       if routes[index].leader == broker { routes[index].leader = nil }
@@ -78,6 +79,7 @@ public struct ShardRouter: ~Copyable {
     schedule(index)
     switch request.operation {
     case .publish(let batch): enqueue(batch, of: request, index, at: now, into: &output)
+    case .unstored: preconditionFailure("an edge submits unstored messages as a batch")
     case .interest(let change):
       if change.restarts { routes[index].changes.removeAll() }
       routes[index].changes.append(request)
@@ -88,12 +90,21 @@ public struct ShardRouter: ~Copyable {
   private mutating func enqueue(
     _ batch: PublishBatch, of request: ShardRequest, _ index: Int, at now: Instant, into output: inout RouterOutput
   ) {
+    if batch.isUnstored { return enqueueUnstored(batch, of: request, index, at: now, into: &output) }
     if let refusal = refusal(of: batch.records.count, index, at: now) {
       output.replies.append(request.refused(refusal, by: ShardID(index)))
       return
     }
     routes[index].heldBytes += batch.records.count
     routes[index].publishes.append(RoutedBatch(batch, from: request.edge, lastTicket: &lastSilentTicket, at: now))
+  }
+
+  private mutating func enqueueUnstored(
+    _ batch: PublishBatch, of request: ShardRequest, _ index: Int, at now: Instant, into output: inout RouterOutput
+  ) {
+    guard routes[index].unstored.waitingBytes >= settings.maximumHeldBytes else { return routes[index].unstored.append(batch, of: request, at: now) }
+    counters.overloads += 1
+    output.replies.append(request.refused(.overloaded, by: ShardID(index)))
   }
 
   private mutating func refusal(of bytes: Int, _ index: Int, at now: Instant) -> ShardError? {
@@ -143,6 +154,7 @@ public struct ShardRouter: ~Copyable {
       for change in routes[index].changes { output.sends.append(RoutedSend(to: leader, shard: shard, request: change)) }
       routes[index].changes.clear()
     }
+    if routes[index].unstored.isWaiting { routes[index].unstored.flush(to: leader, shard, at: now, settings, into: &output) }
     for batch in routes[index].publishes.indices {
       // The messages must stay in the order in which they were published.
       if let other = routes[index].publishes[batch].sentTo, other != leader { break }

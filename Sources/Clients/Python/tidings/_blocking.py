@@ -104,19 +104,22 @@ class Client:
     def publish(
         self, topic: str, data: object, *, type: str | None = None, content_type: str | None = None, key: str | None = None,
         ttl: float | None = None, retain: bool = False, if_match: str | None = None, close: bool = False, lease: float | None = None,
+        stored: bool = True,
     ) -> Published:
         """Publishes a message, and returns when it is on disk. See `AsyncClient.publish`."""
         return _run(self._client.publish(
-            topic, data, type=type, content_type=content_type, key=key, ttl=ttl, retain=retain, if_match=if_match, close=close, lease=lease))
+            topic, data, type=type, content_type=content_type, key=key, ttl=ttl, retain=retain, if_match=if_match, close=close, lease=lease,
+            stored=stored))
 
     def subscribe(
         self, filters: str | Sequence[str], *, cursor: str | None = None, since: str | datetime.datetime | None = None,
         last: int | None = None, retained: bool = False, consumer: str | None = None, include_closed: bool = False,
-        timeout: float | None = None,
+        timeout: float | None = None, newest: bool = False,
     ) -> Subscription:
         """Starts a subscription. See `AsyncClient.subscribe`."""
         return Subscription(_run(self._client.subscribe(
-            filters, cursor=cursor, since=since, last=last, retained=retained, consumer=consumer, include_closed=include_closed, timeout=timeout)))
+            filters, cursor=cursor, since=since, last=last, retained=retained, consumer=consumer, include_closed=include_closed, timeout=timeout,
+            newest=newest)))
 
     def relay(self, topic: str, source: Iterable[object], *, type: str | None = None, ttl: float | None = None, lease: float = LEASE) -> Relayed:
         """Publishes what `source` yields, and then closes the topic and the source. See `AsyncClient.relay`.

@@ -21,7 +21,7 @@ from ._transport import Transport
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Published:
-    """A message is on disk."""
+    """A message is on disk. If it is unstored, it has only been sent, and its position and cursor are empty."""
 
     position: str
     cursor: str
@@ -60,6 +60,7 @@ class AsyncClient:
     async def publish(
         self, topic: str, data: object, *, type: str | None = None, content_type: str | None = None, key: str | None = None,
         ttl: float | None = None, retain: bool = False, if_match: str | None = None, close: bool = False, lease: float | None = None,
+        stored: bool = True,
     ) -> Published:
         """Publishes text, bytes, or any other value as JSON, and returns when the message is on disk.
 
@@ -67,12 +68,14 @@ class AsyncClient:
         current value. `if_match` is the position that the topic's newest message must have, or "0" for none. `close` makes this the
         topic's last message; with empty text and no type, it only closes the topic. With `lease`, the node closes the topic as `failed`
         after that many seconds without a message or a renewal; with empty text and no type, this only renews the lease.
+        With `stored=False`, the message only reaches subscribers that are waiting now, and a repeated attempt can deliver it twice.
         """
         payload, default_type = encode(data)
         key = secrets.token_hex(16) if key is None else key
         headers = {
             "Content-Type": content_type or default_type, "Idempotency-Key": key, "Tidings-Event": type, "If-Match": if_match,
             "Tidings-TTL": _duration(ttl), "Tidings-Lease": _duration(lease), "Tidings-Close": "true" if close else None,
+            "Tidings-Stored": None if stored else "false",
         }
         # httpx would resolve the levels `.` and `..`, and publish to another topic.
         levels = [level.replace(".", "%2E") if level in (".", "..") else urllib.parse.quote(level) for level in topic.split("/")]
@@ -86,17 +89,18 @@ class AsyncClient:
     async def subscribe(
         self, filters: str | Sequence[str], *, cursor: str | None = None, since: str | datetime.datetime | None = None,
         last: int | None = None, retained: bool = False, consumer: str | None = None, include_closed: bool = False,
-        timeout: float | None = None,
+        timeout: float | None = None, newest: bool = False,
     ) -> AsyncSubscription:
         """Starts a subscription. It receives every message that is published after this call has returned.
 
         To begin earlier, pass `cursor`, `since` ("earliest", "5m" or a time), `last` (messages per topic) or `retained` (current values
         first). A `consumer` that exists begins after its last `ack`. `include_closed` also yields the notices `tidings.closed`. With
-        `timeout`, the iteration raises `TimeoutError` after that many seconds without an item, and can be continued.
+        `timeout`, the iteration raises `TimeoutError` after that many seconds without an item, and can be continued. With `newest`, a
+        subscription that is behind gets only the newest message of each topic.
         """
         if isinstance(since, datetime.datetime):
             since = since.astimezone(datetime.UTC).isoformat(timespec="milliseconds")
-        subscription = AsyncSubscription(self._transport, as_list(filters), consumer, include_closed, timeout)
+        subscription = AsyncSubscription(self._transport, as_list(filters), consumer, include_closed, timeout, newest)
         await subscription._start({"cursor": cursor, "since": since, "last": last, "retained": retained})
         return subscription
 
@@ -137,7 +141,7 @@ def _duration(seconds: float | None) -> str | None:
 
 def _decode(response: httpx.Response) -> Published:
     result = response.json()
-    return Published(result["position"], result["cursor"], result["duplicate"])
+    return Published("", "", False) if result.get("stored") is False else Published(result["position"], result["cursor"], result["duplicate"])
 
 
 async def _read(source: AsyncIterable[object], relay: Relay) -> None:

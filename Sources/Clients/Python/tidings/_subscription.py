@@ -33,7 +33,7 @@ class Message:
     content_type: str | None
     time: datetime.datetime
     position: str
-    """Identifies the message within its cluster."""
+    """Identifies the message within its cluster. It is empty for an unstored message."""
     retained: bool
     """Whether this is a current value at the start of the subscription."""
     cursor: str
@@ -60,7 +60,7 @@ class AsyncSubscription:
     Use it from one task at a time. Cancelling that task loses no item.
     """
 
-    def __init__(self, transport: Transport, filters: list[str], consumer: str | None, include_closed: bool, timeout: float | None) -> None:
+    def __init__(self, transport: Transport, filters: list[str], consumer: str | None, include_closed: bool, timeout: float | None, newest: bool) -> None:
         self.cursor = ""
         """Subscribe with this cursor to continue after the last item that this subscription has returned."""
         self._transport = transport
@@ -68,6 +68,7 @@ class AsyncSubscription:
         self._consumer = consumer
         self._include_closed = include_closed
         self._timeout = timeout
+        self._newest = newest
         self._items: collections.deque[Message | Gap] = collections.deque()
         self._end = ""  # the cursor after the items
         self._is_closed = False
@@ -111,7 +112,7 @@ class AsyncSubscription:
         return item
 
     async def _poll(self, parameters: dict[str, object], wait: int) -> None:
-        body = json.dumps({"topics": self._filters, "wait": wait, **parameters}).encode()
+        body = json.dumps({"topics": self._filters, "wait": wait, "newest": self._newest, **parameters}).encode()
         page = await self._transport.request("POST", "/v1/events", _decode, body=body, headers=JSON_HEADERS, wait=wait, forever=wait > 0)
         self._items.extend(item for item in page.items if self._include_closed or isinstance(item, Gap) or item.type != CLOSED)
         if not self._items:
@@ -144,7 +145,8 @@ def _decode(response: httpx.Response) -> _Page:
         if event.get("retained"):
             # Current values have no order. A subscription that ends among them must read all of them again.
             cursor = ""
-        elif index == 0 or events[index - 1]["position"] != event["position"]:  # `tidings.closed` shares the position of the last message.
+        elif "position" in event and (index == 0 or events[index - 1].get("position") != event["position"]):
+            # An unstored message has no position, and `tidings.closed` shares that of the last message.
             shard, offset = event["position"].split(".")
             by_shard[shard] = f"{shard}.{int(offset) - 1}"
             cursor = cursor and "~".join([version, cluster, *by_shard.values()])
@@ -157,4 +159,4 @@ def _message(event: dict[str, Any], cursor: str) -> Message:
     return Message(
         topic=event["topic"], data=base64.b64decode(event["data_base64"]) if "data_base64" in event else event.get("data"),
         type=event.get("type"), content_type=event.get("datacontenttype"), time=datetime.datetime.fromisoformat(event["time"]),
-        position=event["position"], retained=event.get("retained", False), cursor=cursor, sender=event.get("sender"))
+        position=event.get("position", ""), retained=event.get("retained", False), cursor=cursor, sender=event.get("sender"))

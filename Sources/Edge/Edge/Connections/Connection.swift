@@ -36,6 +36,10 @@ final class Connection: ClientState {
   var discardsOutput = false
   /// The socket may contain more input than was read in this turn.
   var mayReadMore = false
+  /// Whether a subscription wants only the newest message of each topic.
+  var wantsNewest = false
+  /// The client is too far behind for unstored messages, until it has caught up.
+  var dropsUnstored = false
   /// From the profile of the session, so that reading and writing need no call for them.
   private(set) var traits: ClientTraits
   private var transportNumber: UInt8

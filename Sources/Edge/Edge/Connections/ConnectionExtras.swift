@@ -15,9 +15,11 @@ final class ConnectionExtras {
   @OnDemand fileprivate var storedCursor: StoredCursor?
   fileprivate var waitingPoll: Reader?
   fileprivate var ownAudience: Audience?
+  fileprivate var unstoredBacklog: UnstoredBacklog?
 
   fileprivate var isUnused: Bool {
     input.isEmpty && progress == nil && questions.isEmpty && storedCursor == nil && waitingPoll == nil && ownAudience == nil
+      && unstoredBacklog == nil
   }
 }
 
@@ -46,6 +48,12 @@ extension Connection {
   var waitingPoll: Reader? {
     get { extras?.waitingPoll }
     set { changeExtras { $0.waitingPoll = newValue } }
+  }
+
+  /// Nil if no unstored message waits for the client's reader.
+  var unstoredBacklog: UnstoredBacklog? {
+    get { extras?.unstoredBacklog }
+    set { changeExtras { $0.unstoredBacklog = newValue } }
   }
 
   /// The audience of a client with many subscriptions, whether or not it is a member at the moment.

@@ -136,6 +136,7 @@ extension EdgeReactor {
     guard sendQueued(connection) else {
       // The connection's own output is first; the stream waits.
       if let audience = connection.audience { audience.members[connection.memberIndex].isStalled = true }
+      if connection.wantsNewest, connection.audience != nil { reading.fallBehind(connection) }
       return
     }
     memory.recount(connection)

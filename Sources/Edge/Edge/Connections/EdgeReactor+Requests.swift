@@ -25,7 +25,7 @@ extension Connection {
     switch operation {
     case .read(let request): refusal(of: request.filters)
     case .history(let request): refusal(of: [Filter(request.topic)])
-    case .publish, .interest, .owned, .feature: isAdministrator ? nil : accessProblem("This requires the grant 'admin'.")
+    case .publish, .unstored, .interest, .owned, .feature: isAdministrator ? nil : accessProblem("This requires the grant 'admin'.")
     }
   }
 

@@ -6,7 +6,7 @@ internal import JSON
 internal import Reading
 internal import SSE
 
-/// Encodes messages as server-sent events. The ID of each is the subscriber's cursor.
+/// Encodes messages as server-sent events. The ID of each is the subscriber's cursor. An unstored message has none.
 final class ServerSentEventEncoder: EventEncoder {
   let carriesCursor = true
   let hasHeartbeats = true
@@ -35,10 +35,11 @@ final class ServerSentEventEncoder: EventEncoder {
   }
 
   func appendMessage(_ record: RecordView, _ shard: ShardID, at time: WallTime, isCurrent: Bool, into buffer: inout ByteBuffer) {
-    buffer.append(asChunk: isChunked && isCurrent) { buffer in
+    let hasHead = !isCurrent && !record.isUnstored
+    buffer.append(asChunk: isChunked && !hasHead) { buffer in
       record.forEachEvent(isCurrent: isCurrent) { appendEvent($0, record, shard, into: &buffer) }
     }
-    if isChunked, !isCurrent { buffer.append(HTTPChunkEncoder.chunkEnd) }
+    if isChunked, hasHead { buffer.append(HTTPChunkEncoder.chunkEnd) }
   }
 
   /// One line of text without an event type.

@@ -97,7 +97,7 @@ function row(item, isCalm) {
   const topic = element("span", "topic", item.topic);
   if (item.type) topic.append(element("span", "tag", item.type));
   if (item.retained) topic.append(element("span", "tag", "current value"));
-  line.append(when, element("span", "position", item.position), topic);
+  line.append(when, element("span", "position", item.position ?? "unstored"), topic);
   const data = text(item.data);
   if (data !== "") line.append(element("pre", "", data));
   return line;
@@ -142,7 +142,7 @@ publish.addEventListener("submit", async (event) => {
   try {
     const options = { type: type.value || undefined, retain: retain.checked, contentType: contentType(payload.value) };
     const { position } = await (client ?? connect()).publish(topic.value, payload.value, options);
-    say("published", `stored on disk at ${position}`, "good");
+    say("published", position ? `stored on disk at ${position}` : "sent, but not stored", "good");
   } catch (error) {
     say("published", error.message, "bad");
   }

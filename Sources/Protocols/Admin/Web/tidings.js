@@ -675,6 +675,12 @@ class Client {
 
   /** Delivers an event to each subscription that matches and has not received it. A stream contains each shard in order. */
   deliver(event) {
+    if (event.stored === false) {
+      // It has no position, so it moves no cursor.
+      const message = readable(event);
+      for (const subscription of this.subscriptions) if (subscription.received && subscription.wants(event.topic)) subscription.notify(message);
+      return;
+    }
     const [shard, offset] = event.position.split(".");
     const position = [Number(shard), BigInt(offset)];
     const message = readable(event);
@@ -926,11 +932,12 @@ class Client {
    * after this many ms without a message or a renewal; without data, it only renews). Returns `{position,
    * duplicate}` when the message is stored on disk. Until then it is repeated with the same key, so there are no
    * duplicates. If it fails, the error has an `outcome`: "refused" if the message was certainly not stored, otherwise
-   * "unknown". After `signal` is aborted, the message may be stored or not.
+   * "unknown". After `signal` is aborted, the message may be stored or not. With `stored: false`, it only reaches
+   * those who are subscribed now, and has no position.
    */
-  async publish(topic, data, { type, retain, ttl, contentType, close, lease, key = randomKey(), signal } = {}) {
+  async publish(topic, data, { type, retain, ttl, contentType, close, lease, stored, key = randomKey(), signal } = {}) {
     signal?.throwIfAborted();
-    const message = { topic, type, retain, ttl, key, close, ...((close || lease) && data === undefined ? {} : encoded(data, contentType)) };
+    const message = { topic, type, retain, ttl, key, close, stored, ...((close || lease) && data === undefined ? {} : encoded(data, contentType)) };
     if (lease !== undefined) message.lease = `${Math.ceil(lease)}ms`;
     JSON.stringify(message); // Data that cannot be encoded must fail now, and not look like a failure of the network.
     const attempts = new AbortController();

@@ -35,6 +35,21 @@ struct RouterFixture: ~Copyable {
     submit(.publish(batch, from: EdgeReactorID(0)))
   }
 
+  mutating func publishUnstored(_ number: Int, bytes: Int = 1) {
+    let batch = PublishBatch()
+    RecordDraft().encode(topic: "t", payload: [UInt8](repeating: 0, count: bytes), into: &batch.records)
+    (batch.entries, batch.isUnstored) = ([PublishEntry(ticket: Ticket(UInt64(number)), length: batch.records.count)], true)
+    submit(.publish(batch, from: EdgeReactorID(0)))
+  }
+
+  /// What was sent for unstored messages since the last call: the broker's number, and `?` for a question.
+  mutating func flushUnstored() -> [String] {
+    flush()
+    return removeSends().compactMap {
+      if case .unstored(let records) = $0.request.operation { "\($0.to.value)\(records.isEmpty ? "?" : "")" } else { nil }
+    }
+  }
+
   mutating func submit(_ request: ShardRequest) {
     router.submit(shard, request, at: now, into: &output)
     collect()

@@ -5,6 +5,30 @@ import Testing
 @Suite struct ShardRouterTests {
   static let a = NodeID(1), b = NodeID(2), c = NodeID(3)
 
+  @Test("Unstored messages go once to a confirmed leader, wait while its window is full, and are refused without one")
+  func unstored() {
+    var fixture = RouterFixture(leader: Self.a, [Self.a, Self.b])
+    var sent: [[String]] = []
+    fixture.publishUnstored(1)
+    sent.append(fixture.flushUnstored())
+    for (broker, refusal) in [(Self.a, ShardError.notLeader(Self.b)), (Self.b, nil)] {
+      fixture.receive(broker, .unstoredAnswer(ShardID(0), refusal))
+      sent.append(fixture.flushUnstored())
+    }
+    for number in 2...4 { fixture.publishUnstored(number, bytes: 600_000) }
+    sent.append(fixture.flushUnstored())
+    fixture.receive(Self.b, .unstoredAnswer(ShardID(0), nil))
+    sent.append(fixture.flushUnstored())
+    fixture.router.brokerDisconnected(Self.b, at: fixture.now, into: &fixture.output)
+    fixture.publishUnstored(5)
+    sent.append(fixture.flushUnstored())
+    fixture.advance(.seconds(3))
+    #expect(sent == [["1?"], ["2?"], ["2"], ["2", "2", "2?"], ["2", "2?"], ["1?"]])
+    let accepted = PublishResult.Outcome.accepted(.zero, WallTime(milliseconds: 0))
+    let outcomes = (1...5).flatMap { fixture.outcomes(of: $0) }
+    #expect(outcomes == [accepted, accepted, accepted, accepted, .refused(.noQuorum)])
+  }
+
   @Test("A publish goes to the leader, and its result is reported once")
   func publishes() {
     var fixture = RouterFixture()

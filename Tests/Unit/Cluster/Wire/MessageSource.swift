@@ -102,6 +102,14 @@ struct MessageSource {
     return row.freeze()
   }
 
+  mutating func unstoredRecords() -> Bytes {
+    var row = ByteBuffer()
+    var draft = RecordDraft()
+    draft.flags = [.unstored, .text]
+    for index in 0..<2 { draft.encode(topic: "t/\(index)", payload: [UInt8(random.below(100))], into: &row) }
+    return row.freeze()
+  }
+
   mutating func heartbeat() -> ShardHeartbeat {
     let heartbeat = Heartbeat(term: term(), committed: offset(), sentAt: Instant(nanoseconds: 5))
     let reply = HeartbeatReply(term: term(), sentAt: Instant(nanoseconds: -5), received: offset(), durable: .zero)
@@ -145,6 +153,7 @@ struct MessageSource {
     ]
     var requests: [ShardRequest] = [.publish(batch(0), from: edge()), .publish(batch(3), from: edge())]
     requests[1].followsUnanswered = true
+    for records in [Bytes(), unstoredRecords()] { requests.append(ShardRequest(edge: edge(), ticket: .none, .unstored(records))) }
     for start in starts {
       requests.append(ShardRequest(edge: edge(), ticket: ticket(), .read(ReadRequest(filters: filters(), start: start, maximumBytes: 4096))))
     }
@@ -245,6 +254,8 @@ struct MessageSource {
     }
     replies.append(.published(shard(), results))
     replies.append(.newLeader(NodeID(7), of: shard()))
+    replies.append(.unstored(FeedPush(shard: shard(), pieces: [unstoredRecords()], upTo: offset())))
+    replies += [.unstoredAnswer(shard(), nil), .unstoredAnswer(shard(), .notLeader(NodeID(7)))]
     let gaps: [ReadGap?] = [
       nil, ReadGap(reason: .expired, from: Offset(.max), to: offset(), skipped: random.next()),
       ReadGap(reason: .foreign, from: .zero, to: offset()), ReadGap(reason: .future, from: .zero, to: .zero),

@@ -24,6 +24,7 @@ struct NodeMessageTests {
     case .reply(let edge, .push(var push)):
       push.pieces = [Bytes(push.pieces.flatMap(\.array))]
       return "\(edge) \(push.shard) \(push.upTo) \(push.pieces[0].array)"
+    case .reply(let edge, .unstored(let push)): return "\(edge) unstored \(push.shard) \(push.upTo) \(push.pieces.flatMap(\.array))"
     case .reply(let edge, .read(let reply)):
       guard case .success(var page) = reply.result else { return "\(message)" }
       let bytes = page.pieces.flatMap(\.array)
@@ -59,6 +60,7 @@ struct NodeMessageTests {
   private static func meaning(_ operation: ShardRequest.Operation) -> String {
     switch operation {
     case .publish(let batch): "\(batch.entries) \(batch.records.withUnsafeBytes { [UInt8]($0) })"
+    case .unstored(let records): "\(records.array)"
     case .interest(let change): "\(change.add.map(\.description)) \(change.remove.map(\.description)) \(change.seen)"
     case .read(let read): "\(read.filters.map(\.description)) \(read.start) \(read.maximumBytes)"
     case .history(let history): "\(history.topic) \(String(describing: history.before)) \(history.limit)"

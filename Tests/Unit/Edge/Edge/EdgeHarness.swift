@@ -174,10 +174,11 @@ final class EdgeHarness: ShardTransport {
   }
 
   @discardableResult
-  func publish(_ topic: String, _ payload: String, type: String = "", retain: Bool = false, settling: Bool = true) -> Position {
+  func publish(_ topic: String, _ payload: String, type: String = "", retain: Bool = false, stored: Bool = true, settling: Bool = true) -> Position {
     let batch = PublishBatch()
     var draft = RecordDraft()
-    draft.flags = retain ? [.text, .retain] : .text
+    draft.flags = retain ? [.text, .retain] : stored ? .text : [.text, .unstored]
+    batch.isUnstored = !stored
     draft.encode(topic: topic, type: type, payload: Array(payload.utf8), into: &batch.records)
     batch.entries.append(PublishEntry(ticket: Ticket.none, length: batch.records.count, wantsAnswer: false))
     let shard = shard(of: topic)

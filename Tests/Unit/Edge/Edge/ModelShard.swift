@@ -67,6 +67,7 @@ final class ModelShard {
     let ticket = request.ticket
     switch request.operation {
     case .publish(let batch): publish(batch, at: wall)
+    case .unstored: preconditionFailure("only a router sends this")
     case .read(let read):
       reads += 1
       filtersRead += read.filters.count
@@ -163,6 +164,7 @@ final class ModelShard {
   // MARK: Publishing
 
   func publish(_ batch: PublishBatch, at wall: WallTime) {
+    if batch.isUnstored { return pushUnstored(batch) }
     var results: [PublishResult] = []
     let from = log.count
     var at = 0
@@ -175,6 +177,14 @@ final class ModelShard {
     }
     if !results.isEmpty { outbox.append(.published(id, results)) }
     push(from: from)
+  }
+
+  /// Does the work of the router too.
+  private func pushUnstored(_ batch: PublishBatch) {
+    let records = batch.records.withUnsafeBytes { RecordSequence(trusting: $0).map { Bytes(copying: $0.encoded) } }
+    let results = batch.entries.filter(\.wantsAnswer).map { PublishResult(ticket: $0.ticket, outcome: .accepted(.zero, records[0].view.time)) }
+    outbox.append(.published(id, results))
+    outbox.append(.unstored(FeedPush(shard: id, pieces: records.filter { record in interests.contains { $0.matches(record) } }, upTo: committed)))
   }
 
   private func admit(_ record: consuming ByteBuffer, _ entry: PublishEntry, _ wall: WallTime) -> PublishResult.Outcome {

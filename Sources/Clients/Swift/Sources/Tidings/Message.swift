@@ -36,7 +36,7 @@ public struct Message: Sendable {
   /// The user who has published the message, if the node has verified and stamped it.
   public let sender: String?
   public let time: Date
-  /// Identifies the message within its cluster.
+  /// Identifies the message within its cluster. It is empty for an unstored message.
   public let position: String
   /// Whether this is a current value at the start of the subscription.
   public let isRetained: Bool
@@ -55,7 +55,7 @@ public struct Message: Sendable {
 extension Message {
   private struct Envelope: Decodable {
     let topic: String
-    let position: String
+    let position: String?
     let time: String
     let type: String?
     let contentType: String?
@@ -85,7 +85,7 @@ extension Message {
     }
     self.init(
       topic: envelope.topic, data: envelope.bytes ?? value, type: envelope.type, contentType: envelope.contentType, sender: envelope.sender,
-      time: try Date.ISO8601FormatStyle(includingFractionalSeconds: true).parse(envelope.time), position: envelope.position,
+      time: try Date.ISO8601FormatStyle(includingFractionalSeconds: true).parse(envelope.time), position: envelope.position ?? "",
       isRetained: envelope.retained ?? false, cursor: cursor)
   }
 

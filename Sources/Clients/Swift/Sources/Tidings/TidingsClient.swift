@@ -74,12 +74,12 @@ public struct TidingsClient: Sendable {
     struct Event: Encodable {
       let topic, datacontenttype, key: String
       let type, ttl, ifMatch: String?
-      let retain, close: Bool
+      let retain, close, stored: Bool
     }
     struct Answer: Decodable {
       struct Result: Decodable {
         let position, cursor: String?
-        let duplicate: Bool?
+        let duplicate, stored: Bool?
         let error: Problem?
       }
       let results: [Result]
@@ -89,12 +89,13 @@ public struct TidingsClient: Sendable {
     let event = Event(
       topic: topic, datacontenttype: contentType, key: key, type: options.type,
       ttl: options.timeToLive.map { String(format: "%.0fms", ($0 / .milliseconds(1)).rounded(.up)) }, ifMatch: options.ifMatch,
-      retain: options.retain, close: options.close)
+      retain: options.retain, close: options.close, stored: options.isStored)
     let body = try TidingsClient.encode(event).dropLast() + Data(",\"\(field)\":".utf8) + value + Data("}".utf8)
     do {
       return try await transport.send(Transport.Request(path: "v1/publish", body: body)) { reply in
         let result = try reply.decode(Answer.self).results.first
         if let problem = result?.error { throw TidingsError(status: problem.status, problem: problem, node: reply.node, conflict: .topicClosed) }
+        if result?.stored == false { return Published(position: "", cursor: "", isDuplicate: false) }
         guard let position = result?.position, let cursor = result?.cursor else { throw TidingsError.notANode(reply.node, outcome: .unknown) }
         return Published(position: position, cursor: cursor, isDuplicate: result?.duplicate ?? false)
       }
@@ -123,19 +124,24 @@ public struct PublishOptions: Sendable {
   public var ifMatch: String?
   /// Makes the message the last one of its topic. With empty text and no type, it only closes the topic.
   public var close: Bool
+  /// If false, the message only reaches those who are subscribed now.
+  public var isStored: Bool
 
-  public init(type: String? = nil, key: String? = nil, timeToLive: Duration? = nil, retain: Bool = false, ifMatch: String? = nil, close: Bool = false)
-  {
+  public init(
+    type: String? = nil, key: String? = nil, timeToLive: Duration? = nil, retain: Bool = false, ifMatch: String? = nil, close: Bool = false,
+    isStored: Bool = true
+  ) {
     self.type = type
     self.key = key
     self.timeToLive = timeToLive
     self.retain = retain
     self.ifMatch = ifMatch
     self.close = close
+    self.isStored = isStored
   }
 }
 
-/// A message is on disk.
+/// A message is on disk. If it is unstored, it has only been sent, and its position and cursor are empty.
 public struct Published: Sendable {
   public let position: String
   public let cursor: String

@@ -60,6 +60,7 @@ extension Connection {
     guard let old = reader, let format = old.format else { return false }
     let lost = old.filters.filter { !allows(.subscribe, $0.bytes) }
     guard old.storedCursor == nil || lost.isEmpty, old.cursors.canContinue(without: lost) else { return false }
+    sendNewest(old)
     let reader = Reader(goal: old.goal, cursors: old.cursors)
     reader.dropPages()
     reader.cursors.remove(lost)

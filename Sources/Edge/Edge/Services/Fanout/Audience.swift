@@ -179,6 +179,7 @@ final class Audience: Hashable {
   func has(_ filter: Filter) -> Bool { own?.contains(filter) ?? filters.contains(filter) }
 
   var hasWaiters: Bool { others?.waiters.isEmpty == false }
+  var hasReaders: Bool { others.map { !$0.readers.isEmpty || !$0.parkedReaders.isEmpty } ?? false }
   var hasParkedReaders: Bool { others?.parkedReaders.isEmpty == false }
 
   /// Whether the stream contains messages that the waiter has not received.

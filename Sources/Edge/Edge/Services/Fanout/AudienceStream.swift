@@ -6,6 +6,10 @@ internal import Core
 /// Parts that all members have received are freed. The stream of an audience whose members all keep up holds no memory
 /// between turns.
 struct AudienceStream {
+  /// What marks have instead of the index of a shard.
+  static let heartbeat = -1
+  static let unstored = -2
+
   fileprivate struct Part {
     var start: UnsafeRawPointer
     var count: Int
@@ -101,8 +105,10 @@ struct AudienceStream {
 
   /// The number of messages that end after `position`.
   func messages(from position: UInt64) -> Int {
-    marks.reduce(0) { $0 + ($1.end > position && $1.shard >= 0 ? 1 : 0) }
+    marks.reduce(0) { $0 + ($1.end > position && $1.shard != Self.heartbeat ? 1 : 0) }
   }
+
+  func unstoredMessages(from position: UInt64) -> Int { marks.count { $0.end > position && $0.shard == Self.unstored } }
 
   /// The cursor of a member that has received everything before `position`, which is the end of a message.
   func cursor(at position: UInt64) -> [Offset] {

@@ -219,18 +219,42 @@ final class Fanout {
         record, shard, number: recordNumber, at: wallTime,
         cursor: { renderer.cursor(shards: shards.count) { Position(shards[$0], feeds[shards[$0].index].upTo) } }, to: audience)
       audience.stream.mark(shard: shardIndex, offset: record.offset)
-      if audience.hasWaiters, !audience.hasResponsesDue {
-        audience.hasResponsesDue = true
-        audiencesToAnswer.append(audience.index)
-      }
-      rendered.transport.deliveries += audience.members.count
-      rendered.transport.payloadBytes += record.payload.count * audience.members.count
-      if audience.stream.oldestUnsent == nil { audience.stream.oldestUnsent = record.time }
+      noteAppended(record, to: audience, rendered)
       audience.lastSent = now
       if rendered.carriesCursor { recordAnnouncedCursor(of: audience, now: now) }
       markDirty(audience)
       if let closed, rendered.encoder.endsWithTopics, audience.has(closed) { audiencesToRecheck.append(audience) }
     }
+  }
+
+  /// Renders an unstored message, and adds the matching audiences that have readers to `withReaders`.
+  func deliver(unstored record: RecordView, _ shard: ShardID, withReaders: inout [Audience]) {
+    matched.clear()
+    trie.match(record.topic, into: &matched)
+    recordNumber += 1
+    for index in matched {
+      guard let audience = audiences[Int(index)], audience.lastRecord != recordNumber else { continue }
+      audience.lastRecord = recordNumber
+      if audience.hasReaders { withReaders.append(audience) }
+      if audience.members.isEmpty, !audience.hasWaiters { continue }
+      let (rendered, shards) = (self[audience.format], audience.shards)
+      if audience.stream.isEmpty { audience.stream.begin(shards: shards.count, arena: &rendered.arena) { feeds[shards[$0].index].upTo } }
+      rendered.append(unstored: record, shard, number: recordNumber, to: audience)
+      audience.stream.mark(shard: AudienceStream.unstored, offset: .zero)
+      // `lastSent` remains, because only heartbeats then keep the cursors of the members fresh.
+      noteAppended(record, to: audience, rendered)
+      markDirty(audience)
+    }
+  }
+
+  @inline(__always) private func noteAppended(_ record: RecordView, to audience: Audience, _ rendered: RenderedMessages) {
+    if audience.hasWaiters, !audience.hasResponsesDue {
+      audience.hasResponsesDue = true
+      audiencesToAnswer.append(audience.index)
+    }
+    rendered.transport.deliveries += audience.members.count
+    rendered.transport.payloadBytes += record.payload.count * audience.members.count
+    if audience.stream.oldestUnsent == nil { audience.stream.oldestUnsent = record.time }
   }
 
   /// Clients with an audience of their own look only at the topics that are noted here when they have caught up.
@@ -286,7 +310,7 @@ final class Fanout {
     rendered.encoder.appendHeartbeat(hasMoved ? zip(audience.shards, cursor).map { Position($0, $1) } : nil, into: &scratch)
     if hasMoved { recordAnnouncedCursor(of: audience, now: now) }
     audience.stream.append(scratch.withUnsafeBytes { rendered.arena.store($0) }, arena: &rendered.arena)
-    audience.stream.mark(shard: -1, offset: .zero)
+    audience.stream.mark(shard: AudienceStream.heartbeat, offset: .zero)
     audience.lastSent = now
     markDirty(audience)
   }

@@ -51,6 +51,17 @@ final class RenderedMessages {
     audience.stream.append(whole, arena: &arena)
   }
 
+  /// Appends an unstored message. It has no cursor, so it is the same for all audiences.
+  func append(unstored record: RecordView, _ shard: ShardID, number: UInt64, to audience: Audience) {
+    if let last, last.number == number { return audience.stream.append(last.body, arena: &arena) }
+    count += 1
+    text.removeAll()
+    encoder.appendMessage(record, shard, at: record.time, isCurrent: false, into: &text)
+    let piece = text.withUnsafeBytes { arena.store($0) }
+    last = (number, piece, piece)
+    audience.stream.append(piece, arena: &arena)
+  }
+
   /// Appends a message, after a head if there is a cursor. Returns the length of the message without the head.
   @discardableResult @inline(__always) func append(
     _ record: RecordView, _ shard: ShardID, at time: WallTime, cursor: UnsafeRawBufferPointer?, to output: inout ByteBuffer

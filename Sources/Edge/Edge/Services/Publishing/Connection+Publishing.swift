@@ -13,7 +13,21 @@ extension Connection {
     if !message.isCounted, access.limits.messages != nil, let problem = countPublishes(1) { return problem }
     if access.publicName != nil { message.draft.sender = access.sender(on: message.topic) }
     let ticket = if let number = message.number { edge.ticket(number, of: self) } else { Ticket.none }
+    if message.draft.flags.contains(.unstored) || (edge.hasUnstoredTopics && edge.settings.isUnstored(message.topic)) {
+      return publishUnstored(&message, ticket)
+    }
     edge.publishing.enqueue(message, owner: message.owner ?? owner, ticket)
+    return nil
+  }
+
+  @inline(never) private func publishUnstored(_ message: inout NewMessage, _ ticket: Ticket) -> Problem? {
+    if let need = message.needOfStorage {
+      edge.counters.publishErrors += 1
+      return Problem(needsStorage: need)
+    }
+    message.draft.flags.insert(.unstored)
+    edge.publishing.unstored.append(message, ticket, at: edge.wallTime)
+    edge.counters.unstored += 1
     return nil
   }
 

@@ -23,7 +23,9 @@ final class PublishingService {
   private var fullBatches: [(shard: ShardID, batch: PublishBatch)] = []
   private var unsentBytes = 0
   var hasMessages: Bool { unsentBytes > 0 }
-  var isFull: Bool { unsentBytes >= Self.bytesPerTurn }
+  var unstored: UnstoredBatches
+  var hasUnstored: Bool { unstored.byteCount > 0 }
+  var isFull: Bool { unsentBytes &+ unstored.byteCount >= Self.bytesPerTurn }
   /// The last message without a key of its own, until it is acknowledged.
   private var lastPublish: (connection: SlotKey, shard: ShardID, ticket: Ticket, at: Instant)?
   /// The connection whose input is being processed, and when the input arrived.
@@ -34,6 +36,7 @@ final class PublishingService {
 
   init(shardCount: Int, key: EdgeKey) {
     edgeKey = key
+    unstored = UnstoredBatches(shardCount: shardCount, key: key)
     batches = Array(repeating: nil, count: shardCount)
     sentSizes = batches.map { _ in (0, 0) }
   }

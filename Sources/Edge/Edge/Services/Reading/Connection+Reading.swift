@@ -17,6 +17,7 @@ extension Connection {
     // A client that resumes with a cursor knows its start.
     if case .cursor = query.start { reader.hasAnnouncedStart = true }
     reader.storedCursor = cursor
+    wantsNewest = query.wantsNewest
     edge.reading.start(reader, on: self, format: format)
     return nil
   }
@@ -24,6 +25,7 @@ extension Connection {
   func poll(_ request: PollRequest, then: @escaping (Result<PollResult, ShardError>) -> Void) -> Problem? {
     if let problem = refusal(of: request.query.filters) ?? budgetProblem(of: request.query.filters) { return problem }
     let poll = Poll(request, at: edge.now, then: then)
+    wantsNewest = request.query.wantsNewest
     edge.reading.start(Reader(goal: .poll(poll), cursors: [edge.makeCursor(for: request.query)]), on: self, format: poll.waits ? poll.format : nil)
     return nil
   }
@@ -39,6 +41,7 @@ extension Connection {
   func stopReading() {
     edge.reading.leaveAudience(self)
     _ = edge.polls.stopWaiting(self)
+    forgetWaiting()
     guard let reader = reader.take() else { return }
     edge.reading.release(reader, of: self)
     reader.isReplaced = true
@@ -80,18 +83,21 @@ extension Connection: ReaderClient {
 
   func deliver(_ record: RecordView, _ cursors: LogReader.AlignedCursors) -> Bool {
     guard let reader else { return false }
-    if let poll = reader.poll { return edge.polls.add(record, cursors.shard, isCurrent: false, to: poll, reader, self) }
-    return deliversItself ? session.deliver(record, cursors.shard, isCurrent: false, self) : deliverAll(record.encoded, cursors)
+    return mayHaveWaiting ? deliverAmongWaiting(record, cursors, reader) : deliverNow(record, cursors, reader)
   }
 
+  @inline(__always) func deliverNow(_ record: RecordView, _ cursors: LogReader.AlignedCursors, _ reader: Reader) -> Bool {
+    if let poll = reader.poll { return edge.polls.add(record, cursors.shard, isCurrent: false, to: poll, reader, self) }
+    return deliversItself ? session.deliver(record, cursors.shard, isCurrent: false, self) : append(record.encoded, cursors)
+  }
+
+  func deliverAll(_ records: UnsafeRawBufferPointer, _ cursors: LogReader.AlignedCursors) -> Bool { !mayHaveWaiting && append(records, cursors) }
+
   /// While a client catches up, it gets the same messages as its audience, in its own output.
-  func deliverAll(_ records: UnsafeRawBufferPointer, _ cursors: LogReader.AlignedCursors) -> Bool {
+  private func append(_ records: UnsafeRawBufferPointer, _ cursors: LogReader.AlignedCursors) -> Bool {
     guard let reader, let format = reader.format, !deliversItself else { return false }
     guard let start = records.baseAddress, !records.isEmpty else { return true }
-    if !reader.hasOutput, !reader.hasSubscriptions {
-      beginOutput(of: reader)
-      _ = announceStart()
-    }
+    beginMessages(of: reader)
     let shard = cursors.shard
     let (rendered, time) = (edge.fanout[format], edge.time(of: RecordView(trusting: start), shard))
     if output.own.isEmpty, records.count > edge.spareOutput.capacity / 8, output.own.capacity < edge.spareOutput.capacity {
@@ -122,6 +128,7 @@ extension Connection: ReaderClient {
   /// A current value has no position in the log, so a stream that breaks here starts again from the beginning.
   func deliverCurrent(_ record: RecordView, _ shard: ShardID) -> Bool {
     guard let reader else { return false }
+    sendNewest(reader)
     if let poll = reader.poll { return edge.polls.add(record, shard, isCurrent: true, to: poll, reader, self) }
     guard let format = reader.format, !deliversItself else { return session.deliver(record, shard, isCurrent: true, self) }
     beginOutput(of: reader)
@@ -134,6 +141,7 @@ extension Connection: ReaderClient {
     guard let reader, !reader.onlyFindsStart else { return }
     edge.counters.gaps += 1
     if let poll = reader.poll { return poll.add(gap) }
+    sendNewest(reader)
     guard let format = reader.format, !deliversItself else { return report(SubscriptionEvent.gap(gap)) }
     beginOutput(of: reader)
     let (encoder, before) = (edge.fanout[format].encoder, output.own.count)
@@ -149,15 +157,24 @@ extension Connection: ReaderClient {
       guard reader.hasOutput || !edge.fanout.areClosed(reader.filters) else { return false }
       reader.hasAnnouncedStart = true
       beginOutput(of: reader)
+      sendNewest(reader)
       report(.started([]))
       return false
     }
     let started = reader.announceStarts()
-    if !started.isEmpty { report(.started(started.map { reader.cursors[$0] })) }
-    return !started.isEmpty
+    guard !started.isEmpty else { return false }
+    sendNewest(reader)
+    report(.started(started.map { reader.cursors[$0] }))
+    return true
   }
 
-  private var deliversItself: Bool { traits.contains(.deliversItself) }
+  var deliversItself: Bool { traits.contains(.deliversItself) }
+
+  @inline(__always) func beginMessages(of reader: Reader) {
+    guard !reader.hasOutput, !reader.hasSubscriptions else { return }
+    beginOutput(of: reader)
+    _ = announceStart()
+  }
 
   private func beginOutput(of reader: Reader) {
     guard !reader.hasOutput, !reader.hasSubscriptions else { return }

@@ -53,10 +53,15 @@ final class PollService: EdgeService {
     let isTooLarge = result.count > 0 && result.events.count + record.length > RequestLimits.bytesPerResponse
     reader.limitReached = isTooLarge || (!isCurrent && result.count >= poll.limit)
     guard !reader.limitReached else { return false }
+    append(record, shard, isCurrent: isCurrent, to: poll, connection)
+    return true
+  }
+
+  func append(_ record: RecordView, _ shard: ShardID, isCurrent: Bool, to poll: Poll, _ connection: Connection) {
+    let result = poll.result
     fanout[poll.format].encoder.appendMessage(record, shard, at: edge.time(of: record, shard), isCurrent: isCurrent, into: &result.events)
     result.count += 1
     if !isCurrent { connection.transport.deliveries += 1 }
-    return true
   }
 
   func caughtUp(_ poll: Poll, _ reader: Reader, _ connection: Connection) {
@@ -74,6 +79,7 @@ final class PollService: EdgeService {
   }
 
   func finish(_ poll: Poll, _ reader: Reader, _ connection: Connection, error: ShardError? = nil) {
+    connection.sendNewest(reader)
     connection.stopReading()
     (poll.result.positions, poll.result.valuesPosition) = (reader.positions, reader.valuesPosition)
     poll.then(error.map { .failure($0) } ?? .success(poll.result))
@@ -112,10 +118,14 @@ final class PollService: EdgeService {
         guard let connection = connections[waiter.connection], let reader = connection.waitingPoll, let poll = reader.poll else { continue }
         connection.waitingPoll = nil
         if shared?.position != waiter.position { shared = (waiter.position, result(of: audience, from: waiter.position)) }
-        if let result = shared?.result, result.count <= poll.limit {
+        let isOverLimit = shared.map { $0.result.count > poll.limit } ?? false
+        let unstored = isOverLimit ? audience.stream.unstoredMessages(from: waiter.position) : 0
+        // No reader could find the last message of a topic again if it is unstored.
+        if let result = shared?.result, !isOverLimit || (unstored > 0 && connection.wantsNewest) {
           transport.deliveries += result.count
           poll.then(.success(result))
         } else {
+          counters.unstoredDropped += unstored
           // The reader takes as many as it may from the recent pushes.
           (connection.reader, poll.deadline) = (reader, now)
           fanout.addReader(to: audience, connection.key)

@@ -34,6 +34,7 @@ final class Reader: LogReader {
   var hasAnnouncedStart = false
   /// Whether the protocol has had the event `outputBegins`.
   var hasOutput = false
+  var newest: NewestMessages?
 
   init(goal: Goal, cursors: [SubscriptionCursor]) {
     self.goal = goal
@@ -44,6 +45,9 @@ final class Reader: LogReader {
   var format: EventFormat? { if case .subscribe(let format) = goal { format } else { nil } }
 
   var poll: Poll? { if case .poll(let poll) = goal { poll } else { nil } }
+
+  /// A protocol that reads the log itself, with its only subscription, needs an offset for each message. A poll gets them only while it waits.
+  var receivesUnstored: Bool { format.map { $0 != .individual || hasSubscriptions } ?? false }
 
   var positions: [Position] { zip(shards, offsets(of: shards)).map { Position($0, $1) } }
 }

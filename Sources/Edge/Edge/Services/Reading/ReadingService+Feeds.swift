@@ -15,6 +15,13 @@ extension ReadingService {
     pushes.add(push, at: now, wallTime: host.wallTime)
   }
 
+  func receive(unstored push: FeedPush) {
+    counters.pushes += 1
+    catchUpBudget.noteLiveMessage(at: now)
+    unstored.add(push)
+    hasUnstored = true
+  }
+
   /// A shard pushes the messages that match further filters.
   func receive(_ reply: InterestReply) {
     deliverPushes(before: reply.shard)
@@ -41,9 +48,26 @@ extension ReadingService {
 
   /// Delivers the messages that shards have pushed, in the order in which they were published.
   func deliverPushes(in order: PushSequencer.Order) {
+    if hasUnstored { return deliverWithUnstored(in: order) }
+    deliverStored(in: order) { _, _ in }
+  }
+
+  @inline(never) private func deliverWithUnstored(in order: PushSequencer.Order) {
+    // New readers must be in their audiences. If the budget does not allow it, they are told when they advance.
+    for key in readersToAdvance {
+      guard let connection = connections[key], let reader = connection.reader, let format = reader.wantedFormat else { continue }
+      _ = findAudience(format, for: reader, connection)
+    }
+    let unstored = unstored
+    deliverStored(in: order) { shard, record in unstored.deliver(before: record.offset, of: shard) }
+    hasUnstored = unstored.deliverAll { pushes.holdsMessages(of: $0) }
+  }
+
+  @inline(__always) private func deliverStored(in order: PushSequencer.Order, beforeEach: (ShardID, RecordView) -> Void) {
     guard !pushes.isEmpty else { return }
     let (fanout, now, wallTime) = (fanout, now, host.wallTime)
     let delivered = pushes.deliver(at: now, in: fanout.hasSubscribersOfSeveralShards ? order : .byShard) { shard, record in
+      beforeEach(shard, record)
       fanout.deliver(record, shard, now: now, wallTime: wallTime)
     }
     if fanout.hasDeletions {

@@ -25,10 +25,25 @@ extension ReadingService {
 
   func leaveAudience(_ connection: Connection) {
     guard let audience = connection.audience else { return }
+    if !connection.isClosed, !connection.closesWhenSent {
+      counters.unstoredDropped += audience.stream.unstoredMessages(from: audience.members[connection.memberIndex].position)
+    }
     connection.audience = nil
     audience.leave(at: connection.memberIndex) { key, index in connections[key]?.memberIndex = index }
     if audience.stream.byteCount > 0 { fanout.markDirty(audience) }
     if connection.subscriber != nil { connection.report(.leftStream) }
+  }
+
+  /// The member is about to leave, and no reader can find unstored messages again. If it lacks any, it takes the rest of the stream along.
+  func keepUnstored(_ connection: Connection) {
+    guard let audience = connection.audience else { return }
+    let (position, end) = (audience.members[connection.memberIndex].position, audience.stream.end)
+    guard audience.stream.unstoredMessages(from: position) > 0 else { return }
+    connection.write { output in
+      audience.stream.forEachPiece(in: position..<end) { output.append(UnsafeRawBufferPointer(start: $0.start, count: $0.count)) }
+    }
+    audience.members[connection.memberIndex].position = end
+    connection.countMemory()
   }
 
   /// The member's socket accepted only part of a message. The rest of that message becomes the connection's own output,
@@ -47,6 +62,7 @@ extension ReadingService {
       }
       audience.members[index].position = end
     }
+    if connection.wantsNewest { fallBehind(connection) }
   }
 
   /// The socket is writable again.
@@ -63,6 +79,7 @@ extension ReadingService {
   /// The member has more unread output than allowed. It reads again when its socket drains.
   func fallBehind(_ connection: Connection) {
     counters.fellBehind += 1
+    connection.dropsUnstored = !connection.wantsNewest
     readIndividually(connection)
   }
 
@@ -77,6 +94,7 @@ extension ReadingService {
   /// The member leaves the stream, and keeps only a cursor.
   func readIndividually(_ connection: Connection) {
     guard let audience = connection.audience else { return }
+    if connection.wantsNewest { keepUnstored(connection) }
     let cursor = offsets(ofMember: connection, in: audience)
     var cursors: [SubscriptionCursor]
     if let subscriptions = connection.subscriptionSet {
@@ -88,6 +106,7 @@ extension ReadingService {
         return Reader.ShardCursor(shard: shard, filters: audience.filters.matching(shard, among: settings.shardCount), offset: cursor[index])
       }
       cursors = [SubscriptionCursor(filters: audience.filters, subscriptionID: "", shardCursors: shardCursors)]
+      cursors[0].wantsNewest = connection.wantsNewest
     }
     for index in cursors.indices { cursors[index].isAnnounced = true }
     let reader = Reader(goal: .subscribe(audience.format), cursors: cursors)

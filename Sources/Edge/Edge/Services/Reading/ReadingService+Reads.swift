@@ -68,7 +68,9 @@ extension ReadingService {
         break
       }
       deliverReadReply(oldPages.removeFirst())
-      budget -= max(CatchUpBudget.smallestCost, bytes - before)
+      // Messages that replace each other take time, but no memory.
+      let replaced = connection.wantsNewest ? (try? reply.result.get().byteCount) ?? 0 : 0
+      budget -= max(CatchUpBudget.smallestCost, bytes - before, replaced)
     }
     catchUpBudget.endTurn(at: now, hasPagesLeft: !oldPages.isEmpty)
     if !oldPages.isEmpty { host.requestImmediateTurn() }

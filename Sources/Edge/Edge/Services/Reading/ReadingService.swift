@@ -30,6 +30,9 @@ final class ReadingService: EdgeService {
   /// Messages from the shards that were not delivered yet.
   var pushes = PushSequencer()
   var isPushTimerSet = false
+  private(set) lazy var unstored = UnstoredService(edge)
+  /// Whether `unstored` has messages that were not delivered yet.
+  var hasUnstored = false
 
   init(_ edge: EdgeReactor) {
     self.edge = edge
@@ -112,9 +115,14 @@ extension ReadingService {
     guard connection.reader === reader else { return }
     if let own { reader.indexLevelCursors(keepingNames: own.countsRepetitions, fanout.feedClients) }
     switch outcome {
-    case .waiting: if reader.isInParkedList { waitForFeed(reader, connection) }
+    case .waiting:
+      if reader.isInParkedList { waitForFeed(reader, connection) }
+      // A feed can take long, and no newer message is at hand.
+      if connection.wantsNewest, reader.poll == nil, !reader.isWaitingForPages, !connection.isReaderScheduled { connection.sendNewest(reader) }
     case .responseFull: if let poll = reader.poll { edge.polls.finish(poll, reader, connection) }
     case .caughtUp:
+      if connection.mayHaveWaiting, !reader.onlyFindsStart, !connection.deliverWaiting(reader) { return }
+      connection.dropsUnstored = false
       switch reader.goal {
       case .subscribe: if let subscriptions = connection.subscriptionSet { subscriptions.caughtUp(reader) } else { connection.caughtUp(reader) }
       case .poll(let poll): edge.polls.caughtUp(poll, reader, connection)

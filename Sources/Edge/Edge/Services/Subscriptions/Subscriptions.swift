@@ -19,6 +19,8 @@ struct Subscriptions: SubscriptionCommands {
   private static let maximumRepetitions = 32
   /// Subscriptions with a stored cursor cannot be in the index.
   static let maximumStoredCursors = 256
+  /// Nor can those that want only the newest messages.
+  static let maximumNewest = 256
   /// The subscriptions with the same filter. They are searched one by one.
   static let maximumWithSameFilter = 256
 
@@ -84,6 +86,10 @@ struct Subscriptions: SubscriptionCommands {
   func refusal(of filters: [Filter], as name: String, hasStoredCursor: Bool) -> SubscriptionRefusal? {
     if let problem = connection.refusal(of: filters) { return .forbidden(problem) }
     if cursors.contains(subscription: name) { return .nameInUse }
+    // The other subscriptions would pause while the cursor is looked up, and miss unstored messages.
+    if hasStoredCursor, connection.wantsNewest {
+      return .tooMany(Problem(.badRequest, "This connection has a subscription with 'newest'. Subscribe as a consumer first, or on another one."))
+    }
     if hasStoredCursor, cursors.count(where: { $0.storedCursor != nil }) >= Self.maximumStoredCursors {
       return .tooMany(Problem(.badRequest, "A connection can advance at most \(Self.maximumStoredCursors) stored cursors."))
     }
@@ -97,6 +103,12 @@ struct Subscriptions: SubscriptionCommands {
 
   func subscribe(to query: ReadQuery, as name: String, advancing stored: (cursor: StoredCursor, isNew: Bool)?) -> SubscriptionRefusal? {
     if let refusal = refusal(of: query.filters, as: name, hasStoredCursor: stored != nil) { return refusal }
+    if query.wantsNewest {
+      guard cursors.count(where: \.wantsNewest) < Self.maximumNewest else {
+        return .tooMany(Problem(.badRequest, "At most \(Self.maximumNewest) subscriptions of a connection can have 'newest'."))
+      }
+      connection.wantsNewest = true
+    }
     var cursor = edge.makeCursor(for: query, subscription: name)
     if let stored { (cursor.storedCursor, cursor.isResumed) = (stored.cursor, !stored.isNew) }
     add([cursor])
@@ -152,7 +164,11 @@ struct Subscriptions: SubscriptionCommands {
     var cursors = stopReading()
     let limit = edge.settings.fanout.sharedFilters
     body(&cursors)
-    guard !cursors.isEmpty else { return edge.reading.abandonOwnAudience(of: connection) }
+    guard !cursors.isEmpty else {
+      connection.forgetWaiting()
+      return edge.reading.abandonOwnAudience(of: connection)
+    }
+    if connection.wantsNewest { connection.wantsNewest = cursors.contains(where: \.wantsNewest) }
     let format = subscriber.format
     // Clients that subscribe to the same filters in one step share them. Without a shared stream, each message would be compared with all of them.
     makeOwnAudience(for: cursors, ifMoreThan: format == .individual ? limit : RequestLimits.filters)
@@ -178,6 +194,7 @@ struct Subscriptions: SubscriptionCommands {
       connection.reader = nil
       return exchange(&reader.cursors, with: [])
     }
+    if let reader { connection.sendNewest(reader) } else { edge.reading.keepUnstored(connection) }
     var cursors = currentCursors
     // With another subscription, a page could contain messages that belong to both.
     for index in cursors.indices { cursors[index].dropPages() }

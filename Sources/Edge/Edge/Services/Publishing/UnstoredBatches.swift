@@ -1,0 +1,49 @@
+internal import Core
+internal import EdgeKit
+internal import Feeds
+
+/// Collects the unstored messages of one turn, in batches for each shard. They wait for nothing, because no sync follows that they could share.
+struct UnstoredBatches {
+  private static let reservation = 256
+
+  /// Numbers the messages, so that subscribers of several shards get those of one turn in order.
+  private var key: EdgeKey
+  private var batches: [(shard: ShardID, batch: PublishBatch)] = []
+  /// For each shard, the index of the batch that is being filled.
+  private var filling: [Int?]
+  private(set) var byteCount = 0
+
+  init(shardCount: Int, key: EdgeKey) {
+    self.key = key
+    filling = Array(repeating: nil, count: shardCount)
+  }
+
+  mutating func append(_ message: NewMessage, _ ticket: Ticket, at time: WallTime) {
+    let parts = message.topic.count + message.type.count + message.contentType.count + message.properties.count + message.payload.count
+    let length = RecordLayout.headerSize + parts + EdgeKey.length + message.draft.addedLength
+    let batch = batch(for: Topic.shard(of: message.topic, among: filling.count), adding: length)
+    let start = batch.records.count
+    key.withNext { message.encode(key: $0, into: &batch.records) }
+    batch.records.store(littleEndian: time.milliseconds, at: start + RecordLayout.time)
+    batch.entries.append(PublishEntry(ticket: ticket, length: length, wantsAnswer: message.number != nil))
+    byteCount += length
+  }
+
+  private mutating func batch(for shard: ShardID, adding length: Int) -> PublishBatch {
+    if let index = filling[shard.index], batches[index].batch.records.count + length <= PublishBatch.maximumBytes { return batches[index].batch }
+    let batch = PublishBatch(capacity: max(Self.reservation, length))
+    batch.isUnstored = true
+    filling[shard.index] = batches.count
+    batches.append((shard, batch))
+    return batch
+  }
+
+  mutating func flush(_ send: (ShardID, PublishBatch) -> Void) {
+    for (shard, batch) in batches {
+      filling[shard.index] = nil
+      send(shard, batch)
+    }
+    batches.clear()
+    byteCount = 0
+  }
+}

@@ -1,0 +1,123 @@
+internal import Core
+internal import EdgeKit
+internal import Feeds
+internal import Reading
+
+/// What a reader has collected for a client that wants only the newest messages.
+final class NewestMessages {
+  var queue = MessageQueue()
+  /// The cursor before the first message. The reader's own is ahead of it, so the client must not learn that one before it has these messages.
+  var positions: [Position]
+
+  init(after positions: [Position]) { self.positions = positions }
+}
+
+/// Messages that wait in the edge while a client has a reader.
+///
+/// ```
+///   log ─▶ Reader ──────────────────┬─▶ output
+///   UnstoredBacklog, at their place ┴─▶ NewestMessages ─ caught up, or full ─▶ output
+/// ```
+///
+/// A message is left out only if a later one of its topic follows. So each cursor that the client gets leads to the last message of each topic.
+extension Connection {
+  /// Whether `deliverAmongWaiting` must see each stored message.
+  var mayHaveWaiting: Bool { wantsNewest || unstoredBacklog != nil }
+  var waitingBytes: Int { (unstoredBacklog?.byteCount ?? 0) + (reader?.newest?.queue.byteCount ?? 0) }
+
+  func deliverAmongWaiting(_ record: RecordView, _ cursors: LogReader.AlignedCursors, _ reader: Reader) -> Bool {
+    let shard = cursors.shard
+    guard release(reader, { $0.first(before: record.offset, of: shard) }) else { return false }
+    guard wantsNewest else { return deliverNow(record, cursors, reader) }
+    let isReplaceable = !record.flags.contains(.close) && reader.interest(in: record.topic) == .newest
+    return collect(MessageQueue.Message(Bytes(copying: record.encoded), shard, offset: record.offset, isReplaceable: isReplaceable), reader)
+  }
+
+  /// The reader has caught up. Returns false if the client accepts no more, or no longer has this reader.
+  func deliverWaiting(_ reader: Reader) -> Bool {
+    guard release(reader, \.first) else { return false }
+    sendNewest(reader)
+    return true
+  }
+
+  // MARK: Unstored messages
+
+  /// Delivers the messages that `next` finds in the backlog. Returns false if the client accepts no more, or no longer has this reader.
+  private func release(_ reader: Reader, _ next: (UnstoredBacklog) -> MessageQueue.Message?) -> Bool {
+    while self.reader === reader, let backlog = unstoredBacklog, let message = next(backlog) {
+      // The subscriptions may have changed since it arrived.
+      if message.withRecord({ reader.interest(in: $0.topic, onlyAnnounced: reader.hasSubscriptions) }) != .nothing {
+        guard wantsNewest ? collect(message, reader) : message.withRecord({ deliver(unstored: $0, message.shard, reader) }) else { return false }
+      }
+      backlog.removeFirst(of: message.shard)
+      if backlog.isEmpty { unstoredBacklog = nil }
+    }
+    return self.reader === reader
+  }
+
+  /// Returns false if the protocol accepts no more now.
+  func deliver(unstored record: RecordView, _ shard: ShardID, _ reader: Reader) -> Bool {
+    guard let format = reader.format, !deliversItself else { return session.deliver(record, shard, isCurrent: false, self) }
+    beginMessages(of: reader)
+    append(unstored: record, shard, as: format)
+    return true
+  }
+
+  private func append(unstored record: RecordView, _ shard: ShardID, as format: EventFormat) {
+    let rendered = edge.fanout[format]
+    write { rendered.encoder.appendMessage(record, shard, at: record.time, isCurrent: false, into: &$0) }
+    rendered.transport.deliveries += 1
+  }
+
+  /// The client is too far behind.
+  func dropUnstored() {
+    dropsUnstored = true
+    guard let backlog = unstoredBacklog else { return }
+    edge.counters.unstoredDropped += backlog.dropPlain()
+    if backlog.isEmpty { unstoredBacklog = nil }
+  }
+
+  /// The last subscription of the client has ended.
+  func forgetWaiting() {
+    (wantsNewest, dropsUnstored) = (false, false)
+    if unstoredBacklog != nil { unstoredBacklog = nil }
+  }
+
+  // MARK: The newest messages
+
+  /// Returns false if the response to a poll has no room for the message.
+  private func collect(_ message: MessageQueue.Message, _ reader: Reader) -> Bool {
+    if reader.poll == nil { beginMessages(of: reader) }
+    let newest = reader.newest ?? NewestMessages(after: reader.positions)
+    if let poll = reader.poll {
+      let count = poll.result.count + newest.queue.count
+      let isTooLarge = count > 0 && poll.result.events.count + newest.queue.byteCount + message.record.count > RequestLimits.bytesPerResponse
+      reader.limitReached = isTooLarge || (count >= poll.limit && !newest.queue.replaces(message))
+      guard !reader.limitReached else { return false }
+    }
+    reader.newest = newest
+    newest.queue.append(message)
+    if reader.poll == nil, newest.queue.byteCount > edge.settings.fanout.newestBytes { sendNewest(reader) }
+    return true
+  }
+
+  /// Call this before the client gets anything else from the reader, and before another reader takes over its cursors.
+  @inline(__always) func sendNewest(_ reader: Reader) { if let newest = reader.newest.take() { send(newest, reader) } }
+
+  private func send(_ newest: NewestMessages, _ reader: Reader) {
+    while let message = newest.queue.popFirst() {
+      let shard = message.shard
+      message.withRecord { record in
+        if let poll = reader.poll { return edge.polls.append(record, shard, isCurrent: false, to: poll, self) }
+        guard let format = reader.format else { return }
+        if record.isUnstored { return append(unstored: record, shard, as: format) }
+        let rendered = edge.fanout[format]
+        if let index = newest.positions.firstIndex(where: { $0.shard == shard }) { newest.positions[index] = Position(shard, record.offset) }
+        let cursor = rendered.carriesCursor ? edge.renderer.cursor(newest.positions) : nil
+        rendered.append(record, shard, at: edge.time(of: record, shard), cursor: cursor, to: &output.own)
+        rendered.transport.deliveries += 1
+        scheduleWrite()
+      }
+    }
+  }
+}

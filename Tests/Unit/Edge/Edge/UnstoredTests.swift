@@ -1,0 +1,130 @@
+import Core
+import EdgeKit
+import Reading
+import Testing
+
+@testable import Edge
+
+@Suite("Unstored messages, and only the newest")
+struct UnstoredTests {
+  private static let padding = String(repeating: "x", count: 500)
+
+  /// The first word of each message.
+  private func words(_ client: TestClient) -> [String] {
+    String(decoding: client.received, as: UTF8.self).all(between: "\"data\":\"", and: " ").map { String($0) }
+  }
+
+  private func subscribe(_ harness: EdgeHarness, overWebSocket: Bool, newest: Bool) throws -> TestClient {
+    let target = "/v1/events?topic=%2B&format=json&newest=\(newest)"
+    let client = try harness.connect(sending: overWebSocket ? TestClient.upgrade : request(target, eventStream), buffer: 4096)
+    if overWebSocket { client.sendFrame("{\"op\":\"subscribe\",\"id\":1,\"topic\":\"+\",\"newest\":\(newest)}") }
+    harness.settle()
+    return client
+  }
+
+  @Test("The flag and the rule keep a message out of the log. It is rendered once, has no ID, and keeps its place among stored ones")
+  func delivery() throws {
+    let harness = try EdgeHarness(shards: 1) { $0.unstoredTopics = [try! Filter("rule/#")] }
+    let streams = try ["a", "%23"].map { try harness.connect(sending: request("/v1/events?topic=\($0)", eventStream)) }
+    let poll = try harness.connect(sending: request("/v1/events?topic=rule/x&wait=30"))
+    let publisher = try harness.connect(
+      sending: post("/v1/topics/a", "1", "Tidings-Stored: false") + post("/v1/topics/rule/x", "2", "Idempotency-Key: k"))
+    #expect(publisher.responses().map(\.status) == [202, 202] && harness.shards[0].log.isEmpty && harness.edge.fanout.renderings == 3)
+    #expect(poll.responses().first?.body.contains("\"topic\":\"rule/x\",\"stored\":false") == true)
+    for number in 3...6 { harness.publish("a", "\(number)", stored: number % 2 == 1, settling: false) }
+    harness.settle()
+    #expect(
+      streams[1].events().map { "\($0.data)@\($0.id.split(separator: "~").dropFirst(2).joined())" } == [
+        "1@", "2@", "3@0.1", "4@0.1", "5@0.2", "6@0.2",
+      ])
+  }
+
+  @Test("What needs the log is refused")
+  func refusals() throws {
+    let harness = try EdgeHarness { $0.unstoredTopics = [try! Filter("a")] }
+    let headers = ["If-Match: 0", "Tidings-Close: true", "Tidings-Lease: 10s", "Tidings-Split: lines"]
+    let others = [post("/v1/topics/b", "x", method: "PUT", "Tidings-Stored: false"), request("/v1/topics/a", method: "DELETE")]
+    for text in headers.map({ post("/v1/topics/a", "x", $0) }) + others + [post("/v1/streams/a", "x", method: "PUT", "Content-Type: text/plain")] {
+      let response = try harness.connect(sending: text).responses().first
+      #expect(response?.status == 400 && response?.body.contains("requires a stored message") == true, "\(text)")
+    }
+    let mqtt = try RawMQTTClient(harness)
+    mqtt.client.send(RawMQTTClient.packet(0x34, RawMQTTClient.text("a") + [0, 1, 0]) + RawMQTTClient.publish("a", identifier: 2, retain: true, "x"))
+    #expect(mqtt.packets().map { [$0[0], $0[4]] } == [[0x50, 0x83], [0x40, 0x83]] && harness.shards.allSatisfy(\.log.isEmpty))
+  }
+
+  @Test("An MQTT client with QoS 1 gets each one with QoS 0, in order, also while it adds a subscription")
+  func individual() throws {
+    let harness = try EdgeHarness(shards: 1)
+    let mqtt = try RawMQTTClient(harness)
+    _ = mqtt.subscribe([("a", 1)])
+    for number in 1...5 { harness.publish("a", "\(number)", stored: number == 3, settling: false) }
+    var packets = mqtt.packets()
+    harness.publish("a", "6", stored: false, settling: false)
+    packets += mqtt.subscribe([("b", 1)], identifier: 2).filter { $0[0] != 0x90 }
+    #expect(packets.map { [$0[0], $0[$0.count - 1]] } == (1...6).map { [$0 == 3 ? 0x32 : 0x30, 0x30 + $0] })
+  }
+
+  @Test("A subscriber that is behind gets all stored messages, and each unstored one is delivered or counted", arguments: [false, true])
+  func behind(overWebSocket: Bool) throws {
+    let harness = try EdgeHarness { $0.fanout.readerBuffer = 16 << 10 }
+    let slow = try subscribe(harness, overWebSocket: overWebSocket, newest: false)
+    slow.isStalled = true
+    for number in 0..<200 { harness.publish("a", "\(number) \(Self.padding)", stored: number % 2 == 0) }
+    slow.isStalled = false
+    harness.settle()
+    harness.publish("a", "201 again", stored: false)
+    let (numbers, dropped) = (words(slow).compactMap { Int($0) }, harness.edge.counters.unstoredDropped)
+    #expect(numbers.filter { $0 % 2 == 0 }.count == 100 && numbers == Set(numbers).sorted() && numbers.last == 201)
+    #expect(dropped > 50 && numbers.count + dropped == 201)
+  }
+
+  @Test("With 'newest', a subscriber that was behind ends with the last message of each topic, stored or not", arguments: [false, true])
+  func newest(overWebSocket: Bool) throws {
+    let harness = try EdgeHarness(shards: 1) { ($0.fanout.recentCacheBytes, $0.reading.pageBytes) = (8 << 10, 8 << 10) }
+    let slow = try subscribe(harness, overWebSocket: overWebSocket, newest: true)
+    slow.isStalled = true
+    for number in 0..<100 {
+      for (topic, isStored) in [("a", true), ("b", false), ("c", number % 2 == 0), ("d", number % 2 == 1)] {
+        harness.publish(topic, "\(topic)\(number) \(Self.padding)", stored: isStored)
+      }
+    }
+    #expect(harness.edge.connections.keys.allSatisfy { harness.edge.connections[$0]!.waitingBytes < 4096 })
+    slow.isStalled = false
+    harness.settle()
+    #expect(words(slow).drop { $0.count == 2 } == ["a99", "b99", "c99", "d99"])
+  }
+
+  @Test("With 'newest', each cursor of a stream or a poll leads to the last messages that have not arrived")
+  func cursors() throws {
+    let harness = try EdgeHarness(shards: 2)
+    let topics = [harness.topic(in: 0), harness.topic(in: 1), harness.topic(in: 0, "u")]
+    for (number, topic) in [0, 1, 2, 0, 1, 0, 0].enumerated() { harness.publish(topics[topic], "\(number) ") }
+    let target = "/v1/events?topic=%23&newest=true"
+    let events = try harness.connect(sending: request(target + "&since=earliest", eventStream)).events()
+    #expect(events.map(\.data).sorted() == ["2 ", "4 ", "6 "])
+    for (index, event) in events.enumerated() {
+      let rest = words(try harness.connect(sending: request(target + "&cursor=\(event.id)")))
+      #expect(rest.map { $0 + " " }.sorted() == events[(index + 1)...].map(\.data).sorted())
+    }
+    var (start, found) = ("since=earliest", [String]())
+    for _ in 0..<7 {
+      let poll = try harness.connect(sending: request(target + "&limit=1&\(start)"))
+      (start, found) = ("cursor=\(poll.responses().first?["Tidings-Cursor"] ?? "")", found + words(poll))
+    }
+    #expect(Set(found).isSuperset(of: ["2", "4", "6"]) && !found.contains("5"))
+  }
+
+  @Test("On one WebSocket, a subscription without 'newest' keeps every message of its topics")
+  func mixed() throws {
+    let harness = try EdgeHarness(shards: 1)
+    let slow = try subscribe(harness, overWebSocket: true, newest: true)
+    slow.sendFrame("{\"op\":\"subscribe\",\"id\":2,\"topic\":\"b\"}")
+    harness.settle()
+    slow.isStalled = true
+    for number in 0..<50 { for topic in ["a", "b"] { harness.publish(topic, "\(topic)\(number) \(Self.padding)") } }
+    slow.isStalled = false
+    harness.settle()
+    #expect(words(slow).drop { $0.count == 2 }.filter { $0.first == "a" } == ["a49"] && words(slow).count { $0.first == "b" } == 50)
+  }
+}
