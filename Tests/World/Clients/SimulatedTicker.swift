@@ -94,6 +94,7 @@ final class SimulatedWatcher: SimulatedClient {
   private var frames = WebSocketInput()
   /// Nil until it has a stored message.
   private var cursor: Cursor?
+  /// The messages of this connection. Another node can get an unstored one later, and deliver it to the next connection.
   private var received: Set<Int> = []
 
   init(index: Int) { (description, usesWebSocket, wantsNewest) = ("watcher \(index)", index & 1 == 1, index & 2 == 2) }
@@ -107,7 +108,7 @@ final class SimulatedWatcher: SimulatedClient {
     }
     guard socket == nil, cluster.id != nil, let node = cluster.randomEdge else { return }
     exchange = HTTPExchange()
-    (status, events, frames) = (0, EventStreamInput(), WebSocketInput())
+    (status, received, events, frames) = (0, [], EventStreamInput(), WebSocketInput())
     let socket = cluster.connect(self, to: node)
     self.socket = socket
     let (name, start) = cursor.map { ("cursor", $0.description) } ?? ("since", "earliest")
@@ -149,6 +150,7 @@ final class SimulatedWatcher: SimulatedClient {
     let members = try ReceivedJSON.members(of: event)
     guard let topic = SimulatedTicker.topics.firstIndex(of: members["topic"] ?? ""), let data = members["data"] else { return }
     let (isStored, number) = (data.first == "s", Int(data.dropFirst().prefix { $0 != " " }) ?? 0)
+    cluster.log("\(description) receives message \(number) of \(SimulatedTicker.topics[topic]) at \(members["position"] ?? "no position")")
     guard received.insert(number).inserted else { throw CheckError("\(description) received message \(number) twice") }
     guard (members["position"] != nil) == isStored, (members["stored"] == "false") != isStored else {
       throw CheckError("\(description) received a message whose position does not fit it: \(event.text)")
