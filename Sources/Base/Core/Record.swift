@@ -48,8 +48,6 @@ public enum RecordLayout {
   public static let headerSize = 64
   /// The size of the header that every kind of entry has.
   public static let entryHeaderSize = 48
-  /// The first byte of the properties of MQTT.
-  @inlinable public static var mqttProperties: UInt8 { 1 }
   /// The longest name of a sender.
   public static let longestSender = 128
   /// The most bytes of properties that leave room for a sender.

@@ -28,7 +28,7 @@ public struct TopicChange: Sendable {
 
   /// The most records of one request.
   public static let maximumRecords = 10_000
-  @inlinable static var layout: UInt8 { 2 }
+  @inlinable public static var layout: UInt8 { 2 }
   private static let headerSize = 4
 
   public let effect: Effect

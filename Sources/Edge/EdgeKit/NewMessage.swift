@@ -45,7 +45,7 @@ public struct NewMessage {
     if draft.flags.contains(.close) { return "Closing a topic" }
     if draft.lease != nil { return "A lease" }
     if expectedHead != nil { return "A condition (If-Match)" }
-    let isPlain = !draft.flags.contains(.noMessage) && (properties.isEmpty || properties[0] == RecordLayout.mqttProperties)
+    let isPlain = !draft.flags.contains(.noMessage) && properties.first != TopicChange.layout
     return isPlain && endsRequest && !continuesRequest ? nil : "A durable stream"
   }
 

@@ -9,7 +9,7 @@ internal import MQTT
 ///  2      MQTT 5.0 properties: payload format, response topic, correlation data, user properties
 /// ```
 enum MQTTRecordProperties {
-  static var layout: UInt8 { RecordLayout.mqttProperties }
+  static let layout: UInt8 = 1
   static let headerSize = 2
   /// The user properties that correspond to fields of a record.
   static let typeName: StaticString = "tidings-event"
