@@ -26,7 +26,7 @@ extension ListenerProtocol {
 enum RedisLimits {
   /// How much longer than the largest message a request can be.
   static var extraRequestBytes: Int { 2 << 20 }
-  /// Channels and patterns that are handled in one turn. The rest of a command waits.
+  /// Channels, patterns or commands other than publishes that are handled in one turn. The rest waits.
   static var namesPerStep: Int { 256 }
   static var patterns: Int { 1024 }
   /// The `Glob.cost` of one turn. Further messages wait.

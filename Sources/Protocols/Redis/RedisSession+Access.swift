@@ -35,8 +35,12 @@ extension RedisSession {
   /// Disconnects a client that has not signed in, unless its credentials are being checked. Returns whether it stays.
   func checkSignInTime(_ client: Client) -> Bool {
     if !signIn.hasStarted { _ = start(client) }
-    if mustSignIn(client), signIn.request == nil, redis.edge.now >= signIn.deadline {
+    guard !hasEnded, mustSignIn(client), signIn.request == nil else { return !hasEnded }
+    let left = signIn.deadline - redis.edge.now
+    if left <= .zero {
       end(with: RedisError(code: "NOAUTH", "Authentication required."), client)
+    } else if !isTimerSet {
+      client.setTimer(after: left)
     }
     return !hasEnded
   }

@@ -64,8 +64,11 @@ extension RedisSession {
       return false
     }
     (version, name, replyMode) = (.two, nil, .on)
-    client.use(nil)
-    expectSignIn(client)
+    // RESET gives a client that has not signed in no further time for that.
+    if !mustSignIn(client) {
+      client.use(nil)
+      expectSignIn(client)
+    }
     client.write { $0.append("+RESET\r\n") }
     return true
   }

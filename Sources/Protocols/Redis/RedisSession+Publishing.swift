@@ -72,6 +72,7 @@ extension RedisSession: CountReceiver {
       publishes.entries.append(RedisPublishes.Entry(number: redis.edge.requestNumbers.next(), isSilent: isSilent, error: error))
       if publishes.exceedsLimits() { pause = .room }
     }
+    countWork(1, client)
     return true
   }
 

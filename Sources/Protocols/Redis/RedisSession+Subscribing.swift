@@ -147,9 +147,7 @@ extension RedisSession: Subscriber {
     }
     guard change.awaited == 0 else { return pause = .answer }
     confirm(change, client)
-    guard change.names >= RedisLimits.namesPerStep else { return }
-    pause = .timer
-    continueLater(client)
+    countWork(change.names, client)
   }
 
   private var changeName: String { String(subscriptions.confirmedChanges + 1) }

@@ -48,6 +48,7 @@ final class RedisSession: ClientProtocol {
   /// What PUBSUB NUMSUB has counted so far.
   var subscriberCounts = Result<[Int], RedisError>.success([])
 
+  private var work = (turn: Instant.zero, steps: 0)
   /// Whether `continueLater` has set the timer.
   var isTimerSet = false
   /// The connection closes when all publishes have their replies.
@@ -99,15 +100,17 @@ final class RedisSession: ClientProtocol {
     guard request.count > 0 else { return true }
     let command = RedisCommand(request)
     let refusal = refusal(of: command, request, mustSignIn: mustSignIn)
-    let isPublish = refusal == nil && (command == .publish || command == .spublish)
-    let joinsChange = refusal == nil && subscriptions.change?.hasRoom(for: command, names: request.count - 1) == true
-    guard isPublish && subscriptions.change == nil || joinsChange || finishEarlierCommands(client) else { return false }
+    // This is the path of every message, so it uses patterns: `==` may compare the names of the commands.
+    let isPublish = if case .publish = command { refusal == nil } else if case .spublish = command { refusal == nil } else { false }
+    let joinsEarlier =
+      if let change = subscriptions.change { refusal == nil && change.hasRoom(for: command, names: request.count - 1) } else { isPublish }
+    guard joinsEarlier || finishEarlierCommands(client) else { return false }
     if !exchange(&hasBegun, with: true) {
       isSilent = replyMode != .on
       if replyMode == .skip { replyMode = .on }
-      redis.edge.counters.requests += 1
     }
-    if isPublish { return publish(request, sharded: command == .spublish, client) }
+    if isPublish, case .publish = command { return publish(request, sharded: false, client) }
+    defer { if !isPublish { countWork(1, client) } }
     do throws(RedisError) {
       if let refusal { throw refusal }
       guard let command else { return try runUnknownCommand(request, client) }
@@ -139,6 +142,15 @@ final class RedisSession: ClientProtocol {
   func resume(_ client: Client) {
     pause = .nothing
     client.resumeInput()
+  }
+
+  /// Ends the client's turn after some commands or names. Accepted publishes have limits of their own.
+  func countWork(_ steps: Int, _ client: Client) {
+    let now = redis.edge.now
+    work = (now, steps + (work.turn == now ? work.steps : 0))
+    guard work.steps >= RedisLimits.namesPerStep, pause == .nothing, !hasEnded else { return }
+    (pause, work.steps) = (.timer, 0)
+    continueLater(client)
   }
 
   /// Lets other clients go first. The timer then continues what has waited, whether that is reading or the input.

@@ -49,7 +49,7 @@ struct RedisTests {
     #expect(client.words().filter { $0.first?.isLetter == true } == ["subscribe", "a", "subscribe", "b", "message", "b", "hello"])
   }
 
-  @Test("Many channels, and patterns that are costly to match, take several turns")
+  @Test("Many channels, many commands, and patterns that are costly to match, take several turns")
   func steps() throws {
     let harness = try EdgeHarness(shards: 1)
     let client = try harness.connect(speaking: .redis)
@@ -59,25 +59,30 @@ struct RedisTests {
     harness.settle()
     #expect(client.words().last == ":600")
 
+    let silent = try harness.connect(speaking: .redis, sending: "CLIENT REPLY OFF\n" + String(repeating: "x\n", count: 300) + "CLIENT REPLY ON\n")
+    #expect(silent.received.isEmpty)
     let costly = try harness.connect(speaking: .redis, sending: "PSUBSCRIBE a/*\(String(repeating: "?", count: 100))*\r\n")
     for _ in 0..<60 { harness.publish("a/" + String(repeating: "x", count: 100), "", settling: false) }
     harness.settle()
     let first = costly.words().count { $0 == "pmessage" }
     harness.advance(by: .milliseconds(20))
-    #expect(first < 60 && costly.words().count { $0 == "pmessage" } == 60)
+    #expect(first < 60 && costly.words().count { $0 == "pmessage" } == 60 && silent.words() == ["+OK"])
   }
 
   @Test("A client that may do nothing has ten seconds to sign in, also if its password is checked later")
   func signInTime() throws {
     let harness = try AccessFixture("user reader subscribe #").harness
-    let (silent, late, wrong) = (try harness.connect(speaking: .redis), try harness.connect(speaking: .redis), try harness.connect(speaking: .redis))
+    let (busy, late, wrong) = (try harness.connect(speaking: .redis), try harness.connect(speaking: .redis), try harness.connect(speaking: .redis))
+    // The pause between these commands uses the same timer.
+    busy.send(String(repeating: "x\n", count: 300))
+    harness.settle()
     harness.advance(by: .seconds(9))
     late.send("AUTH reader secret\r\nPING\r\n")
     wrong.send("AUTH writer guess\r\n")
     harness.advance(by: .seconds(2))
     harness.pages.checkPasswords()
     harness.advance(by: .seconds(30))
-    #expect([silent, late, wrong].map(\.hasEnded) == [true, false, true] && late.words() == ["+OK", "+PONG"])
+    #expect([busy, late, wrong].map(\.hasEnded) == [true, false, true] && late.words() == ["+OK", "+PONG"])
   }
 }
 
