@@ -60,16 +60,14 @@ public struct Glob: Sendable {
   /// The bytes with which every matching name begins.
   public var literalPrefix: Bytes { Bytes(tokens[..<(stars.first ?? tokens.count)].prefix { $0 < Self.anyByte }.map { UInt8($0) }) }
 
+  /// About the memory that it needs.
+  public var heldBytes: Int { 256 + text.count + 2 * tokens.capacity + 32 * sets.capacity + 8 * stars.capacity }
+
   /// Whether only `literalPrefix` matches.
   public var isLiteral: Bool { stars.isEmpty && tokens.allSatisfy { $0 < Self.anyByte } }
 
-  public func matches(_ name: UnsafeRawBufferPointer) -> Bool {
-    var steps = 0
-    return matches(name, steps: &steps)
-  }
-
   /// Adds the work that it has done to `steps`.
-  func matches(_ name: UnsafeRawBufferPointer, steps: inout Int) -> Bool {
+  public func matches(_ name: UnsafeRawBufferPointer, steps: inout Int) -> Bool {
     func isAt(_ start: Int, _ segment: Range<Int>) -> Bool {
       for index in segment {
         steps += 1

@@ -29,13 +29,28 @@ enum RedisLimits {
   /// Channels, patterns or commands other than publishes that are handled in one turn. The rest waits.
   static var namesPerStep: Int { 256 }
   static var patterns: Int { 1024 }
-  /// The `Glob.cost` of one turn. Further messages wait.
+  /// The steps of matching that all clients of an event loop share in one turn. After that, messages wait for a later turn, except as far as they
+  /// fit into the client's own allowance.
   static var matchingPerTurn: Int { 4 << 20 }
+  static var matchingAllowance: Int { 16 << 10 }
+  /// What it counts when a client gets a message again, for another pattern.
+  static var stepsPerCopy: Int { 1024 }
   /// Publishes without a reply. Further commands wait.
   static var unansweredPublishes: Int { 4096 }
   static var nameLength: Int { 1024 }
   /// How long a client that may do nothing else has to sign in.
   static var signInTime: TimeSpan { .seconds(10) }
+}
+
+/// The steps that matching patterns has taken in the current turn of the event loop.
+struct MatchingSteps {
+  private var turn = Instant.zero
+  private var steps = 0
+
+  subscript(now: Instant) -> Int {
+    get { turn == now ? steps : 0 }
+    set { (turn, steps) = (now, newValue) }
+  }
 }
 
 /// Numbers the clients of all event loops of a node.
@@ -56,6 +71,7 @@ final class RedisService {
   let clientIDs: RedisClientIDs
   let maximumMessage: Int
   let shardCount: Int
+  var matching = MatchingSteps()
   private let streams: [(encoder: RedisMessageEncoder, format: EventFormat)]
 
   fileprivate init(_ registry: Registry, _ clientIDs: RedisClientIDs) {

@@ -134,6 +134,7 @@ extension RedisSession: Subscriber {
 
   private func commit(_ change: SubscriptionChange, _ client: Client) {
     change.isCommitted = true
+    if !subscriptions.patterns.isEmpty { client.countMemory() }
     if let request = change.request {
       change.awaited += 1
       client.subscriptions.subscribe(request, as: changeName)
@@ -200,19 +201,20 @@ extension RedisSession: Subscriber {
 
   private func mayMatch(_ client: Client) -> Bool {
     let now = redis.edge.now
-    if subscriptions.matching.turn != now { subscriptions.matching = (now, 0) }
-    guard subscriptions.matching.cost >= RedisLimits.matchingPerTurn else { return true }
+    let own = subscriptions.matching[now]
+    if redis.matching[now] < RedisLimits.matchingPerTurn || own + subscriptions.patternSteps <= RedisLimits.matchingAllowance { return true }
     subscriptions.isReadingDelayed = true
-    continueLater(client)
+    // The clients that have had nothing of this turn go first in the next one.
+    continueLater(after: .milliseconds(own == 0 ? 1 : 2), client)
     return false
   }
 
   private func deliver(_ record: RecordView, toPatternsOf channel: UnsafeRawBufferPointer, _ client: Client) {
-    var hasMatched = false
+    var (matches, steps) = (0, 0)
     var body: SharedBody?
     for pattern in subscriptions.patterns where pattern.change <= subscriptions.confirmedChanges {
-      subscriptions.matching.cost += pattern.glob.cost
-      guard pattern.glob.matches(channel) else { continue }
+      guard pattern.glob.matches(channel, steps: &steps) else { continue }
+      matches += 1
       client.write { output in
         output.appendPush(of: 4, version)
         output.append("$8\r\npmessage\r\n")
@@ -221,12 +223,16 @@ extension RedisSession: Subscriber {
         output.appendHead("$", record.payload.count)
       }
       // Many patterns must not multiply the memory of a large message.
-      if exchange(&hasMatched, with: true), body == nil, record.payload.count >= SharedBody.minimumBytes {
+      if matches > 1, body == nil, record.payload.count >= SharedBody.minimumBytes {
         body = SharedBody(Bytes(copying: record.payload))
       }
       if let body { client.output.append(body) } else { client.output.own.append(record.payload) }
       client.output.own.append("\r\n")
       client.countDelivery(of: record)
     }
+    steps += max(0, matches - 1) * RedisLimits.stepsPerCopy
+    let now = redis.edge.now
+    subscriptions.matching[now] += steps
+    redis.matching[now] += steps
   }
 }

@@ -60,7 +60,7 @@ final class RedisSession: ClientProtocol {
   var profile: ClientProfile { ClientProfile(redis.transport, traits: [.deliversItself, .keepsOutputMemory], subscriber: self) }
 
   func status(of client: Client) -> ClientStatus {
-    ClientStatus(isIdle: subscriptions.isEmpty && publishes.isEmpty, heldBytes: incompleteBytes + decoder.heldBytes, mayContinue: true)
+    ClientStatus(isIdle: subscriptions.isEmpty && publishes.isEmpty, heldBytes: incompleteBytes + decoder.heldBytes + subscriptions.patternBytes)
   }
 
   func isInputPaused(_ client: Client) -> Bool {

@@ -9,20 +9,25 @@ struct RedisSubscriptions {
     /// Selects at least the topics whose channels match.
     let filter: Filter
     let change: Int
+
+    var steps: Int { glob.cost + RedisLimits.stepsPerCopy }
+    var heldBytes: Int { glob.heldBytes + filter.bytes.count }
   }
 
   /// By their topics.
   private(set) var channels = ByteKeyTable<Int>()
   private(set) var shardChannels = ByteKeyTable<Int>()
   private(set) var patterns: [Pattern] = []
+  /// The most steps that one message takes.
+  private(set) var patternSteps = 0
+  private(set) var patternBytes = 0
   /// The change that is not confirmed yet.
   var change: SubscriptionChange?
   var confirmedChanges = 0
 
   /// Whether reading waits for the timer.
   var isReadingDelayed = false
-  /// What matching patterns has cost in the turn with this time.
-  var matching = (turn: Instant.zero, cost: 0)
+  var matching = MatchingSteps()
 
   var isEmpty: Bool { channels.isEmpty && shardChannels.isEmpty && patterns.isEmpty }
 
@@ -59,14 +64,20 @@ struct RedisSubscriptions {
     switch subscription {
     case .channel(let topic):
       topic.bytes.withUnsafeBytes { _ = ChannelName.isSharded($0) ? shardChannels.insert($0, default: number) : channels.insert($0, default: number) }
-    case .pattern(let glob, let filter): patterns.append(Pattern(glob: glob, filter: filter, change: number))
+    case .pattern(let glob, let filter):
+      let pattern = Pattern(glob: glob, filter: filter, change: number)
+      patterns.append(pattern)
+      (patternSteps, patternBytes) = (patternSteps + pattern.steps, patternBytes + pattern.heldBytes)
     }
   }
 
   mutating func remove(_ subscription: CountedSubscription) {
     switch subscription {
     case .channel(let topic): topic.bytes.withUnsafeBytes { _ = channels.remove($0) ?? shardChannels.remove($0) }
-    case .pattern(let glob, _): if let index = patterns.lastIndex(where: { $0.glob.text == glob.text }) { patterns.remove(at: index) }
+    case .pattern(let glob, _):
+      guard let index = patterns.lastIndex(where: { $0.glob.text == glob.text }) else { return }
+      let pattern = patterns.remove(at: index)
+      (patternSteps, patternBytes) = (patternSteps - pattern.steps, patternBytes - pattern.heldBytes)
     }
   }
 }

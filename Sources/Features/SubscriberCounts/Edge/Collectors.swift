@@ -33,6 +33,10 @@ final class CountCollector: CountReceiver {
 
 /// Collects a listing for one client: shard after shard, and page after page, so that no turn of an event loop has much to do.
 final class NameCollector {
+  let client: Client
+  let owner: Owner
+  /// What must be asked next.
+  private(set) var next: (shard: Int, page: CountListing)
   private let listing: CountListing
   private let shardCount: Int
   private let then: (Result<[Bytes], Problem>) -> Void
@@ -41,27 +45,16 @@ final class NameCollector {
   private var known: Set<Bytes> = []
   private var bytes = 0
 
-  init(_ listing: CountListing, shardCount: Int, then: @escaping (Result<[Bytes], Problem>) -> Void) {
-    (self.listing, self.shardCount, self.then) = (listing, shardCount, then)
+  init(_ listing: CountListing, shardCount: Int, _ client: Client, then: @escaping (Result<[Bytes], Problem>) -> Void) {
+    (self.listing, self.shardCount, self.client, self.then) = (listing, shardCount, client, then)
+    (owner, next) = (client.owner, (0, listing))
   }
 
-  func start(_ client: Client) { ask(0, for: listing, client) }
+  func fail(_ error: ShardError) { if !client.isClosed { then(.failure(Problem(counting: error))) } }
 
-  private func ask(_ shard: Int, for page: CountListing, _ client: Client) {
-    // The client keeps the closure, and must not be kept by it.
-    let (edge, key) = (client.context, client.key)
-    client.ask(ShardID(shard), .feature(FeatureRequest(CountOperation.list(page), .repeated))) {
-      [unowned edge] (result: Result<CountAnswer, ShardError>) in
-      guard let client = edge.client(key), !client.isClosed else { return }
-      switch result {
-      case .success(.page(let found, let next)): self.add(found, of: shard, next: next, client)
-      case .success: self.then(.failure(Problem(counting: .unknownOutcome)))
-      case .failure(let error): self.then(.failure(Problem(counting: error)))
-      }
-    }
-  }
-
-  private func add(_ found: [CountedSubscription], of shard: Int, next: CountListing?, _ client: Client) {
+  /// Returns whether it needs another page.
+  func add(_ found: [CountedSubscription], next page: CountListing?) -> Bool {
+    guard !client.isClosed else { return false }
     for subscription in found where client.allows(.subscribe, subscription.filter.bytes) {
       guard let name = name(of: subscription), known.insert(name).inserted else { continue }
       names.append(name)
@@ -69,10 +62,12 @@ final class NameCollector {
     }
     guard names.count <= CountLimits.listedNames, bytes <= CountLimits.listedBytes else {
       let limit = "\(CountLimits.listedNames) names and \(ByteSize.text(CountLimits.listedBytes))"
-      return then(.failure(Problem(.contentTooLarge, "A listing can have at most \(limit). Use a pattern that matches fewer channels.")))
+      then(.failure(Problem(.contentTooLarge, "A listing can have at most \(limit). Use a pattern that matches fewer channels.")))
+      return false
     }
-    if let next { return ask(shard, for: next, client) }
-    if shard + 1 < shardCount { ask(shard + 1, for: listing, client) } else { then(.success(names)) }
+    next = page.map { (next.shard, $0) } ?? (next.shard + 1, listing)
+    if next.shard == shardCount { then(.success(names)) }
+    return next.shard < shardCount
   }
 
   private func name(of subscription: CountedSubscription) -> Bytes? {

@@ -62,6 +62,10 @@ public final class SubscriberCountService {
   /// A pattern counts towards the quota of its first subscriber.
   private var patterns: [Bytes: (owner: Owner, count: Int)] = [:]
   private var patternQuota = Quota(count: CountLimits.patterns, bytes: CountLimits.patternCost)
+  /// A listing is cheap to ask for, and can take much memory here and much time at the leaders. So each user has one in progress, and the others wait.
+  private var waitingListings: [Owner: [NameCollector]] = [:]
+  /// The listings in progress, by the number of their request.
+  private var listings: [UInt32: NameCollector] = [:]
   fileprivate var retryTimer: TimerKey!
 
   init(_ edge: EdgeContext) { self.edge = edge }
@@ -171,13 +175,44 @@ public final class SubscriberCountService {
   /// Returns the names of the channels that have subscribers, as far as the client may subscribe to them.
   public func listChannels(sharded: Bool, matching glob: Glob?, _ client: Client, then: @escaping (Result<[Bytes], Problem>) -> Void) {
     let listing = CountListing(subject: sharded ? .shardChannels : .channels, glob: glob)
-    NameCollector(listing, shardCount: edge.settings.shardCount, then: then).start(client)
+    enqueue(NameCollector(listing, shardCount: edge.settings.shardCount, client, then: then))
   }
 
   /// Returns the number of distinct patterns that have subscribers, as far as the client may subscribe to them.
   public func countPatterns(_ client: Client, then: @escaping (Result<Int, Problem>) -> Void) {
     // Every shard has all of them.
-    NameCollector(CountListing(subject: .patterns), shardCount: 1) { then($0.map(\.count)) }.start(client)
+    enqueue(NameCollector(CountListing(subject: .patterns), shardCount: 1, client) { then($0.map(\.count)) })
+  }
+
+  private func enqueue(_ listing: NameCollector) {
+    guard var waiting = waitingListings.removeValue(forKey: listing.owner) else {
+      waitingListings[listing.owner] = []
+      return askForPage(of: listing)
+    }
+    // Clients that have gone must not make the list grow.
+    if waiting.count == waiting.capacity { waiting.removeAll { $0.client.isClosed } }
+    waiting.append(listing)
+    waitingListings[listing.owner] = waiting
+  }
+
+  private func askForPage(of listing: NameCollector) {
+    let (number, request) = (edge.requestNumbers.next(), FeatureRequest(CountOperation.list(listing.next.page), .repeated))
+    listings[number] = listing
+    edge.ask(ShardID(listing.next.shard), Ticket(Self.ticketOwner, number), .feature(request))
+  }
+
+  private func handle(_ result: Result<CountAnswer, ShardError>, for listing: NameCollector) {
+    guard case .success(.page(let found, let next)) = result else {
+      let error = if case .failure(let error) = result { error } else { ShardError.unknownOutcome }
+      // The others would each wait for the same error.
+      for each in [listing] + (waitingListings.removeValue(forKey: listing.owner) ?? []) { each.fail(error) }
+      return
+    }
+    if listing.add(found, next: next) { return askForPage(of: listing) }
+    guard var waiting = waitingListings.removeValue(forKey: listing.owner), !waiting.isEmpty else { return }
+    let first = waiting.removeFirst()
+    waitingListings[listing.owner] = waiting
+    askForPage(of: first)
   }
 
   // MARK: Requests and replies
@@ -215,8 +250,8 @@ public final class SubscriberCountService {
   }
 
   fileprivate func receive(_ message: ShardReply) -> Bool {
-    guard case .feature(let reply) = message, reply.shard.index < shards.count else { return false }
-    let shard = shards[reply.shard.index]
+    guard case .feature(let reply) = message, reply.shard.index < edge.settings.shardCount else { return false }
+    let shard = state(of: reply.shard)
     if case .ended = reply.content {
       shard.reporter.restart()
       schedule(shard)
@@ -229,6 +264,8 @@ public final class SubscriberCountService {
       for confirmed in due { confirmed(error) }
     } else if let index = shard.unanswered.index(ofRequest: answer.ticket.number, { $0.number }) {
       deliver(answer.result, to: shard.unanswered.remove(at: index).askers)
+    } else if let listing = listings.removeValue(forKey: answer.ticket.number) {
+      handle(answer.result, for: listing)
     }
     return true
   }

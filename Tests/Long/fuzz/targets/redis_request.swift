@@ -66,6 +66,7 @@ private func checkTopic(of name: UnsafeRawBufferPointer) {
   }
   // The first half is a pattern for the second one.
   let (pattern, channel) = (Bytes(Array(name.prefix(name.count / 2))), Bytes(Array(name.dropFirst(name.count / 2))))
-  guard let glob = Glob(pattern), let filter = Filter(covering: glob), channel.withUnsafeBytes(glob.matches) else { return }
+  var steps = 0
+  guard let glob = Glob(pattern), let filter = Filter(covering: glob), channel.withUnsafeBytes({ glob.matches($0, steps: &steps) }) else { return }
   insist(channel.withUnsafeBytes { Topic(channel: $0) }?.bytes.withUnsafeBytes(filter.matches) != false, "the filter of a pattern lacks a match")
 }

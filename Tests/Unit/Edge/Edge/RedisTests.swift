@@ -49,7 +49,7 @@ struct RedisTests {
     #expect(client.words().filter { $0.first?.isLetter == true } == ["subscribe", "a", "subscribe", "b", "message", "b", "hello"])
   }
 
-  @Test("Many channels, many commands, and patterns that are costly to match, take several turns")
+  @Test("Many channels and many commands take several turns")
   func steps() throws {
     let harness = try EdgeHarness(shards: 1)
     let client = try harness.connect(speaking: .redis)
@@ -61,12 +61,28 @@ struct RedisTests {
 
     let silent = try harness.connect(speaking: .redis, sending: "CLIENT REPLY OFF\n" + String(repeating: "x\n", count: 300) + "CLIENT REPLY ON\n")
     #expect(silent.received.isEmpty)
-    let costly = try harness.connect(speaking: .redis, sending: "PSUBSCRIBE a/*\(String(repeating: "?", count: 100))*\r\n")
-    for _ in 0..<60 { harness.publish("a/" + String(repeating: "x", count: 100), "", settling: false) }
-    harness.settle()
-    let first = costly.words().count { $0 == "pmessage" }
     harness.advance(by: .milliseconds(20))
-    #expect(first < 60 && costly.words().count { $0 == "pmessage" } == 60 && silent.words() == ["+OK"])
+    #expect(silent.words() == ["+OK"])
+  }
+
+  @Test("Clients with costly patterns take turns, however many they are, and one with a simple pattern does not wait for them")
+  func matching() throws {
+    let harness = try EdgeHarness(shards: 1)
+    // Each match takes a sixteenth of a turn.
+    let text = String(repeating: "x", count: 510)
+    let clients = try (repeatElement("*\(text)y*", count: 20) + ["*"]).map { try harness.connect(speaking: .redis, sending: "PSUBSCRIBE \($0)\r\n") }
+    func served() -> [Bool] { clients.map { $0.words().contains("pmessage") } }
+    harness.publish(text + text + "y", "")
+    #expect(served().suffix(3) == [false, false, true])
+    harness.advance(by: .milliseconds(20))
+    #expect(!served().contains(false))
+  }
+
+  @Test("The patterns of a connection count against the memory of its user, also if others have the same ones")
+  func patternMemory() throws {
+    let harness = try EdgeHarness(shards: 1) { $0.userMemory = 1 << 20 }
+    let patterns = (0..<100).map { "PSUBSCRIBE \($0)\(String(repeating: "[]", count: 300))\r\n" }.joined()
+    #expect(try (0..<3).map { _ in try harness.connect(speaking: .redis, sending: patterns) }.map(\.hasEnded) == [true, true, false])
   }
 
   @Test("A client that may do nothing has ten seconds to sign in, also if its password is checked later")

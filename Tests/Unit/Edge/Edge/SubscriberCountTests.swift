@@ -82,6 +82,22 @@ import Testing
     #expect(try names(nil, root) == topics.dropFirst().map(\.description).sorted())
   }
 
+  @Test("The listings of a user wait for each other, and not for those of other users")
+  func listings() throws {
+    let (root, reader) = (try client("root"), try client("reader"))
+    var order: [Int] = []
+    // This one needs all shards, and the others only the first.
+    counts.listChannels(sharded: false, matching: nil, root) { _ in order.append(0) }
+    counts.countPatterns(root) { _ in order.append(1) }
+    counts.countPatterns(reader) { _ in order.append(2) }
+    harness.settle()
+    harness.shards[0].refusal = .noQuorum
+    for number in [3, 4] { counts.countPatterns(root) { if case .failure = $0 { order.append(number) } } }
+    harness.settle()
+    harness.shards[0].refusal = nil
+    #expect(try order == [2, 0, 1, 3, 4] && names(nil, root) == [])
+  }
+
   @Test("A user's patterns may take a tenth of the time for matching, which leaves room for others")
   func patternQuota() throws {
     let (root, reader) = (try client("root"), try client("reader"))
