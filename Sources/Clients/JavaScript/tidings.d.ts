@@ -16,6 +16,8 @@ export interface ClientOptions {
   member?: { id?: string; data?: unknown };
   /** Milliseconds for which a publish is retried; 60,000 by default. */
   retryFor?: number;
+  /** While the client is behind, all its subscriptions get only the newest message of each topic. */
+  newest?: boolean;
   /** Replaces the global class, for example with that of the package `ws`. */
   WebSocket?: new (url: any, protocol: string) => unknown;
   onStatus?(status: Status): void;

@@ -56,6 +56,16 @@ class ClientTests(clients_cluster.LibrariesTestCase):
             self.assertEqual(current.texts(1), ["live"])
         self.each(check)
 
+    def test_newest(self):
+        """With newest, a subscription that is behind gets only the last message of a topic, in its first response and after it"""
+        topics = ["first"] * 3 + numbers(1_000) + ["last"] * 3
+        self.store([{"topic": f"open/{{newest}}/{topic}", "data": str(number)} for number, topic in enumerate(topics)])
+
+        def check(library):
+            subscription = library.connect(library.url).subscribe("open/{newest}/+", since="earliest", newest=True)
+            self.assertEqual(subscription.texts(1_002), numbers(2, 1_003) + ["1005"])
+        self.each(check)
+
     def test_resume(self):
         """Nothing is lost or repeated when the client's node is killed, then a leader, and then all brokers"""
         def kill_brokers():

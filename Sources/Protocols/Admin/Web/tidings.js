@@ -333,8 +333,9 @@ class Stream {
  * error})` reports the state: connecting, connected, waiting or closed. `onError(error, subscription)` reports requests
  * that the server rejects. `member: {id, data}` is the member that this client enters topics as; without `id`, it has
  * the name of its user. `token` is the token to sign in with, or a function that returns one; it is called again before
- * the token expires and after a refusal. `retryFor` is the time in ms for which a publish is repeated. `WebSocket`
- * replaces the global class of that name.
+ * the token expires and after a refusal. `retryFor` is the time in ms for which a publish is repeated. With `newest`,
+ * the client gets only the newest message of each topic while it is behind; its subscriptions share one stream, so this
+ * applies to all of them. `WebSocket` replaces the global class of that name.
  */
 class Client {
   subscriptions = new Set();
@@ -755,7 +756,13 @@ class Client {
     return this.#hasReachedNode ? new UnavailableError(detail) : new AddressError({ status, detail });
   }
 
-  async request(filters, question, accept, stream) {
+  /** The parameters that every subscription of this client has. */
+  get #common() {
+    return this.options.newest ? { newest: true } : {};
+  }
+
+  async request(filters, parameters, accept, stream) {
+    const question = { ...parameters, ...this.#common };
     const headers = { Accept: accept };
     const { memberData, ...plain } = question;
     const pairs = [...filters.map((filter) => ["topic", filter]), ...Object.entries(plain)]
@@ -827,7 +834,7 @@ class Client {
       // read separately.
       const id = this.#name("s");
       for (const subscription of started) subscription.wire = id;
-      this.#send({ op: "subscribe", id, topics: filters, cursor });
+      this.#send({ op: "subscribe", id, topics: filters, cursor, ...this.#common });
     }
     this.#subscribeOnSocket([...this.subscriptions].filter((subscription) => !subscription.received));
     for (const room of this.rooms.values()) {
@@ -839,7 +846,7 @@ class Client {
   #subscribeOnSocket(beginners, id) {
     for (const subscription of beginners) {
       subscription.wire = id ?? this.#name("s");
-      this.#send({ op: "subscribe", id: subscription.wire, topics: subscription.filters });
+      this.#send({ op: "subscribe", id: subscription.wire, topics: subscription.filters, ...this.#common });
     }
   }
 

@@ -16,7 +16,7 @@ enum Driver {
     let json: [String: [Int?]]?
     let retryFor: Double?
     let count, last: Int?
-    let retain, close, retained: Bool?
+    let retain, close, retained, newest: Bool?
   }
 
   static var clients: [String: TidingsClient] = [:]
@@ -63,7 +63,8 @@ enum Driver {
     case "subscribe":
       let fallback: Start = command.retained == true ? .retained : command.since == "earliest" ? .earliest : .latest
       let start = command.cursor.map(Start.cursor) ?? command.last.map(Start.last) ?? fallback
-      subscriptions[name] = try await clients[command.client!]!.subscribe(command.filters!, from: start, consumer: command.consumer)
+      subscriptions[name] = try await clients[command.client!]!.subscribe(
+        command.filters!, from: start, consumer: command.consumer, newest: command.newest == true)
     case "take":
       var items: [[String: Any?]] = []
       for try await item in subscriptions[name]!.prefix(command.count!) {

@@ -37,10 +37,11 @@ const commands = {
     return { duplicate };
   },
 
-  subscribe({ name, client, filters, since, cursor, last, retained }) {
+  subscribe({ name, client, filters, since, cursor, last, retained, newest }) {
+    const source = newest ? connect(clients[client].base, { ...clients[client].options, newest }) : clients[client];
     const items = [];
     const onGap = ({ reason }) => items.push({ gap: reason });
-    const events = clients[client].events(filters, { since, cursor, last, retained, onGap, signal: control.signal });
+    const events = source.events(filters, { since, cursor, last, retained, onGap, signal: control.signal });
     subscriptions[name] = { items, events };
   },
 

@@ -41,6 +41,7 @@ public actor Subscription: AsyncSequence {
     var consumer: String?
     var ack: String?
     var limit: Int?
+    var newest: Bool?
   }
 
   /// Subscribe with this cursor to continue after the last item that this subscription has returned. It is nil until the current values
@@ -58,10 +59,10 @@ public actor Subscription: AsyncSequence {
   private var hasEnded = false
   private var isReading = false
 
-  init(_ filters: [String], start: Start, consumer: String?, transport: Transport) async throws {
+  init(_ filters: [String], start: Start, consumer: String?, newest: Bool, transport: Transport) async throws {
     self.transport = transport
     self.consumer = consumer
-    query = Query(topics: filters, consumer: consumer, ack: consumer == nil ? nil : "explicit")
+    query = Query(topics: filters, consumer: consumer, ack: consumer == nil ? nil : "explicit", newest: newest)
     switch start {
     case .latest: break
     case .earliest: query.since = "earliest"
@@ -158,7 +159,7 @@ public actor Subscription: AsyncSequence {
     if let retry = event.retry { reconnectDelay = retry }
     let item = try item(of: event)
     // The cursor replaces the consumer too, whose stream would begin at the last acknowledgement again.
-    if let id = event.id { query = Query(topics: query.topics, cursor: id) }
+    if let id = event.id { query = Query(topics: query.topics, cursor: id, newest: query.newest) }
     return item
   }
 

@@ -38,13 +38,15 @@ public struct TidingsClient: Sendable {
   }
 
   /// Starts a subscription, and returns when it has started. A `consumer` that exists begins after its last acknowledgement.
-  public func subscribe(_ filter: String, from start: Start = .latest, consumer: String? = nil) async throws -> Subscription {
-    try await subscribe([filter], from: start, consumer: consumer)
+  /// With `newest`, a subscription that is behind gets only the newest message of each topic.
+  public func subscribe(_ filter: String, from start: Start = .latest, consumer: String? = nil, newest: Bool = false) async throws -> Subscription {
+    try await subscribe([filter], from: start, consumer: consumer, newest: newest)
   }
 
   /// Starts one subscription for several filters.
-  public func subscribe(_ filters: [String], from start: Start = .latest, consumer: String? = nil) async throws -> Subscription {
-    try await Subscription(filters, start: start, consumer: consumer, transport: transport)
+  public func subscribe(_ filters: [String], from start: Start = .latest, consumer: String? = nil, newest: Bool = false) async throws -> Subscription
+  {
+    try await Subscription(filters, start: start, consumer: consumer, newest: newest, transport: transport)
   }
 
   /// Publishes a value as JSON, and returns when it is on disk. All attempts use one idempotency key, so the message is stored once.
