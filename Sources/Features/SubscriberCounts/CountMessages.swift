@@ -34,6 +34,8 @@ public enum CountOperation: Sendable {
   case report(CountReport)
   case count(CountQuestions)
   case list(CountListing)
+  /// How many channels, shard channels and patterns have subscribers. The answer is these three `counts`.
+  case totals
 }
 
 public enum CountAnswer: Sendable {
@@ -100,13 +102,14 @@ public struct CountListing: Sendable {
 
 extension CountOperation: FeatureValue {
   public static let feature = FeatureTag.subscriberCounts
-  public static let blanks: [Self] = [.report(.blank), .count(.blank), .list(.blank)]
+  public static let blanks: [Self] = [.report(.blank), .count(.blank), .list(.blank), .totals]
 
   public func coded(by c: Coder) -> Self {
     switch self {
     case .report(let report): c.kind(0, .report(c.value(report)))
     case .count(let questions): c.kind(1, .count(c.value(questions)))
     case .list(let listing): c.kind(2, .list(c.value(listing)))
+    case .totals: c.kind(3, .totals)
     }
   }
 }

@@ -20,6 +20,8 @@ struct CountTable {
   private var sources: [Source] = []
   private var lastTick: Instant?
   private var channels = ByteKeyTable<Int>()
+  /// How many of them are shard channels.
+  private var shardChannelCount = 0
   private var patterns = ByteKeyTable<(glob: Glob, filter: Filter, count: Int)>()
 
   var isEmpty: Bool { sources.isEmpty }
@@ -58,6 +60,7 @@ struct CountTable {
     if count == 0 { source.entries.remove(name, scope: scope) }
     if scope == 0 {
       let index = channels.insert(name, default: 0).index
+      if ChannelName.isSharded(name) { shardChannelCount += (channels[at: index] + change).signum() - channels[at: index].signum() }
       channels[at: index] += change
       if channels[at: index] == 0 { channels.remove(name) }
     } else if let index = patterns.index(of: name) {
@@ -90,6 +93,8 @@ struct CountTable {
   }
 
   // MARK: Questions
+
+  var totals: CountAnswer { .counts([channels.count - shardChannelCount, shardChannelCount, patterns.count].map { UInt32(clamping: $0) }) }
 
   /// Adds the work that it has done to `steps`.
   func count(_ topic: UnsafeRawBufferPointer, withPatterns: Bool, steps: inout Int) -> Int {

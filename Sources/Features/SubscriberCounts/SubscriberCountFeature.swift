@@ -18,7 +18,13 @@ public final class SubscriberCountFeature: ShardFeature {
     var counts: [UInt32] = []
 
     /// About the memory that it needs while it waits.
-    var size: Int { if case .count(let questions) = operation { 256 + 2 * questions.packed.count } else { 16 * Glob.maximumLength } }
+    var size: Int {
+      switch operation {
+      case .count(let questions): 256 + 2 * questions.packed.count
+      case .list: 16 * Glob.maximumLength
+      case .report, .totals: 256
+      }
+    }
   }
 
   private let longestSettlingTime: TimeSpan
@@ -106,6 +112,7 @@ public final class SubscriberCountFeature: ShardFeature {
   private func answer(_ question: inout Question, steps: inout Int, _ shard: ShardContext<NoTable>) -> Bool {
     switch question.operation {
     case .report: preconditionFailure("reports do not wait")
+    case .totals: reply(to: question.requester, .success(table.totals), shard)
     case .list(let listing): reply(to: question.requester, .success(table.page(of: listing, term: shard.term, steps: &steps)), shard)
     case .count(let questions):
       let mostSteps = steps + CountLimits.stepsPerRequest

@@ -17,7 +17,7 @@ extension RedisSession {
     case .client: try runClientCommand(request, client)
     case .ping: try ping(request, client)
     case .echo: reply(client) { $0.append(string: request[1]) }
-    case .info: reply(client) { $0.append(verbatim: info(request), version) }
+    case .info: info(request, client)
     case .cluster: throw RedisError("This instance has cluster support disabled")
     case .config:
       guard request.keyword(1) == "get" else { throw .unknownSubcommand(request) }
@@ -73,17 +73,25 @@ extension RedisSession {
     return true
   }
 
-  /// Every node is a standalone master that has loaded its data.
-  private func info(_ request: RedisRequest) -> String {
-    let server = "redis_version:\(RedisService.version) redis_mode:standalone server_name:tidings tidings_version:\(redis.edge.settings.version)"
-    let sections = [
-      ("Server", server), ("Persistence", "loading:0"), ("Replication", "role:master connected_slaves:0"), ("Cluster", "cluster_enabled:0"),
-    ]
+  /// Every node is a standalone master that has loaded its data. Libraries ask when they connect, so it never fails.
+  private func info(_ request: RedisRequest, _ client: Client) {
     let wanted = Set((1..<min(request.count, RedisLimits.namesPerStep)).map(request.keyword))
     let wantsAll = wanted.isEmpty || !wanted.isDisjoint(with: ["all", "default", "everything"])
-    return sections.filter { wantsAll || wanted.contains($0.0.lowercased()) }.map { title, fields in
-      "# \(title)\r\n" + fields.split(separator: " ").map { "\($0)\r\n" }.joined()
-    }.joined(separator: "\r\n")
+    let server = "redis_version:\(RedisService.version) redis_mode:standalone server_name:tidings tidings_version:\(redis.edge.settings.version)"
+    let encode = { [version] (totals: SubscriptionTotals?, output: inout ByteBuffer) in
+      let stats = totals.map { "pubsub_channels:\($0.channels) pubsub_patterns:\($0.patterns) pubsubshard_channels:\($0.shardChannels)" }
+      let sections: [(title: String, fields: String)] = [
+        ("Server", server), ("Persistence", "loading:0"), ("Stats", stats ?? ""), ("Replication", "role:master connected_slaves:0"),
+        ("Cluster", "cluster_enabled:0"),
+      ]
+      let texts = sections.filter { wantsAll || wanted.contains($0.title.lowercased()) }.map { title, fields in
+        "# \(title)\r\n" + fields.split(separator: " ").map { "\($0)\r\n" }.joined()
+      }
+      output.append(verbatim: texts.joined(separator: "\r\n"), version)
+    }
+    guard wantsAll || wanted.contains("stats") else { return reply(client) { encode(nil, &$0) } }
+    let then = answer(client, encode)
+    redis.counts.countTotals(client) { then(.success($0)) }
   }
 
   // MARK: CLIENT

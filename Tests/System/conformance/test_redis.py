@@ -72,6 +72,7 @@ class RedisTest(NodeTest):
                 counts = [publisher.call(name, channel, b"\r\n\xff") for name in ("PUBLISH", "SPUBLISH") for channel in [*channels, "x"]]
                 publisher.call("PUBLISH", "", "end")
                 output += [counts, subscriber.read_until(b"$3\r\nend\r\n")]
+            output.append(re.findall(rb"pubsub\w*_(?:channels|patterns):\d+", publisher.call("INFO")))
             subscriber.call("RESET")
             return output
 

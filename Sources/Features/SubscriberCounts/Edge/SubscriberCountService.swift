@@ -21,6 +21,13 @@ public protocol CountReceiver: AnyObject {
   func counted(_ number: UInt32, _ result: Result<Int, ShardError>, _ client: Client)
 }
 
+/// How many distinct names have subscribers in the whole cluster.
+public struct SubscriptionTotals {
+  public var channels = 0
+  public var shardChannels = 0
+  public var patterns = 0
+}
+
 /// Reports the subscriptions of one event loop to the leaders of the shards, and asks them for the counts of the whole cluster.
 ///
 /// No result comes before the call that asks for it has returned, and none comes for a client that has gone.
@@ -182,6 +189,26 @@ public final class SubscriberCountService {
   public func countPatterns(_ client: Client, then: @escaping (Result<Int, Problem>) -> Void) {
     // Every shard has all of them.
     enqueue(NameCollector(CountListing(subject: .patterns), shardCount: 1, client) { then($0.map(\.count)) })
+  }
+
+  /// It takes each leader one step. There is no result if a shard does not answer, or if the client may not subscribe to every channel.
+  public func countTotals(_ client: Client, then: @escaping (SubscriptionTotals?) -> Void) {
+    guard client.allows(.subscribe, Bytes("#")) else { return results.append { if !client.isClosed { then(nil) } } }
+    var (totals, remaining) = (SubscriptionTotals?.some(SubscriptionTotals()), edge.settings.shardCount)
+    for shard in 0..<remaining {
+      client.ask(ShardID(shard), .feature(FeatureRequest(CountOperation.totals, .repeated))) { (result: Result<CountAnswer, ShardError>) in
+        if case .success(.counts(let counts)) = result, counts.count == 3 {
+          totals?.channels += Int(counts[0])
+          totals?.shardChannels += Int(counts[1])
+          // Every shard has all of them.
+          totals?.patterns = Int(counts[2])
+        } else {
+          totals = nil
+        }
+        remaining -= 1
+        if remaining == 0 { then(totals) }
+      }
+    }
   }
 
   private func enqueue(_ listing: NameCollector) {

@@ -134,6 +134,7 @@ final class ModelShard {
     // Encoding checks the limits.
     switch try! CountOperation(decoding: operation.encoded()) {
     case .report(let report): return .receipt(isAccepted: counts.apply(report, from: edge, at: .zero))
+    case .totals: return counts.totals
     case .list(let listing): return counts.page(of: listing, term: 1, steps: &steps)
     case .count(let questions):
       while let count = questions.read(at: &position, { counts.count($0, withPatterns: $1, steps: &steps) }) { found.append(UInt32(count)) }

@@ -53,6 +53,24 @@ import Testing
     #expect(String(decoding: response, as: UTF8.self).contains(#"{"topic":"orders/1","count":5}"#))
   }
 
+  @Test("Only a user who may subscribe to every channel gets the totals, and only if all shards answer")
+  func totals() throws {
+    let (root, reader) = (try client("root"), try client("reader"))
+    func totals(_ client: Client) throws -> [Int]? {
+      try result { then in counts.countTotals(client) { then(.success($0)) } }.map { [$0.channels, $0.shardChannels, $0.patterns] }
+    }
+    for topic in [harness.topic(in: 0), harness.topic(in: 1), "a", "%shard/a", "%shard/a", "%shard/b", "%shard/c"] {
+      _ = counts.add(channel(topic), root)
+    }
+    _ = counts.add(pattern("*", "#"), root)
+    harness.settle()
+    for topic in ["%shard/a", "%shard/b"] { counts.remove(channel(topic)) }
+    harness.settle()
+    let found = [try totals(root), try totals(reader)]
+    harness.shards[1].refusal = .noQuorum
+    #expect(try found + [totals(root)] == [[3, 2, 1], nil, nil])
+  }
+
   @Test("A change is confirmed when all its shards have it, and is reported again after a failure")
   func confirmation() throws {
     let (root, all) = (try client("root"), pattern("*", "#"))
