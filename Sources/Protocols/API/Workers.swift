@@ -181,6 +181,7 @@ private final class WorkerStream: ClientProtocol {
     case .timer:
       if client.output.isEmpty { client.write(asChunk: stream.isChunked) { encoder.appendHeartbeat(nil, into: &$0) } }
       client.setTimer(after: client.context.settings.heartbeat)
+    case .outputSent: worker.resume()
     case .ended: worker.leave()
     default: stream.handle(event, client)
     }

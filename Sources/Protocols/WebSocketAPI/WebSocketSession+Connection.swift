@@ -35,6 +35,7 @@ extension WebSocketSession: ClientProtocol {
     case .accessExpires(let time): send(.expires(at: time), client)
     case .accessEnded(let end): accessEnded(end, client)
     case .drain: drain(client)
+    case .outputSent: for (_, worker) in pending.workers { worker.resume() }
     case .ended: removeWorkers { _, _ in true }
     default: client.handleByDefault(event)
     }

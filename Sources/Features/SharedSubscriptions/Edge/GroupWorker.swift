@@ -63,6 +63,9 @@ public final class GroupWorker: GroupMember {
     service.leave(group, key, isPermanent: false)
   }
 
+  /// Call this when the connection has sent its output. Messages may have waited for that.
+  public func resume() { if let group, hasRoom { service.resume(group) } }
+
   /// Returns false if the worker does not have this message. `GroupService.acknowledge` accepts it nevertheless.
   public func acknowledge(_ position: Position) -> Bool {
     guard let group, positions.contains(position) else { return false }

@@ -1,6 +1,7 @@
 import Core
 import EdgeKit
 import Feeds
+import Reading
 import SharedSubscriptions
 import Testing
 
@@ -54,6 +55,13 @@ import Testing
   private func jobs(of client: TestClient) -> [String] {
     let text = String(decoding: client.received, as: UTF8.self)
     return ["job1", "job2", "job3"].filter { text.contains(#""data":"\#($0)""#) }
+  }
+
+  @Test("A worker gets the next message as soon as its connection has sent a large one", arguments: ["websocket", "text/event-stream"])
+  func largeMessage(transport: String) throws {
+    let client = try connect(transport)
+    _ = try assign(String(repeating: "x", count: harness.edge.settings.reading.window), "job1")
+    #expect(jobs(of: client) == ["job1"])
   }
 
   @Test(
