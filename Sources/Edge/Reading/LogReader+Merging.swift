@@ -49,6 +49,14 @@ extension LogReader {
     }
   }
 
+  /// Merges what was pushed for the first cursor, as long as several shards have something. It reads nothing, so it delays no other cursor.
+  func deliverPushesInOrder(_ client: any ReaderClient) {
+    while true {
+      let readable = cursors[0].shardCursors.indices.filter { if case .deliverPushes = nextStep(aligned($0), client) { true } else { false } }
+      guard readable.count > 1, deliverMerged(readable, client) else { return }
+    }
+  }
+
   private func aligned(_ shardIndex: Int) -> AlignedCursors {
     AlignedCursors(shard: cursors[0].shardCursors[shardIndex].shard, cursorIndex: 0, shardIndex: shardIndex)
   }

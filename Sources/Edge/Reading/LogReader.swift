@@ -181,6 +181,7 @@ open class LogReader {
   /// Advances in every shard.
   private func advanceShards(_ client: any ReaderClient) -> Outcome {
     if mergesShards { return advanceMerged(client) }
+    if cursors.areJoinedByNewOnes { deliverPushesInOrder(client) }
     var hasArrived = true
     let shards = hasSubscriptions ? shards : []
     for index in 0..<(hasSubscriptions ? shards.count : cursors[0].shardCursors.count) {
@@ -299,7 +300,7 @@ open class LogReader {
       if let index = cursors[aligned.cursorIndex].index {
         guard let start = index.coverage(in: aligned.shard, feeds) else { return current.isAtEnd ? .waiting : .read(.after(current.offset)) }
         if current.offset >= start, current.offset <= end { return nextStep(withIndex: aligned, feeds) }
-      } else if !isFeedLive {
+      } else if !isFeedLive, !(cursors.areJoinedByNewOnes && feeds[aligned.shard].covers(filters(of: aligned), after: current.offset)) {
         return current.isAtEnd ? .waiting : .read(.after(current.offset))
       } else if current.offset <= end, feeds[aligned.shard].covers(filters(of: aligned), after: current.offset) {
         if feeds[aligned.shard].cache.hasPushes(after: current.offset) { return .deliverPushes }

@@ -223,3 +223,10 @@ public struct StoredCursor {
     self.acknowledged = acknowledged
   }
 }
+
+extension [LogReader.SubscriptionCursor] {
+  /// Whether all subscriptions but the first start with new messages, and wait for their feeds. The first one continues as if it were alone.
+  var areJoinedByNewOnes: Bool {
+    count > 1 && self[0].isAnnounced && dropFirst().allSatisfy { cursor in cursor.shardCursors.allSatisfy { $0.phase == .awaitsLive } }
+  }
+}

@@ -25,6 +25,18 @@ struct RedisTests {
     #expect(harness.shards[0].log.count == 3 && harness.edge.connections[slot: 0]?.undecodedBytes == "PUBLISH \(other) g\r\n".utf8.count)
   }
 
+  @Test("While a subscriber adds a channel, the messages of its other channels continue, in their order", arguments: ["SUBSCRIBE", "PSUBSCRIBE"])
+  func orderWhileSubscribing(command: String) throws {
+    let harness = try EdgeHarness()
+    let (one, other) = (harness.topic(in: 3), harness.topic(in: 0))
+    let client = try harness.connect(speaking: .redis, sending: "\(command) \(one) \(other)\r\n")
+    harness.shards[1].isSilent = true
+    client.send("SUBSCRIBE \(harness.topic(in: 1))\r\n")
+    harness.settle()
+    _ = try harness.connect(sending: post("/v1/topics/\(one)", "first") + post("/v1/topics/\(other)", "second"))
+    #expect(client.words().filter { $0 == "first" || $0 == "second" } == ["first", "second"])
+  }
+
   @Test("A subscriber that is behind gets no earlier messages for a new subscription")
   func behind() throws {
     let harness = try EdgeHarness(shards: 1) { ($0.fanout.recentCacheBytes, $0.reading.window, $0.reading.pageBytes) = (8 << 10, 8 << 10, 8 << 10) }
