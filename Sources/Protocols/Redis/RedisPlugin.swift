@@ -71,6 +71,7 @@ final class RedisService {
   let clientIDs: RedisClientIDs
   let maximumMessage: Int
   let shardCount: Int
+  let hasUnstoredTopics: Bool
   var matching = MatchingSteps()
   private let streams: [(encoder: RedisMessageEncoder, format: EventFormat)]
 
@@ -80,6 +81,7 @@ final class RedisService {
     counts = registry.service()
     (self.transport, self.clientIDs) = (transport, clientIDs)
     (maximumMessage, shardCount) = (registry.edge.settings.maximumMessage, registry.edge.settings.shardCount)
+    hasUnstoredTopics = !registry.edge.settings.unstoredTopics.isEmpty
     streams = [RedisMessageEncoder(.two), RedisMessageEncoder(.three)].map { ($0, registry.addFormat($0, of: transport)) }
   }
 

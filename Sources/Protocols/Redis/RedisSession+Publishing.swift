@@ -21,6 +21,7 @@ struct RedisPublishes {
   var bytes = 0
   /// Where the messages that are not acknowledged yet are stored.
   var shard: ShardID?
+  var areStored = true
 
   var isEmpty: Bool { entries.isEmpty }
 
@@ -47,20 +48,22 @@ extension RedisSession: CountReceiver {
   @inline(__always) private func publish(_ payload: UnsafeRawBufferPointer, to topic: UnsafeRawBufferPointer, _ client: Client) -> Bool {
     // A shard keeps the order of its messages. Another shard could store the next one sooner, or while the first one elects a leader.
     let shard = Topic.shard(of: topic, among: redis.shardCount)
-    if let busy = publishes.shard, busy != shard {
+    // An unstored message does not wait for the log, so it too could overtake.
+    let isStored = !(redis.hasUnstoredTopics && redis.edge.settings.isUnstored(topic))
+    if let busy = publishes.shard, busy != shard || publishes.areStored != isStored {
       pause = .acknowledgements
       return false
     }
     let number = redis.edge.requestNumbers.next()
     var message = NewMessage(topic: topic, payload: payload)
     (message.number, message.draft.flags) = (number, RecordFlags(payload: payload.bytes, isJSON: false))
+    if !isStored { message.draft.flags.insert(.unstored) }
     if let problem = client.publish(&message) { return refusePublish(RedisError(problem), client) }
-    let isStored = !message.draft.flags.contains(.unstored)
     if !isSilent { redis.counts.countReceivers(ofPublished: topic, isStored: isStored, number: number, for: self, client) }
     let bytes = RecordLayout.headerSize + topic.count + payload.count
     publishes.entries.append(RedisPublishes.Entry(number: number, isSilent: isSilent, bytes: bytes))
     publishes.bytes += bytes
-    publishes.shard = shard
+    (publishes.shard, publishes.areStored) = (shard, isStored)
     if publishes.exceedsLimits() { pause = .room }
     return true
   }

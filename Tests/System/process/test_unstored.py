@@ -58,6 +58,11 @@ class UnstoredTests(unittest.TestCase):
             for subscriber in channel, pattern:
                 self.assertEqual([int(reply[-1]) for reply in subscriber.replies(count)], list(range(count)))
             self.assertEqual(node.json("/v1/events?topic=ticks/1&since=earliest")["events"], [])
+            # With one tag, they also keep their place among stored messages.
+            channels = ["stored/{a}", "ticks/{a}"]
+            channel.send(command("SUBSCRIBE", *channels)).replies(2)
+            publisher.send(b"".join(command("PUBLISH", channels[number % 2], number) for number in range(10)))
+            self.assertEqual([int(reply[-1]) for reply in channel.replies(10)], list(range(10)))
 
     def test_library(self):
         """The Python library publishes and receives a message without a position, and reads only the newest ones"""
