@@ -238,12 +238,12 @@ def replica_counts(node):
     return counts
 
 
-def is_balanced(node, names, replicas=48):
-    """Returns whether exactly these nodes store all replicas, evenly distributed, and the cluster is healthy."""
-    counts = replica_counts(node)
+def is_balanced(node, names):
+    """Returns whether exactly these nodes store three replicas of each shard, evenly distributed, and the cluster is healthy."""
+    counts, status = replica_counts(node), node.status()
     return (
-        set(counts) == set(names) and sum(counts.values()) == replicas and max(counts.values()) - min(counts.values()) <= 1
-        and node.status()["cluster"]["state"] == "healthy"
+        set(counts) == set(names) and sum(counts.values()) == 3 * len(status["shards"]) and max(counts.values()) - min(counts.values()) <= 1
+        and status["cluster"]["state"] == "healthy"
     )
 
 

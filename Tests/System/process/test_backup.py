@@ -342,7 +342,7 @@ def test_a_cluster_is_backed_up_while_a_broker_dies_and_restored_as_a_cluster(st
     first, edge = cluster.brokers[0], cluster.edges[0]
     succeed("restore", "--data", first.data, "s3://bucket/cluster", **store.variables)
     with cluster:
-        until(lambda: is_balanced(edge, [broker.name for broker in cluster.brokers], 9), 90, "the other brokers to copy all shards")
+        until(lambda: is_balanced(edge, [broker.name for broker in cluster.brokers]), 90, "the other brokers to copy all shards")
         first.kill()
         until(lambda: all(edge.request("POST", f"/v1/topics/{topic}", "new", {"Idempotency-Key": "k"}, 30)[0] == 200 for topic in TOPICS), 60, "new leaders")
         assert {topic: events[:-1] for topic, events in by_topic(read(edge, "#"), "data", "position").items()} == saved
@@ -370,6 +370,6 @@ def test_a_restored_broker_serves_neither_beside_the_old_cluster_nor_alone(tmp_p
         for other in others:
             other.start(wait=False)
         succeed("status", "--wait", "90s", "--url", first.url)
-        assert is_balanced(first, [broker.name for broker in cluster.brokers], 6)
+        assert is_balanced(first, [broker.name for broker in cluster.brokers])
         first.publish("a", "new")
         assert [event["data"] for event in read(first, "a")] == ["saved", "new"]

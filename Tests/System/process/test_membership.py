@@ -90,7 +90,7 @@ class AdminCommandTests(unittest.TestCase):
             status = edge.status()
             identity = next(node["id"] for node in status["nodes"] if node["name"] == "broker-1")
             self.assertEqual([shard["id"] for shard in status["shards"] if shard["leader"] == identity], [])
-            self.assertEqual(replica_counts(edge)["broker-1"], 16)
+            self.assertEqual(replica_counts(edge)["broker-1"], len(status["shards"]))
             self.assertEqual(drained.get("/readyz")[0], 503)
             until(lambda: {node["name"]: node["state"] for node in edge.status()["nodes"]}["broker-1"] == "draining", 10, "the status `draining`")
             edge.publish("meanwhile", "1")
