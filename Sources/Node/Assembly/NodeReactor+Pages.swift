@@ -16,7 +16,7 @@ extension NodeReactor {
     let edge = edge.report()
     return ReactorReport(
       index: index, edge: edge, shards: broker?.statuses(withGauges: withGauges) ?? [], loop: loop.counters, rates: rateMeter.rates,
-      latencies: latencyWindow.recent(of: edge.transports.map(\.latency)), routing: routing.counters, clusterPort: clusterService?.portReport)
+      latencies: latencyWindow.recent(of: edge.transports.map(\.latency)), routing: routing.counters, clusterPort: clusterService?.peers.portReport)
   }
 
   /// Calls `then` when all reactors have sent their reports.
@@ -34,7 +34,7 @@ extension NodeReactor {
   /// Sends this node's report to the other nodes.
   func shareReport() {
     collectReports { [unowned self] reports in
-      clusterService?.voters = Set(reports.flatMap { $0.shards.flatMap(\.raft.membership.voters) })
+      clusterService?.timekeeper.voters = Set(reports.flatMap { $0.shards.flatMap(\.raft.membership.voters) })
       clusterService?.shareReport(makeNodeReport(reports))
       if statusNotifier.finishUpdate() { plan.sharedState.requestStatusPush() }
     }

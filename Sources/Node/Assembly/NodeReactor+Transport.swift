@@ -39,7 +39,7 @@ extension NodeReactor: ShardTransport {
     replies.clear()
     routing.moveReplies(into: &replies)
     for reply in replies {
-      if let rest = clusterService == nil ? reply : clusterService?.consume(reply) { edge.receive(rest) }
+      if let rest = clusterService == nil ? reply : clusterService?.membership.consume(reply) { edge.receive(rest) }
     }
     replies.clear()
     if localReplies.isEmpty { localReplies = replies }
@@ -50,7 +50,7 @@ extension NodeReactor: ShardTransport {
   func flushOutgoing() {
     peerOutbox.removeAll { node, messages in
       if let service = clusterService {
-        for message in messages { service.send(message, to: node) }
+        for message in messages { service.peers.send(message, to: node) }
       } else {
         outgoing[0].append(.toPeer(node, messages))
       }

@@ -96,7 +96,7 @@ final class NodeReactor: EventLoopApplication {
       loop.stop()
       return
     }
-    if let broker { clusterService?.voters = Set(broker.statuses().flatMap(\.raft.membership.voters)) }
+    if let broker { clusterService?.timekeeper.voters = Set(broker.statuses().flatMap(\.raft.membership.voters)) }
     scheduleTick()
     plan.sharedState.reactorOpened()
   }
@@ -264,7 +264,7 @@ final class NodeReactor: EventLoopApplication {
       loop.setTime(offset: offset)
       broker?.isTimeUsable = isUsable
       edge.setTimeUsable(isUsable)
-    case .toPeer(let node, let messages): for message in messages { clusterService?.send(message, to: node) }
+    case .toPeer(let node, let messages): for message in messages { clusterService?.peers.send(message, to: node) }
     case .toRemoteEdge(let edge, let replies): clusterService?.port?.answer(replies, to: edge)
     case .joinAddresses(let addresses, let problems): clusterService?.port?.joinGossip(addresses, problems)
     case .announceLeadership(let shard): clusterService?.announceLeadership(of: shard)
@@ -278,7 +278,7 @@ final class NodeReactor: EventLoopApplication {
     case .credentialsChecked(let number, let result): edge.credentialsChecked(number, result)
     case .passwordTurn(let turn): edge.beginTurn(turn)
     case .replaceToken(let number, let token): edge.replaceToken(ofStream: number, by: token)
-    case .adminCommand(let command, let name, let page): clusterService?.runAdminCommand(command, on: name, for: page)
+    case .adminCommand(let command, let name, let page): clusterService?.membership.runAdminCommand(command, on: name, for: page)
     case .adminResult(let ticket, let result): answer(ticket, result)
     case .close: close()
     }

@@ -10,8 +10,8 @@ internal import Placement
 internal import Replica
 internal import Wire
 
-/// The part of a node that connects it to its cluster: membership, links to brokers, the formation of the cluster, and
-/// messages between the reactors of this node and other nodes.
+/// The part of a node that connects it to its cluster. It keeps links to the brokers that gossip finds, and passes what arrives to the reactors
+/// and to the services for joining, membership, placement and time.
 ///
 /// ```
 ///   gossip ─▶ live brokers ─▶ links ─▶ routers of all reactors
@@ -20,100 +20,65 @@ internal import Wire
 ///
 /// It runs on the first reactor. The others reach it through mailbox messages. On a standalone node, it has no port and finds no other members.
 final class ClusterService: LinkHost, GossipHost {
-  let plan: NodePlan
-  let cluster: ClusterPlan
-  let loop: EventLoop<NodeReactor>
-  /// Sends a message to a reactor of this node.
-  let post: (ReactorMessage, Int) -> Void
-  /// nil on a standalone node.
-  private(set) var port: ClusterPort?
-  var formation: ClusterFormation?
-  var reports = PeerReports()
-  /// How often this edge has requested the reports.
-  var statusRequests = 0
-  /// An existing cluster, as one of its brokers described it.
-  var existingCluster: ClusterDescription?
-  var placementController: PlacementController
-  var timekeeper: Timekeeper
-  /// The clocks of linked nodes at the time when each link opened.
-  var initialClocks: [NodeID: NodeClock.Peer] = [:]
-  /// The brokers that store the same shards as this one; nil until its shards have reported them.
-  var voters: Set<NodeID>?
-  var savedBrokerCount: Int
-  /// Since when this node controls placement; nil while another one does.
-  var controlsPlacementSince: Instant?
-  var membership = MembershipStore()
-  var adminCommands = PendingAdminCommands()
-  /// Checks whether this broker, which has an empty data directory, can replace an earlier one.
-  var replacementCheck = ReplacementCheck()
-  var leaderless = LeaderlessWatch()
-  /// Shards whose leader other nodes can reach, but this broker cannot.
-  var unreachableLeaders = LeaderlessWatch()
-  /// Whether an operator has requested this node to drain or to leave the cluster.
-  var isDrainRequested = false
-  var isLeaving = false
-  /// Sends a request to a shard, through the router of this reactor.
-  let ask: (ShardID, ShardRequest) -> Void
+  let peers: Peers
+  let membership: MembershipService
+  let timekeeper: Timekeeper
+  private let plan: NodePlan
+  private let joining: JoinService
+  private let placement: PlacementService
+  private var leaderLog = LeaderLog()
 
   init(
     plan: NodePlan, loop: EventLoop<NodeReactor>, ask: @escaping (ShardID, ShardRequest) -> Void,
     post: @escaping (ReactorMessage, Int) -> Void
   ) {
-    self.ask = ask
     self.plan = plan
-    cluster = plan.clusterPlan
-    self.loop = loop
-    self.post = post
-    savedBrokerCount = cluster.earlierBrokerCount
-    timekeeper = Timekeeper(plan.machine)
-    placementController = PlacementController(policy: ClusterService.placementPolicy(of: plan))
-    port = cluster.port.map { ClusterPort($0, of: plan, loop: loop, host: self) }
-    if cluster.isBroker, port != nil {
-      formation = ClusterFormation(id: plan.node, settings: cluster.formationSettings, record: cluster.formationRecord, seed: plan.seed, at: loop.now)
-    }
+    peers = Peers(plan: plan, loop: loop, post: post)
+    membership = MembershipService(peers, ask: ask)
+    timekeeper = Timekeeper(peers, membership)
+    joining = JoinService(peers)
+    placement = PlacementService(peers, membership)
+    peers.port = plan.clusterPlan.port.map { ClusterPort($0, of: plan, loop: loop, host: self) }
   }
 
-  var now: Instant { loop.now }
+  var port: ClusterPort? { peers.port }
+  var clock: WallTime { timekeeper.time }
+  private var members: [Member] { peers.members }
 
   // MARK: Start and stop
 
   func start() throws(SystemError) {
-    try port?.start(as: profile, host: self)
-    compareClocks()
-  }
-
-  var profile: MemberProfile {
-    var profile = MemberProfile(role: cluster.gossipRole, boot: port?.plan.incarnation ?? 0, name: String(plan.configuration.name.prefix(64)))
-    profile.version = TidingsNode.version
-    profile.clientAddress = plan.httpAddress
-    profile.rack = plan.configuration.rack
-    profile.cluster = plan.hasCluster ? plan.cluster : nil
-    profile.bootstrapExpect = UInt8(clamping: cluster.formationSettings.expectedBrokers)
-    profile.isDraining = plan.sharedState.isDraining
-    return profile
+    try port?.start(as: peers.profile, host: self)
+    timekeeper.compare()
   }
 
   /// Refuses new links and announces that this node is draining. Existing links stay open.
   func drain() {
     port?.links.isDraining = true
-    port?.gossip?.update(profile: profile)
+    peers.announceProfile()
   }
 
   /// Runs every 50 ms.
   func tick() {
-    tickFormation()
-    awaitBrokers()
-    tickMembership()
+    joining.tick()
+    membership.tick()
   }
 
-  // MARK: Messages from reactors of this node
-
-  func send(_ message: NodeMessage, to node: NodeID) { _ = port?.links.send(message, to: node) }
+  /// Runs once a second.
+  func shareReport(_ report: NodeReport) {
+    var report = report
+    report.clusterTime = timekeeper.agreedTime
+    peers.share(report)
+    timekeeper.compare()
+    placement.update(from: report)
+    plan.sharedState.setPeers(peers.view(removed: membership.state.removed))
+    leaderLog.update(from: report, of: plan, at: peers.now)
+  }
 
   /// Tells the edges of all nodes that this node leads the shard.
   func announceLeadership(of shard: ShardID) {
     let notice = ShardReply.newLeader(plan.node, of: shard)
-    for reactor in 0..<plan.reactors { post(.brokerReplies([notice], from: plan.node), reactor) }
+    peers.postToAll(.brokerReplies([notice], from: plan.node))
     for link in port?.acceptedLinks ?? [] { port?.links.answer(.reply(edge: EdgeReactorID(0), notice), on: link) }
   }
 
@@ -123,30 +88,22 @@ final class ClusterService: LinkHost, GossipHost {
     plan.log.info(
       "linked", dialled ? "Connected to \(hello.name)." : "\(hello.name) has connected to this node.",
       ["node": LogValue(hello.node), "name": LogValue(hello.name)])
-    if plan.hasCluster, hello.cluster == plan.cluster { recordClock(of: hello) }
+    if plan.hasCluster, hello.cluster == plan.cluster { timekeeper.linked(hello) }
     if !dialled { port?.acceptedLinks.append(connection) }
     guard dialled, hello.roles.contains(.broker) else { return }
-    if !plan.hasCluster, let found = hello.cluster, hello.shards > 0 {
-      let existing = ClusterDescription(cluster: found, shards: Int(hello.shards), replicas: Int(hello.replicas))
-      guard existing.isPossible else {
-        return plan.log.warning("join", "\(hello.name) describes a cluster that cannot exist, so this node does not join it. Check its release.")
-      }
-      // A broker may be about to form this cluster itself. The formation decides when it can join.
-      if cluster.isBroker { existingCluster = existing } else { plan.sharedState.setJoinedCluster(existing) }
-      return
-    }
-    guard plan.hasCluster, hello.cluster == plan.cluster else { return }
-    for reactor in 0..<plan.reactors { post(.brokerLink(hello.node, isUp: true), reactor) }
+    guard plan.hasCluster else { return joining.linked(to: hello) }
+    guard hello.cluster == plan.cluster else { return }
+    peers.postToAll(.brokerLink(hello.node, isUp: true))
   }
 
   func unlinked(_ node: NodeID, dialled: Bool, connection: ConnectionID) {
-    initialClocks[node] = nil
+    timekeeper.unlinked(node)
     if dialled {
-      for reactor in 0..<plan.reactors { post(.brokerLink(node, isUp: false), reactor) }
+      peers.postToAll(.brokerLink(node, isUp: false))
     } else {
       port?.acceptedLinks.removeAll { $0 == connection }
       guard let removed = port?.remoteEdges.remove(connection), !removed.isEmpty else { return }
-      for reactor in 0..<plan.reactors { post(.broker(.edgesRemoved(removed)), reactor) }
+      peers.postToAll(.broker(.edgesRemoved(removed)))
     }
   }
 
@@ -157,17 +114,18 @@ final class ClusterService: LinkHost, GossipHost {
     case .request(let shard, var request):
       guard let port, isValid(shard), !peer.dialled, plan.hasShards else { return }
       request.edge = port.remoteEdges.number(of: request.edge, on: peer.connection)
-      post(.broker(.request(shard, request)), plan.owner(of: shard))
+      peers.post(.broker(.request(shard, request)), plan.owner(of: shard))
     case .reply(let edge, let reply):
       guard peer.dialled, Int(edge.value) < plan.reactors, isValid(reply.shard) else { return }
       let reactors = reply.isNewLeader(peer.node) ? 0..<plan.reactors : Int(edge.value)..<Int(edge.value) + 1
-      for reactor in reactors { post(.brokerReplies([decoded(reply, from: peer.node)], from: peer.node), reactor) }
-    case .formation(let message): received(message, from: peer.node)
-    case .statusRequest(let ticket, _): for page in reports.pages(at: now) { port?.links.offer(status: page, ticket: ticket, on: peer.connection) }
-    case .statusReply(_, let bytes): if reports.store(bytes, at: now) { plan.sharedState.statusChanged() }
+      for reactor in reactors { peers.post(.brokerReplies([decoded(reply, from: peer.node)], from: peer.node), reactor) }
+    case .formation(let message): joining.received(message, from: peer.node)
+    case .statusRequest(let ticket, _):
+      for page in peers.reports.pages(at: peers.now) { port?.links.offer(status: page, ticket: ticket, on: peer.connection) }
+    case .statusReply(_, let bytes): if peers.reports.store(bytes, at: peers.now) { plan.sharedState.statusChanged() }
     case .order(let shard, let order):
       guard isValid(shard), plan.hasShards, peer.roles.contains(.broker) else { return }
-      post(.broker(.order(shard, order)), plan.owner(of: shard))
+      peers.post(.broker(.order(shard, order)), plan.owner(of: shard))
     case .hello, .disconnect, .ping, .pong, .gossipRequest, .gossipReply: break
     }
   }
@@ -187,7 +145,7 @@ final class ClusterService: LinkHost, GossipHost {
 
   private func forward(_ message: ReplicaMessage, of shard: ShardID, from peer: LinkPeer) {
     guard isValid(shard), plan.hasShards, peer.roles.contains(.broker) else { return }
-    post(.broker(.message(shard, from: peer.node, message)), plan.owner(of: shard))
+    peers.post(.broker(.message(shard, from: peer.node, message)), plan.owner(of: shard))
   }
 
   private func isValid(_ shard: ShardID) -> Bool { plan.hasCluster && shard.index < plan.shardCount }
@@ -265,7 +223,4 @@ final class ClusterService: LinkHost, GossipHost {
   }
 
   func gossipNeedsSeeds() { port?.resolveJoinAddresses() }
-
-  /// All known members except this node.
-  var members: [Member] { port?.gossip?.members ?? [] }
 }

@@ -8,24 +8,40 @@ internal import Placement
 
 /// Operators' commands for nodes. They change the cluster's membership state, which shard 0 stores. Every node reads this state,
 /// and the node concerned executes the command.
-extension ClusterService {
+final class MembershipService {
+  static let shard = ShardID(0)
   /// The current value of this topic is the cluster's membership state. Clients cannot publish to system topics.
-  static let membershipTopic = "$tidings/cluster"
+  private static let membershipTopic = "$tidings/cluster"
   private static let membershipFilter: Filter = {
     do throws(TopicError) { return try Filter(membershipTopic) } catch { preconditionFailure("\(error)") }
   }()
   private static let membershipTicket = Ticket(.membership, 1)
 
-  func tickMembership() {
+  private let peers: Peers
+  /// Sends a request to a shard, through the router of this reactor.
+  private let ask: (ShardID, ShardRequest) -> Void
+  private var store = MembershipStore()
+  private var adminCommands = PendingAdminCommands()
+  /// Whether an operator has requested this node to drain or to leave the cluster.
+  private var isDrainRequested = false
+  private(set) var isLeaving = false
+
+  init(_ peers: Peers, ask: @escaping (ShardID, ShardRequest) -> Void) { (self.peers, self.ask) = (peers, ask) }
+
+  var state: MembershipState { store.state }
+  var currentAsOf: Instant? { store.currentAsOf }
+  private var plan: NodePlan { peers.plan }
+
+  func tick() {
     guard plan.hasCluster, !adminCommands.isEmpty || !plan.sharedState.isStopping else { return }
-    if let request = membership.tick(at: now) { execute(request) }
+    if let request = store.tick(at: peers.now) { execute(request) }
   }
 
   private func execute(_ request: MembershipStore.Request) {
     switch request {
     case .read:
       ask(
-        Self.membershipShard,
+        Self.shard,
         ShardRequest(
           edge: EdgeReactorID(0), ticket: Self.membershipTicket,
           .read(ReadRequest(filters: [Self.membershipFilter], start: .current, maximumBytes: MembershipState.maximumLength + 4096))))
@@ -35,13 +51,13 @@ extension ClusterService {
       draft.flags = .retain
       draft.encode(topic: Self.membershipTopic, payload: bytes.withUnsafeBytes { [UInt8]($0) }, into: &batch.records)
       batch.entries = [PublishEntry(ticket: Self.membershipTicket, length: batch.records.count, expectedHead: head)]
-      ask(Self.membershipShard, .publish(batch, from: EdgeReactorID(0)))
+      ask(Self.shard, .publish(batch, from: EdgeReactorID(0)))
     }
   }
 
   /// Handles the part of a reply that belongs to a request of this service, and returns the rest.
   func consume(_ reply: ShardReply) -> ShardReply? {
-    guard membership.hasRequestInFlight else { return reply }
+    guard store.hasRequestInFlight else { return reply }
     switch reply {
     case .read(let reply) where reply.ticket == Self.membershipTicket:
       handleRead(reply)
@@ -56,8 +72,8 @@ extension ClusterService {
 
   private func handleRead(_ reply: ReadReply) {
     switch reply.result {
-    case .failure(let refusal): finish(membership.handleRead(.failure(MembershipReadError(Self.explanation(of: refusal)))))
-    case .success(let page) where page.isBehind: finish(membership.handleRead(.failure(MembershipReadError(Self.explanation(of: .noQuorum)))))
+    case .failure(let refusal): finish(store.handleRead(.failure(MembershipReadError(Self.explanation(of: refusal)))))
+    case .success(let page) where page.isBehind: finish(store.handleRead(.failure(MembershipReadError(Self.explanation(of: .noQuorum)))))
     case .success(let page):
       var found: (offset: Offset, bytes: Bytes)?
       for piece in page.pieces {
@@ -65,15 +81,15 @@ extension ClusterService {
           for record in RecordSequence(trusting: memory) { found = (record.offset, Bytes(Array(record.payload))) }
         }
       }
-      finish(membership.handleRead(.success(found)))
+      finish(store.handleRead(.success(found)))
     }
   }
 
   private func handleWrite(_ outcome: PublishResult.Outcome) {
     switch outcome {
-    case .accepted(let offset, _), .duplicate(let offset, _): finish(membership.handleWrite(.accepted(offset)))
-    case .refused(.headMoved): finish(membership.handleWrite(.conflict))
-    case .refused(let refusal): finish(membership.handleWrite(.failed(Self.explanation(of: refusal))))
+    case .accepted(let offset, _), .duplicate(let offset, _): finish(store.handleWrite(.accepted(offset)))
+    case .refused(.headMoved): finish(store.handleWrite(.conflict))
+    case .refused(let refusal): finish(store.handleWrite(.failed(Self.explanation(of: refusal))))
     }
   }
 
@@ -88,22 +104,22 @@ extension ClusterService {
   private func finish(_ step: (want: MembershipStore.Request?, answers: [(tag: UInt64, answer: MembershipStore.CommandResult)])) {
     for (tag, answer) in step.answers { sendResult(answer, to: tag) }
     if let request = step.want { execute(request) }
-    if membership.isLoaded { applyMembership(membership.state) }
+    if store.isLoaded { applyState() }
   }
 
   // MARK: Commands from operators
 
   func runAdminCommand(_ request: AdminCommand, on name: String, for page: ResponseTicket) {
-    func refuse(_ kind: Problem.Kind, _ detail: String) { post(.adminResult(page, .failure(Problem(kind, detail))), page.reactor) }
+    func refuse(_ kind: Problem.Kind, _ detail: String) { peers.post(.adminResult(page, .failure(Problem(kind, detail))), page.reactor) }
     var known =
-      members.map { (id: $0.id, name: $0.profile.name, isBroker: $0.profile.role.ownsShards, isLive: $0.status.isLive) }
-      + [(id: plan.node, name: plan.configuration.name, isBroker: cluster.isBroker, isLive: true)]
+      peers.members.map { (id: $0.id, name: $0.profile.name, isBroker: $0.profile.role.ownsShards, isLive: $0.status.isLive) }
+      + [(id: plan.node, name: plan.configuration.name, isBroker: plan.clusterPlan.isBroker, isLive: true)]
     // The report of a new node can arrive before the news that it is a member. The status lists it already.
-    for report in reports.fresh(at: now) where !known.contains(where: { $0.id == report.node }) {
+    for report in peers.reports.fresh(at: peers.now) where !known.contains(where: { $0.id == report.node }) {
       if let description = report.description { known.append((report.node, description.name, description.isBroker, true)) }
     }
     // A shard can still list a broker that was lost before this node started, and whose name it has never heard.
-    let nameless = Set(reports.fresh(at: now).flatMap { $0.shards.flatMap(\.voters) }).subtracting(known.map(\.id)).sorted()
+    let nameless = Set(peers.reports.fresh(at: peers.now).flatMap { $0.shards.flatMap(\.voters) }).subtracting(known.map(\.id)).sorted()
     known += nameless.map { ($0, $0.description, true, false) }
     var matches = known.filter { $0.id.description == name }
     if matches.isEmpty {
@@ -123,7 +139,7 @@ extension ClusterService {
       return refuse(.conflict, "The name '\(name)' can mean \(matches.count) nodes, so nothing was changed. Use an identity instead: \(choices).")
     }
     if request == .leave, node.isBroker {
-      let staying = known.filter { $0.isBroker && $0.isLive && $0.id != node.id && !membership.state.leaving.contains($0.id) }
+      let staying = known.filter { $0.isBroker && $0.isLive && $0.id != node.id && !state.leaving.contains($0.id) }
       guard !staying.isEmpty else {
         return refuse(.conflict, "'\(node.name)' is the only remaining broker, so no other can store its messages. Add another broker first.")
       }
@@ -139,7 +155,7 @@ extension ClusterService {
 
   func submit(_ command: MembershipCommand, for entry: PendingAdminCommands.Entry?) {
     let tag = adminCommands.add(entry)
-    guard !membership.submit(command, tag: tag) else { return }
+    guard !store.submit(command, tag: tag) else { return }
     sendResult(.failed("too many commands are waiting; try again later"), to: tag)
   }
 
@@ -157,12 +173,12 @@ extension ClusterService {
     case .refused(let refusal): result = .failure(Problem(.conflict, "The command is not possible: \(refusal.describe { _ in command.name })."))
     case .failed(let reason): result = .failure(Problem(.unavailable, "The command was not confirmed: \(reason)."))
     }
-    post(.adminResult(command.page, result), command.page.reactor)
+    peers.post(.adminResult(command.page, result), command.page.reactor)
   }
 
   // MARK: Commands for this node
 
-  private func applyMembership(_ state: MembershipState) {
+  private func applyState() {
     if state.removed.contains(plan.node) {
       if isLeaving { return plan.sharedState.leftCluster() }
       return plan.sharedState.failed(
@@ -181,8 +197,8 @@ extension ClusterService {
           ? "An operator drains this node. It hands over its leaderships and asks its clients to reconnect elsewhere. It keeps running."
           : "This node takes part in the cluster again.")
     plan.sharedState.setDraining(mustDrain)
-    port?.gossip?.update(profile: profile)
-    for reactor in 0..<plan.reactors { post(mustDrain ? .handOff(over: plan.configuration.drainWindow) : .resume, reactor) }
+    peers.announceProfile()
+    peers.postToAll(mustDrain ? .handOff(over: plan.configuration.drainWindow) : .resume)
   }
 }
 

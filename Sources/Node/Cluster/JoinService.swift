@@ -7,21 +7,55 @@ internal import Placement
 internal import Hosting
 internal import Wire
 
-/// How brokers with empty data directories form a cluster.
-extension ClusterService {
-  func tickFormation() {
+/// Takes a node with an empty data directory into a cluster: brokers form a new one together, or join one that exists.
+final class JoinService {
+  private let peers: Peers
+  /// nil on edges and standalone nodes.
+  private var formation: ClusterFormation?
+  /// An existing cluster, as one of its brokers described it.
+  private var existingCluster: ClusterDescription?
+  /// Checks whether this broker can replace an earlier one.
+  private var replacementCheck = ReplacementCheck()
+
+  init(_ peers: Peers) {
+    self.peers = peers
+    guard cluster.isBroker, cluster.port != nil else { return }
+    formation = ClusterFormation(id: plan.node, settings: cluster.formationSettings, record: cluster.formationRecord, seed: plan.seed, at: now)
+  }
+
+  private var plan: NodePlan { peers.plan }
+  private var cluster: ClusterPlan { plan.clusterPlan }
+  private var now: Instant { peers.now }
+
+  func tick() {
+    tickFormation()
+    awaitBrokers()
+  }
+
+  /// This node, which has no cluster, has opened a link to a broker.
+  func linked(to hello: NodeHello) {
+    guard let found = hello.cluster, hello.shards > 0 else { return }
+    let existing = ClusterDescription(cluster: found, shards: Int(hello.shards), replicas: Int(hello.replicas))
+    guard existing.isPossible else {
+      return plan.log.warning("join", "\(hello.name) describes a cluster that cannot exist, so this node does not join it. Check its release.")
+    }
+    // A broker may be about to form this cluster itself. The formation decides when it can join.
+    if cluster.isBroker { existingCluster = existing } else { plan.sharedState.setJoinedCluster(existing) }
+  }
+
+  private func tickFormation() {
     guard formation != nil else { return }
     var output = ClusterFormationOutput()
     formation?.updateCandidates(candidates, at: now, into: &output)
     execute(output)
     guard !plan.hasCluster, let status = formation?.status else { return }
     if case .waitingToJoin(let cluster) = status, let existing = existingCluster, existing.cluster == cluster { return joinExistingCluster(existing) }
-    let description = status.describe { id in members.first { $0.id == id }?.profile.name ?? "node \(id)" }
+    let description = status.describe { id in peers.members.first { $0.id == id }?.profile.name ?? "node \(id)" }
     reportWaiting("This node is not in a cluster yet: \(description).")
   }
 
   /// Lets a restored broker serve when the brokers that it expects are there.
-  func awaitBrokers() {
+  private func awaitBrokers() {
     guard let missing = plan.missingBrokers else { return }
     guard candidates.count + 1 >= cluster.formationSettings.expectedBrokers else { return reportWaiting(missing + ".") }
     do throws(DataDirectoryError) {
@@ -30,7 +64,7 @@ extension ClusterService {
       return plan.sharedState.failed("The node stops, because it cannot write to its data directory: \(error)")
     }
     plan.sharedState.metBrokers()
-    for reactor in 0..<plan.reactors { post(.brokerLink(plan.node, isUp: true), reactor) }
+    peers.postToAll(.brokerLink(plan.node, isUp: true))
   }
 
   private func reportWaiting(_ message: String, isProblem: Bool = false) {
@@ -41,10 +75,10 @@ extension ClusterService {
 
   /// Joins an existing cluster, unless the cluster still needs the data of the broker that this one would replace.
   private func joinExistingCluster(_ existing: ClusterDescription) {
-    let replaced = members.first { member in
+    let replaced = peers.members.first { member in
       member.profile.role.ownsShards && member.profile.cluster == existing.cluster
         && (SocketAddress(member.address) == cluster.port?.advertisedAddress
-          || (member.profile.name == profile.name && !reports.isRecent(member.id, at: now)))
+          || (member.profile.name == peers.profile.name && !peers.reports.isRecent(member.id, at: now)))
     }
     guard let replaced else { return plan.sharedState.setJoinedCluster(existing) }
     let name = replaced.profile.name
@@ -66,8 +100,8 @@ extension ClusterService {
 
   /// The state of the cluster without this broker, according to the reports of the others.
   private func health(of existing: ClusterDescription) -> ClusterHealth {
-    let freshReports = reports.fresh(at: now).filter { $0.node != plan.node }
-    let nodes = members.filter { SocketAddress($0.address) != cluster.port?.advertisedAddress }.map { member in
+    let freshReports = peers.reports.fresh(at: now).filter { $0.node != plan.node }
+    let nodes = peers.members.filter { SocketAddress($0.address) != cluster.port?.advertisedAddress }.map { member in
       NodeView(id: member.id, name: member.profile.name, isBroker: member.profile.role.ownsShards, state: member.status.isLive ? .alive : .dead)
     }
     return ClusterHealth(shards: existing.shards, replicas: existing.replicas, nodes: nodes, reports: freshReports.flatMap(\.replicas))
@@ -81,7 +115,7 @@ extension ClusterService {
   }
 
   private var candidates: [ClusterFormationCandidate] {
-    members.filter { $0.profile.role.ownsShards && $0.status.isLive }.map {
+    peers.members.filter { $0.profile.role.ownsShards && $0.status.isLive }.map {
       ClusterFormationCandidate(id: $0.id, expectedBrokers: Int($0.profile.bootstrapExpect), cluster: $0.profile.cluster)
     }
   }
@@ -94,7 +128,7 @@ extension ClusterService {
         return plan.sharedState.failed("The node stops, because it cannot save the new cluster in its data directory: \(error)")
       }
     }
-    for (node, message) in output.messages { send(.formation(message), to: node) }
+    for (node, message) in output.messages { peers.send(.formation(message), to: node) }
     if let formed = output.formed {
       plan.sharedState.setJoinedCluster(
         ClusterDescription(cluster: formed.cluster, shards: formed.settings.shards, replicas: formed.settings.replicas))

@@ -2,8 +2,12 @@ internal import Core
 internal import Placement
 
 /// Logs shards that have no leader, or whose leader this broker cannot reach.
-extension ClusterService {
-  func watchLeaders(_ own: NodeReport) {
+struct LeaderLog {
+  private var leaderless = LeaderlessWatch()
+  /// Shards whose leader other nodes can reach, but this broker cannot.
+  private var unreachableLeaders = LeaderlessWatch()
+
+  mutating func update(from own: NodeReport, of plan: NodePlan, at now: Instant) {
     guard plan.configuration.isClustered, plan.hasCluster, !plan.sharedState.isStopping else { return }
     let health = StatusPage(plan: plan, own: own, peers: plan.sharedState.peers).health
     let (stopped, resumed) = leaderless.update(leaderless: health.leaderless, at: now)

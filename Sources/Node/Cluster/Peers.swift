@@ -6,12 +6,47 @@ internal import Placement
 internal import Hosting
 internal import Wire
 
-/// Exchanges reports between nodes. Once a second, every node sends its report to the brokers that it is linked to. Edges also
-/// request the reports of all nodes from one broker after the other, because no node connects to an edge.
-extension ClusterService {
-  func shareReport(_ report: NodeReport) {
-    var report = report
-    if timekeeper.clock.isSettled { report.clusterTime = timekeeper.clock.time(at: now) }
+/// The other nodes as this one sees them, by gossip and by their reports, and the way to reach them. All services of the cluster use it.
+final class Peers {
+  let plan: NodePlan
+  /// Sends a message to a reactor of this node.
+  let post: (ReactorMessage, Int) -> Void
+  /// nil on a standalone node.
+  var port: ClusterPort?
+  var reports = PeerReports()
+  private let loop: EventLoop<NodeReactor>
+  /// How often this edge has requested the reports.
+  private var statusRequests = 0
+
+  init(plan: NodePlan, loop: EventLoop<NodeReactor>, post: @escaping (ReactorMessage, Int) -> Void) {
+    (self.plan, self.loop, self.post) = (plan, loop, post)
+  }
+
+  var now: Instant { loop.now }
+  /// All known members except this node.
+  var members: [Member] { port?.gossip?.members ?? [] }
+  private var cluster: ClusterPlan { plan.clusterPlan }
+
+  var profile: MemberProfile {
+    var profile = MemberProfile(role: cluster.gossipRole, boot: port?.plan.incarnation ?? 0, name: String(plan.configuration.name.prefix(64)))
+    profile.version = TidingsNode.version
+    profile.clientAddress = plan.httpAddress
+    profile.rack = plan.configuration.rack
+    profile.cluster = plan.hasCluster ? plan.cluster : nil
+    profile.bootstrapExpect = UInt8(clamping: cluster.formationSettings.expectedBrokers)
+    profile.isDraining = plan.sharedState.isDraining
+    return profile
+  }
+
+  func announceProfile() { port?.gossip?.update(profile: profile) }
+
+  func send(_ message: NodeMessage, to node: NodeID) { _ = port?.links.send(message, to: node) }
+
+  func postToAll(_ message: ReactorMessage) { for reactor in 0..<plan.reactors { post(message, reactor) } }
+
+  /// Once a second, every node sends its report to the brokers that it is linked to. Edges also request the reports of all nodes from one broker
+  /// after the other, because no node connects to an edge.
+  func share(_ report: NodeReport) {
     reports.store(report, at: now)
     var buffer = ByteBuffer()
     report.encode(age: .zero, into: &buffer)
@@ -23,10 +58,11 @@ extension ClusterService {
       statusRequests += 1
       send(.statusRequest(ticket: 1, Bytes()), to: brokers[statusRequests % brokers.count].id)
     }
-    compareClocks()
-    updatePlacement(from: report)
-    plan.sharedState.setPeers(PeerView(reports: reports.fresh(at: now), members: members.filter(isListed).map(view)))
-    watchLeaders(report)
+  }
+
+  /// What the status shows. An operator has removed the nodes in `removed`.
+  func view(removed: some Collection<NodeID>) -> PeerView {
+    PeerView(reports: reports.fresh(at: now), members: members.filter(isListed).map { view($0, isRemoved: removed.contains($0.id)) })
   }
 
   /// Whether the status lists the member. An edge that has ended never returns, because it has a new identity after each start. It stays only long
@@ -79,14 +115,14 @@ extension ClusterService {
     members.filter { $0.profile.role.ownsShards && status(of: $0).isLive && !isLinked(to: $0.id) && !isReplaced($0) }.map(\.id)
   }
 
-  private func view(_ member: Member) -> PeerView.Member {
+  private func view(_ member: Member, isRemoved: Bool) -> PeerView.Member {
     let status: PeerView.Status =
       switch self.status(of: member) {
       // The link closes when the process ends. Gossip needs some seconds more to detect that.
       case .alive: member.profile.role.ownsShards && !isLinked(to: member.id) && !reports.isRecent(member.id, at: now) ? .suspect : .alive
       case .suspect: .suspect
       // An operator has removed this node, and others store its shards, so its death is no problem.
-      case .dead: membership.state.removed.contains(member.id) ? .left : .dead
+      case .dead: isRemoved ? .left : .dead
       case .left: .left
       }
     return PeerView.Member(
