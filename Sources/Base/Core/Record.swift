@@ -99,7 +99,7 @@ public struct RecordDraft {
   /// A record with a lease has no other properties.
   public var lease: Lease?
 
-  public init() {}
+  @inlinable public init() {}
 
   /// The bytes that the lease and the sender add to the properties.
   @inlinable public var addedLength: Int { (lease == nil ? 0 : Lease.encodedLength) + (sender.isEmpty ? 0 : sender.count + 1) }
@@ -119,9 +119,8 @@ public struct RecordDraft {
     key: UnsafeRawBufferPointer, properties: UnsafeRawBufferPointer, payload: UnsafeRawBufferPointer,
     into buffer: inout ByteBuffer
   ) {
-    precondition(topic.count <= 0xffff && type.count <= 0xffff && contentType.count <= 0xffff)
     let propertiesLength = properties.count + addedLength
-    precondition(key.count <= 0xffff && propertiesLength <= 0xffff && payload.count <= 0x7fff_ffff)
+    precondition(topic.count | type.count | contentType.count | key.count | propertiesLength <= 0xffff && payload.count <= 0x7fff_ffff)
     let total = RecordLayout.headerSize &+ topic.count &+ type.count &+ contentType.count &+ key.count &+ propertiesLength &+ payload.count
     let start = buffer.reserve(total)
     start.initializeMemory(as: UInt8.self, repeating: 0, count: RecordLayout.headerSize)

@@ -31,7 +31,7 @@ extension ShardReplica {
   /// Closes the topics whose producers have disappeared.
   func tickLeases(wall: WallTime, into output: inout ReplicaOutput) {
     guard isServing, leaseWatch.isDue(at: clock), appendRefusal == nil, space.refusal(from: .low) == nil else { return }
-    guard let reachable = leaseWatch.beginCheck(at: clock) else { return }
+    guard let reachable = leaseWatch.beginCheck(at: clock), state.hasLeases else { return }
     let expired = state.expiredLeases(at: wall, reachable: reachable, limit: LeaseWatch.topicsPerCheck)
     guard !expired.isEmpty else { return }
     let batch = PublishBatch()

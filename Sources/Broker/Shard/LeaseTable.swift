@@ -29,6 +29,8 @@ struct LeaseTable {
 }
 
 extension ShardState {
+  @inline(__always) public var hasLeases: Bool { !leases.table.isEmpty }
+
   /// Up to `limit` topics that had neither a message nor a renewal for the time of their lease. Producers could reach the shard for the last
   /// `reachable`, so longer leases have not run out.
   public func expiredLeases(at time: WallTime, reachable: TimeSpan, limit: Int) -> [Bytes] {

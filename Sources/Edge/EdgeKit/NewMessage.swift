@@ -22,7 +22,7 @@ public struct NewMessage {
   /// Whose key and current value it is, if not that of the client's present user.
   public var owner: Owner?
 
-  @inline(__always) public init(topic: UnsafeRawBufferPointer, payload: UnsafeRawBufferPointer) {
+  @inlinable @inline(__always) public init(topic: UnsafeRawBufferPointer, payload: UnsafeRawBufferPointer) {
     let nothing = UnsafeRawBufferPointer(start: nil, count: 0)
     (self.topic, self.payload, type, contentType, key, properties) = (topic, payload, nothing, nothing, nothing, nothing)
   }

@@ -38,6 +38,8 @@ public struct Permissions: Sendable, Hashable {
   }
 
   private let scopes: Scopes
+  /// Spares most publishes the look at `scopes`.
+  @usableFromInline let mayPublishAnywhere: Bool
   private var mayReadStatus: Bool
   private var isAdmin: Bool
 
@@ -57,6 +59,7 @@ public struct Permissions: Sendable, Hashable {
 
   private init(publishing: Scope, subscribing: Scope, enteringAsAnyone: Scope, stamped: Scope, mayReadStatus: Bool, isAdmin: Bool) {
     scopes = Scopes(publishing: publishing, subscribing: subscribing, enteringAsAnyone: enteringAsAnyone, stamped: stamped)
+    mayPublishAnywhere = publishing == .everything
     self.mayReadStatus = mayReadStatus
     self.isAdmin = isAdmin
   }
@@ -64,7 +67,12 @@ public struct Permissions: Sendable, Hashable {
   /// Whether the action is allowed. `text` must be a valid filter for `.subscribe`, and otherwise a valid topic.
   ///
   /// For a shared subscription, `$share/GROUP/FILTER`, only FILTER is checked.
-  public func allows(_ action: Action, _ text: UnsafeRawBufferPointer) -> Bool {
+  @inlinable @inline(__always) public func allows(_ action: Action, _ text: UnsafeRawBufferPointer) -> Bool {
+    if case .publish = action, mayPublishAnywhere { return true }
+    return scopesCover(action, text)
+  }
+
+  @usableFromInline func scopesCover(_ action: Action, _ text: UnsafeRawBufferPointer) -> Bool {
     switch action {
     case .publish: Permissions.covers(scopes.publishing, text)
     case .subscribe: Permissions.covers(scopes.subscribing, Permissions.removingSharePrefix(text))

@@ -313,6 +313,7 @@ public struct PresenceTable {
 
   /// Returns the pending full states and, with `changes`, the changes since the last call.
   public mutating func drainPushes(changes: Bool) -> [PresenceDelivery] {
+    if pendingStates.isEmpty, changedTopics.isEmpty { return [] }
     var builder = PresencePushBuilder(shard: shard, table: number)
     for (source, topic) in pendingStates {
       guard let state = topics[topic], state.watchers.contains(source) else { continue }

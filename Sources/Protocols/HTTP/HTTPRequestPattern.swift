@@ -24,11 +24,14 @@ public struct HTTPRequestPattern {
     // No part of a head of this size can exceed its limit.
     let end = min(input.byteCount, min(limits.head, limits.requestLine, limits.target))
     @inline(__always) func skip(_ part: Range<Int>, at start: Int) -> Int? {
-      guard part.count <= end - start else { return nil }
-      let isEqual = input.extracting(start..<start + part.count).withUnsafeBytes { new in
-        earlier.extracting(part).withUnsafeBytes { new.isEqual(to: $0) }
+      let count = part.upperBound &- part.lowerBound
+      guard count <= end &- start else { return nil }
+      let isEqual = input.withUnsafeBytes { new in
+        earlier.withUnsafeBytes { old in
+          UnsafeRawBufferPointer(rebasing: new[start..<start &+ count]).isEqual(to: UnsafeRawBufferPointer(rebasing: old[part]))
+        }
       }
-      return isEqual ? start + part.count : nil
+      return isEqual ? start &+ count : nil
     }
     guard let pathStart = skip(0..<path.lowerBound, at: 0) else { return nil }
     let pathEnd = input.first(notIn: .path, from: pathStart, to: end)

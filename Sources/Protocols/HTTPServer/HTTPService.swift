@@ -146,7 +146,8 @@ public final class HTTPService {
     guard options.connection == .persistent, options.origin == nil, position.offset > .zero else {
       return appendResponse(position.offset > .zero ? .ok : .accepted, "application/json", body, options, into: &buffer) { _ in }
     }
-    let second = edge.wallTime.milliseconds / 1000
+    // The time of a new message is as good as the clock, and costs no call.
+    let second = (isDuplicate ? edge.wallTime : time).milliseconds / 1000
     if lastPublish != (second, body.count) {
       lastPublish = (second, body.count)
       lastPublishHead.removeAll()

@@ -74,7 +74,7 @@ extension HTTPSession {
       let pathInInput = offset + path.lowerBound..<offset + path.upperBound
       offset += body.upperBound
       edge.counters.requests += 1
-      var problem: Problem?
+      var isValid = true
       let topic: Range<Int>
       if let known,
         input.withUnsafeBytes({ UnsafeRawBufferPointer(rebasing: $0[known.path]).isEqual(to: .init(rebasing: $0[pathInInput])) })
@@ -82,12 +82,14 @@ extension HTTPSession {
         topic = known.topic
       } else {
         let topicStart = topics.count
-        problem = decodeTopic(path, in: rest)
+        if let problem = decodeTopic(path, in: rest) {
+          refusePublish(problem, options, client)
+          isValid = false
+        }
         topic = topicStart..<topics.count
         known = (pathInInput, topic)
       }
-      if let problem { refusePublish(problem, options, client) }
-      let isWaiting = problem == nil && enqueue(rest.extracting(body), topic: topic, headers, options, client, edge)
+      let isWaiting = isValid && enqueue(rest.extracting(body), topic: topic, headers, options, client, edge)
       if pendingResponses.count >= Self.maximumPipelined { isPaused = true }
       // After an immediate response, the caller checks whether the client accepts more.
       if !isWaiting { break }

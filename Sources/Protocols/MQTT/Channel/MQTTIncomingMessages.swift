@@ -9,7 +9,7 @@ import Core
 ///
 /// Acknowledgements are sent in the order of the messages, even if the results arrive in a different order ([MQTT-4.6.0-2],
 /// [MQTT-4.6.0-3]).
-struct MQTTIncomingMessages {
+struct MQTTIncomingMessages: ~Copyable {
   /// The value of `code` until there is a result.
   private static let unanswered: UInt8 = 0xff
 
@@ -51,7 +51,7 @@ struct MQTTIncomingMessages {
   func isAcknowledging(_ identifier: UInt16) -> Bool { acknowledging.contains(identifier) }
   func isReceiving(_ identifier: UInt16) -> Bool { receiving.contains(identifier) }
   func isUnreleased(_ identifier: UInt16) -> Bool { unreleased.contains(identifier) }
-  @inline(__always) func isInUse(_ identifier: UInt16) -> Bool {
+  func isInUse(_ identifier: UInt16) -> Bool {
     acknowledging.contains(identifier) || receiving.contains(identifier) || unreleased.contains(identifier)
   }
 

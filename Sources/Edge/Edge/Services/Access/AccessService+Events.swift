@@ -39,7 +39,7 @@ extension AccessService {
     let event = AccessEvent(kind, node: settings.nodeName, count: count, user: user, detail: detail)
     NewMessage.with(topic: Bytes(AccessEvent.topic), type: Bytes(kind.rawValue), contentType: Bytes("application/json"), payload: event.payload) {
       $0.draft.flags = [.text, .json]
-      edge.publishing.enqueue($0, owner: .implicit, .none)
+      edge.publishing.enqueue(&$0, owner: .implicit, .none)
     }
   }
 }

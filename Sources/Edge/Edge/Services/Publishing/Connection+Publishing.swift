@@ -16,7 +16,7 @@ extension Connection {
     if message.draft.flags.contains(.unstored) || (edge.hasUnstoredTopics && edge.settings.isUnstored(message.topic)) {
       return publishUnstored(&message, ticket)
     }
-    edge.publishing.enqueue(message, owner: message.owner ?? owner, ticket)
+    edge.publishing.enqueue(&message, owner: owner, ticket)
     return nil
   }
 

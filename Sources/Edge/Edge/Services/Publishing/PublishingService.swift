@@ -63,13 +63,13 @@ final class PublishingService {
   }
 
   /// Encodes the message into its shard's batch. It is not encoded again later. Only a key and a current value need the `owner`.
-  @inline(__always) func enqueue(_ message: NewMessage, owner: @autoclosure () -> Owner, _ ticket: Ticket) {
+  @inline(__always) func enqueue(_ message: inout NewMessage, owner: @autoclosure () -> Owner, _ ticket: Ticket) {
     let shard = Topic.shard(of: message.topic, among: batches.count)
     let isOwned = !message.key.isEmpty || message.draft.flags.contains(.retain)
     if !message.key.isEmpty {
-      owner().qualify(message.key, into: &ownedKey)
+      (message.owner ?? owner()).qualify(message.key, into: &ownedKey)
     } else if isOwned {
-      let owner = owner()
+      let owner = message.owner ?? owner()
       edgeKey.withNext(followsOtherShard: followsOtherShard(shard, ticket)) { owner.qualify($0, into: &ownedKey) }
     }
     let parts = message.topic.count + message.type.count + message.contentType.count + message.properties.count + message.payload.count
