@@ -1205,6 +1205,7 @@ components:
     consumerInPath: {name: name, in: path, required: true, schema: {$ref: "#/components/schemas/ConsumerName"}, example: billing}
     owner: {name: owner, in: query, description: "An owner such as `user:ann` or `anonymous`; empty for what was created without access control. Others than the client's own need the grant `admin`.", schema: {type: string, pattern: '^[!-~]{0,159}$'}}
     ownedName: {name: name, in: query, description: "Only the things with this name, client identifier or key.", schema: {type: string, maxLength: 1024}}
+    pageSearch: {name: search, in: query, description: Only items whose name contains this text. Upper and lower case differ., schema: {type: string, maxLength: 256}}
     pageLimit: {name: limit, in: query, description: The most items in a page., schema: {type: integer, minimum: 1, maximum: 1000, default: 1000}}
     pageAfter: {name: after, in: query, description: The value of `next` in the previous page., schema: {type: string, pattern: '^[A-Za-z0-9_-]*$'}}
     nodeInPath: {name: node, in: path, required: true, description: A node's name or identity., schema: {type: string, minLength: 1}, example: broker-1}
@@ -1364,6 +1365,8 @@ components:
           schema: {$ref: "#/components/schemas/Problem"}
           example: {type: about:blank, title: Insufficient Storage, status: 507, detail: "The disk is full. Nothing was stored. Publishing resumes automatically when there is free space."}
   schemas:
+    PageNext: {type: string, description: "The value of `after` for the next page. The last page has none. A page that is not the last can be short or empty."}
+    PageMissing: {type: array, items: {type: string}, description: "The nodes or shards that did not answer. Only if the list is incomplete."}
     Problem:
       type: object
       required: [type, title, status, detail]
