@@ -9,12 +9,14 @@ import shutil
 import subprocess
 import tempfile
 
-from . import completions
-
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 UNIT = ROOT / "docs/systemd/tidings.service"
 # Every Linux with glibc has these libraries (PEP 600), and they must match the system's loader.
 SYSTEM_PACKAGES = {"libc6", "libgcc-s1", "libstdc++6"}
+# Where the shells find their completions below a prefix.
+COMPLETIONS = {
+    "bash": "share/bash-completion/completions/tidings", "zsh": "share/zsh/site-functions/_tidings", "fish": "share/fish/vendor_completions.d/tidings.fish",
+}
 
 
 class ReleaseError(Exception):
@@ -78,7 +80,7 @@ class Program:
         self.version = version[1]
         self.architecture = run("dpkg", "--print-architecture").strip()
         self.libraries = libraries(binary)
-        self.completions = completions.files(lambda *words: run(binary, *words, "--help"))
+        self.completions = {path: run(binary, "completion", shell) for shell, path in COMPLETIONS.items()}
         self.binary = workspace / "tidings"
         # The symbols stay, for backtraces and profilers.
         run("strip", "--strip-debug", "-o", self.binary, binary)

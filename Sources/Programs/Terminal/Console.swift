@@ -13,10 +13,11 @@ public enum Console {
   public static let isTerminal = isatty(1) == 1
 
   private static func wantsColour(_ descriptor: Int32) -> Bool {
-    isatty(descriptor) == 1 && getenv("NO_COLOR") == nil && getenv("TERM").map { String(cString: $0) } != "dumb"
+    isatty(descriptor) == 1 && (getenv("NO_COLOR")?.pointee ?? 0) == 0 && getenv("TERM").map { String(cString: $0) } != "dumb"
   }
 
-  private static let colourOnOutput = wantsColour(1)
+  /// Whether standard output shows colour.
+  public static let colourOnOutput = wantsColour(1)
 
   /// Returns `text` in `style` if standard output shows colour, otherwise unchanged.
   public static func styled(_ text: String, _ style: Style) -> String {
@@ -47,9 +48,18 @@ public enum Console {
     return text.withUTF8 { write(UnsafeRawBufferPointer($0), to: descriptor) }
   }
 
+  /// Whether a person can see a question and answer it.
+  public static let isInteractive = isatty(0) == 1 && isatty(2) == 1
+
+  /// Asks a question on the terminal. Every answer but "y" and "yes" means no.
+  public static func confirm(_ question: String) -> Bool {
+    write("\(question) [y/N] ", to: 2)
+    return ["y", "yes"].contains(readLine()?.lowercased().filter { !$0.isWhitespace })
+  }
+
   /// Asks for a password on the terminal, without showing it. Returns nil if there is no terminal.
   public static func askPassword(_ question: String) throws(UsageError) -> String? {
-    guard isatty(0) == 1, isatty(2) == 1 else { return nil }
+    guard isInteractive else { return nil }
     var settings = termios()
     guard tcgetattr(0, &settings) == 0 else { return nil }
     var hidden = settings

@@ -9,7 +9,7 @@ import Terminal
 
 /// `tidings access`: explains what allows or forbids a request, and converts the rules of Mosquitto.
 enum AccessCommand {
-  private static let description = CommandDescription(
+  static let description = CommandDescription(
     name: "tidings access", synopsis: "explain [OPTION…] USER publish|subscribe TOPIC, explain USER status|admin, or convert FILE",
     summary: "Explain whether a client may do something, and which rule decides. Or convert an ACL file of Mosquitto into rules.",
     options: [
@@ -29,18 +29,13 @@ enum AccessCommand {
       "tidings access convert /etc/mosquitto/acl >access",
     ])
 
-  static func run(_ words: [String]) throws -> Int32 {
-    let arguments = try Arguments(reading: words, for: description)
-    if arguments.has("help") {
-      Console.print(description.helpText)
-      return ExitCode.ok
-    }
+  static func run(_ arguments: Arguments) throws -> Int32 {
     var operands = arguments.operands[...]
     switch operands.popFirst() {
     case "explain": return try explain(arguments, operands)
     case "convert" where operands.count == 1:
       let rules = try AccessOptions.rules(fromMosquitto: operands[operands.startIndex])
-      Console.print(rules)
+      Output.result(rules, arguments) { $0.member("rules", rules) }
       guard rules.contains(MosquittoRules.notConverted) else { return ExitCode.ok }
       Console.show(problem: "some lines have no equivalent", hint: "search for '\(MosquittoRules.notConverted)' in the result, and decide what to do")
       return ExitCode.failed
@@ -68,17 +63,18 @@ enum AccessCommand {
       (isAllowed, reason) = try ask(arguments, identity, action, topic)
     }
     let subject = identity.user.map { "'\($0)'" } ?? (identity.isSignedIn ? "a client with this token" : "a client that has not signed in")
-    Console.print("\(isAllowed ? "yes" : "no"), \(subject) may \(isAllowed ? "" : "not ")\(operands.joined(separator: " ")): \(reason)\n")
+    Output.result("\(isAllowed ? "yes" : "no"), \(subject) may \(isAllowed ? "" : "not ")\(operands.joined(separator: " ")): \(reason)\n", arguments)
+    {
+      $0.member("allowed", isAllowed)
+      $0.member("reason", reason)
+    }
     return isAllowed ? ExitCode.ok : ExitCode.failed
   }
 
   /// Asks a node, which knows its current rules.
   private static func ask(_ arguments: Arguments, _ identity: Identity, _ action: String, _ topic: String?) throws -> (Bool, String) {
-    var parameters = [("action", action)] + (topic.map { [("topic", $0)] } ?? []) + (identity.user.map { [("user", $0)] } ?? [])
-    parameters += arguments.texts("claim").map { ("claim", $0) }
-    let query = parameters.map { "\($0.0)=\(RequestTarget.percentEncoded($0.1))" }.joined(separator: "&")
-    let response = try NodeConnection.client(arguments).performExpectingSuccess(ClientRequest(.get, "/v1/access?\(query)"))
-    let answer = try JSONValue(parsing: response.body.bytes)
+    let query: QueryParameters = [("action", action), ("topic", topic), ("user", identity.user)]
+    let answer = try NodeConnection.client(arguments).send(.get, "/v1/access", query + arguments.texts("claim").map { ("claim", $0) }).document()
     guard let isAllowed = answer["allowed"]?.boolean, let reason = answer["reason"]?.string else {
       throw ClientError.malformedResponse("it does not say whether the request is allowed")
     }

@@ -1,19 +1,20 @@
 import Core
 import Disks
 import Glibc
+import JSON
 import Linux
 import Node
 import TLS
-import Terminal
 
 /// `tidings certificate`: creates a certificate for development, signed by an authority that the command creates first.
 enum CertificateCommand {
-  private static let description = CommandDescription(
+  static let description = CommandDescription(
     name: "tidings certificate", synopsis: "[--out DIR] [HOST…] | --client NAME",
     summary: "Create a certificate for development. Use a public authority, such as Let's Encrypt, for nodes that others reach.",
     options: [
       OptionDescription("out", "DIR", default: "tidings-certificates", "directory for the files"),
       OptionDescription("client", "NAME", "create a certificate with which a client signs in as the user NAME"),
+      Output.option,
     ],
     operands: 0...maximumHosts,
     notes: [
@@ -28,16 +29,11 @@ enum CertificateCommand {
 
   private static let maximumHosts = 100
 
-  static func run(_ words: [String]) throws -> Int32 {
-    let arguments = try Arguments(reading: words, for: description)
-    if arguments.has("help") {
-      Console.print(description.helpText)
-      return ExitCode.ok
-    }
+  static func run(_ arguments: Arguments) throws -> Int32 {
     let folder = arguments.text("out") ?? "tidings-certificates"
     if let client = arguments.text("client") {
       guard arguments.operands.isEmpty else { throw UsageError("--client takes no HOST", hint: "create the node's certificate separately") }
-      return try createCertificate(ofClient: client, in: folder)
+      return try createCertificate(ofClient: client, in: folder, arguments)
     }
     var hosts = arguments.operands
     if hosts.isEmpty {
@@ -48,18 +44,17 @@ enum CertificateCommand {
       throw UsageError("'\(host)' is not a host name or an IP address", hint: "write only the host, without scheme and port")
     }
     try create("node", in: folder) { authority throws(TLSError) in try authority.issue(for: hosts) }
-    Console.print(
+    return report(
       """
       The certificate for \(hosts.joined(separator: ", ")) is valid for \(CertificateAuthority.certificateLifetimeDays) days.
 
         tidings serve --https 127.0.0.1:8443 --certificate \(folder)/node.pem --key \(folder)/node-key.pem
         curl --cacert \(folder)/ca.pem https://\(hosts[0].contains(":") ? "[\(hosts[0])]" : hosts[0]):8443/healthz
 
-      """)
-    return ExitCode.ok
+      """, of: "node", in: folder, arguments)
   }
 
-  private static func createCertificate(ofClient name: String, in folder: String) throws -> Int32 {
+  private static func createCertificate(ofClient name: String, in folder: String, _ arguments: Arguments) throws -> Int32 {
     // The name is part of the files' names.
     guard !name.isEmpty, name.utf8.count <= 64, name.utf8.allSatisfy({ isHostByte($0) || $0 == UInt8(ascii: "@") }),
       name.utf8.first != UInt8(ascii: ".")
@@ -68,15 +63,23 @@ enum CertificateCommand {
       throw UsageError("--client \(name) would replace another file", hint: "use another name")
     }
     try create(name, in: folder) { authority throws(TLSError) in try authority.issue(toClient: name) }
-    Console.print(
+    return report(
       """
       The certificate of the user '\(name)' is valid for \(CertificateAuthority.certificateLifetimeDays) days.
 
         tidings serve … --client-ca \(folder)/ca.pem --access RULES
         curl --cacert \(folder)/ca.pem --cert \(folder)/\(name).pem --key \(folder)/\(name)-key.pem https://localhost:8443/v1/events?topic=a
 
-      """)
-    return ExitCode.ok
+      """, of: name, in: folder, arguments)
+  }
+
+  private static func report(_ text: String, of name: String, in folder: String, _ arguments: Arguments) -> Int32 {
+    Output.result(text, arguments) {
+      $0.member("certificate", "\(folder)/\(name).pem")
+      $0.member("key", "\(folder)/\(name)-key.pem")
+      $0.member("ca", "\(folder)/ca.pem")
+      $0.member("days", Int(CertificateAuthority.certificateLifetimeDays))
+    }
   }
 
   private static func create(

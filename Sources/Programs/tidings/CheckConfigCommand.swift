@@ -9,23 +9,19 @@ import Terminal
 
 /// `tidings check-config`: reports all errors in a node's configuration, without starting a node.
 enum CheckConfigCommand {
-  private static let description = CommandDescription(
+  static let description = CommandDescription(
     name: "tidings check-config", synopsis: "[OPTION…]",
     summary: "Check a node's configuration without starting the node.",
-    options: [OptionDescription(switch: "json", "print the result as one JSON object")] + ServeOption.command.options,
+    options: [Output.option] + ServeOption.command.options,
     notes: [
       "This command accepts all options of 'tidings serve' and reads the same variables and the same file. The exit code is 0 if a node would "
         + "start, otherwise 1. Run it on the machine and as the user that will run the node: the warnings depend on both."
     ],
     examples: ["tidings check-config --config tidings.json5", "sudo -u tidings tidings check-config --config /etc/tidings.json5 --json"])
 
-  static func run(_ words: [String]) -> Int32 {
-    var mistakes: [UsageError] = []
-    let arguments = Arguments(reading: words, for: description, mistakes: &mistakes)
-    if arguments.has("help") {
-      Console.print(description.helpText)
-      return ExitCode.ok
-    }
+  /// Reports the mistakes in the arguments together with all others.
+  static func run(_ arguments: Arguments, mistakes: [UsageError]) -> Int32 {
+    var mistakes = mistakes
     let environment = ProcessEnvironment.variables
     var file: ConfigurationFile?
     var secret: Bytes?

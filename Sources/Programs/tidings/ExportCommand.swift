@@ -9,13 +9,14 @@ import Terminal
 
 /// `tidings export`: prints the messages in a data directory. It needs no running node and does not change the directory.
 enum ExportCommand {
-  private static let description = CommandDescription(
+  static let description = CommandDescription(
     name: "tidings export", synopsis: "--data DIR [OPTION…] [FILTER…]",
     summary: "Print the messages in a stopped node's data directory, one JSON event per line.",
     options: [
       OptionDescription("data", "DIR", "the data directory, or a copy of it; it is not changed"),
       OptionDescription("shard", "N", default: "all", "export only this shard"),
       OptionDescription("from", "OFFSET", default: "the first", "with --shard: start at this offset"),
+      OptionDescription(switch: "json", "print JSON, which this command always does"),
     ],
     operands: 0...1024,
     notes: [
@@ -26,12 +27,7 @@ enum ExportCommand {
     ],
     examples: ["tidings export --data broker-2 --shard 9 --from 1042 >rescued.ndjson", "tidings export --data copy 'orders/#'"])
 
-  static func run(_ words: [String]) throws -> Int32 {
-    let arguments = try Arguments(reading: words, for: description)
-    if arguments.has("help") {
-      Console.print(description.helpText)
-      return ExitCode.ok
-    }
+  static func run(_ arguments: Arguments) throws -> Int32 {
     guard let path = arguments.text("data") else { throw UsageError("--data is missing", hint: "add --data DIR") }
     let chosen = try arguments.number("shard", in: 0...Int(UInt16.max)).map { ShardID($0) }
     let from = try arguments.number("from", in: 0...Int.max).map { Offset(UInt64($0)) }

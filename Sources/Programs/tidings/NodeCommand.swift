@@ -1,6 +1,7 @@
 import Client
 import Core
 import Glibc
+import JSON
 import Node
 import Terminal
 
@@ -10,7 +11,7 @@ enum NodeCommand {
   /// A node has left the cluster when this number of consecutive statuses do not list it.
   private static let requiredAbsences = 4
 
-  private static let drain = CommandDescription(
+  static let drain = CommandDescription(
     name: "tidings drain", synopsis: "[OPTION…] NODE",
     summary: "Move shard leaderships and clients away from a node. The node keeps running and keeps its replicas.",
     options: [
@@ -21,7 +22,7 @@ enum NodeCommand {
     notes: ["NODE is the name that 'tidings status' shows, or the node's identifier. You can send this command to any node of the cluster."],
     examples: ["tidings drain broker-2", "tidings drain --undo broker-2"])
 
-  private static let leave = CommandDescription(
+  static let leave = CommandDescription(
     name: "tidings leave", synopsis: "[OPTION…] NODE",
     summary: "Remove a node from the cluster permanently. Other nodes take over its shards and clients, and its process ends.",
     options: [OptionDescription(switch: "no-wait", "return as soon as the cluster has accepted the command")] + NodeConnection.options,
@@ -33,40 +34,28 @@ enum NodeCommand {
     ],
     examples: ["tidings leave broker-4 --url http://broker-1:8080"])
 
-  static func runDrain(_ words: [String]) throws -> Int32 {
-    let arguments = try Arguments(reading: words, for: drain)
-    if arguments.has("help") {
-      Console.print(drain.helpText)
-      return ExitCode.ok
-    }
+  static func runDrain(_ arguments: Arguments) throws -> Int32 {
     let name = arguments.operands[0]
     let admin = NodeAdminClient(client: try NodeConnection.client(arguments))
     if arguments.has("undo") {
       let identity = try admin.request(.resume, for: name)
-      guard !arguments.has("no-wait") else { return ExitCode.ok }
+      guard !arguments.has("no-wait") else { return report(nil, identity, arguments) }
       try pollProgress(identity, admin, until: \.hasResumed) { _ in "'\(name)' is still draining" }
-      Console.printNotice("'\(name)' takes part again")
-      return ExitCode.ok
+      return report("'\(name)' takes part again", identity, arguments)
     }
     let identity = try admin.request(.drain, for: name)
-    guard !arguments.has("no-wait") else { return ExitCode.ok }
+    guard !arguments.has("no-wait") else { return report(nil, identity, arguments) }
     try pollProgress(identity, admin, until: \.hasDrained) {
-      "waiting for '\(name)': it leads \(count($0.ledShards, "shard")) and has \(count($0.connections, "client"))"
+      "waiting for '\(name)': it leads \(ValueText.counted($0.ledShards, "shard")) and has \(ValueText.counted($0.connections, "client"))"
     }
-    Console.printNotice("'\(name)' is drained; you can stop it now, or let it take part again with 'tidings drain --undo \(name)'")
-    return ExitCode.ok
+    return report("'\(name)' is drained; you can stop it now, or let it take part again with 'tidings drain --undo \(name)'", identity, arguments)
   }
 
-  static func runLeave(_ words: [String]) throws -> Int32 {
-    let arguments = try Arguments(reading: words, for: leave)
-    if arguments.has("help") {
-      Console.print(leave.helpText)
-      return ExitCode.ok
-    }
+  static func runLeave(_ arguments: Arguments) throws -> Int32 {
     let name = arguments.operands[0]
     let admin = NodeAdminClient(client: try NodeConnection.client(arguments))
     let identity = try admin.request(.leave, for: name)
-    guard !arguments.has("no-wait") else { return ExitCode.ok }
+    guard !arguments.has("no-wait") else { return report(nil, identity, arguments) }
     // The status may not list a node yet that has just joined, so one status without it is not enough.
     var looksLeft = 0
     func hasLeft(_ progress: NodeAdminClient.Progress) -> Bool {
@@ -74,13 +63,19 @@ enum NodeCommand {
       return looksLeft >= requiredAbsences
     }
     try pollProgress(identity, admin, until: hasLeft) {
-      "waiting for '\(name)': it stores \(count($0.storedShards, "shard")) and has \(count($0.connections, "client"))"
+      "waiting for '\(name)': it stores \(ValueText.counted($0.storedShards, "shard")) and has \(ValueText.counted($0.connections, "client"))"
     }
-    Console.printNotice("'\(name)' has left")
-    return ExitCode.ok
+    return report("'\(name)' has left", identity, arguments)
   }
 
-  private static func count(_ number: Int, _ noun: String) -> String { "\(number) \(noun)\(number == 1 ? "" : "s")" }
+  /// `result` is nil if the command has not waited for it.
+  private static func report(_ result: String?, _ identity: String, _ arguments: Arguments) -> Int32 {
+    guard result != nil || arguments.has("json") else { return ExitCode.ok }
+    return Output.done(result ?? "", arguments) {
+      $0.member("node", identity)
+      $0.member("complete", result != nil)
+    }
+  }
 
   /// Polls the status until `isDone` returns true, and prints each change.
   private static func pollProgress(

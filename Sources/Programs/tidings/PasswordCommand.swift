@@ -2,15 +2,16 @@ import Access
 import Core
 import Disks
 import Glibc
+import JSON
 import Linux
 import Node
 import Terminal
 
 /// `tidings passwd`: changes the password file of a node.
 enum PasswordCommand {
-  private static let description = CommandDescription(
+  static let description = CommandDescription(
     name: "tidings passwd", synopsis: "FILE NAME", summary: "Set the password of a user in a password file.",
-    options: [OptionDescription(switch: "delete", "delete the user")], operands: 2...2,
+    options: [OptionDescription(switch: "delete", "delete the user"), Output.option], operands: 2...2,
     notes: [
       "The command asks for the password, or reads it from standard input. The file stores only a hash. A running node uses the new file within a "
         + "second, and disconnects clients whose password has changed."
@@ -19,12 +20,7 @@ enum PasswordCommand {
 
   private static let maximumBytes = 1024
 
-  static func run(_ words: [String]) throws -> Int32 {
-    let arguments = try Arguments(reading: words, for: description)
-    if arguments.has("help") {
-      Console.print(description.helpText)
-      return ExitCode.ok
-    }
+  static func run(_ arguments: Arguments) throws -> Int32 {
     let (path, name) = (arguments.operands[0], arguments.operands[1])
     guard !name.isEmpty, !name.utf8.contains(UInt8(ascii: ":")), !name.contains(where: \.isNewline), name.utf8.first != UInt8(ascii: "#") else {
       throw UsageError("'\(name)' cannot be a user name", hint: "use a name without colons and line breaks that does not begin with '#'")
@@ -49,7 +45,7 @@ enum PasswordCommand {
     // A file that the node would refuse is never written.
     do throws(AccessFileError) { _ = try PasswordFile(parsing: text) } catch { throw UsageError("\(path), \(error)") }
     try OutputFile.write(Bytes(text), to: path, isSecret: true)
-    return ExitCode.ok
+    return Output.result("", arguments) { $0.member(arguments.has("delete") ? "deleted" : "user", name) }
   }
 
   private static func readLines(_ path: String) throws(UsageError) -> [String] {

@@ -9,6 +9,9 @@ enum ProcessEnvironment {
     return name.isEmpty ? "tidings" : String(decoding: name, as: UTF8.self)
   }
 
+  /// The value of a variable, unless it is empty.
+  static func setting(_ name: String) -> String? { getenv(name).flatMap { $0.pointee == 0 ? nil : String(cString: $0) } }
+
   /// The environment variables that the process was started with.
   static var variables: [String: String] {
     var variables: [String: String] = [:]

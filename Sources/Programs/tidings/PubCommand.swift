@@ -9,7 +9,7 @@ import Terminal
 
 /// `tidings pub`: publishes one message, or one message per line of standard input.
 enum PubCommand {
-  private static let description = CommandDescription(
+  static let description = CommandDescription(
     name: "tidings pub", synopsis: "[OPTION…] TOPIC [MESSAGE | -]", summary: "Publish one message, or one message per line of standard input.",
     options: [
       OptionDescription(
@@ -26,7 +26,6 @@ enum PubCommand {
       OptionDescription("ack", "KIND", default: "committed", "'committed': wait until the message is on disk; 'none': do not wait"),
       OptionDescription(
         switch: "events", "each line of standard input is an event with its own topic, as 'tidings export' and 'tidings sub --json' print them"),
-      OptionDescription(switch: "json", "print the node's response"),
     ] + NodeConnection.options,
     operands: 0...2,
     notes: [
@@ -39,12 +38,7 @@ enum PubCommand {
       "make 2>&1 | tidings pub builds/42 - --close", "model | tidings pub runs/42 --close",
     ])
 
-  static func run(_ words: [String]) throws -> Int32 {
-    let arguments = try Arguments(reading: words, for: description)
-    if arguments.has("help") {
-      Console.print(description.helpText)
-      return ExitCode.ok
-    }
+  static func run(_ arguments: Arguments) throws -> Int32 {
     if arguments.has("events") { return try publishEvents(arguments) }
     guard !arguments.operands.isEmpty else {
       throw UsageError("TOPIC is missing", hint: "usage: \(description.name) \(description.synopsis)")

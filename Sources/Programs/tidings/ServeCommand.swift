@@ -7,12 +7,7 @@ import Terminal
 
 /// `tidings serve`: reads the configuration and runs a node.
 enum ServeCommand {
-  static func run(_ words: [String]) throws -> Int32 {
-    let arguments = try Arguments(reading: words, for: ServeOption.command)
-    if arguments.has("help") {
-      Console.print(ServeOption.command.helpText)
-      return ExitCode.ok
-    }
+  static func run(_ arguments: Arguments) throws -> Int32 {
     let host = LinuxHost()
     return try host.serve(
       NodeConfiguration.load(

@@ -8,7 +8,7 @@ enum SubCommand {
   private static let maximumFilters = 256
   private static let startOptions = ["since", "last", "cursor", "consumer"]
 
-  private static let description = CommandDescription(
+  static let description = CommandDescription(
     name: "tidings sub", synopsis: "[OPTION…] FILTER…", summary: "Subscribe to topics and print their messages.",
     options: [
       OptionDescription(
@@ -23,23 +23,18 @@ enum SubCommand {
       OptionDescription(switch: "retained", "start with the current value of each topic"),
       OptionDescription(switch: "newest", "while behind, receive only the newest message of each topic"),
       OptionDescription("count", "COUNT", letter: "n", "stop after this number of messages"),
-      OptionDescription(switch: "json", "print events as JSON, with their topic and position"),
+      OptionDescription(switch: "verbose", letter: "v", "print the topic before each message"),
     ] + NodeConnection.options,
     operands: 1...maximumFilters,
     notes: [
       "In a filter, '+' matches one topic level, and '#' at the end matches all remaining levels. In most shells, put '#' in quotes."
     ],
     examples: [
-      "tidings sub 'orders/#'", "tidings sub 'orders/#' --since earliest --json",
+      "tidings sub -v 'orders/#'", "tidings sub 'orders/#' --since earliest --json",
       "tidings sub numbers --cursor-file ~/.numbers-cursor",
     ])
 
-  static func run(_ words: [String]) throws -> Int32 {
-    let arguments = try Arguments(reading: words, for: description)
-    if arguments.has("help") {
-      Console.print(description.helpText)
-      return ExitCode.ok
-    }
+  static func run(_ arguments: Arguments) throws -> Int32 {
     for filter in arguments.operands {
       do throws(TopicError) {
         _ = try Filter(filter)
@@ -49,10 +44,12 @@ enum SubCommand {
     }
     var request = SubscriptionRequest(filters: arguments.operands, start: try start(arguments), retained: arguments.has("retained"))
     request.wantsNewest = arguments.has("newest")
-    let printer = EventPrinter(style: arguments.has("json") ? .json : .payload) { Console.printNotice("tidings: \($0)") }
+    let style: EventPrinter.Style = arguments.has("json") ? .json : arguments.has("verbose") ? .topicAndPayload : .payload
+    let printer = EventPrinter(style: style, terminal: Console.isTerminal ? Output.palette : nil) { Console.printNotice("tidings: \($0)") }
     var generator = SystemRandomNumberGenerator()
+    let node = try NodeConnection(arguments)
     let subscriber = Subscriber(
-      server: try NodeConnection.server(arguments), credentials: try NodeConnection.credentials(arguments), request: request,
+      server: node.server, credentials: node.credentials, request: request,
       cursorFile: arguments.text("cursor-file").map { CursorFile(path: $0) },
       limit: try arguments.number("count", in: 1...Int.max), sink: printer,
       seed: generator.next())

@@ -5,11 +5,10 @@ import JSON
 import Linux
 import Node
 import Server
-import Terminal
 
 /// `tidings token`: creates a token (JWT) that nodes with the same secret, or with the matching public key, accept.
 enum TokenCommand {
-  private static let description = CommandDescription(
+  static let description = CommandDescription(
     name: "tidings token", synopsis: "[OPTION…]", summary: "Create a token with which a client can sign in.",
     options: [
       OptionDescription("secret-file", "FILE", "the secret of the nodes (their --jwt-secret-file)"),
@@ -24,6 +23,7 @@ enum TokenCommand {
       OptionDescription("id", "TEXT", default: "random", "identifier with which the token can be revoked"),
       OptionDescription("issuer", "TEXT", "the issuer, if nodes require one"),
       OptionDescription("audience", "TEXT", "the audience, if nodes require one"),
+      Output.option,
     ],
     notes: ["The rules of the nodes apply as well: what a token allows is added to them."],
     examples: [
@@ -32,16 +32,13 @@ enum TokenCommand {
 
   private static let expiries = TimeSpan.seconds(1)...TimeSpan.seconds(3650 * 24 * 3600)
 
-  static func run(_ words: [String]) throws -> Int32 {
-    let arguments = try Arguments(reading: words, for: description)
-    if arguments.has("help") {
-      Console.print(description.helpText)
-      return ExitCode.ok
-    }
+  static func run(_ arguments: Arguments) throws -> Int32 {
     let claims = try claims(arguments)
     guard let token = try signer(arguments).sign(claims: claims) else { throw UsageError("the key cannot sign tokens") }
-    Console.print(token + "\n")
-    return ExitCode.ok
+    return Output.result(token + "\n", arguments) {
+      $0.member("token", token)
+      $0.member("claims", json: claims)
+    }
   }
 
   private static func signer(_ arguments: Arguments) throws(UsageError) -> TokenSigner {

@@ -30,7 +30,7 @@ public enum ClientError: Error, Hashable, Sendable {
   public var hint: String? {
     switch self {
     case .unresolvable, .unreachable:
-      "start a node with 'tidings serve', or connect to another one with --url or TIDINGS_URL"
+      "start a node with 'tidings serve', or connect to another one with --url, TIDINGS_URL or 'tidings context'"
     case .notSecure:
       "check that the URL has the name in the node's certificate; if your own authority has signed it, use --ca FILE or TIDINGS_CA"
     case .malformedResponse: "check that this is the address of a Tidings node"

@@ -55,6 +55,9 @@ public enum RequestTarget {
     return buffer.bytes.text(0..<buffer.count)
   }
 
+  /// Returns the path of the thing with this name in a collection.
+  public static func path(_ collection: String, _ name: String) -> String { collection + "/" + percentEncoded(name) }
+
   /// Returns the path of a topic, or of its durable stream. Slashes in the topic are not encoded.
   public static func topicPath(_ topic: String, under prefix: StaticString = "/v1/topics/") -> String {
     var buffer = ByteBuffer()

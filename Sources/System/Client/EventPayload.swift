@@ -1,8 +1,16 @@
 internal import Core
 internal import JSON
 
-/// Extracts the payload of an event.
+/// Extracts the topic and the payload of an event.
 enum EventPayload {
+  static func topic(of json: RawSpan) throws(JSONError) -> String {
+    var reader = JSONObjectReader(json)
+    while let member = try reader.next() {
+      if JSONText.member(member, in: json, isNamed: "topic"), member.kind == .string { return try JSONText.string(json, member.value) }
+    }
+    return ""
+  }
+
   /// Appends the payload of the event in `json` as it was published. An event without payload appends nothing.
   ///
   /// If `data` is a string, the payload is its text. Only if the content type is JSON, the payload is the JSON string with its quotes.

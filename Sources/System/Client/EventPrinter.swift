@@ -7,6 +7,8 @@ public final class EventPrinter: EventSink {
   public enum Style: Sendable {
     /// Only the payload: strings as text, binary data as bytes, other values as JSON.
     case payload
+    /// The topic, a space and the payload.
+    case topicAndPayload
     /// The whole event as JSON. A gap notice is printed as `{"gap":{…}}`.
     case json
   }
@@ -15,29 +17,42 @@ public final class EventPrinter: EventSink {
   static let flushSize = 256 << 10
 
   private let style: Style
+  private let terminal: Palette?
   private let output: Int32
   private let onNotice: (String) -> Void
   private var buffer = ByteBuffer()
 
   /// Creates a printer that writes to the descriptor `output` (default: standard output) and does not close it.
-  public init(style: Style, output: Int32 = 1, onNotice: @escaping (String) -> Void) {
+  ///
+  /// If that is a terminal, `terminal` has its colours, and the control characters of payloads are escaped, except for line breaks and tabs.
+  public init(style: Style, terminal: Palette? = nil, output: Int32 = 1, onNotice: @escaping (String) -> Void) {
     self.style = style
+    self.terminal = terminal
     self.output = output
     self.onNotice = onNotice
   }
 
   public func writeEvent(_ json: UnsafeRawBufferPointer) throws(ClientError) {
-    switch style {
-    case .json: buffer.append(compacting: json.bytes)
-    case .payload:
-      do throws(JSONError) {
-        try EventPayload.append(of: json.bytes, into: &buffer)
-      } catch {
-        throw .malformedResponse("an event is not valid: \(error)")
+    do throws(JSONError) {
+      if style == .topicAndPayload {
+        buffer.append(text: (terminal ?? .plain).topic(try EventPayload.topic(of: json.bytes).printable()) + " ")
       }
+      if terminal == nil {
+        try EventPrinter.append(json, as: style, to: &buffer)
+      } else {
+        var raw = ByteBuffer()
+        try EventPrinter.append(json, as: style, to: &raw)
+        buffer.append(text: raw.freeze().text.printable(keeping: ["\n", "\t"]))
+      }
+    } catch {
+      throw .malformedResponse("an event is not valid: \(error)")
     }
     buffer.append(UInt8(ascii: "\n"))
     if buffer.count >= EventPrinter.flushSize { try flush() }
+  }
+
+  private static func append(_ event: UnsafeRawBufferPointer, as style: Style, to buffer: inout ByteBuffer) throws(JSONError) {
+    if style == .json { buffer.append(compacting: event.bytes) } else { try EventPayload.append(of: event.bytes, into: &buffer) }
   }
 
   public func writeGap(_ json: UnsafeRawBufferPointer) throws(ClientError) {

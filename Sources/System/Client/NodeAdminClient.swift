@@ -15,7 +15,7 @@ public struct NodeAdminClient {
   /// Sends the request and returns the identifier of the node. `node` is a name or an identifier.
   public func request(_ action: Action, for node: String) throws(ClientError) -> String {
     let path = "/v1/cluster/nodes/\(RequestTarget.percentEncoded(node))/\(action.rawValue)"
-    let response = try ResponseDocument.parse(try client.performExpectingSuccess(ClientRequest(.post, path)))
+    let response = try client.send(.post, path).document()
     guard let identity = response["node"]?.string else { throw .malformedResponse("it does not name the node") }
     return identity
   }
@@ -37,7 +37,7 @@ public struct NodeAdminClient {
   }
 
   public func progress(of identity: String) throws(ClientError) -> Progress {
-    let status = try ResponseDocument.parse(try ClusterStatus.fetch(client))
+    let status = try ClusterStatus.fetch(client).document()
     var progress = Progress()
     for shard in status["shards"]?.array ?? [] {
       if shard["leader"]?.string == identity { progress.ledShards += 1 }

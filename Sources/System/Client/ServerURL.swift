@@ -23,17 +23,6 @@ public struct ServerURL: Hashable, Sendable {
     self.basePath = basePath
   }
 
-  /// Returns the address from the option, otherwise from the variable `TIDINGS_URL`, otherwise the default.
-  public static func choose(option: String?, environment: [String: String]) throws(TextParseError) -> ServerURL {
-    if let option { return try ServerURL(reading: option) }
-    guard let variable = environment["TIDINGS_URL"], !variable.isEmpty else { return .defaultURL }
-    do {
-      return try ServerURL(reading: variable)
-    } catch {
-      throw TextParseError("TIDINGS_URL: \(error)")
-    }
-  }
-
   /// The rest of the path after `basePath`, to request exactly the address that was written as `text`.
   public func target(of text: String) -> String { text.hasSuffix("/") || basePath.isEmpty ? "/" : "" }
 

@@ -5,26 +5,27 @@ public struct TextTable: Sendable {
 
   public init(_ columns: [String]) { self.columns = columns }
 
-  /// Adds a row. Missing cells are left empty, and surplus cells are ignored.
+  /// Adds a row. Missing cells are left empty, surplus cells are ignored, and control characters are escaped.
   public mutating func add(_ cells: [String]) {
-    var row = Array(cells.prefix(columns.count))
+    var row = cells.prefix(columns.count).map { $0.printable() }
     while row.count < columns.count { row.append("") }
     rows.append(row)
   }
 
   /// The table as lines of text. Without rows, only the headings.
-  public var text: String {
+  public func text(_ palette: Palette = .plain) -> String {
     let all = [columns.map { $0.uppercased() }] + rows
     let widths = columns.indices.map { column in all.map { TextTable.width($0[column]) }.max() ?? 0 }
     let isNumeric = columns.indices.map { column in
       rows.contains { !$0[column].isEmpty } && rows.allSatisfy { TextTable.isNumber($0[column]) }
     }
     var text = ""
-    for row in all {
+    for (index, row) in all.enumerated() {
       var line = ""
       for (column, cell) in row.enumerated() {
         let padding = String(repeating: " ", count: widths[column] - TextTable.width(cell))
-        line += (isNumeric[column] ? padding + cell : cell + padding) + (column + 1 < row.count ? "  " : "")
+        let shown = index == 0 ? palette.heading(cell) : columns[column] == "state" ? palette.state(cell) : cell
+        line += (isNumeric[column] ? padding + shown : shown + padding) + (column + 1 < row.count ? "  " : "")
       }
       while line.last == " " { line.removeLast() }
       text += line + "\n"

@@ -14,7 +14,7 @@ public struct TopicDeletion {
     var found: Set<String> = []
     var position: String? = ""
     while let current = position {
-      let page = try ResponseDocument.parse(client.performExpectingSuccess(ClientRequest(.get, "/v1/topics?\(query)\(current)")))
+      let page = try client.send(.get, "/v1/topics?\(query)\(current)").document()
       guard let topics = page["topics"]?.array else { throw .malformedResponse("it has no topics") }
       found.formUnion(topics.compactMap(\.string))
       position = (page["cursor"]?.string).map { "&cursor=" + $0 }

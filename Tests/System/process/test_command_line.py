@@ -12,10 +12,11 @@ import time
 import unittest
 
 from harness.node import BINARY, Node, free_port, until
+from harness.terminal import VARIABLES, on_terminal
 
 
 def run(*arguments, input=None, timeout=30, environment=None):
-    done = subprocess.run([str(BINARY), *arguments], input=input, capture_output=True, text=True, timeout=timeout, env={**os.environ, **(environment or {})})
+    done = subprocess.run([str(BINARY), *arguments], input=input, capture_output=True, text=True, timeout=timeout, env={**VARIABLES, **(environment or {})})
     return done.returncode, done.stdout, done.stderr
 
 
@@ -45,13 +46,19 @@ class UsageTests(unittest.TestCase):
             (["fly"], "fly"), (["serve", "--prot", "1"], "--prot"), (["serve", "--http"], "--http"), (["serve", "--http", "nonsense"], "--http"), (["serve", "--http", "127.0.0.1:99999"], "--http"),
             (["serve", "--shards", "0"], "--shards"), (["serve", "--shards", "many"], "--shards"), (["serve", "--retention", "soon"], "--retention"), (["serve", "--durability", "maybe"], "--durability"),
             (["serve", "--auth", "jwt"], "--auth"), (["serve", "--https", "127.0.0.1:1"], "--https"), (["serve", "--role", "edge"], "--join"), (["serve", "extra"], "extra"), (["sub"], "FILTER"), (["sub", "a/#/b"], "last level"),
-            (["pub"], "TOPIC"), (["pub", "a/+", "x"], "wildcards"), (["sub", "a", "--since", "yesterday"], "--since"), (["sub", "a", "--cursor", "x"], "cursor"), (["status", "--url", "ftp://a"], "ftp"), (["status", "--ready", "--json"], "--json"),
+            (["pub"], "TOPIC"), (["pub", "a/+", "x"], "wildcards"), (["sub", "a", "--since", "yesterday"], "--since"), (["sub", "a", "--cursor", "x"], "cursor"), (["status", "--url", "ftp://a"], "ftp"), (["status", "--ready", "--watch"], "--watch"),
             (["pub", "a"], "empty"), (["sub", "a", "--consumer", "c", "--last", "2"], "--consumer"), (["sub", "a", "--consumer", "c", "--since", "yesterday"], "--since"),
+            (["consumers", "rest", "c"], "'reset'?"), (["consumers", "show"], "NAME"), (["consumers", "delete", "c", "--since", "1h"], "--since"), (["status", "--context", "none"], "'none'"),
         ]:
             with self.subTest(" ".join(arguments)):
                 code, out, err = run(*arguments)
                 self.assertEqual((code, out), (2, ""), err)
                 self.assertIn(expected, err)
+
+    def test_json_everywhere(self):
+        """Every command that prints a result has --json"""
+        for command in set(re.findall(r"^  tidings ([a-z-]+)", run("--help")[1], re.MULTILINE)) - {"serve", "completion"}:
+            self.assertIn(" --json ", run(command, "--help")[1], command)
 
     def test_no_node(self):
         """If no node is running, client commands exit with 1 and say how to start one"""
@@ -194,6 +201,25 @@ class CommandTests(unittest.TestCase):
         code, out, _ = self.run_here("sub", "line/many", "--last", "3", "-n", "3")
         self.assertEqual(out, "997\n998\n999\n")
 
+    def test_topics_and_control_characters(self):
+        """`sub -v` prints topics. A terminal gets colours, unless NO_COLOR is set, and never the control characters of a message."""
+        self.run_here("publish", "verbose/a", "red\x1b[31m\n2")
+        words = ["subscribe", "-v", "verbose/#", "--since", "earliest", "-n", "1", "--url", self.node.url]
+        self.assertEqual(run(*words)[1], "verbose/a red\x1b[31m\n2\n")
+        self.assertEqual(on_terminal(*words), (0, "\x1b[36mverbose/a\x1b[0m red\\u001b[31m\n2\n"))
+        self.assertEqual(on_terminal(*words, NO_COLOR="1"), (0, "verbose/a red\\u001b[31m\n2\n"))
+
+    def test_delete_asks(self):
+        """On a terminal, `delete` says how much it will delete, and does so only after a yes"""
+        for topic in ("asked/a", "asked/b", "asked/b"):
+            self.node.publish(topic, "12345")
+        code, shown = on_terminal("delete", "asked/#", "--url", self.node.url, typed="\n")
+        self.assertEqual(code, 1)
+        self.assertIn("  asked/a\n  asked/b\nDelete 2 topics with", shown)
+        self.assertEqual(self.run_here("delete", "asked/#", "--dry-run", "--json")[1], '{"topic":"asked/a"}\n{"topic":"asked/b"}\n')
+        self.assertEqual(on_terminal("delete", "asked/a", "--yes", "--json", "--url", self.node.url), (0, '{"deleted":1}\n'))
+        self.assertIn("1 topic deleted", on_terminal("delete", "asked/#", "--url", self.node.url, typed="y\n")[1])
+
     def test_options_of_publish(self):
         """`pub` sets type, event, retention, idempotency key and condition, and checks JSON before it publishes"""
         response = json.loads(self.run_here("pub", "opt/a", '{"x":1}', "--type", "application/json", "--event", "made", "--retain", "--key", "k", "--json")[1])
@@ -266,6 +292,30 @@ class CommandTests(unittest.TestCase):
                 events += [event["data"] for event in response["events"]]
                 cursor = f"cursor={response['cursor']}"
             self.assertEqual(events, [str(number) for number in range(2000)])
+
+
+class ContextTests(unittest.TestCase):
+    def test_context(self):
+        """A context saves address and credentials in a private file. Its credentials go to no other address unless you name it."""
+        with tempfile.TemporaryDirectory() as home:
+            def tidings(*words, **variables):
+                return run(*words, environment={"XDG_CONFIG_HOME": "", "HOME": home, **variables})
+            secret = pathlib.Path(home, "secret")
+            secret.write_text("s" * 32)
+            token = json.loads(tidings("token", "--secret-file", str(secret), "--user", "ann", "--publish", "a", "--json")[1])["token"]
+            with Node("--jwt-secret-file", str(secret)) as node:
+                self.assertEqual(tidings("context", "save", "other", "--url", f"127.0.0.1:{free_port()}", "--user", "bob", TIDINGS_PASSWORD="hidden")[0], 0)
+                self.assertEqual(tidings("context", "save", "here", "--url", node.url, TIDINGS_TOKEN=token)[0], 0)
+                self.assertEqual(pathlib.Path(home, ".config/tidings/contexts.json").stat().st_mode & 0o777, 0o600)
+                self.assertEqual(tidings("pub", "a", "1")[0], 0)
+                for refused in (tidings("pub", "a", "1", "--url", node.url), tidings("pub", "a", "1", TIDINGS_URL=node.url), tidings("pub", "a", "1", "--token", "x")):
+                    self.assertIn("HTTP 401", refused[2])
+                tidings("context", "use", "other")
+                self.assertIn("cannot reach", tidings("pub", "a", "1")[2])
+                self.assertEqual(tidings("pub", "a", "1", "--context", "here", TIDINGS_URL="ftp://a", TIDINGS_TOKEN="x")[0], 0)
+            self.assertRegex(tidings("context")[1], r"^NAME .*\nhere +\S+ +token\nother +\S+ +password of bob +yes\n$")
+            tidings("context", "delete", "other")
+            self.assertEqual(json.loads(tidings("context", "--json")[1]), {"name": "here", "url": node.url, "credentials": "token", "current": False})
 
 
 class StandaloneTests(unittest.TestCase):

@@ -66,7 +66,7 @@ class DocumentationTests(unittest.TestCase):
         self.assertIn("serve", commands)
         for command in commands:
             self.assertIn(f"## tidings {command}", text)
-        for words in [["pub"], ["sub"], ["consumers"], ["owned"], ["status"]]:
+        for words in [[command] for command in commands if command not in ("serve", "check", "passwd")]:
             for option in self.options(*words):
                 self.assertIn(f"`{option}", text, " ".join(words))
 

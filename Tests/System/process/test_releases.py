@@ -76,7 +76,7 @@ def test_wheel(release, tmp_path):
     run(tmp_path / "bin/python", "-c", program, cwd=tmp_path, env={"PATH": os.devnull})
 
 
-@pytest.mark.parametrize(("line", "expected"), [("tidings stat", "status"), ("tidings serve --drain-w", "--drain-window"), ("tidings consumers res", "reset")])
+@pytest.mark.parametrize(("line", "expected"), [("tidings stat", "status"), ("tidings serve --drain-w", "--drain-window"), ("tidings consumers res", "reset"), ("tidings subscribe --verb", "--verbose")])
 def test_completions(prefix, line, expected):
     """The completions know the commands, their actions and their options"""
     script = 'source "$0"; COMP_WORDS=($1); COMP_CWORD=$((${#COMP_WORDS[@]} - 1)); _tidings; echo "${COMPREPLY[@]}"'

@@ -3,35 +3,35 @@ import Core
 import Feeds
 import Glibc
 import HTTP
+import JSON
 import Node
 import Terminal
 
 /// `tidings backup`: copies the state and the messages of all shards from a running cluster.
 enum BackupCommand {
-  private static let description = CommandDescription(
+  static let description = CommandDescription(
     name: "tidings backup", synopsis: "[OPTION…] PLACE", summary: "Copy everything that a running cluster stores to a folder or to S3.",
     options: BackupOptions.options + NodeConnection.options, operands: 0...1,
     notes: [BackupOptions.note, "Each backup needs a PLACE of its own. With access control, you must be an administrator."],
     examples: ["tidings backup /mnt/backups/monday", "tidings backup s3://backups/tidings/monday --url https://tidings.example"])
 
-  static func run(_ words: [String]) throws -> Int32 {
-    let arguments = try Arguments(reading: words, for: description)
-    if arguments.has("help") {
-      Console.print(description.helpText)
-      return ExitCode.ok
-    }
+  static func run(_ arguments: Arguments) throws -> Int32 {
     let (store, timeout) = (try BackupOptions.store(arguments), try BackupOptions.timeout(arguments))
     let place = arguments.operands[0]
+    let node = try NodeConnection(arguments)
     let client = HTTPClient(
-      server: try NodeConnection.server(arguments), credentials: try NodeConnection.credentials(arguments),
+      server: node.server, credentials: node.credentials,
       timeout: min(timeout, HTTPClient.defaultTimeout), maximumResponse: BackupOptions.maximumFileBytes)
     guard try store.read(BackupManifest.name) == nil else { throw BackupError("\(place) has a backup already; choose another place") }
     guard try store.read(RestoreCommand.formatName) == nil else { throw BackupError("\(place) is a data directory; choose another place") }
     let backup = BackupWriter(from: client, to: store, timeout: timeout)
     do {
       let manifest = try backup.run()
-      Console.print("\(place): \(manifest.shards.count) shards as of \(manifest.time), \(ByteSize.rounded(backup.bytes))\n")
-      return ExitCode.ok
+      return Output.result("\(place): \(manifest.shards.count) shards as of \(manifest.time), \(ByteSize.rounded(backup.bytes))\n", arguments) {
+        $0.member("shards", manifest.shards.count)
+        $0.member("time", manifest.time)
+        $0.member("bytes", backup.bytes)
+      }
     } catch {
       Console.show(problem: "no backup was made: \(error)", hint: (error as? ClientError)?.hint ?? "")
       do throws(BackupError) { try backup.removeFiles() } catch {

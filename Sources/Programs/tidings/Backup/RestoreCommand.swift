@@ -1,6 +1,7 @@
 import Core
 import Disks
 import Glibc
+import JSON
 import Linux
 import Node
 import Restore
@@ -13,11 +14,12 @@ enum RestoreCommand {
   /// Without this file, no node starts with a directory that has other files.
   static let formatName = "format"
 
-  private static let description = CommandDescription(
+  static let description = CommandDescription(
     name: "tidings restore", synopsis: "--data DIR [OPTION…] PLACE", summary: "Create a data directory from a backup.",
     options: [
       OptionDescription("data", "DIR", "the data directory to create; it must be empty or new"),
       OptionDescription("shards", "COUNT", default: "as in the backup", "the number of shards of the new cluster"),
+      Output.option,
     ] + BackupOptions.options, operands: 0...1,
     notes: [
       BackupOptions.note,
@@ -25,26 +27,26 @@ enum RestoreCommand {
     ],
     examples: ["tidings restore --data /var/lib/tidings /mnt/backups/monday", "tidings restore --data new --shards 64 s3://backups/tidings/monday"])
 
-  static func run(_ words: [String]) throws -> Int32 {
-    let arguments = try Arguments(reading: words, for: description)
-    if arguments.has("help") {
-      Console.print(description.helpText)
-      return ExitCode.ok
-    }
+  static func run(_ arguments: Arguments) throws -> Int32 {
     guard let path = arguments.text("data"), !path.isEmpty else { throw UsageError("--data is missing", hint: "add --data DIR") }
     let shardCount = try arguments.number("shards", in: 1...Cursor.maximumPositions)
     let store = try BackupOptions.store(arguments)
     do {
-      Console.print(try restore(from: store, named: arguments.operands[0], to: path, shardCount: shardCount))
-      return ExitCode.ok
+      let (messages, shards, time) = try restore(from: store, named: arguments.operands[0], to: path, shardCount: shardCount)
+      return Output.result("\(path): \(messages) messages in \(shards) shards as of \(time)\n", arguments) {
+        $0.member("messages", Int(clamping: messages))
+        $0.member("shards", shards)
+        $0.member("time", time)
+      }
     } catch {
       Console.show(problem: "nothing was restored: \(error)", hint: "")
       return ExitCode.failed
     }
   }
 
-  /// Returns a summary.
-  private static func restore(from store: any BackupStore, named place: String, to path: String, shardCount: Int?) throws -> String {
+  private static func restore(from store: any BackupStore, named place: String, to path: String, shardCount: Int?) throws -> (
+    messages: UInt64, shards: Int, time: String
+  ) {
     let content = try Folder.list(path)
     if let name = content?.first(where: { $0 != "lost+found" }) {
       let advice = name == unfinishedName ? "if no other restore is running, delete this folder" : "choose an empty or a new directory"
@@ -74,7 +76,7 @@ enum RestoreCommand {
       try Folder.sync(path)
     }
     try Folder.remove(unfinished)
-    return "\(path): \(messages) messages in \(identity.shards) shards as of \(manifest.time)\n"
+    return (messages, identity.shards, manifest.time)
   }
 
   private static func shards(of manifest: BackupManifest, in store: any BackupStore) throws -> [ShardBackup] {

@@ -26,13 +26,4 @@ struct ServerURLTests {
   func refused(text: String) {
     #expect(throws: TextParseError.self) { try ServerURL(reading: text) }
   }
-
-  @Test("--url overrides TIDINGS_URL, which overrides the default address")
-  func choice() throws {
-    let environment = ["TIDINGS_URL": "http://b:2"]
-    #expect(try ServerURL.choose(option: "http://a:1", environment: environment).host == "a")
-    #expect(try ServerURL.choose(option: nil, environment: environment).host == "b")
-    #expect(try ServerURL.choose(option: nil, environment: [:]) == .defaultURL)
-    #expect(throws: TextParseError.self) { try ServerURL.choose(option: nil, environment: ["TIDINGS_URL": "ftp://b"]) }
-  }
 }

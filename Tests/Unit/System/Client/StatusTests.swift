@@ -1,4 +1,5 @@
 import Core
+import JSON
 import Testing
 
 @testable import Client
@@ -14,8 +15,8 @@ struct StatusTests {
     var table = TextTable(["name", "count", "note"])
     table.add(["a", "1", "x"])
     table.add(["longer é", "1000"])
-    #expect(table.text == "NAME      COUNT  NOTE\na             1  x\nlonger é   1000\n")
-    #expect(TextTable(["a"]).text == "A\n")
+    #expect(table.text() == "NAME      COUNT  NOTE\na             1  x\nlonger é   1000\n")
+    #expect(TextTable(["a"]).text() == "A\n")
   }
 
   @Test("The status shows the cluster, its nodes and its shards, with the names of the nodes")
@@ -54,16 +55,27 @@ struct StatusTests {
   @Test("Uptime is shown with its two largest units")
   func uptime() {
     let known: [(Int?, String)] = [(nil, ""), (0, "0s"), (59, "59s"), (60, "1m"), (3661, "1h 1m"), (3601, "1h"), (90_061, "1d 1h"), (-1, "")]
-    for (seconds, text) in known { #expect(ClusterStatus.uptime(seconds) == text) }
+    for (seconds, text) in known { #expect(ValueText.duration(seconds) == text) }
   }
 
-  @Test("Consumers are listed with all members that the node sends")
-  func consumers() throws {
-    let list = response(#"{"consumers":[{"name":"a","filters":["x/#","y"],"behind":12},{"name":"bb","cursor":"v1~0123456789ab"}]}"#)
+  @Test("Characters that control a terminal are shown as text, and colours do not move the columns")
+  func controlCharacters() throws {
+    var table = TextTable(["state", "name"])
+    table.add(["ok", "é\u{1b}[2J\n\u{9b}\u{202e}"])
     #expect(
-      try ConsumerClient.table(of: [list]) == "NAME  FILTERS  BEHIND  CURSOR\na     x/#, y       12\nbb                     v1~0123456789ab\n")
-    #expect(try ConsumerClient.details(of: response(#"{"name":"a","idle":true,"gone":null}"#)) == "name  a\nidle  yes\ngone  \n")
-    #expect(ConsumerClient.path("a/b") == "/v1/consumers/a%2Fb")
+      table.text(Palette(isOn: true)) == "\u{1b}[1mSTATE\u{1b}[0m  \u{1b}[1mNAME\u{1b}[0m\n\u{1b}[32mok\u{1b}[0m     é\\u001b[2J\\n\\u009b\\u202e\n")
+    #expect(ValueText.details(try response(#"{"name":"a\r","idle":true,"gone":null}"#).document()) == "name  a\\u000d\nidle  yes\ngone  \n")
+  }
+
+  @Test("A list continues after short pages, stops at its limit, and names all that did not answer")
+  func paging() throws {
+    let pages = [#"{"items":[1],"next":"a","missing":["x"]}"#, #"{"items":[],"next":"b","missing":["y","x"]}"#, #"{"items":[2, 3],"next":"c"}"#]
+    let server = ScriptedServer([pages.map { ScriptedServer.response($0) }])
+    var items: [String] = []
+    let client = HTTPClient(server: ServerURL(host: "127.0.0.1", port: server.port))
+    let end = try client.list("/l", [("search", "a/b"), ("owner", nil)], limit: 3) { items.append($1.text) }
+    #expect(items == ["1", "2", "3"] && end == ListEnd(isCut: true, missing: ["x", "y"]))
+    #expect(server.requests[2].hasPrefix("GET /l?search=a%2Fb&limit=2&after=b "))
   }
 
   @Test("A consumer is reset to a cursor, or to a time, which is resolved for its topics")
@@ -72,13 +84,12 @@ struct StatusTests {
     let shown = ScriptedServer.response(#"{"name":"c","topics":["a/#"]}"#, extra: "Connection: close\r\n")
     let stream = ScriptedServer.stream("retry: 5\n\nid: v1~0123456789ab~0.7\n\nid: v1~0123456789ab~0.8\ndata: {}\n\n")
     let server = ScriptedServer([[shown], [stream], [moved]])
-    let commands = ConsumerClient(client: HTTPClient(server: ServerURL(host: "127.0.0.1", port: server.port)))
-    #expect(try commands.reset("c", to: .since("earliest")).isSuccess)
+    let commands = ConsumerClient(client: HTTPClient(server: ServerURL(host: "127.0.0.1", port: server.port)), name: "c/d")
+    #expect(try commands.reset(to: .since("earliest")).isSuccess)
     let requests = server.requests
-    #expect(requests[0].hasPrefix("GET /v1/consumers/c "))
+    #expect(requests[0].hasPrefix("GET /v1/consumers/c%2Fd "))
     #expect(requests[1].hasPrefix("GET /v1/events?topic=a%2F%23&format=json&since=earliest "))
-    #expect(requests[2].hasPrefix("POST /v1/consumers/c/ack "))
+    #expect(requests[2].hasPrefix("POST /v1/consumers/c%2Fd/ack "))
     #expect(requests[2].hasSuffix(#"{"cursor":"v1~0123456789ab~0.7","reset":true}"#))
-    #expect(ConsumerClient.resetRequest("c", to: "x").body?.text == #"{"cursor":"x","reset":true}"#)
   }
 }

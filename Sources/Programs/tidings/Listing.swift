@@ -1,0 +1,70 @@
+import Client
+import Core
+import Glibc
+import JSON
+import Linux
+import Node
+import Terminal
+
+/// Prints a management list of the cluster: as a table, or with `--json` as one item per line.
+struct Listing {
+  struct Column {
+    let heading: String
+    /// Gets an item, parsed and as the node wrote it.
+    let cell: @Sendable (JSONValue, Bytes) -> String
+  }
+
+  /// The rows on a terminal, unless `--limit` asks for more. A list can have a million.
+  private static let terminalRows = 100
+
+  static let limit = OptionDescription("limit", "COUNT", letter: "n", default: "\(terminalRows) on a terminal, else all", "the most rows to print")
+  static let options = [OptionDescription("search", "TEXT", "only the rows that contain this text"), limit]
+
+  let path: String
+  /// What the list has, in the plural.
+  let noun: String
+  /// Columns that are empty in all rows are left out. Without columns, each field of the items is one.
+  var columns: [Column] = []
+  var shape = ListShape.management
+
+  func print(_ arguments: Arguments, _ query: QueryParameters = []) throws -> Int32 {
+    let limit = try arguments.number("limit", in: 1...Int.max) ?? (Console.isTerminal ? Listing.terminalRows : .max)
+    var columns = self.columns
+    var (rows, count) = ([[String]](), 0)
+    let end = try NodeConnection.client(arguments).list(path, query + arguments.query("search"), shape: shape, limit: limit) { item, json in
+      count += 1
+      if arguments.has("json") {
+        guard Output.print(json: json) else { throw ClientError.output(reason: String(cString: strerror(errno))) }
+        return
+      }
+      for field in self.columns.isEmpty ? item.object?.members ?? [] : [] where !columns.contains(where: { $0.heading == field.name }) {
+        columns.append(Column(field.name))
+      }
+      rows.append(columns.map { $0.cell(item, json) })
+    }
+    if !rows.isEmpty {
+      let used = columns.indices.filter { index in rows.contains { index < $0.count && !$0[index].isEmpty } }
+      var table = TextTable(used.map { columns[$0].heading })
+      for row in rows { table.add(used.filter { $0 < row.count }.map { row[$0] }) }
+      Console.print(table.text(Output.palette))
+    } else if !arguments.has("json"), end.missing.isEmpty {
+      Console.printNotice("no \(noun) found")
+    }
+    if end.isCut { Console.printNotice("there may be more than these \(count); --limit sets the number") }
+    return Output.exitCode(missing: end.missing)
+  }
+
+  /// Formats a time as its distance from now: `5m 3s ago`, `in 2h`.
+  static func relativeTime(_ value: JSONValue?) -> String {
+    guard let time = value?.string.flatMap({ WallTime(timestamp: $0) }) else { return "" }
+    let seconds = Int((time.milliseconds - SystemClock.wall().milliseconds) / 1000)
+    return seconds > 0 ? "in \(ValueText.duration(seconds))" : "\(ValueText.duration(-seconds)) ago"
+  }
+}
+
+extension Listing.Column {
+  /// Creates a column that shows one field of the items.
+  init(_ field: String, as heading: String? = nil, _ format: @escaping @Sendable (JSONValue?) -> String = ValueText.plain) {
+    self.init(heading: heading ?? field) { item, _ in format(item[field]) }
+  }
+}
