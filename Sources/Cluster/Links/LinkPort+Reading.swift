@@ -105,7 +105,7 @@ extension LinkPort {
       if span >= .zero, span <= settings.silenceLimit { connection.roundTrip = span }
     case .disconnect(let disconnect): handlePeerDisconnect(disconnect, on: connection)
     case .hello, .gossipRequest, .gossipReply: handleInvalidData(connection, .contradiction)
-    case .replica, .heartbeats, .request, .reply, .formation, .order, .statusRequest, .statusReply:
+    case .replica, .heartbeats, .request, .reply, .formation, .order, .statusRequest, .statusReply, .question:
       if let peer = connection.peer { host.received(message, from: peer) }
     }
   }

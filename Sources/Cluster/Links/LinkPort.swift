@@ -158,23 +158,25 @@ public final class LinkPort {
     return queued < limit / 4 || (queued < limit && !message.isUnstored)
   }
 
-  /// Sends a page of the status on the connection of the request, unless it would take the last quarter of its lane. The peer asks
-  /// again every second, so a large status must not close the connection.
-  public func offer(status page: Bytes, ticket: UInt64, on id: ConnectionID) {
-    guard let connection = connections[id.key], connection.phase == .linked else { return }
-    let message = NodeMessage.statusReply(ticket: ticket, page)
-    guard connection.channel!.queued(message.lane) + page.count <= settings.limit(of: message.lane) / 4 * 3 else {
+  /// Sends a message with about this many bytes, unless it would take the last quarter of its lane. It is for what the peer can do without, such
+  /// as a page of the status, which must not close the connection. Returns whether it was queued.
+  @discardableResult
+  public func offer(_ message: NodeMessage, bytes: Int, on id: ConnectionID) -> Bool {
+    guard let connection = connections[id.key], connection.phase == .linked else { return false }
+    guard connection.channel!.queued(message.lane) + bytes <= settings.limit(of: message.lane) / 4 * 3 else {
       counts.overflows += 1
-      return
+      return false
     }
-    enqueue(message, on: connection)
+    return enqueue(message, on: connection)
   }
 
-  /// Whether this node has an open link that it can `send` on.
-  public func isLinked(to node: NodeID) -> Bool {
-    guard let key = dialByNode[node], let link = dials[key]?.connection else { return false }
-    return connections[link]?.phase == .linked
+  /// The open link that this node can `send` on, if it has one.
+  public func link(to node: NodeID) -> ConnectionID? {
+    guard let key = dialByNode[node], let link = dials[key]?.connection, connections[link]?.phase == .linked else { return nil }
+    return ConnectionID(key: link)
   }
+
+  public func isLinked(to node: NodeID) -> Bool { link(to: node) != nil }
 
   /// Adds the message to the end of its lane.
   @discardableResult

@@ -30,6 +30,7 @@ public enum NodeMessage: Sendable {
   case statusReply(ticket: UInt64, Bytes)
   /// Changes a node's replica of a shard.
   case order(ShardID, PlacementOrder)
+  indirect case question(QuestionMessage)
 
   public var kind: WireKind {
     switch self {
@@ -47,6 +48,7 @@ public enum NodeMessage: Sendable {
     case .statusRequest: .statusRequest
     case .statusReply: .statusReply
     case .order: .order
+    case .question: .question
     }
   }
 
@@ -75,7 +77,7 @@ public enum NodeMessage: Sendable {
       case .feature(let reply): reply.isBulk ? .bulk : .live
       case .read, .history, .owned: .bulk
       }
-    case .statusRequest, .statusReply: .bulk
+    case .statusRequest, .statusReply, .question: .bulk
     }
   }
 
@@ -93,7 +95,7 @@ public enum NodeMessage: Sendable {
     switch self {
     case .replica(let shard, _), .request(let shard, _), .order(let shard, _): shard
     case .reply(_, let reply): reply.shard
-    case .hello, .disconnect, .ping, .pong, .heartbeats, .gossipRequest, .gossipReply, .formation, .statusRequest, .statusReply: nil
+    case .hello, .disconnect, .ping, .pong, .heartbeats, .gossipRequest, .gossipReply, .formation, .statusRequest, .statusReply, .question: nil
     }
   }
 }

@@ -85,4 +85,5 @@ public enum WireKind: UInt8, Hashable, Sendable, CaseIterable {
   case statusRequest = 12
   case statusReply = 13
   case order = 14
+  case question = 15
 }

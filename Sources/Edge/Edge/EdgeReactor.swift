@@ -103,6 +103,11 @@ public final class EdgeReactor: EdgeState {
   /// Call this every second, and soon after the status of the cluster has changed.
   public func statusChanged() { for notify in registry.statusChanged { notify() } }
 
+  /// Passes a `ClusterQuestion` to its plug-in. The reply is nil if there is no valid answer.
+  public func answer(tag: UInt8, _ question: Bytes, reply: @escaping (Bytes?) -> Void) {
+    if let answer = registry.questions[tag] { answer(question, reply) } else { reply(nil) }
+  }
+
   // MARK: Access
 
   /// The operator has changed who may do what. Clients lose what they no longer may, a few in each turn.
@@ -289,6 +294,14 @@ extension EdgeReactor: EdgeCommands {
 
   public func publish(encoded record: UnsafeRawBufferPointer, _ ticket: Ticket) { publishing.enqueue(encoded: record, ticket) }
   public func hasRoom(for bytes: Int, in shard: ShardID) -> Bool { publishing.hasRoom(for: bytes, in: shard) }
+
+  public func publishEvent(_ type: String, on topic: String, _ json: Bytes, isStored: Bool) {
+    guard !settings.isForming else { return }
+    NewMessage.with(topic: Bytes(topic), type: Bytes(type), contentType: Bytes("application/json"), payload: json) { message in
+      message.draft.flags = isStored ? [.text, .json] : [.text, .json, .unstored]
+      if isStored { publishing.enqueue(&message, owner: .implicit, .none) } else { publishing.unstored.append(message, .none, at: wallTime) }
+    }
+  }
 
   public func accept(_ socket: any CarriedSocket, within carrier: Client, speaking listener: ListenerProtocol) {
     accept(sockets.add(socket, within: carrier.connection), speaking: listener)

@@ -59,6 +59,9 @@ public protocol EdgeCommands: EdgeState, EdgeClock {
   func ask(_ shard: ShardID, _ request: ShardRequest)
   /// Publishes a record that is already encoded. The result comes to `Registry.receive`.
   func publish(encoded record: UnsafeRawBufferPointer, _ ticket: Ticket)
+  /// Publishes an event of the node itself on a topic that begins with `$tidings/`, where no client can publish. The caller limits the rate.
+  /// The event is lost if its shard cannot accept it.
+  func publishEvent(_ type: String, on topic: String, _ json: Bytes, isStored: Bool)
   /// Whether records of this size join the shard's earlier ones in one batch. A shard refuses each batch on its own.
   func hasRoom(for bytes: Int, in shard: ShardID) -> Bool
 
@@ -71,6 +74,8 @@ extension EdgeCommands {
   public func ask(_ shard: ShardID, _ ticket: Ticket, _ operation: ShardRequest.Operation) {
     ask(shard, ShardRequest(edge: id, ticket: ticket, operation))
   }
+
+  public func publishEvent(_ type: String, on topic: String, _ json: Bytes) { publishEvent(type, on: topic, json, isStored: true) }
 
   /// Returns a number in `0 ..< bound`.
   public func randomNumber(below bound: Int) -> Int { Int((randomNumber() >> 11) % UInt64(bound)) }

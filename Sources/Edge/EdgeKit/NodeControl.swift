@@ -10,6 +10,8 @@ public protocol NodeControl: AnyObject {
   /// The metrics, in Prometheus' text format.
   func metrics(then: @escaping (Bytes) -> Void)
   func summary(then: @escaping (NodeSummary) -> Void)
+  /// Sends an encoded `ClusterQuestion`. Plug-ins use `ask(_:of:then:)`.
+  func ask(tag: UInt8, _ question: Bytes, of nodes: Set<String>?, then: @escaping (Result<ClusterAnswers<Bytes>, Problem>) -> Void)
 
   /// The result is a JSON object. The command is then being carried out.
   func run(_ command: AdminCommand, on node: String, then: @escaping (Result<Bytes, Problem>) -> Void)

@@ -60,6 +60,8 @@ public final class Registry {
   package private(set) var formats: [(encoder: any EventEncoder, transport: Transport)] = []
   package private(set) var gauges: [Gauge] = []
   package private(set) var timers: [() -> Void] = []
+  /// By the tag of a `ClusterQuestion`. The reply is nil if the question or its answer is not valid.
+  package var questions: [UInt8: (Bytes, _ reply: @escaping (Bytes?) -> Void) -> Void] = [:]
   private var services: [AnyObject] = []
 
   package static var timerKind: UInt8 { 9 }

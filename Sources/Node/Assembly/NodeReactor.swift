@@ -53,6 +53,7 @@ final class NodeReactor: EventLoopApplication {
   var isClosing = false
   var pendingReports = Waiting<(reports: [ReactorReport], then: ([ReactorReport]) -> Void)>()
   var pendingAnswers = Waiting<(Result<Bytes, Problem>) -> Void>()
+  var pendingQuestions: [PendingQuestion] = []
   /// Updated once a second.
   var rateMeter = RateMeter()
   var latencyWindow: LatencyWindow!
@@ -204,6 +205,7 @@ final class NodeReactor: EventLoopApplication {
       tickEverySecond()
       tickStatusNotifier()
       tickMaintenanceRequests()
+      finishDueQuestions()
       scheduleTick()
     case Self.listenerTimer:
       let listener = Int(token.slot.index)
@@ -271,6 +273,8 @@ final class NodeReactor: EventLoopApplication {
     case .startServing: startServing()
     case .requestReport(let request, let withGauges): send(.report(report(withGauges: withGauges), request), to: request.reactor)
     case .report(let report, let request): receive(report, for: request)
+    case .routeQuestion(let message): clusterService?.peers.route(message)
+    case .question(let message): receive(message)
     case .drain(let window): drain(over: window)
     case .handOff(let window): handOff(over: window)
     case .resume: edge.resume()

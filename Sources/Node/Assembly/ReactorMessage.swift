@@ -27,6 +27,9 @@ enum ReactorMessage: Sendable {
   /// Another reactor requests this reactor's report.
   indirect case requestReport(ResponseTicket, withGauges: Bool)
   indirect case report(ReactorReport, ResponseTicket)
+  /// A `ClusterQuestion` or an answer: on its way through the first reactor, and at its destination.
+  indirect case routeQuestion(QuestionMessage)
+  indirect case question(QuestionMessage)
   /// Refuse new connections, ask clients to reconnect elsewhere, spread over this time, and transfer leaderships.
   case drain(over: TimeSpan)
   /// Ask clients to reconnect elsewhere, spread over this time, and transfer leaderships. Keep accepting connections, and keep

@@ -32,7 +32,7 @@ final class ClusterPort {
   private(set) var gossip: GossipPort?
   var remoteEdges = RemoteEdges()
   /// The links on which other nodes can send requests.
-  var acceptedLinks: [ConnectionID] = []
+  var acceptedLinks: [(node: NodeID, connection: ConnectionID)] = []
   private let node: NodePlan
   private let loop: EventLoop<NodeReactor>
   private let network: any LinkNetwork

@@ -79,7 +79,7 @@ final class ClusterService: LinkHost, GossipHost {
   func announceLeadership(of shard: ShardID) {
     let notice = ShardReply.newLeader(plan.node, of: shard)
     peers.postToAll(.brokerReplies([notice], from: plan.node))
-    for link in port?.acceptedLinks ?? [] { port?.links.answer(.reply(edge: EdgeReactorID(0), notice), on: link) }
+    for link in port?.acceptedLinks ?? [] { port?.links.answer(.reply(edge: EdgeReactorID(0), notice), on: link.connection) }
   }
 
   // MARK: Links
@@ -89,7 +89,7 @@ final class ClusterService: LinkHost, GossipHost {
       "linked", dialled ? "Connected to \(hello.name)." : "\(hello.name) has connected to this node.",
       ["node": LogValue(hello.node), "name": LogValue(hello.name)])
     if plan.hasCluster, hello.cluster == plan.cluster { timekeeper.linked(hello) }
-    if !dialled { port?.acceptedLinks.append(connection) }
+    if !dialled { port?.acceptedLinks.append((hello.node, connection)) }
     guard dialled, hello.roles.contains(.broker) else { return }
     guard plan.hasCluster else { return joining.linked(to: hello) }
     guard hello.cluster == plan.cluster else { return }
@@ -101,7 +101,7 @@ final class ClusterService: LinkHost, GossipHost {
     if dialled {
       peers.postToAll(.brokerLink(node, isUp: false))
     } else {
-      port?.acceptedLinks.removeAll { $0 == connection }
+      port?.acceptedLinks.removeAll { $0.connection == connection }
       guard let removed = port?.remoteEdges.remove(connection), !removed.isEmpty else { return }
       peers.postToAll(.broker(.edgesRemoved(removed)))
     }
@@ -121,11 +121,12 @@ final class ClusterService: LinkHost, GossipHost {
       for reactor in reactors { peers.post(.brokerReplies([decoded(reply, from: peer.node)], from: peer.node), reactor) }
     case .formation(let message): joining.received(message, from: peer.node)
     case .statusRequest(let ticket, _):
-      for page in peers.reports.pages(at: peers.now) { port?.links.offer(status: page, ticket: ticket, on: peer.connection) }
+      for page in peers.reports.pages(at: peers.now) { port?.links.offer(.statusReply(ticket: ticket, page), bytes: page.count, on: peer.connection) }
     case .statusReply(_, let bytes): if peers.reports.store(bytes, at: peers.now) { plan.sharedState.statusChanged() }
     case .order(let shard, let order):
       guard isValid(shard), plan.hasShards, peer.roles.contains(.broker) else { return }
       peers.post(.broker(.order(shard, order)), plan.owner(of: shard))
+    case .question(let message): peers.route(message)
     case .hello, .disconnect, .ping, .pong, .gossipRequest, .gossipReply: break
     }
   }

@@ -305,6 +305,9 @@ final class FuzzedNode: EdgeHost, SocketHost, NodeServices, ShardTransport {
   func metrics(then: @escaping (Bytes) -> Void) { then(Bytes()) }
   func summary(then: @escaping (NodeSummary) -> Void) {}
   func run(_ command: AdminCommand, on node: String, then: @escaping (Result<Bytes, Problem>) -> Void) { then(.failure(Problem(.notFound, node))) }
+  func ask(tag: UInt8, _ question: Bytes, of nodes: Set<String>?, then: @escaping (Result<ClusterAnswers<Bytes>, Problem>) -> Void) {
+    then(.success(ClusterAnswers()))
+  }
   func awaitMaintenance(within wait: TimeSpan, then: @escaping (Problem?) -> Void) { then(nil) }
   func warn(_ event: String, _ message: String, _ fields: KeyValuePairs<String, LogValue>) {}
   func report(_ refusals: Refusals) {}

@@ -26,6 +26,9 @@ struct MessageSource {
       .statusRequest(ticket: random.next(), blob()), .statusReply(ticket: random.next(), Bytes()), .heartbeats([]),
       .heartbeats((0..<1 + random.below(4)).map { _ in heartbeat() }),
     ]
+    for content in [QuestionMessage.Content.question(tag: 7, blob()), .answer(loops: 4, blob()), .failure] {
+      messages.append(.question(QuestionMessage(asker: node(), loop: 3, number: random.next(), asked: node(), relay: node(), content: content)))
+    }
     for reason in NodeDisconnect.Reason.allCases { messages.append(.disconnect(NodeDisconnect(reason, text()))) }
     for message in rafts() { messages.append(.replica(shard(), .raft(message, incarnation: UInt32(truncatingIfNeeded: random.next())))) }
     messages += [

@@ -36,6 +36,13 @@ struct NodeMessageTests {
     case .replica(let shard, .raft(.append(let append), let session)): return "\(shard) \(session) \(append.entries.array) \(append.previous)"
     case .gossipRequest(let ticket, let bytes), .statusRequest(let ticket, let bytes), .statusReply(let ticket, let bytes):
       return "\(message.kind) \(ticket) \(bytes.array)"
+    case .question(let question):
+      let route = "\(question.reply(.failure))"
+      switch question.content {
+      case .question(let tag, let bytes): return "\(route) question \(tag) \(bytes.array)"
+      case .answer(let loops, let bytes): return "\(route) answer \(loops) \(bytes.array)"
+      case .failure: return route
+      }
     case .gossipReply(let ticket, let bytes): return "\(ticket) \(String(describing: bytes?.array))"
     case .replica(let shard, .raft(.snapshotChunk(let chunk), _)):
       return "\(shard) \(chunk.mark) \(chunk.position) \(chunk.isLast) \(chunk.bytes.array)"

@@ -209,6 +209,13 @@ final class FakeNodeServices: NodeServices {
   func status(then: @escaping (Bytes) -> Void) { waiting.append(then) }
   func metrics(then: @escaping (Bytes) -> Void) { waiting.append(then) }
   func awaitMaintenance(within wait: TimeSpan, then: @escaping (Problem?) -> Void) { waiting.append { _ in then(nil) } }
+  func ask(tag: UInt8, _ question: Bytes, of nodes: Set<String>?, then: @escaping (Result<ClusterAnswers<Bytes>, Problem>) -> Void) {
+    edge?.answer(tag: tag, question) { answer in
+      var answers = ClusterAnswers<Bytes>()
+      if let answer { answers.all = [("node", answer)] } else { answers.addMissing("node") }
+      then(.success(answers))
+    }
+  }
   func replaceToken(ofStream number: UInt64, by token: Bytes) { edge?.replaceToken(ofStream: number, by: token) }
   func warn(_ event: String, _ message: String, _ fields: KeyValuePairs<String, LogValue>) {}
 

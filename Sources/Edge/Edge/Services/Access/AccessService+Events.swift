@@ -35,11 +35,8 @@ extension AccessService {
 
   /// Publishes an event. The node's log contains what matters if no shard can store it.
   func record(_ kind: AccessEvent.Kind, count: Int = 1, user: String? = nil, _ detail: String) {
-    guard isEnforced, !settings.isForming else { return }
+    guard isEnforced else { return }
     let event = AccessEvent(kind, node: settings.nodeName, count: count, user: user, detail: detail)
-    NewMessage.with(topic: Bytes(AccessEvent.topic), type: Bytes(kind.rawValue), contentType: Bytes("application/json"), payload: event.payload) {
-      $0.draft.flags = [.text, .json]
-      edge.publishing.enqueue(&$0, owner: .implicit, .none)
-    }
+    edge.publishEvent(kind.rawValue, on: AccessEvent.topic, event.payload)
   }
 }

@@ -1,0 +1,43 @@
+internal import Clocks
+internal import Core
+
+/// Visits the clients of an event loop for a `ClusterQuestion`, in the steps of a `Sweep`. Visits run one after the other, so that many of them do not
+/// delay messages either.
+public final class ClientVisits {
+  /// A further visit is dropped. Its question gets no answer, so the node is reported as missing.
+  private static let maximumWaiting = 256
+
+  private struct Visit {
+    var sweep: Sweep
+    let firstSlot: Int
+    let body: (Client) -> Bool
+    let then: () -> Void
+  }
+
+  private unowned(unsafe) let edge: EdgeContext
+  private var timer: TimerKey!
+  private var waiting: [Visit] = []
+
+  public init(_ registry: Registry) {
+    edge = registry.edge
+    timer = registry.addTimer { [self] in runStep() }
+  }
+
+  /// Passes each client from this slot on to `body`, until that returns false. Clients that connect meanwhile may be left out.
+  public func visit(from firstSlot: Int = 0, _ body: @escaping (Client) -> Bool, then: @escaping () -> Void) {
+    guard waiting.count < Self.maximumWaiting else { return }
+    if waiting.isEmpty { edge.schedule(timer, after: Sweep.pause) }
+    waiting.append(Visit(sweep: edge.makeSweep(), firstSlot: firstSlot, body: body, then: then))
+  }
+
+  private func runStep() {
+    var slots = waiting[0].sweep.removeStep()
+    while slots.upperBound <= waiting[0].firstSlot, !waiting[0].sweep.isFinished { slots = waiting[0].sweep.removeStep() }
+    let visit = waiting[0]
+    let wantsMore = slots.allSatisfy { $0 < visit.firstSlot || edge.client(inSlot: $0).map(visit.body) ?? true }
+    let isFinished = !wantsMore || visit.sweep.isFinished
+    if isFinished { waiting.removeFirst() }
+    if !waiting.isEmpty { edge.schedule(timer, after: Sweep.pause) }
+    if isFinished { visit.then() }
+  }
+}

@@ -1,0 +1,69 @@
+public import Core
+
+/// A question to all event loops of all nodes, about what only they know, such as their clients.
+///
+/// It is sent once, and nothing is stored. What must also reach a node that is away belongs in a shard.
+public protocol ClusterQuestion: Coded {
+  associatedtype Answer: Coded
+
+  /// Identifies the type of question between nodes.
+  static var tag: UInt8 { get }
+}
+
+public enum QuestionLimits {
+  /// A node that has not answered completely after this time is missing.
+  public static let timeout = TimeSpan.seconds(3)
+  /// The questions of one event loop that wait for answers. Further ones are refused.
+  public static let pending = 64
+  public static let questionBytes = 64 << 10
+  /// The answer of one event loop. With a larger one, its node is missing.
+  public static let answerBytes = 4 << 20
+}
+
+public struct ClusterAnswers<Answer> {
+  /// One for each event loop that has answered, with the name of its node.
+  public var all: [(node: String, value: Answer)] = []
+  /// The sorted names of the nodes of which at least one event loop has not answered.
+  public private(set) var missing: [String] = []
+
+  public init() {}
+
+  public mutating func addMissing(_ node: String) {
+    if !missing.contains(node) { missing = (missing + [node]).sorted() }
+  }
+}
+
+extension NodeControl {
+  /// Asks all event loops of all nodes, or of the nodes with these names. It checks no grant.
+  public func ask<Question: ClusterQuestion>(
+    _ question: Question, of nodes: Set<String>? = nil, then: @escaping (Result<ClusterAnswers<Question.Answer>, Problem>) -> Void
+  ) {
+    guard let bytes = try? question.encoded(), bytes.count <= QuestionLimits.questionBytes else {
+      return then(.failure(Problem(.badRequest, "A parameter of the request is too long.")))
+    }
+    ask(tag: Question.tag, bytes, of: nodes) { result in
+      then(
+        result.map { encoded in
+          var answers = ClusterAnswers<Question.Answer>()
+          for node in encoded.missing { answers.addMissing(node) }
+          for (node, bytes) in encoded.all {
+            if let value = try? Question.Answer(decoding: bytes) { answers.all.append((node, value)) } else { answers.addMissing(node) }
+          }
+          return answers
+        })
+    }
+  }
+}
+
+extension Registry {
+  /// Answers the questions of this type that reach this event loop. The handler calls `reply` once, now or in a later turn.
+  public func answer<Question: ClusterQuestion>(
+    _ type: Question.Type, _ handler: @escaping (Question, _ reply: @escaping (Question.Answer) -> Void) -> Void
+  ) {
+    precondition(questions[Question.tag] == nil, "two types of question have the tag \(Question.tag)")
+    questions[Question.tag] = { bytes, reply in
+      guard let question = try? Question(decoding: bytes) else { return reply(nil) }
+      handler(question) { answer in reply((try? answer.encoded()).flatMap { $0.count <= QuestionLimits.answerBytes ? $0 : nil }) }
+    }
+  }
+}
