@@ -46,6 +46,7 @@ let modules: [Module] = [
   Module(path: "Sources/Features/SharedSubscriptions", kind: .plugin, imports: ["Core", "Feeds", "Reading", "EdgeKit", "FeatureKit"]),
   Module(path: "Sources/Features/Sessions", kind: .plugin, imports: ["Core", "Feeds", "FeatureKit", "MQTT", "SharedSubscriptions"]),
   Module(path: "Sources/Features/Streams", kind: .plugin, imports: ["Core", "Feeds", "FeatureKit"]),
+  Module(path: "Sources/Features/ManagedAccess", kind: .plugin, imports: ["Core", "Clocks", "Access", "Feeds", "EdgeKit", "FeatureKit"]),
   Module(path: "Sources/Cluster/Gossip", kind: .pure, imports: ["Core"]),
   Module(path: "Sources/Cluster/Sealing", kind: .pure, imports: ["Core", "Gossip", "COpenSSL"]),
   Module(path: "Sources/Cluster/Placement", kind: .pure, imports: ["Core"]),
@@ -83,12 +84,15 @@ let modules: [Module] = [
     path: "Sources/Protocols/Admin", kind: .plugin,
     imports: [
       "Core", "JSON", "Security", "Access", "Feeds", "EdgeKit", "Consumers", "Sessions", "SharedSubscriptions", "HTTP", "SSE", "HTTPServer", "API",
-      "CWeb",
+      "CWeb", "ManagedAccess",
     ]),
   Module(path: "Sources/Broker/Replica", kind: .pure, imports: ["Core", "Clocks", "Journal", "Shard", "Feeds", "Raft", "FeatureKit", "Placement"]),
   Module(
     path: "Sources/Programs/Restore", kind: .pure,
-    imports: ["Core", "Feeds", "Journal", "Shard", "Replica", "MQTT", "FeatureKit", "Consumers", "Sessions", "SharedSubscriptions", "Streams"]),
+    imports: [
+      "Core", "Feeds", "Journal", "Shard", "Replica", "MQTT", "FeatureKit", "Consumers", "Sessions", "SharedSubscriptions", "Streams",
+      "Access", "ManagedAccess",
+    ]),
   Module(path: "Sources/Cluster/Wire", kind: .pure, imports: ["Core", "Feeds", "Journal", "Raft", "Replica", "Gossip", "Placement"]),
   Module(path: "Sources/Cluster/Links", kind: .pure, imports: ["Core", "Clocks", "Hosting", "Gossip", "Sealing", "Wire"]),
   Module(path: "Sources/Broker/Disks", kind: .pure, imports: ["Core", "Hosting", "Journal", "GroupLogs"]),
@@ -101,6 +105,7 @@ let modules: [Module] = [
       "Core", "Clocks", "Hosting", "JSON", "HTTP", "Security", "Access", "Feeds", "Journal", "GroupLogs", "Raft", "Replica", "Gossip",
       "Placement", "Sealing", "Wire", "Disks", "Links", "Broker", "EdgeKit", "Edge", "HTTPServer", "API", "WebSocketAPI", "DurableStreams",
       "MQTTServer", "Redis", "Admin", "FeatureKit", "Consumers", "Presence", "Sessions", "SharedSubscriptions", "Streams", "SubscriberCounts",
+      "ManagedAccess",
     ]),
   Module(
     path: "Tests/World", kind: .pure,
@@ -209,6 +214,7 @@ let testTargets: [Target] =
     tests("Unit/Base/Feeds", ["Feeds"]),
     tests("Unit/Edge/Reading", ["Reading", "Feeds"]),
     tests("Unit/Features/Sessions", ["Sessions", "SharedSubscriptions", "MQTT", "Feeds"]),
+    tests("Unit/Features/ManagedAccess", ["ManagedAccess", "Access", "Security", "Feeds", "FeatureKit"]),
     tests("Unit/Cluster/Gossip", ["Gossip"], isOptimised: true),
     tests("Unit/Cluster/Sealing", ["Sealing", "Gossip"]),
     tests("Unit/System/TLS", ["TLS", "Sealing", "COpenSSL"]),

@@ -755,6 +755,257 @@ paths:
         "429": {$ref: "#/components/responses/TooMany"}
         "431": {$ref: "#/components/responses/HeadTooLarge"}
         "503": {$ref: "#/components/responses/Unavailable"}
+  /v1/revocations:
+    get:
+      operationId: listRevocations
+      tags: [operate]
+      summary: List the revoked users and tokens
+      parameters:
+        - $ref: "#/components/parameters/pageSearch"
+        - $ref: "#/components/parameters/pageLimit"
+        - $ref: "#/components/parameters/pageAfter"
+      responses:
+        "200":
+          description: One page.
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [items]
+                additionalProperties: false
+                properties:
+                  items: {type: array, items: {$ref: "#/components/schemas/Revocation"}}
+                  next: {$ref: "#/components/schemas/PageNext"}
+        "400": {$ref: "#/components/responses/Malformed"}
+        "401": {$ref: "#/components/responses/Unauthorized"}
+        "403": {$ref: "#/components/responses/Forbidden"}
+        "408": {$ref: "#/components/responses/TooSlow"}
+        "414": {$ref: "#/components/responses/TargetTooLong"}
+        "417": {$ref: "#/components/responses/NoSuchExpectation"}
+        "429": {$ref: "#/components/responses/TooMany"}
+        "431": {$ref: "#/components/responses/HeadTooLarge"}
+        "503": {$ref: "#/components/responses/Unavailable"}
+    post:
+      operationId: revoke
+      tags: [operate]
+      summary: Revoke a user or a token on all nodes
+      description: "Requires either `user` or `token`."
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              additionalProperties: false
+              properties:
+                user: {type: string, minLength: 1, maxLength: 1024}
+                token: {type: string, minLength: 1, maxLength: 1024, description: "The claim `jti` of the token."}
+                before: {type: string, description: "A time, or `now`. Revokes only the user's tokens, certificates and secrets that were issued earlier."}
+                reason: {type: string, maxLength: 256}
+            example: {user: bob, reason: has left}
+      responses:
+        "200":
+          description: The revocation that is stored now.
+          content:
+            application/json:
+              schema: {$ref: "#/components/schemas/Revocation"}
+        "400": {$ref: "#/components/responses/Malformed"}
+        "401": {$ref: "#/components/responses/Unauthorized"}
+        "403": {$ref: "#/components/responses/Forbidden"}
+        "408": {$ref: "#/components/responses/TooSlow"}
+        "409": {$ref: "#/components/responses/Conflict"}
+        "413": {$ref: "#/components/responses/TooLarge"}
+        "414": {$ref: "#/components/responses/TargetTooLong"}
+        "417": {$ref: "#/components/responses/NoSuchExpectation"}
+        "429": {$ref: "#/components/responses/TooMany"}
+        "431": {$ref: "#/components/responses/HeadTooLarge"}
+        "503": {$ref: "#/components/responses/Unavailable"}
+        "507": {$ref: "#/components/responses/DiskFull"}
+    delete:
+      operationId: undoRevocation
+      tags: [operate]
+      summary: Undo a revocation
+      description: "Requires either `user` or `token`."
+      parameters:
+        - {name: user, in: query, schema: {type: string, minLength: 1, maxLength: 1024}, example: bob}
+        - {name: token, in: query, schema: {type: string, minLength: 1, maxLength: 1024}}
+      responses:
+        "200":
+          description: Whether there was one.
+          content:
+            application/json:
+              schema: {type: object, required: [removed], additionalProperties: false, properties: {removed: {type: integer, minimum: 0, maximum: 1}}}
+        "400": {$ref: "#/components/responses/Malformed"}
+        "401": {$ref: "#/components/responses/Unauthorized"}
+        "403": {$ref: "#/components/responses/Forbidden"}
+        "408": {$ref: "#/components/responses/TooSlow"}
+        "409": {$ref: "#/components/responses/Conflict"}
+        "413": {$ref: "#/components/responses/TooLarge"}
+        "414": {$ref: "#/components/responses/TargetTooLong"}
+        "417": {$ref: "#/components/responses/NoSuchExpectation"}
+        "429": {$ref: "#/components/responses/TooMany"}
+        "431": {$ref: "#/components/responses/HeadTooLarge"}
+        "503": {$ref: "#/components/responses/Unavailable"}
+        "507": {$ref: "#/components/responses/DiskFull"}
+  /v1/devices:
+    get:
+      operationId: listDevices
+      tags: [operate]
+      summary: List the devices
+      parameters:
+        - $ref: "#/components/parameters/pageSearch"
+        - $ref: "#/components/parameters/pageLimit"
+        - $ref: "#/components/parameters/pageAfter"
+      responses:
+        "200":
+          description: One page, ordered by name.
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [items]
+                additionalProperties: false
+                properties:
+                  items: {type: array, items: {$ref: "#/components/schemas/Device"}}
+                  next: {$ref: "#/components/schemas/PageNext"}
+        "400": {$ref: "#/components/responses/Malformed"}
+        "401": {$ref: "#/components/responses/Unauthorized"}
+        "403": {$ref: "#/components/responses/Forbidden"}
+        "408": {$ref: "#/components/responses/TooSlow"}
+        "414": {$ref: "#/components/responses/TargetTooLong"}
+        "417": {$ref: "#/components/responses/NoSuchExpectation"}
+        "429": {$ref: "#/components/responses/TooMany"}
+        "431": {$ref: "#/components/responses/HeadTooLarge"}
+        "503": {$ref: "#/components/responses/Unavailable"}
+    post:
+      operationId: createDevices
+      tags: [operate]
+      summary: Create devices with generated secrets
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              required: [names]
+              additionalProperties: false
+              properties:
+                names: {type: array, minItems: 1, maxItems: 1000, uniqueItems: true, items: {$ref: "#/components/schemas/DeviceName"}}
+                grants: {$ref: "#/components/schemas/DeviceGrants"}
+            example: {names: [pump-1, pump-2], grants: "publish devices/{user}/#"}
+      responses:
+        "201":
+          description: All devices were created. No other response contains these secrets.
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [items]
+                additionalProperties: false
+                properties:
+                  items: {type: array, items: {$ref: "#/components/schemas/DeviceSecret"}}
+        "400": {$ref: "#/components/responses/Malformed"}
+        "401": {$ref: "#/components/responses/Unauthorized"}
+        "403": {$ref: "#/components/responses/Forbidden"}
+        "408": {$ref: "#/components/responses/TooSlow"}
+        "409": {$ref: "#/components/responses/Conflict"}
+        "413": {$ref: "#/components/responses/TooLarge"}
+        "414": {$ref: "#/components/responses/TargetTooLong"}
+        "417": {$ref: "#/components/responses/NoSuchExpectation"}
+        "429": {$ref: "#/components/responses/TooMany"}
+        "431": {$ref: "#/components/responses/HeadTooLarge"}
+        "503": {$ref: "#/components/responses/Unavailable"}
+        "507": {$ref: "#/components/responses/DiskFull"}
+  /v1/devices/{name}:
+    parameters:
+      - {name: name, in: path, required: true, schema: {$ref: "#/components/schemas/DeviceName"}, example: pump-1}
+    delete:
+      operationId: deleteDevice
+      tags: [operate]
+      summary: Delete a device and end its connections
+      responses:
+        "200":
+          description: Whether there was one.
+          content:
+            application/json:
+              schema: {type: object, required: [removed], additionalProperties: false, properties: {removed: {type: integer, minimum: 0, maximum: 1}}}
+        "400": {$ref: "#/components/responses/Malformed"}
+        "401": {$ref: "#/components/responses/Unauthorized"}
+        "403": {$ref: "#/components/responses/Forbidden"}
+        "408": {$ref: "#/components/responses/TooSlow"}
+        "409": {$ref: "#/components/responses/Conflict"}
+        "413": {$ref: "#/components/responses/TooLarge"}
+        "414": {$ref: "#/components/responses/TargetTooLong"}
+        "417": {$ref: "#/components/responses/NoSuchExpectation"}
+        "429": {$ref: "#/components/responses/TooMany"}
+        "431": {$ref: "#/components/responses/HeadTooLarge"}
+        "503": {$ref: "#/components/responses/Unavailable"}
+        "507": {$ref: "#/components/responses/DiskFull"}
+  /v1/devices/{name}/secret:
+    parameters:
+      - {name: name, in: path, required: true, schema: {$ref: "#/components/schemas/DeviceName"}, example: pump-1}
+    post:
+      operationId: rotateSecret
+      tags: [operate]
+      summary: Give a device a new secret
+      parameters:
+        - {name: grace, in: query, description: "How long the previous secret remains valid, at most `365d`.", schema: {type: string}, example: 24h}
+      responses:
+        "200":
+          description: The new secret.
+          content:
+            application/json:
+              schema: {$ref: "#/components/schemas/DeviceSecret"}
+        "400": {$ref: "#/components/responses/Malformed"}
+        "401": {$ref: "#/components/responses/Unauthorized"}
+        "403": {$ref: "#/components/responses/Forbidden"}
+        "404": {$ref: "#/components/responses/NotFound"}
+        "408": {$ref: "#/components/responses/TooSlow"}
+        "409": {$ref: "#/components/responses/Conflict"}
+        "413": {$ref: "#/components/responses/TooLarge"}
+        "414": {$ref: "#/components/responses/TargetTooLong"}
+        "417": {$ref: "#/components/responses/NoSuchExpectation"}
+        "429": {$ref: "#/components/responses/TooMany"}
+        "431": {$ref: "#/components/responses/HeadTooLarge"}
+        "503": {$ref: "#/components/responses/Unavailable"}
+        "507": {$ref: "#/components/responses/DiskFull"}
+  /v1/devices/{name}/grants:
+    parameters:
+      - {name: name, in: path, required: true, schema: {$ref: "#/components/schemas/DeviceName"}, example: pump-1}
+    put:
+      operationId: setDeviceGrants
+      tags: [operate]
+      summary: Replace the grants of a device
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              required: [grants]
+              additionalProperties: false
+              properties:
+                grants: {$ref: "#/components/schemas/DeviceGrants"}
+            example: {grants: "subscribe commands/{user}"}
+      responses:
+        "200":
+          description: The device.
+          content:
+            application/json:
+              schema: {$ref: "#/components/schemas/Device"}
+        "400": {$ref: "#/components/responses/Malformed"}
+        "401": {$ref: "#/components/responses/Unauthorized"}
+        "403": {$ref: "#/components/responses/Forbidden"}
+        "404": {$ref: "#/components/responses/NotFound"}
+        "408": {$ref: "#/components/responses/TooSlow"}
+        "409": {$ref: "#/components/responses/Conflict"}
+        "413": {$ref: "#/components/responses/TooLarge"}
+        "414": {$ref: "#/components/responses/TargetTooLong"}
+        "417": {$ref: "#/components/responses/NoSuchExpectation"}
+        "429": {$ref: "#/components/responses/TooMany"}
+        "431": {$ref: "#/components/responses/HeadTooLarge"}
+        "503": {$ref: "#/components/responses/Unavailable"}
+        "507": {$ref: "#/components/responses/DiskFull"}
   /v1/backup:
     get:
       operationId: readBackupPage
@@ -1365,6 +1616,36 @@ components:
           schema: {$ref: "#/components/schemas/Problem"}
           example: {type: about:blank, title: Insufficient Storage, status: 507, detail: "The disk is full. Nothing was stored. Publishing resumes automatically when there is free space."}
   schemas:
+    Revocation:
+      type: object
+      required: [time]
+      additionalProperties: false
+      properties:
+        user: {type: string}
+        token: {type: string}
+        before: {type: string, format: date-time}
+        reason: {type: string}
+        by: {type: string, description: The administrator.}
+        time: {type: string, format: date-time}
+    DeviceName: {type: string, pattern: "^[A-Za-z0-9][A-Za-z0-9._@-]{0,127}$"}
+    DeviceGrants: {type: string, maxLength: 1024, description: "What the device may do in addition to the rules, written as in a rule."}
+    Device:
+      type: object
+      required: [name, created]
+      additionalProperties: false
+      properties:
+        name: {$ref: "#/components/schemas/DeviceName"}
+        grants: {$ref: "#/components/schemas/DeviceGrants"}
+        created: {type: string, format: date-time}
+        rotated: {type: string, format: date-time}
+        previousSecretExpires: {type: string, format: date-time}
+    DeviceSecret:
+      type: object
+      required: [name, secret]
+      additionalProperties: false
+      properties:
+        name: {$ref: "#/components/schemas/DeviceName"}
+        secret: {type: string, pattern: "^tds_[0-9a-f]{32}$"}
     PageNext: {type: string, description: "The value of `after` for the next page. The last page has none. A page that is not the last can be short or empty."}
     PageMissing: {type: array, items: {type: string}, description: "The nodes or shards that did not answer. Only if the list is incomplete."}
     Problem:

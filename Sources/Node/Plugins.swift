@@ -1,4 +1,5 @@
 internal import API
+internal import Access
 internal import Admin
 internal import Consumers
 internal import DurableStreams
@@ -6,6 +7,7 @@ public import EdgeKit
 public import FeatureKit
 internal import HTTPServer
 internal import MQTTServer
+internal import ManagedAccess
 internal import Presence
 internal import Redis
 internal import Sessions
@@ -17,6 +19,7 @@ internal import WebSocketAPI
 /// The features of every shard. Brokers, routers and links know them only by this list.
 public let shardFeatures: [any ShardFeature.Type] = [
   ConsumerFeature.self, SessionFeature.self, GroupFeature.self, PresenceFeature.self, SubscriberCountFeature.self, StreamFeature.self,
+  ListFeature<StoredRevocation>.self, ListFeature<Device>.self,
 ]
 
 extension NodeConfiguration {
@@ -29,6 +32,7 @@ extension NodeConfiguration {
       GroupPlugin(),
       PresencePlugin(),
       SubscriberCountPlugin(),
+      ManagedAccessPlugin(),
       HTTPPlugin(httpSettings),
       APIPlugin(),
       WebSocketPlugin(hasEcho: diagnostics),

@@ -140,6 +140,36 @@ struct ClientScenarios {
     }
   }
 
+  @Test("A revocation ends connections within two seconds, reaches a node that was cut off, and a node without the list admits no user")
+  func outcast() {
+    scenario(with: { $0.hasAccessRules = true }) { cluster in
+      let (near, away) = (cluster.machines[3], cluster.machines[4])
+      let outcast = SimulatedOutcast("eve", .user, at: near, cluster)
+      func status(at node: SimulatedMachine, of path: String = SimulatedOutcast.probe) throws -> Int {
+        try cluster.ask(node, "GET", path, headers: [outcast.authorization]).status
+      }
+      for node in [near, away] { outcast.visit(node, speaking: .http, cluster) }
+      try cluster.wait(until: "the outcast is connected") { outcast.visits.allSatisfy(\.isAdmitted) }
+      cluster.separate([away], from: cluster.machines, for: .seconds(4))
+      outcast.revoke(at: near, cluster)
+      try cluster.wait(until: "the first connection ends", within: .seconds(2)) { !outcast.visits[0].isOpen }
+      var statuses = [try status(at: near), try status(at: away)]
+      try cluster.wait(until: "the second connection ends", within: .seconds(15)) { !outcast.visits[1].isOpen }
+
+      // The brokers elect no leader, so the restarted edge joins its cluster but gets no list.
+      for broker in cluster.brokers { cluster.separate([broker], from: cluster.brokers, for: .seconds(12)) }
+      try cluster.wait(.seconds(3))
+      cluster.restart(away)
+      try cluster.wait(.seconds(2))
+      statuses += [try status(at: away), try status(at: away, of: "/readyz"), try cluster.ask(away, "GET", "/v1/cluster").status]
+      try cluster.waitForAcknowledgements()
+      try cluster.require(200, "DELETE", "/v1/revocations?user=eve")
+      try cluster.wait(.seconds(2))
+      statuses.append(try status(at: away))
+      #expect(statuses == [401, 403, 503, 503, 200, 403])
+    }
+  }
+
   @Test("A user who loses a grant receives nothing newer, also over HTTP/2")
   func revocation() {
     let report = scenario(with: { ($0.hasAccessRules, $0.http2Percent) = (true, 100) }) { cluster in

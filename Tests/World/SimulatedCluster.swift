@@ -44,6 +44,7 @@ public final class SimulatedCluster {
   var streamWriters: [SimulatedStreamWriter] = []
   var streamReaders: [SimulatedStreamReader] = []
   private(set) var ticker: SimulatedTicker?
+  private(set) var outcasts: SimulatedOutcasts?
   var nextMessage: UInt32 = 1
   /// All faults have ended, and the cluster must recover.
   var isHealing = false
@@ -154,7 +155,11 @@ public final class SimulatedCluster {
     for member in members { soon { self.performNextAction(of: member) } }
     for writer in streamWriters { soon { self.performNextAction(of: writer) } }
     for reader in streamReaders { soon { self.performNextAction(of: reader) } }
-    if plan.hasAccessRules { soon { SimulatedGuest().performNextAction(self) } }
+    if plan.hasAccessRules {
+      outcasts = SimulatedOutcasts(seed: plan.seed)
+      soon { SimulatedGuest().performNextAction(self) }
+      soon { self.outcasts?.performNextAction(self) }
+    }
     if plan.hasHostileClient { soon { HostileClient(random: SeededGenerator(seed: self.clientRandom.next())).performNextAction(self) } }
     if plan.workers > 0, plan.hasHTTPWorker { soon { SimulatedWorker(index: self.clients.count).poll(self) } }
     if plan.hasPoller { soon { SimulatedPoller().poll(self) } }

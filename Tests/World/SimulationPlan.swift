@@ -192,6 +192,8 @@ public struct SimulationPlan: Sendable {
     case 4:
       // The disks of all brokers are damaged, one after another, between power cuts.
       (damagesMajority, damageableBrokers, sizes.logBytes) = (true, Array(0..<brokers), nil)
+      // If shard 0 stops, a node that starts lacks the revocations and admits no user, so the other shards could not be checked.
+      hasAccessRules = false
       (clients, workers, consumers, streamWriters, redisClients) = (0, 0, 0, 0, 0)
       (meanFaultMilliseconds, faultDurationPercent) = (draw(500, 2000), draw(20, 50))
       setFaults([

@@ -35,6 +35,8 @@ public struct SimulationReport: Sendable {
   /// How often the guest lost its grant, and the messages that it received.
   public var revocations = 0
   public var guestDeliveries = 0
+  /// Users, tokens and devices that an administrator has revoked by a request.
+  public var outcasts = 0
   public var workerDeliveries = 0
   public var unstoredDeliveries = 0
   public var hostileRequests = 0
@@ -55,7 +57,7 @@ public struct SimulationReport: Sendable {
     let counters: [WritableKeyPath<SimulationReport, Int>] = [
       \.interruptedStarts, \.acknowledged, \.deliveries, \.gaps, \.mqttAcknowledged, \.mqttDeliveries, \.wills, \.streamsCreated, \.streamsClosed,
       \.streamsDeleted, \.streamsExpired, \.streamReads, \.erasedBytes, \.damageFound, \.repaired, \.restarts, \.replacements, \.removals,
-      \.restores, \.stoppedShards, \.forks, \.revocations, \.guestDeliveries, \.hostileRequests, \.http2Connections, \.redisAcknowledged,
+      \.restores, \.stoppedShards, \.forks, \.revocations, \.outcasts, \.guestDeliveries, \.hostileRequests, \.http2Connections, \.redisAcknowledged,
       \.redisDeliveries, \.workerDeliveries, \.unstoredDeliveries,
     ]
     for counter in counters { self[keyPath: counter] += other[keyPath: counter] }

@@ -5,7 +5,7 @@ internal import Security
 /// publishes it can apply the rules of that moment.
 ///
 /// ```
-///   u8 flags (1 from a token, 2 the token itself allows the topic)   optional user, token ID, token key, salt of the password
+///   u8 flags (1 from a token, 2 the token itself allows the topic)   optional user, token ID, key, salt of the password
 ///   optional i64 issued, expires   u32 count of claims, each a name, u32 count and values
 /// ```
 ///
@@ -28,6 +28,9 @@ public struct AbsentSender: Sendable {
 
   /// Whether the client could still publish to the topic. A token that has only expired counts: its expiry is a usual reason to be gone.
   public func mayPublish(to topic: UnsafeRawBufferPointer, by control: AccessControl, at now: WallTime) -> Bool {
+    if identity.isDevice {
+      return control.policy.stored.current(identity).map { control.policy.permissions(of: $0).allows(.publish, topic) } ?? false
+    }
     // The client may have continued with newer tokens, long after the key of its first one was retired.
     let hasExpired = identity.expiresAt.map { $0 <= now } ?? false
     guard hasExpired || control.accepts(identity), control.policy.revocation(of: identity) == nil else { return false }
@@ -37,7 +40,7 @@ public struct AbsentSender: Sendable {
 
   public func encode(into buffer: inout ByteBuffer) {
     buffer.append(UInt8((identity.isFromToken ? 1 : 0) | (isAllowedByToken ? 2 : 0)))
-    let fields: [Bytes?] = [identity.user.map { Bytes($0) }, identity.tokenID.map { Bytes($0) }, identity.tokenKey, passwordSalt]
+    let fields: [Bytes?] = [identity.user.map { Bytes($0) }, identity.tokenID.map { Bytes($0) }, identity.key, passwordSalt]
     for field in fields {
       buffer.append(UInt8(field == nil ? 0 : 1))
       if let field { Self.append(field, to: &buffer) }
@@ -68,7 +71,7 @@ public struct AbsentSender: Sendable {
       identity.isFromToken = flags & 1 != 0
       identity.user = try reader.optionalField()?.text
       identity.tokenID = try reader.optionalField()?.text
-      identity.tokenKey = try reader.optionalField()
+      identity.key = try reader.optionalField()
       let salt = try reader.optionalField()
       if try reader.u8() != 0 { identity.issuedAt = WallTime(milliseconds: try reader.i64()) }
       if try reader.u8() != 0 { identity.expiresAt = WallTime(milliseconds: try reader.i64()) }

@@ -7,9 +7,11 @@ public enum Credentials: Sendable {
   case token(Bytes)
   /// The handshake of an encrypted connection has proved who the client is.
   case certificate(user: String, issuedAt: WallTime, expiresAt: WallTime)
+
+  public var isDeviceSecret: Bool { if case .password(_, let password) = self { DeviceSecret.isSecret(password) } else { false } }
 }
 
-/// Everything that decides who a client is and what it may do. It never changes; after a change of the files, nodes use a new one.
+/// Everything that decides who a client is and what it may do. After a change of the files, nodes use a new one.
 public struct AccessControl: Sendable {
   /// The result of looking at a client's credentials.
   public enum Finding: Sendable {
@@ -20,7 +22,7 @@ public struct AccessControl: Sendable {
     case notReady
   }
 
-  public let policy: AccessPolicy
+  public var policy: AccessPolicy
   let passwords: PasswordFile
   private let tokens: TokenVerifier?
   private let isWaitingForKeys: Bool
@@ -61,6 +63,11 @@ public struct AccessControl: Sendable {
       var identity = Identity(user: user)
       (identity.issuedAt, identity.expiresAt) = (issuedAt, expiresAt)
       return policy.revocation(of: identity) == nil ? .identity(identity) : .refused("Your certificate was revoked.")
+    case .password(let user, let secret) where credentials.isDeviceSecret:
+      let key = DeviceSecret(of: secret).key
+      guard let identity = policy.stored.devices?[Bytes(user)]?.identity(proving: key) else { return .refused(PasswordCheck.wrong) }
+      if let end = identity.expiresAt, end <= now { return .refused("This secret has expired. Use the new one.") }
+      return policy.revocation(of: identity) == nil ? .identity(identity) : .refused("This device was revoked.")
     case .password(let user, let password):
       if let hash = passwords.hash(of: user) { return .check(.password(PasswordCheck(user: user, password: password, hash: hash))) }
       if asksApplication { return .check(.application(credentials)) }
@@ -86,7 +93,7 @@ public struct AccessControl: Sendable {
 
   /// Whether the key of the client's token is still in use.
   public func accepts(_ identity: Identity) -> Bool {
-    guard let key = identity.tokenKey else { return true }
+    guard identity.isFromToken, let key = identity.key else { return true }
     return tokens?.hasKey(key) ?? false || isWaitingForKeys
   }
 

@@ -37,6 +37,12 @@ public struct AccessFile: Hashable, Sendable {
     }
   }
 
+  /// Parses the part of a user's rule that says what is allowed. It can be empty.
+  public static func grants(parsing text: String) throws(AccessFileError) -> [Grant] {
+    var words = AccessLine(text[...], number: 1)
+    return words.text.isEmpty ? [] : try grants(&words, for: .users)
+  }
+
   private static func subject(_ word: String, _ words: inout AccessLine) throws(AccessFileError) -> AccessRule.Subject {
     switch word {
     case "anyone": return .anyone

@@ -7,6 +7,7 @@ public struct AccessPolicy: Sendable {
   /// The rules for single users, by name, and all others. So a client's permissions do not depend on the number of users.
   private let rulesOfUsers: [Bytes: [AccessRule]]
   private let otherRules: [AccessRule]
+  public var stored = StoredAccess.empty
 
   public init(_ file: AccessFile) {
     self.file = file
@@ -24,7 +25,9 @@ public struct AccessPolicy: Sendable {
   }
 
   /// Why the client's token or password is no longer valid; nil if it is.
-  public func revocation(of identity: Identity) -> Revocation? { file.revocations.first { $0.applies(to: identity) } }
+  public func revocation(of identity: Identity) -> Revocation? {
+    file.revocations.first { $0.applies(to: identity) } ?? stored.revocation(of: identity)
+  }
 
   public func permissions(of identity: Identity) -> Permissions {
     guard revocation(of: identity) == nil else { return .nothing }
@@ -63,12 +66,13 @@ public struct AccessPolicy: Sendable {
   public enum Explanation: Hashable, Sendable, CustomStringConvertible {
     case rule(AccessRule, Grant)
     case token(Grant)
+    case device(Grant)
     case revoked(Revocation)
     case nothing
 
     public var isAllowed: Bool {
       switch self {
-      case .rule, .token: true
+      case .rule, .token, .device: true
       case .revoked, .nothing: false
       }
     }
@@ -77,7 +81,8 @@ public struct AccessPolicy: Sendable {
       switch self {
       case .rule(let rule, let grant): "line \(rule.line) allows '\(grant)': \(rule.text)"
       case .token(let grant): "the token allows '\(grant)'"
-      case .revoked(let revocation): "line \(revocation.line): \(revocation.text)"
+      case .device(let grant): "the device has the grant '\(grant)'"
+      case .revoked(let revocation): (revocation.line.map { "line \($0): " } ?? "an administrator has stored: ") + revocation.text
       case .nothing: "no rule allows it"
       }
     }
@@ -90,6 +95,8 @@ public struct AccessPolicy: Sendable {
       for grant in rule.grants where allows(grant, request, identity) { return .rule(rule, grant) }
     }
     for grant in identity.grants where allows(grant, request, identity) { return .token(grant) }
+    let device = identity.isFromToken ? nil : identity.user.flatMap { stored.devices?[Bytes($0)] }
+    for grant in device?.parsedGrants ?? [] where allows(grant, request, identity) { return .device(grant) }
     return .nothing
   }
 

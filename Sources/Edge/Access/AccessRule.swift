@@ -28,7 +28,7 @@ public struct AccessRule: Hashable, Sendable {
   public let grants: [Grant]
 }
 
-/// What the access file withdraws. It is stronger than every rule.
+/// What the access file or a `StoredRevocation` withdraws. It is stronger than every rule.
 public struct Revocation: Hashable, Sendable {
   enum Target: Hashable, Sendable {
     /// The token with this identifier.
@@ -39,7 +39,8 @@ public struct Revocation: Hashable, Sendable {
     case tokens(issuedBefore: WallTime)
   }
 
-  public let line: Int
+  /// Nil if it is not from the file.
+  public let line: Int?
   /// The line as it was written.
   public let text: String
   let target: Target

@@ -1,20 +1,20 @@
 internal import COpenSSL
 public import Core
 
-/// Who a client is: its name and further properties, and what its token allows.
+/// Who a client is: its name and further properties, and what its token or its `Device` allows.
 public struct Identity: Hashable, Sendable {
   /// nil for a client that has not signed in.
   public var user: String?
   /// Texts, and lists of texts, from the client's token, by the bytes of their names.
   public var claims: [Bytes: [String]] = [:]
-  /// What the token itself allows, in addition to the rules.
+  /// What the token or the device itself is allowed, in addition to the rules.
   public var grants: [Grant] = []
   /// Whether the client has signed in with a token, not with a password.
   public var isFromToken = false
   /// Tells the tokens without a user apart. It is the same on all nodes.
   public internal(set) var tokenDigest: String?
-  /// The key with which the token was signed. Without it, the token is no longer valid.
-  var tokenKey: Bytes?
+  /// Identifies the key with which the token was signed, or the secret of the device. Without that, the credentials are no longer valid.
+  var key: Bytes?
   /// The token's own identifier, with which it can be revoked.
   public var tokenID: String?
   public var issuedAt: WallTime?
@@ -27,6 +27,8 @@ public struct Identity: Hashable, Sendable {
   public static let anonymous = Identity()
 
   public var isSignedIn: Bool { user != nil || isFromToken }
+  /// Whether the client has signed in with the secret of a `Device`.
+  public var isDevice: Bool { key != nil && !isFromToken }
 
   /// The name that other clients see, as a member and as a sender. Nil without a user, or if not every protocol can carry the name unchanged.
   public var publicName: Bytes? {

@@ -46,12 +46,12 @@ public struct TokenVerifier: Sendable {
     identity.isFromToken = true
     // Without the signature: a client can derive a second valid one from an ECDSA signature.
     if identity.user == nil { identity.tokenDigest = Identity.digest(of: signed) }
-    identity.tokenKey = key.fingerprint
+    identity.key = key.fingerprint
     return identity
   }
 
   /// Whether the text has the form of a token, valid or not. No password has that form by chance.
-  static func isToken(_ text: Bytes) -> Bool {
+  public static func isToken(_ text: Bytes) -> Bool {
     guard text.count <= maximumBytes, text.withUnsafeBytes({ $0.starts(with: "ey".utf8) }) else { return false }
     let parts = text.text.split(separator: ".", omittingEmptySubsequences: false)
     return parts.count == 3 && object(parts[0])?["alg"] != nil

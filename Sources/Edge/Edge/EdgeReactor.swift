@@ -88,6 +88,7 @@ public final class EdgeReactor: EdgeState {
     storedCursors = StoredCursorService(self)
     registry = Registry(self)
     for plugin in plugins { plugin.install(in: registry) }
+    if registry.providesStoredAccess { access.control?.policy.stored = .unknown }
     for (encoder, transport) in registry.formats { fanout.addFormat(encoder, of: transport) }
     transports = registry.transports
     closingProtocols = transports.map(ClosingProtocol.init)
@@ -112,6 +113,9 @@ public final class EdgeReactor: EdgeState {
 
   /// The operator has changed who may do what. Clients lose what they no longer may, a few in each turn.
   public func setAccess(_ control: AccessControl) { access.setControl(control) }
+
+  /// See `NodeControl.share`.
+  public func setStoredAccess(_ stored: StoredAccess, restricts: Bool) { access.setStored(stored, restricts: restricts) }
 
   /// The result of `NodeServices.check`.
   public func credentialsChecked(_ number: UInt32, _ result: CredentialResult) { access.credentialsChecked(number, result) }

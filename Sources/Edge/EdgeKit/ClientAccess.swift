@@ -5,7 +5,7 @@ public import Security
 
 /// Who a client is and what it may do. All connections with the same credentials use the same object.
 public final class ClientAccess {
-  /// Changes only if the operator's application says something new about the same credentials.
+  /// Changes only if the operator's application says something new about the same credentials, or an administrator changes a device.
   public private(set) var identity: Identity
   /// They change with the rules.
   public private(set) var permissions: Permissions
@@ -58,7 +58,7 @@ public final class ClientAccess {
 
   package func withdraw() { permissions = .nothing }
 
-  /// The application has taken the access back. Changed rules do not return it.
+  /// The application or an administrator has taken the access back. Changed rules do not return it.
   package func end() {
     isOver = true
     withdraw()
@@ -98,11 +98,14 @@ extension Owner {
 public enum AccessEnd {
   case revoked
   case expired
+  /// The credentials themselves are no longer valid.
+  case withdrawn
 
   public var explanation: String {
     switch self {
     case .revoked: "You may no longer read one of your topics. Connect again to continue with the others."
     case .expired: "Your token or certificate has expired. Connect again with a new one."
+    case .withdrawn: "Your credentials were revoked or replaced."
     }
   }
 }

@@ -1,3 +1,4 @@
+public import Access
 public import Core
 
 /// What only the whole node knows and can do. Each closure is called once, on the event loop that has passed it.
@@ -20,6 +21,8 @@ public protocol NodeControl: AnyObject {
 
   /// Passes a new token to the client that has got this number from `expectToken`, on any event loop.
   func replaceToken(ofStream number: UInt64, by token: Bytes)
+  /// Makes all event loops use these lists. With `restricts`, they check their connected clients again.
+  func share(_ stored: StoredAccess, restricts: Bool)
   /// Writes a warning to the node's log.
   func warn(_ event: String, _ message: String, _ fields: KeyValuePairs<String, LogValue>)
 }

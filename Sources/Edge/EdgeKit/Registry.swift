@@ -52,6 +52,8 @@ public final class Registry {
   public var reports: [(inout PluginReport) -> Void] = []
   /// Get what a feature sends to its service, and the results of tickets that the service owns. They return false if it is not valid.
   public var receive: [Ticket.Owner: (ShardReply) -> Bool] = [:]
+  /// Whether a plug-in calls `NodeControl.share`. Until it does, clients that sign in wait.
+  public var providesStoredAccess = false
   public var attachments: [any ClientAttachment] = []
   /// Stores what has been sent for a subscription whose `StoredCursor` is acknowledged automatically.
   public var storeCursor: ((_ name: String, Cursor) -> Void)?

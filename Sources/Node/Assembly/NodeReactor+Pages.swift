@@ -73,6 +73,10 @@ extension NodeReactor: NodeServices {
     for reactor in 0..<plan.reactors { send(.replaceToken(ofStream: number, by: token), to: reactor) }
   }
 
+  func share(_ stored: StoredAccess, restricts: Bool) {
+    for reactor in 0..<plan.reactors { send(.setStoredAccess(stored, restricts: restricts), to: reactor) }
+  }
+
   func usage(of user: String) -> (any SharedUserUsage)? { plan.access?.usages.usage(of: user, at: loop.now) }
 
   func awaitMaintenance(within wait: TimeSpan, then: @escaping (Problem?) -> Void) {
@@ -125,6 +129,9 @@ extension NodeReactor: NodeServices {
     if let missing = plan.missingBrokers { return missing + "." }
     if !routing.hasReachableBroker {
       return "The node cannot reach any broker. Start a broker, or check the network. If the brokers were restored from a backup, restart this node."
+    }
+    if edge.accessControl?.policy.stored.isComplete == false {
+      return "The node waits for the revocations and devices of its cluster, so clients cannot sign in. Shard 0 needs a leader."
     }
     return nil
   }

@@ -279,6 +279,7 @@ final class NodeReactor: EventLoopApplication {
     case .handOff(let window): handOff(over: window)
     case .resume: edge.resume()
     case .setAccess(let control): edge.setAccess(control)
+    case .setStoredAccess(let stored, let restricts): edge.setStoredAccess(stored, restricts: restricts)
     case .credentialsChecked(let number, let result): edge.credentialsChecked(number, result)
     case .passwordTurn(let turn): edge.beginTurn(turn)
     case .replaceToken(let number, let token): edge.replaceToken(ofStream: number, by: token)

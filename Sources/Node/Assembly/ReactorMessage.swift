@@ -41,6 +41,7 @@ enum ReactorMessage: Sendable {
   indirect case adminResult(ResponseTicket, Result<Bytes, Problem>)
   /// The operator has changed who may do what.
   indirect case setAccess(AccessControl)
+  indirect case setStoredAccess(StoredAccess, restricts: Bool)
   /// The result of a check with this number.
   indirect case credentialsChecked(UInt32, CredentialResult)
   /// A password that waited may be tried now.

@@ -1,8 +1,10 @@
+internal import Access
 internal import Consumers
 internal import Core
 internal import FeatureKit
 internal import Feeds
 internal import MQTT
+internal import ManagedAccess
 internal import Sessions
 internal import Shard
 internal import SharedSubscriptions
@@ -27,6 +29,8 @@ extension Restoration {
       }
       for group in source.state.tables[GroupTable.self].all { groups[group.group, default: [:]][source.id] = group }
     }
+    copyList(of: StoredRevocation.self)
+    copyList(of: Device.self)
     for (name, progress) in groups { try copy(name, progress) }
     // Last, because streams use up offsets.
     for source in sources {
@@ -41,6 +45,13 @@ extension Restoration {
   }
 
   private func shard(storing name: Bytes) -> Int { name.withUnsafeBytes { ShardID(storing: $0, among: targets.count).index } }
+
+  private func copyList<Element: ListedRow>(of type: Element.Type) {
+    let shard = ListLimits.shard.index
+    for row in sources[shard].state.tables[ListTable<Element>.self].rows.rows(after: Bytes()) {
+      _ = targets[shard].add(.row(row), to: ListTable<Element>.self)
+    }
+  }
 
   // MARK: Cursors
 

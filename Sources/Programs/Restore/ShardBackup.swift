@@ -1,6 +1,8 @@
+internal import Access
 internal import Consumers
 public import Core
 internal import FeatureKit
+internal import ManagedAccess
 internal import Sessions
 internal import Shard
 internal import SharedSubscriptions
@@ -89,5 +91,10 @@ extension Bytes {
 
 extension FeatureTables {
   /// The tables that a restore can move to other shards and offsets. A backup with any other one is refused.
-  static var restorable: FeatureTables { FeatureTables([ConsumerTable.self, SessionTable.self, GroupTable.self, StreamTable.self]) }
+  static var restorable: FeatureTables {
+    FeatureTables([
+      ConsumerTable.self, SessionTable.self, GroupTable.self, StreamTable.self,
+      ListTable<StoredRevocation>.self, ListTable<Device>.self,
+    ])
+  }
 }

@@ -133,7 +133,7 @@ enum SimCommand {
       "HTTP workers      \(report.workerDeliveries) messages, all checked",
       "forks             \(report.forks) of streams with pipelining producers, all checked",
       "unstored          \(report.unstoredDeliveries) messages delivered, all checked",
-      "access            \(report.revocations) revocations; \(report.guestDeliveries) messages to that user, all checked",
+      "access            \(report.revocations) revocations; \(report.guestDeliveries) messages to that user, all checked; \(report.outcasts) outcasts",
       "other clients     \(report.http2Connections) connections with HTTP/2, \(report.hostileRequests) hostile requests",
       "operator          restarted \(report.restarts) brokers, replaced \(report.replacements), removed and added \(report.removals); "
         + "restored \(report.restores) backups",

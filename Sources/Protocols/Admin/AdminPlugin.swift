@@ -32,6 +32,14 @@ public struct AdminPlugin: Plugin {
       }
     }
     http.add([.get, .head], "/v1/access", .needsNoCluster, AccessExplanation.respond)
+    http.add([.get, .head], "/v1/revocations", for: .admin, RevocationRoutes.list)
+    http.add([.post], "/v1/revocations", for: .admin, RevocationRoutes.add)
+    http.add([.delete], "/v1/revocations", for: .admin, RevocationRoutes.remove)
+    http.add([.get, .head], "/v1/devices", for: .admin, DeviceRoutes.list)
+    http.add([.post], "/v1/devices", for: .admin, DeviceRoutes.create)
+    http.add([.delete], "/v1/devices/*", for: .admin, DeviceRoutes.remove)
+    http.add([.post], "/v1/devices/*/secret", for: .admin, DeviceRoutes.rotate)
+    http.add([.put], "/v1/devices/*/grants", for: .admin, DeviceRoutes.setGrants)
     http.add([.get, .head], "/v1/backup", for: .admin, Backup.readPage)
     http.add([.get, .head], "/v1/consumers", for: .admin) { request throws(Problem) in try OwnedRoutes.list(request, asConsumers: true) }
     http.add([.get, .head], "/v1/owned", for: .admin) { request throws(Problem) in try OwnedRoutes.list(request, asConsumers: false) }

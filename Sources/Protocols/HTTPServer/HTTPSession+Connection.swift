@@ -3,11 +3,16 @@ internal import Core
 internal import EdgeKit
 internal import Feeds
 internal import HTTP
+internal import Security
 
 /// How HTTP reacts to what happens on its connection.
 extension HTTPSession: ClientProtocol {
   var profile: ClientProfile { ClientProfile(http.transport, traits: .keepsOutputMemory) }
-  func status(of client: Client) -> ClientStatus { ClientStatus(isIdle: isIdle(client), heldBytes: heldBytes) }
+  func status(of client: Client) -> ClientStatus {
+    var status = ClientStatus(isIdle: isIdle(client), heldBytes: heldBytes)
+    status.onlyInspects = route.traits.contains(.needsNoCluster) && route.privilege != .admin
+    return status
+  }
 
   func handle(_ event: ClientEvent, _ client: Client) {
     switch event {

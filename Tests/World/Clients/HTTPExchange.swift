@@ -50,8 +50,10 @@ struct HTTPExchange: ~Copyable {
   func header(_ name: StaticString) -> String? { head.fields.first(named: name, in: headBytes.bytes).map { headBytes.bytes.text($0) } }
 
   static func request(_ method: String, _ target: String, _ headers: [String] = [], body: String = "", as user: String? = nil) -> Bytes {
-    var text =
-      "\(method) \(target) HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer \(user.map(SimulatedUsers.token) ?? SimulatedUsers.applicationToken)\r\n"
+    var text = "\(method) \(target) HTTP/1.1\r\nHost: localhost\r\n"
+    if !headers.contains(where: { $0.hasPrefix("Authorization:") }) {
+      text += "Authorization: Bearer \(user.map(SimulatedUsers.token) ?? SimulatedUsers.applicationToken)\r\n"
+    }
     for header in headers { text += header + "\r\n" }
     if !body.isEmpty { text += "Content-Length: \(body.utf8.count)\r\n" }
     return Bytes(text + "\r\n" + body)

@@ -9,7 +9,7 @@ enum SimulatedUsers {
 
   static func token(of user: String) -> String {
     do throws(TokenError) {
-      return try TokenSigner(secret: Bytes(secret)).sign(claims: Bytes("{\"sub\":\"\(user)\",\"exp\":4000000000}"))!
+      return try TokenSigner(secret: Bytes(secret)).sign(claims: Bytes("{\"sub\":\"\(user)\",\"jti\":\"of-\(user)\",\"exp\":4000000000}"))!
     } catch { preconditionFailure("\(error)") }
   }
 

@@ -102,7 +102,7 @@ final class SimulatedRedisClient: SimulatedClient {
     order.observe(cluster.ledger)
     input += bytes.array
     var rest = input[...]
-    while let words = Self.removeValue(from: &rest) {
+    while connection != nil, let words = Self.removeValue(from: &rest) {
       input = Array(rest)
       if words.first == "message" || words.first == "pmessage" { try deliver(words, cluster) } else { try answer(words, cluster) }
     }
@@ -142,6 +142,7 @@ final class SimulatedRedisClient: SimulatedClient {
     let first = words.first ?? ""
     switch unanswered.first {
     case .hello where first.hasPrefix("-LOADING"): return
+    case .hello where first.hasPrefix("-ERR The node has not yet received the revocations"): return disconnect()
     case .hello where first == "server": break
     case .change(let index, let isAdding) where words.count == 3 && words[1] == subscriptions[index].name:
       let topics = isAdding ? subscriptions[index].topics(cluster.plan) : []

@@ -26,13 +26,13 @@ final class EventStreamInput {
 
 /// Decodes the frames that a WebSocket client receives.
 final class WebSocketInput {
-  static func upgrade(to path: String, protocol name: String, as user: String? = nil) -> Bytes {
+  static func upgrade(to path: String, protocol name: String, headers: [String] = [], as user: String? = nil) -> Bytes {
     HTTPExchange.request(
       "GET", path,
       [
         "Upgrade: websocket", "Connection: Upgrade", "Sec-WebSocket-Version: 13", "Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==",
         "Sec-WebSocket-Protocol: \(name)",
-      ], as: user)
+      ] + headers, as: user)
   }
 
   private var receiver = WebSocketReceiver(role: .client)

@@ -40,6 +40,7 @@ extension SimulatedCluster {
     report.recoveryTime = now - start
     try checkSubscriberCounts()
     try ticker?.checkLastMessages(self)
+    try outcasts?.checkAllAreOut(self)
     try checkNothingIsLost()
   }
 
@@ -129,6 +130,7 @@ extension SimulatedCluster {
     // The nodes must know what the simulator knows.
     try require(stopped.isEmpty ? 200 : 503, "GET", "/readyz/cluster")
     try checkSubscriberCounts()
+    try outcasts?.checkAllAreOut(self)
     guard !plan.hasShortRetention else { return }
     if stopped.isEmpty { try checkCurrentValues() }
     // All subscribers read everything again from the beginning, over a reliable network.

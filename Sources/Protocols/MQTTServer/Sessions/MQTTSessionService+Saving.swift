@@ -109,6 +109,8 @@ extension MQTTSessionService {
 
   /// Publishes a will that is due. The shard's leader sends it to the edge on its own node.
   func publishWill(_ record: Bytes, _ shard: ShardID, _ number: UInt64) {
+    // The leader sends it again.
+    guard edge.accessControl?.policy.stored.isComplete != false else { return }
     guard let length = record.withUnsafeBytes({ RecordView.draftLength($0) }) else { return }
     let sender = length == record.count ? AbsentSender.anonymous : AbsentSender(decoding: record.slice(length..<record.count))
     record.slice(0..<length).withUnsafeBytes { bytes in

@@ -311,6 +311,7 @@ final class FuzzedNode: EdgeHost, SocketHost, NodeServices, ShardTransport {
   func awaitMaintenance(within wait: TimeSpan, then: @escaping (Problem?) -> Void) { then(nil) }
   func warn(_ event: String, _ message: String, _ fields: KeyValuePairs<String, LogValue>) {}
   func report(_ refusals: Refusals) {}
+  func share(_ stored: StoredAccess, restricts: Bool) {}
   func replaceToken(ofStream number: UInt64, by token: Bytes) {}
   var passwordGate: (any SharedPasswordGate)? { nil }
   func deliver(_ turn: PasswordGate.Turn) {}

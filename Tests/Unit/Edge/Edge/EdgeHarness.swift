@@ -216,6 +216,7 @@ final class FakeNodeServices: NodeServices {
       then(.success(answers))
     }
   }
+  func share(_ stored: StoredAccess, restricts: Bool) { edge?.setStoredAccess(stored, restricts: restricts) }
   func replaceToken(ofStream number: UInt64, by token: Bytes) { edge?.replaceToken(ofStream: number, by: token) }
   func warn(_ event: String, _ message: String, _ fields: KeyValuePairs<String, LogValue>) {}
 

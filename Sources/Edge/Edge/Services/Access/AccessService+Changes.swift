@@ -13,17 +13,23 @@ extension AccessService {
 
   /// The operator has changed the rules. They apply at once to clients that sign in, and to the connected ones in the steps of a `Sweep`.
   func setControl(_ new: AccessControl?) {
+    let stored = control?.policy.stored ?? .empty
     (control, edge.isAccessEnforced) = (new, new != nil)
-    rulesVersion += 1
+    control?.policy.stored = stored
     everybody = ClientAccess(.anonymous, new?.policy.permissions(of: .anonymous) ?? .everything)
+    checkAllClients()
+    // Each event loop gets the new rules, but the node has changed only once.
+    if id == EdgeReactorID(0) { record(.rulesChanged, "The node uses changed rules, passwords or keys.") }
+  }
+
+  func checkAllClients() {
+    rulesVersion += 1
     // The timer of an unfinished sweep serves the new one.
     let hasTimer = !exchange(&rulesSweep, with: edge.makeSweep()).isFinished
     if !hasTimer {
       rulesSweepEnd = now + Self.longestRulesSweep
       continueApplyingRules()
     }
-    // Each event loop gets the new rules, but the node has changed only once.
-    if id == EdgeReactorID(0) { record(.rulesChanged, "The node uses changed rules, passwords or keys.") }
   }
 
   func continueApplyingRules() {
@@ -55,10 +61,14 @@ extension AccessService {
       access.allowEverything()
       return false
     }
+    let stored = control.policy.stored
+    guard let identity = access.identity.isDevice ? stored.current(access.identity) : access.identity, stored.revocation(of: identity) == nil else {
+      access.end()
+      return false
+    }
     let isValid =
-      !access.isOver && control.accepts(access.identity) && access.password.map(control.accepts) ?? true
-      && control.policy.revocation(of: access.identity) == nil
-    if isValid { access.update(access.identity, by: control.policy) } else { access.withdraw() }
+      !access.isOver && control.accepts(identity) && access.password.map(control.accepts) ?? true && control.policy.revocation(of: identity) == nil
+    if isValid { access.update(identity, by: control.policy) } else { access.withdraw() }
     return isValid
   }
 
@@ -75,7 +85,7 @@ extension AccessService {
     let mayContinue = !connection.access.isOver && connection.status.mayContinue
     if mayContinue, connection.usesOnlyAllowedTopics { return false }
     let continues = mayContinue && (connection.subscriptionSet?.continueWithAllowedTopics() ?? connection.continueWithAllowedTopics())
-    if !continues { connection.notify(.accessEnded(.revoked)) }
+    if !continues { connection.notify(.accessEnded(connection.access.isOver ? .withdrawn : .revoked)) }
     return true
   }
 

@@ -7,7 +7,7 @@ internal import Security
 /// Who the clients are, and what they may do. Without access control, everybody may do everything.
 ///
 /// ```
-///   signIn ─▶ a password waits for its turn ─▶ identify ─┬─ token, or seen before ─▶ ClientAccess ─▶ Connection.access
+///   signIn ─▶ a password waits for its turn ─▶ identify ─┬─ token, device, or seen before ─▶ ClientAccess ─▶ Connection.access
 ///                                                        └─ password, or only the application knows them
 ///                                                              └─▶ a thread of the node ─▶ credentialsChecked ─▶ ClientEvent.signedIn
 /// ```
@@ -28,6 +28,7 @@ final class AccessService: EdgeService {
   private var pendingChecks = PendingChecks()
   /// By the number of the attempt.
   var waitingPasswords: [UInt64: WaitingPassword] = [:]
+  var earlySignIns: [EarlySignIn] = []
   /// Clients whose password was wrong, and when they are told.
   private var refusals: [(at: Instant, connection: SlotKey, reason: String)] = []
   var refusedSignIns = Refusals()
@@ -66,7 +67,10 @@ final class AccessService: EdgeService {
   /// Finds out who the client is. If the result is nil, the client's protocol receives it later in `signedIn`.
   func signIn(_ connection: Connection, with sent: Credentials, forwardedFor: @autoclosure () -> String? = nil) -> SignInResult? {
     let credentials = control?.recognize(sent) ?? sent
-    guard case .password(let user, let password) = credentials, control?.hasPasswords == true, let gate = nodeServices.passwordGate else {
+    if lacksLists(for: credentials, of: connection) { return awaitLists(connection, credentials, forwardedFor: forwardedFor()) }
+    guard case .password(let user, let password) = credentials, !credentials.isDeviceSecret, control?.hasPasswords == true,
+      let gate = nodeServices.passwordGate
+    else {
       return identify(connection, by: credentials, nil)
     }
     // A connection that repeats its own password does not guess. After any other password, it loses this shortcut.
@@ -236,6 +240,7 @@ final class AccessService: EdgeService {
       guard let connection = connections[refusal.connection], !connection.isClosed else { continue }
       connection.notify(.signedIn(.refused(refusal.reason)))
     }
+    continueEarlySignIns()
     advancePasswords()
     pendingChecks.removeUnneeded(isConnected: isConnected)
     startChecks()

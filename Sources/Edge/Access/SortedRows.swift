@@ -1,0 +1,68 @@
+public import Core
+
+/// An element of `SortedRows`.
+public protocol NamedRow: Sendable {
+  var name: Bytes { get }
+}
+
+/// Rows in the order of their names. Copies share memory, and a change copies only one small part. So all event loops of a node read the same rows
+/// without a lock, while one of them prepares the next version.
+public struct SortedRows<Row: NamedRow>: Sendable {
+  private static var longestPart: Int { 512 }
+
+  /// None is empty.
+  private var parts: [[Row]] = []
+  public private(set) var count = 0
+
+  public init() {}
+
+  public subscript(name: Bytes) -> Row? {
+    let (part, index, exists) = place(of: name)
+    return exists ? parts[part][index] : nil
+  }
+
+  /// Adds the row, or replaces the one with its name.
+  public mutating func store(_ row: Row) {
+    let (part, index, exists) = place(of: row.name)
+    if exists { return parts[part][index] = row }
+    if parts.isEmpty { parts.append([]) }
+    parts[part].insert(row, at: index)
+    count += 1
+    guard parts[part].count > Self.longestPart else { return }
+    let half = Self.longestPart / 2
+    parts.replaceSubrange(part...part, with: [Array(parts[part][..<half]), Array(parts[part][half...])])
+  }
+
+  @discardableResult public mutating func remove(_ name: Bytes) -> Row? {
+    let (part, index, exists) = place(of: name)
+    guard exists else { return nil }
+    let row = parts[part].remove(at: index)
+    count -= 1
+    if parts[part].isEmpty { parts.remove(at: part) }
+    return row
+  }
+
+  /// The rows whose names follow this one.
+  public func rows(after name: Bytes) -> some Sequence<Row> {
+    let (part, index, exists) = place(of: name)
+    return parts[part...].joined().dropFirst(exists ? index + 1 : index)
+  }
+
+  /// Returns a function from a position in `0 ..< count` to its row.
+  public func byPosition() -> (Int) -> Row {
+    var ends: [Int] = []
+    for part in parts { ends.append((ends.last ?? 0) + part.count) }
+    return { [parts] position in
+      let part = ends.lowerBound { $0 <= position }
+      return parts[part][parts[part].count - (ends[part] - position)]
+    }
+  }
+
+  /// Where the name is, or belongs.
+  private func place(of name: Bytes) -> (part: Int, index: Int, exists: Bool) {
+    guard !parts.isEmpty else { return (0, 0, false) }
+    let part = max(0, parts.lowerBound { !name.precedes($0[0].name) } - 1)
+    let index = parts[part].lowerBound { $0.name.precedes(name) }
+    return (part, index, index < parts[part].count && parts[part][index].name == name)
+  }
+}

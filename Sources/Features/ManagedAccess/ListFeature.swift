@@ -1,0 +1,52 @@
+internal import Access
+public import Core
+public import FeatureKit
+internal import Feeds
+
+/// One list at the leader of its shard. The leader changes it through the log, and tells each node what has changed.
+public final class ListFeature<Row: ListedRow>: ShardFeature {
+  public typealias Answer = ListAnswer<Row>
+
+  /// A node that starts must not get a list without the last revocation.
+  public static var requirement: ShardRequirement { .upToDate }
+  public static var gauges: [FeatureGauge] { [Row.gauge] }
+
+  /// The nodes that have the newest version.
+  private var waiting: [(requester: Requester, version: ListVersion, until: Instant)] = []
+
+  public init(shard: ShardID, settlingTime: TimeSpan) {}
+
+  public func handle(_ operation: ListOperation<Row>, from requester: Requester, _ shard: ShardContext<ListTable<Row>>) {
+    switch operation {
+    case .change(let change): shard.propose(change, for: Row.isUrgent(change) ? .removal : .client) { shard.reply(to: requester, $0) }
+    case .page(let after, let search, let limit): shard.reply(to: requester, .success(shard.table.page(after: after, search: search, limit: limit)))
+    case .follow(let version):
+      waiting.append((requester, version, shard.now + ListLimits.longestWait))
+      answerWaiting(shard)
+    }
+  }
+
+  public func handle(_ event: ShardEvent, _ shard: ShardContext<ListTable<Row>>) {
+    guard !waiting.isEmpty else { return }
+    switch event {
+    case .applied, .tick: answerWaiting(shard)
+    case .steppedDown(let error):
+      for node in exchange(&waiting, with: []) { shard.reply(to: node.requester, Result<Answer, ShardError>.failure(error)) }
+    case .edgeLost(let edge): waiting.removeAll { $0.requester.edge == edge }
+    case .leads, .turnEnded, .maintenance: break
+    }
+  }
+
+  private func answerWaiting(_ shard: ShardContext<ListTable<Row>>) {
+    let (table, now) = (shard.table, shard.now)
+    waiting.removeAll { node in
+      guard node.version != table.version || node.until <= now else { return false }
+      shard.reply(to: node.requester, .success(table.changes(after: node.version)))
+      return true
+    }
+  }
+
+  public func isIdle(_ shard: ShardContext<ListTable<Row>>) -> Bool { waiting.isEmpty }
+
+  public func measure(_ shard: ShardContext<ListTable<Row>>) -> [FeatureGauge: Int] { [Row.gauge: shard.table.rows.count] }
+}

@@ -1,0 +1,104 @@
+public import Access
+public import Core
+public import FeatureKit
+public import Feeds
+
+/// A row of a list that one shard stores and every node copies.
+public protocol ListedRow: NamedRow, Coded {
+  associatedtype Change: Coded
+
+  static var feature: FeatureTag { get }
+  static var gauge: FeatureGauge { get }
+  /// Whether a new row can take something away from a connected client. Otherwise, only a changed or removed row can.
+  static var isRestriction: Bool { get }
+
+  /// Applies a change, which the router may have sent twice.
+  static func apply(_ change: Change, to table: inout ListTable<Self>, at time: WallTime) -> Result<ListAnswer<Self>, ShardError>
+  /// Whether the change must be possible on a disk that is nearly full.
+  static func isUrgent(_ change: Change) -> Bool
+}
+
+public enum ListLimits {
+  /// The shard that stores the lists. Every cluster has it.
+  public static let shard = ShardID(0)
+  /// Of each list. Every node has all rows in memory.
+  public static let rows = 250_000
+  /// Of one answer, and of one change.
+  public static let rowsPerMessage = 1000
+  /// How many rows one request for a page looks at.
+  static let rowsPerSearch = 10_000
+  /// A node that has missed more changes than this loads the whole list again.
+  static let recentChanges = 20_000
+  public static let nameLength = max(StoredRevocation.maximumNameLength, Device.maximumNameLength)
+  /// How long a leader keeps a request for changes if there are none. It is well below the time after which the router tries another broker.
+  static let longestWait = TimeSpan.seconds(1)
+  static let retryDelay = TimeSpan.milliseconds(200)
+}
+
+/// Identifies the content of a list.
+public struct ListVersion: Hashable, Coded {
+  public static let blanks = [ListVersion(number: 0, offset: .zero)]
+
+  /// How many rows were ever stored or removed.
+  var number: UInt64
+  /// Of the last change. A shard that was rebuilt from an older replica uses numbers again, but hardly at the same offsets.
+  var offset: Offset
+
+  public func coded(by c: Coder) -> Self { Self(number: c.number(number), offset: c.value(offset)) }
+}
+
+public enum ListOperation<Row: ListedRow>: FeatureValue {
+  case change(Row.Change)
+  /// The rows after a name whose names contain `search`.
+  case page(after: Bytes, search: Bytes, limit: Int)
+  /// The changes after a version. The answer waits for the next one.
+  case follow(ListVersion)
+
+  public static var feature: FeatureTag { Row.feature }
+  public static var blanks: [Self] { [.change(.blank), .page(after: Bytes(), search: Bytes(), limit: 0), .follow(.blank)] }
+
+  public func coded(by c: Coder) -> Self {
+    switch self {
+    case .change(let change): c.kind(0, .change(c.value(change)))
+    case .page(let after, let search, let limit):
+      c.kind(
+        1,
+        .page(
+          after: c.bytes(after, atMost: ListLimits.nameLength), search: c.bytes(search, atMost: ListLimits.nameLength),
+          limit: c.number(limit, atMost: ListLimits.rowsPerMessage)))
+    case .follow(let version): c.kind(2, .follow(c.value(version)))
+    }
+  }
+}
+
+public enum ListAnswer<Row: ListedRow>: FeatureValue {
+  /// A row that a change has stored or removed; nil if it found none.
+  case changed(Row?)
+  /// Nothing was changed, because this name is taken.
+  case exists(Bytes)
+  /// The next page begins after `next`.
+  case page([Row], next: Bytes?, ListVersion)
+  /// The rows as they are now, which can be newer than the version.
+  case changes([Row], removed: [Bytes], ListVersion)
+  /// The leader does not know the changes after that version.
+  case outdated
+
+  public static var feature: FeatureTag { Row.feature }
+  public static var blanks: [Self] { [.changed(nil), .exists(Bytes()), .page([], next: nil, .blank), .changes([], removed: [], .blank), .outdated] }
+
+  public var isBulk: Bool { if case .page = self { true } else { false } }
+
+  public func coded(by c: Coder) -> Self {
+    let most = ListLimits.rowsPerMessage
+    func name(_ name: Bytes) -> Bytes { c.bytes(name, atMost: ListLimits.nameLength) }
+    return switch self {
+    case .changed(let row): c.kind(0, .changed(c.optional(row)))
+    case .exists(let taken): c.kind(1, .exists(name(taken)))
+    case .page(let rows, let next, let version):
+      c.kind(2, .page(c.list(rows, atMost: most), next: c.optional(next, blank: Bytes(), name), c.value(version)))
+    case .changes(let rows, let removed, let version):
+      c.kind(3, .changes(c.list(rows, atMost: most), removed: c.list(removed, atMost: most, blank: Bytes(), name), c.value(version)))
+    case .outdated: c.kind(4, .outdated)
+    }
+  }
+}

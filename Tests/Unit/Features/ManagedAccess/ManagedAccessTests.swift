@@ -1,0 +1,130 @@
+import Access
+import Core
+import FeatureKit
+import Feeds
+import Security
+import Testing
+
+@testable import ManagedAccess
+
+/// A list in a shard, whose commands and answers are encoded as in a log and on a link.
+private struct Stored<Element: ListedRow> {
+  var table = ListTable<Element>()
+  private var offset = Offset.zero
+
+  @discardableResult mutating func apply(_ change: Element.Change, at seconds: Int64 = 0) throws -> ListAnswer<Element> {
+    offset = offset.next
+    return try table.apply(Element.Change(decoding: change.encoded()), at: offset, time: WallTime(milliseconds: seconds * 1000)).get()
+  }
+
+  func answer(_ copy: inout ListCopy<Element>) throws -> ListCopy<Element>.Effect {
+    let answer: ListAnswer<Element> =
+      switch try ListOperation<Element>(decoding: copy.nextRequest.encoded()) {
+      case .page(let after, let search, let limit): table.page(after: after, search: search, limit: limit)
+      case .follow(let version): table.changes(after: version)
+      case .change: .outdated
+      }
+    return copy.apply(try ListAnswer(decoding: answer.encoded()))
+  }
+
+  mutating func restart() throws {
+    let (count, item) = exchange(&table, with: ListTable()).snapshot()
+    for index in 0..<count {
+      let isAccepted = table.restore(try ListTable<Element>.Item(decoding: item(index).encoded()))
+      try #require(isAccepted)
+    }
+  }
+}
+
+private func names<Element>(_ rows: SortedRows<Element>?) -> [String] { rows?.rows(after: Bytes()).map(\.name.text) ?? ["no list"] }
+private func secret(_ number: UInt64) -> Bytes { Bytes(DeviceSecret.generate { number }) }
+
+private func create(_ names: [String], secret number: UInt64 = 1, grants: String = "") -> DeviceChange {
+  let stored = DeviceSecret(of: secret(number))
+  return .create(names.map { (name: Bytes($0), secret: stored) }, grants: Bytes(grants))
+}
+
+private func revoke(_ user: String, before seconds: Int64? = nil) -> RevocationChange {
+  let time = seconds.map { WallTime(milliseconds: $0 * 1000) }
+  return .add(StoredRevocation(name: StoredRevocation.name(.user, user), issuedBefore: time, reason: Bytes(), author: Bytes(), time: .blank))
+}
+
+@Suite("Revocations and devices")
+struct ManagedAccessTests {
+  @Test("A node gets the list exactly, although it changes during the load and the leader restarts")
+  func copying() throws {
+    var (stored, copy, random) = (Stored<Device>(), ListCopy<Device>(), SeededGenerator(seed: 1))
+    var expected = Set((0..<2100).map { "d\($0)" })
+    for start in stride(from: 0, to: 2100, by: 700) { try stored.apply(create((start..<start + 700).map { "d\($0)" })) }
+    for round in 0..<12 {
+      _ = try stored.answer(&copy)
+      #expect((copy.rows == nil) == (round < 2))
+      for _ in 0..<40 {
+        let name = "d\(random.below(2500))"
+        try stored.apply(expected.contains(name) ? .remove(Bytes(name)) : create([name]))
+        expected.formSymmetricDifference([name])
+      }
+      if round == 5 { try stored.restart() }
+      guard round == 3 || round == 11 else { continue }
+      _ = try stored.answer(&copy)
+      #expect(names(copy.rows) == expected.sorted())
+    }
+    try stored.apply(create(["new"]))
+    let ofNew = try stored.answer(&copy)
+    try stored.restart()
+    let ofRestart = try stored.answer(&copy)
+    try stored.apply(.setGrants(Bytes("new"), to: Bytes("status")))
+    let ofChange = try stored.answer(&copy)
+    #expect([ofNew, ofRestart, ofChange] == [.changed, .none, .restricted])
+  }
+
+  @Test("A device signs in with its secret, and with its previous one until the grace period is over")
+  func signingIn() throws {
+    var (devices, revocations) = (Stored<Device>(), Stored<StoredRevocation>())
+    func outcomes(at seconds: Int64) -> [Bool] {
+      var control = AccessControl(AccessPolicy(AccessFile()))
+      (control.policy.stored.devices, control.policy.stored.revocations) = (devices.table.rows, revocations.table.rows)
+      return (1...3).map { (number: UInt64) in
+        let finding = control.examine(.password(user: "d", password: secret(number)), at: WallTime(milliseconds: seconds * 1000))
+        guard case .identity(let identity) = finding else { return false }
+        return control.policy.permissions(of: identity).allows(.publish, "devices/d")
+      }
+    }
+    // The router can send each change twice.
+    for _ in 0..<2 { try devices.apply(create(["d"], grants: "publish devices/{user}")) }
+    try devices.apply(create(["e", "d"], secret: 2))
+    #expect(outcomes(at: 0) == [true, false, false] && names(devices.table.rows) == ["d"])
+    for _ in 0..<2 { try devices.apply(.rotate(Bytes("d"), to: DeviceSecret(of: secret(2)), grace: .seconds(5)), at: 10) }
+    try devices.restart()
+    #expect([outcomes(at: 14), outcomes(at: 15)] == [[true, true, false], [false, true, false]])
+    try revocations.apply(revoke("d", before: 9))
+    #expect(outcomes(at: 14) == [false, true, false])
+    try devices.apply(.rotate(Bytes("d"), to: DeviceSecret(of: secret(3)), grace: .zero), at: 12)
+    #expect(outcomes(at: 12) == [false, false, true])
+    for change in [revoke("d"), revoke("d", before: 9)] { try revocations.apply(change) }
+    #expect(outcomes(at: 12) == [false, false, false])
+  }
+
+  @Test("The will of a device counts only while its secret and its grant do")
+  func wills() throws {
+    var (devices, control) = (Stored<Device>(), AccessControl(AccessPolicy(AccessFile())))
+    try devices.apply(create(["d"], grants: "publish gone"))
+    control.policy.stored.devices = devices.table.rows
+    guard case .identity(let identity) = control.examine(.password(user: "d", password: secret(1)), at: .blank) else {
+      throw CodingError.invalid("the device is refused")
+    }
+    var encoded = ByteBuffer()
+    AbsentSender(identity, password: nil, topic: "gone").encode(into: &encoded)
+    let sender = AbsentSender(decoding: encoded.freeze())
+    let changes: [DeviceChange] = [
+      .setGrants(Bytes("d"), to: Bytes()), .setGrants(Bytes("d"), to: Bytes("publish #")),
+      .rotate(Bytes("d"), to: DeviceSecret(of: secret(2)), grace: .zero),
+    ]
+    let allowed = try changes.map { change in
+      try devices.apply(change)
+      control.policy.stored.devices = devices.table.rows
+      return Bytes("gone").withUnsafeBytes { sender?.mayPublish(to: $0, by: control, at: .blank) }
+    }
+    #expect(allowed == [false, true, false])
+  }
+}
