@@ -98,6 +98,8 @@ final class SimulatedGuest: SimulatedClient {
   func connectionEnded(_ cluster: SimulatedCluster) { connection = nil }
 
   func receive(_ bytes: Bytes, _ cluster: SimulatedCluster) throws(CheckError) {
+    // With HTTP/2, the connection would stay open after a refusal, and the guest would wait there for nothing.
+    if ["HTTP/1.1 4", "HTTP/1.1 5"].contains(where: bytes.text.hasPrefix) { return disconnect() }
     for byte in bytes.array {
       let before = digits
       digits = (UInt8(ascii: "0")...UInt8(ascii: "9")).contains(byte) ? before.suffix(7) + [byte] : []
