@@ -10,11 +10,13 @@ public struct Device: NamedRow, Coded {
   public let name: Bytes
   public private(set) var secret: DeviceSecret
   /// As in a rule of the access file, after the user.
-  public var grants: Bytes
+  public var grants: Bytes { didSet { revision &+= 1 } }
   public let created: WallTime
   public private(set) var rotated: WallTime?
   /// The secret before the last rotation, if it was kept.
   public private(set) var previous: (secret: DeviceSecret, expires: WallTime)?
+  /// Counts the changes.
+  private var revision: UInt32 = 0
 
   public init(name: Bytes, secret: DeviceSecret, grants: Bytes, created: WallTime) {
     (self.name, self.secret, self.grants, self.created) = (name, secret, grants, created)
@@ -30,7 +32,7 @@ public struct Device: NamedRow, Coded {
   /// The old secret remains valid during `grace`.
   public mutating func rotate(to new: DeviceSecret, grace: TimeSpan, at time: WallTime) {
     previous = grace > .zero ? (secret, WallTime(milliseconds: time.milliseconds &+ Int64(grace.milliseconds))) : nil
-    (secret, rotated) = (new, time)
+    (secret, rotated, revision) = (new, time, revision &+ 1)
   }
 
   /// Who a client is that has sent a secret with this `DeviceSecret.key`; nil if it is the wrong one.
@@ -43,10 +45,13 @@ public struct Device: NamedRow, Coded {
     } else {
       return nil
     }
-    identity.key = key
+    (identity.key, identity.revision) = (key, revision)
     identity.grants = parsedGrants
     return identity
   }
+
+  /// Whether `identity(proving:)` would return this identity again. That is much faster to find out.
+  func isUnchanged(for identity: Identity) -> Bool { identity.revision == revision && identity.key == secret.key }
 
   /// The node that stored the text has parsed it. An older node may not know one of its grants, and then allows none of them.
   var parsedGrants: [Grant] { (try? AccessFile.grants(parsing: grants.text)) ?? [] }
@@ -55,7 +60,7 @@ public struct Device: NamedRow, Coded {
     var device = Device(
       name: c.text(name, atMost: Self.maximumNameLength), secret: c.value(secret), grants: c.text(grants, atMost: Self.maximumGrantsLength),
       created: c.value(created))
-    device.rotated = c.optional(rotated)
+    (device.rotated, device.revision) = (c.optional(rotated), c.number(revision))
     device.previous = c.optional(previous, blank: (secret: .blank, expires: .blank)) { (secret: c.value($0.secret), expires: c.value($0.expires)) }
     return device
   }

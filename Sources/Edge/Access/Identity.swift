@@ -11,6 +11,8 @@ public struct Identity: Hashable, Sendable {
   public var grants: [Grant] = []
   /// Whether the client has signed in with a token, not with a password.
   public var isFromToken = false
+  /// `Device.revision` when the device's identity was determined.
+  var revision: UInt32 = 0
   /// Tells the tokens without a user apart. It is the same on all nodes.
   public internal(set) var tokenDigest: String?
   /// Identifies the key with which the token was signed, or the secret of the device. Without that, the credentials are no longer valid.

@@ -17,6 +17,12 @@ public struct StoredAccess: Sendable {
     return names.compactMap { $0.flatMap { revocations[$0]?.rule } }.first { $0.applies(to: identity) }
   }
 
+  /// Whether these lists say nothing new about a client that has signed in earlier.
+  public func leavesUnchanged(_ identity: Identity) -> Bool {
+    guard revocation(of: identity) == nil else { return false }
+    return !identity.isDevice || identity.user.flatMap { devices?[Bytes($0)] }?.isUnchanged(for: identity) == true
+  }
+
   /// Who a device that has signed in is now; nil if its secret is no longer known.
   public func current(_ device: Identity) -> Identity? {
     guard let user = device.user, let key = device.key else { return nil }

@@ -17,13 +17,14 @@ extension AccessService {
     (control, edge.isAccessEnforced) = (new, new != nil)
     control?.policy.stored = stored
     everybody = ClientAccess(.anonymous, new?.policy.permissions(of: .anonymous) ?? .everything)
-    checkAllClients()
+    checkAllClients(afterChangedFiles: true)
     // Each event loop gets the new rules, but the node has changed only once.
     if id == EdgeReactorID(0) { record(.rulesChanged, "The node uses changed rules, passwords or keys.") }
   }
 
-  func checkAllClients() {
-    rulesVersion += 1
+  func checkAllClients(afterChangedFiles: Bool) {
+    rulesVersion.newest += 1
+    if afterChangedFiles { rulesVersion.ofFiles = rulesVersion.newest }
     // The timer of an unfinished sweep serves the new one.
     let hasTimer = !exchange(&rulesSweep, with: edge.makeSweep()).isFinished
     if !hasTimer {
@@ -51,7 +52,11 @@ extension AccessService {
   }
 
   private func applyRules(to access: ClientAccess) {
-    guard exchange(&access.rulesVersion, with: rulesVersion) != rulesVersion, !update(access) else { return }
+    let applied = exchange(&access.rulesVersion, with: rulesVersion.newest)
+    guard applied != rulesVersion.newest else { return }
+    // A revocation concerns few clients, and determining the permissions of all others would take long.
+    if applied >= rulesVersion.ofFiles, control?.policy.stored.leavesUnchanged(access.identity) == true { return }
+    guard !update(access) else { return }
     if let digest = access.digest, known[digest] === access { known[digest] = nil }
   }
 

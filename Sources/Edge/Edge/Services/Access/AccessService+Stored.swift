@@ -20,7 +20,7 @@ extension AccessService {
   /// With `restricts`, connected clients are checked again.
   func setStored(_ stored: StoredAccess, restricts: Bool) {
     control?.policy.stored = stored
-    if restricts { checkAllClients() }
+    if restricts { checkAllClients(afterChangedFiles: false) }
     continueEarlySignIns()
   }
 

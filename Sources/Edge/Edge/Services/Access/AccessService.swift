@@ -18,8 +18,8 @@ final class AccessService: EdgeService {
   var everybody = ClientAccess(.anonymous, .everything)
   /// Credentials that were accepted before. Without this, each request would need another check.
   var known: [CredentialDigest: ClientAccess] = [:]
-  /// Counts the changes of the rules. An element of `known` can have an older number; see `knownAccess`.
-  var rulesVersion = 0
+  /// Counts the changes of the files and the stored lists. An element of `known` can have an older number; see `knownAccess`.
+  var rulesVersion = (newest: 0, ofFiles: 0)
   /// The connections to which the last change was not applied yet.
   var rulesSweep = Sweep()
   var rulesSweepEnd = Instant.zero
@@ -126,7 +126,7 @@ final class AccessService: EdgeService {
       maximumKnown = max(Self.usualKnown, 2 * known.count)
     }
     known[digest] = access
-    (access.digest, access.rulesVersion) = (digest, rulesVersion)
+    (access.digest, access.rulesVersion) = (digest, rulesVersion.newest)
     return access
   }
 
