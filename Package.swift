@@ -45,6 +45,9 @@ let modules: [Module] = [
   Module(path: "Sources/Features/SubscriberCounts", kind: .plugin, imports: ["Core", "Clocks", "Security", "Feeds", "EdgeKit", "FeatureKit"]),
   Module(path: "Sources/Features/SharedSubscriptions", kind: .plugin, imports: ["Core", "Feeds", "Reading", "EdgeKit", "FeatureKit"]),
   Module(path: "Sources/Features/Sessions", kind: .plugin, imports: ["Core", "Feeds", "FeatureKit", "MQTT", "SharedSubscriptions"]),
+  Module(
+    path: "Sources/Features/Inspection", kind: .plugin,
+    imports: ["Core", "Clocks", "Feeds", "Reading", "EdgeKit", "FeatureKit", "Consumers", "SharedSubscriptions"]),
   Module(path: "Sources/Features/Streams", kind: .plugin, imports: ["Core", "Feeds", "FeatureKit"]),
   Module(path: "Sources/Features/ManagedAccess", kind: .plugin, imports: ["Core", "Clocks", "Access", "Feeds", "EdgeKit", "FeatureKit"]),
   Module(path: "Sources/Cluster/Gossip", kind: .pure, imports: ["Core"]),
@@ -84,7 +87,7 @@ let modules: [Module] = [
     path: "Sources/Protocols/Admin", kind: .plugin,
     imports: [
       "Core", "JSON", "Security", "Access", "Feeds", "EdgeKit", "Consumers", "Sessions", "SharedSubscriptions", "HTTP", "SSE", "HTTPServer", "API",
-      "CWeb", "ManagedAccess",
+      "CWeb", "ManagedAccess", "FeatureKit", "Inspection",
     ]),
   Module(path: "Sources/Broker/Replica", kind: .pure, imports: ["Core", "Clocks", "Journal", "Shard", "Feeds", "Raft", "FeatureKit", "Placement"]),
   Module(
@@ -105,7 +108,7 @@ let modules: [Module] = [
       "Core", "Clocks", "Hosting", "JSON", "HTTP", "Security", "Access", "Feeds", "Journal", "GroupLogs", "Raft", "Replica", "Gossip",
       "Placement", "Sealing", "Wire", "Disks", "Links", "Broker", "EdgeKit", "Edge", "HTTPServer", "API", "WebSocketAPI", "DurableStreams",
       "MQTTServer", "Redis", "Admin", "FeatureKit", "Consumers", "Presence", "Sessions", "SharedSubscriptions", "Streams", "SubscriberCounts",
-      "ManagedAccess",
+      "ManagedAccess", "Inspection",
     ]),
   Module(
     path: "Tests/World", kind: .pure,
@@ -236,7 +239,7 @@ let testTargets: [Target] =
         "Edge", "EdgeKit", "HTTPServer", "API", "WebSocketAPI", "DurableStreams", "MQTTServer", "Redis", "Admin", "Access", "Clocks", "HTTP", "JSON",
         "MQTT",
         "WebSocket", "SSE", "Feeds", "Reading", "Presence", "Security", "Sessions", "Hosting",
-        "Linux", "Consumers", "SharedSubscriptions", "Streams", "SubscriberCounts",
+        "Linux", "Consumers", "SharedSubscriptions", "Streams", "SubscriberCounts", "Inspection",
       ]),
     tests("Unit/Node", ["Node", "EdgeKit", "Edge", "MQTTServer", "JSON", "MQTT", "Placement", "Hosting", "Linux", "Security", "Server"]),
     tests("Unit/System/Client", ["Client", "HTTP", "JSON"]),

@@ -1036,8 +1036,10 @@ paths:
     get:
       operationId: listConsumers
       tags: [consumers]
-      summary: List all consumers
+      summary: List all consumers with their lag
       parameters:
+        - $ref: "#/components/parameters/lagOrder"
+        - $ref: "#/components/parameters/pageSearch"
         - $ref: "#/components/parameters/owner"
         - $ref: "#/components/parameters/ownedName"
         - $ref: "#/components/parameters/pageLimit"
@@ -1049,11 +1051,12 @@ paths:
             application/json:
               schema:
                 type: object
-                required: [consumers]
+                required: [items]
                 additionalProperties: false
                 properties:
-                  consumers: {type: array, items: {$ref: "#/components/schemas/Consumer"}}
-                  next: {type: string, description: "The value of `after` for the next page. The last page has none."}
+                  items: {type: array, items: {$ref: "#/components/schemas/Consumer"}}
+                  next: {$ref: "#/components/schemas/PageNext"}
+                  missing: {$ref: "#/components/schemas/PageMissing"}
         "400": {$ref: "#/components/responses/Malformed"}
         "401": {$ref: "#/components/responses/Unauthorized"}
         "403": {$ref: "#/components/responses/Forbidden"}
@@ -1133,10 +1136,93 @@ paths:
         "429": {$ref: "#/components/responses/TooMany"}
         "431": {$ref: "#/components/responses/HeadTooLarge"}
         "503": {$ref: "#/components/responses/Unavailable"}
+  /v1/consumers/{name}/reset:
+    parameters:
+      - $ref: "#/components/parameters/consumerInPath"
+      - $ref: "#/components/parameters/owner"
+      - $ref: "#/components/parameters/resetSince"
+    post:
+      operationId: resetConsumer
+      tags: [consumers]
+      summary: Move a consumer forward or back
+      responses:
+        "200": {$ref: "#/components/responses/Consumer"}
+        "400": {$ref: "#/components/responses/Malformed"}
+        "401": {$ref: "#/components/responses/Unauthorized"}
+        "403": {$ref: "#/components/responses/Forbidden"}
+        "404": {$ref: "#/components/responses/NotFound"}
+        "408": {$ref: "#/components/responses/TooSlow"}
+        "413": {$ref: "#/components/responses/TooLarge"}
+        "414": {$ref: "#/components/responses/TargetTooLong"}
+        "417": {$ref: "#/components/responses/NoSuchExpectation"}
+        "429": {$ref: "#/components/responses/TooMany"}
+        "431": {$ref: "#/components/responses/HeadTooLarge"}
+        "503": {$ref: "#/components/responses/Unavailable"}
+        "507": {$ref: "#/components/responses/DiskFull"}
+  /v1/groups:
+    get:
+      operationId: listGroups
+      tags: [consumers]
+      summary: List all groups of workers and shared subscriptions with their lag
+      parameters:
+        - $ref: "#/components/parameters/lagOrder"
+        - $ref: "#/components/parameters/owner"
+        - $ref: "#/components/parameters/ownedName"
+        - $ref: "#/components/parameters/pageSearch"
+        - $ref: "#/components/parameters/pageLimit"
+        - $ref: "#/components/parameters/pageAfter"
+      responses:
+        "200":
+          description: "One page, ordered by owner and name."
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [items]
+                additionalProperties: false
+                properties:
+                  items: {type: array, items: {$ref: "#/components/schemas/Group"}}
+                  next: {$ref: "#/components/schemas/PageNext"}
+                  missing: {$ref: "#/components/schemas/PageMissing"}
+        "400": {$ref: "#/components/responses/Malformed"}
+        "401": {$ref: "#/components/responses/Unauthorized"}
+        "403": {$ref: "#/components/responses/Forbidden"}
+        "408": {$ref: "#/components/responses/TooSlow"}
+        "414": {$ref: "#/components/responses/TargetTooLong"}
+        "417": {$ref: "#/components/responses/NoSuchExpectation"}
+        "429": {$ref: "#/components/responses/TooMany"}
+        "431": {$ref: "#/components/responses/HeadTooLarge"}
+        "503": {$ref: "#/components/responses/Unavailable"}
+  /v1/groups/{name}/reset:
+    parameters:
+      - {name: name, in: path, required: true, schema: {$ref: "#/components/schemas/GroupName"}, example: printers}
+      - {name: topic, in: query, required: true, description: The group's filter., schema: {$ref: "#/components/schemas/Filter"}, example: pages}
+      - $ref: "#/components/parameters/owner"
+      - $ref: "#/components/parameters/resetSince"
+    post:
+      operationId: resetGroup
+      tags: [consumers]
+      summary: Move a group that has no members forward or back
+      responses:
+        "204": {description: The group is moved.}
+        "400": {$ref: "#/components/responses/Malformed"}
+        "401": {$ref: "#/components/responses/Unauthorized"}
+        "403": {$ref: "#/components/responses/Forbidden"}
+        "404": {$ref: "#/components/responses/NotFound"}
+        "408": {$ref: "#/components/responses/TooSlow"}
+        "409": {$ref: "#/components/responses/Conflict"}
+        "413": {$ref: "#/components/responses/TooLarge"}
+        "414": {$ref: "#/components/responses/TargetTooLong"}
+        "417": {$ref: "#/components/responses/NoSuchExpectation"}
+        "429": {$ref: "#/components/responses/TooMany"}
+        "431": {$ref: "#/components/responses/HeadTooLarge"}
+        "503": {$ref: "#/components/responses/Unavailable"}
+        "507": {$ref: "#/components/responses/DiskFull"}
   /v1/groups/{name}:
     parameters:
       - {name: name, in: path, required: true, schema: {$ref: "#/components/schemas/GroupName"}, example: printers}
       - {name: topic, in: query, required: true, description: The group's filter., schema: {$ref: "#/components/schemas/Filter"}, example: pages}
+      - $ref: "#/components/parameters/owner"
     delete:
       operationId: deleteGroup
       tags: [consumers]
@@ -1206,6 +1292,108 @@ paths:
         "417": {$ref: "#/components/responses/NoSuchExpectation"}
         "429": {$ref: "#/components/responses/TooMany"}
         "431": {$ref: "#/components/responses/HeadTooLarge"}
+  /v1/cluster/history:
+    get:
+      operationId: clusterHistory
+      tags: [operate]
+      summary: The totals of the last hour
+      responses:
+        "200":
+          description: "What this node has seen since its start, oldest first."
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [interval, items]
+                additionalProperties: false
+                properties:
+                  interval: {type: integer, description: Seconds between two items.}
+                  items:
+                    type: array
+                    maxItems: 360
+                    items:
+                      type: object
+                      required: [time, state, totals]
+                      additionalProperties: false
+                      properties:
+                        time: {$ref: "#/components/schemas/Time"}
+                        state: {enum: [healthy, degraded, unavailable]}
+                        totals: {$ref: "#/components/schemas/Totals"}
+        "400": {$ref: "#/components/responses/Malformed"}
+        "401": {$ref: "#/components/responses/Unauthorized"}
+        "403": {$ref: "#/components/responses/Forbidden"}
+        "408": {$ref: "#/components/responses/TooSlow"}
+        "414": {$ref: "#/components/responses/TargetTooLong"}
+        "417": {$ref: "#/components/responses/NoSuchExpectation"}
+        "429": {$ref: "#/components/responses/TooMany"}
+        "431": {$ref: "#/components/responses/HeadTooLarge"}
+  /v1/cluster/topics:
+    get:
+      operationId: inspectTopics
+      tags: [operate]
+      summary: List topics with their rates and sizes
+      parameters:
+        - {name: topic, in: query, description: "A topic or a filter; can be repeated. The default is `#`.", schema: {type: array, maxItems: 64, items: {$ref: "#/components/schemas/Filter"}}, example: [orders/42]}
+        - {name: sort, in: query, description: "All orders but `name` begin with the largest number, and have only one page.", schema: {enum: [name, rate, messages, bytes], default: name}}
+        - $ref: "#/components/parameters/pageSearch"
+        - $ref: "#/components/parameters/pageLimit"
+        - $ref: "#/components/parameters/pageAfter"
+      responses:
+        "200":
+          description: "One page."
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [items, total]
+                additionalProperties: false
+                properties:
+                  items: {type: array, items: {$ref: "#/components/schemas/TopicRow"}}
+                  total: {$ref: "#/components/schemas/TopicTotal"}
+                  next: {$ref: "#/components/schemas/PageNext"}
+                  missing: {$ref: "#/components/schemas/PageMissing"}
+        "400": {$ref: "#/components/responses/Malformed"}
+        "401": {$ref: "#/components/responses/Unauthorized"}
+        "403": {$ref: "#/components/responses/Forbidden"}
+        "408": {$ref: "#/components/responses/TooSlow"}
+        "414": {$ref: "#/components/responses/TargetTooLong"}
+        "417": {$ref: "#/components/responses/NoSuchExpectation"}
+        "429": {$ref: "#/components/responses/TooMany"}
+        "431": {$ref: "#/components/responses/HeadTooLarge"}
+        "503": {$ref: "#/components/responses/Unavailable"}
+  /v1/cluster/tree:
+    get:
+      operationId: topicTree
+      tags: [operate]
+      summary: List one level of the tree of topics
+      parameters:
+        - {name: prefix, in: query, description: "Empty, or the name of a branch and a slash.", schema: {type: string, maxLength: 1024, pattern: '^(.*/)?$'}, example: orders/}
+        - $ref: "#/components/parameters/pageSearch"
+        - $ref: "#/components/parameters/pageLimit"
+        - $ref: "#/components/parameters/pageAfter"
+      responses:
+        "200":
+          description: "One page, ordered by name. The numbers include all topics in a branch that contain `search`."
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [items, total]
+                additionalProperties: false
+                properties:
+                  items: {type: array, items: {$ref: "#/components/schemas/TopicBranch"}}
+                  total: {$ref: "#/components/schemas/TopicTotal"}
+                  next: {$ref: "#/components/schemas/PageNext"}
+                  missing: {$ref: "#/components/schemas/PageMissing"}
+        "400": {$ref: "#/components/responses/Malformed"}
+        "401": {$ref: "#/components/responses/Unauthorized"}
+        "403": {$ref: "#/components/responses/Forbidden"}
+        "408": {$ref: "#/components/responses/TooSlow"}
+        "414": {$ref: "#/components/responses/TargetTooLong"}
+        "417": {$ref: "#/components/responses/NoSuchExpectation"}
+        "429": {$ref: "#/components/responses/TooMany"}
+        "431": {$ref: "#/components/responses/HeadTooLarge"}
+        "503": {$ref: "#/components/responses/Unavailable"}
   /v1/cluster/events:
     get:
       operationId: clusterEvents
@@ -1456,6 +1644,8 @@ components:
     consumerInPath: {name: name, in: path, required: true, schema: {$ref: "#/components/schemas/ConsumerName"}, example: billing}
     owner: {name: owner, in: query, description: "An owner such as `user:ann` or `anonymous`; empty for what was created without access control. Others than the client's own need the grant `admin`.", schema: {type: string, pattern: '^[!-~]{0,159}$'}}
     ownedName: {name: name, in: query, description: "Only the things with this name, client identifier or key.", schema: {type: string, maxLength: 1024}}
+    lagOrder: {name: sort, in: query, description: "`lag` begins with the slowest, and has only one page.", schema: {enum: [name, lag], default: name}}
+    resetSince: {name: since, in: query, required: true, description: "`earliest`, `latest`, a duration such as `5m`, or an RFC 3339 time.", schema: {type: string}, example: earliest}
     pageSearch: {name: search, in: query, description: Only items whose name contains this text. Upper and lower case differ., schema: {type: string, maxLength: 256}}
     pageLimit: {name: limit, in: query, description: The most items in a page., schema: {type: integer, minimum: 1, maximum: 1000, default: 1000}}
     pageAfter: {name: after, in: query, description: The value of `next` in the previous page., schema: {type: string, pattern: '^[A-Za-z0-9_-]*$'}}
@@ -1815,6 +2005,61 @@ components:
         cursor: {$ref: "#/components/schemas/Cursor"}
         created: {$ref: "#/components/schemas/Time"}
         updated: {$ref: "#/components/schemas/Time"}
+        lag: {$ref: "#/components/schemas/Lag"}
+    Group:
+      type: object
+      required: [name, topic, members, updated]
+      additionalProperties: false
+      properties:
+        name: {type: string}
+        owner: {type: string, description: Only with access control.}
+        topic: {$ref: "#/components/schemas/Filter"}
+        members: {type: integer}
+        updated: {$ref: "#/components/schemas/Time"}
+        lag: {$ref: "#/components/schemas/Lag"}
+    Lag:
+      type: object
+      description: "Only in lists, and only if it is known."
+      required: [messages, seconds, exact, measured]
+      additionalProperties: false
+      properties:
+        messages: {type: integer, description: Stored messages that are not acknowledged.}
+        seconds: {type: integer, description: The age of the oldest of them.}
+        exact: {type: boolean, description: False if the numbers are estimates.}
+        measured: {$ref: "#/components/schemas/Time"}
+    TopicRow:
+      type: object
+      required: [name, messages, bytes, rate, updated, hasValue, closed]
+      additionalProperties: false
+      properties:
+        name: {type: string}
+        messages: {type: integer, description: "Since the topic began, including messages that have expired."}
+        bytes: {type: integer}
+        rate: {type: number, description: Messages per second over the last 8 to 16 seconds.}
+        updated: {$ref: "#/components/schemas/Time"}
+        hasValue: {type: boolean}
+        closed: {type: boolean}
+    TopicBranch:
+      type: object
+      required: [name, messages, bytes, rate, updated, topics, isTopic]
+      additionalProperties: false
+      properties:
+        name: {type: string, description: The whole path.}
+        messages: {type: integer, description: "Since the topic began, including messages that have expired."}
+        bytes: {type: integer}
+        rate: {type: number, description: Messages per second over the last 8 to 16 seconds.}
+        updated: {$ref: "#/components/schemas/Time"}
+        topics: {type: integer}
+        isTopic: {type: boolean, description: Whether a topic has exactly this name.}
+    TopicTotal:
+      type: object
+      required: [topics, messages, bytes, rate]
+      additionalProperties: false
+      properties:
+        topics: {type: integer, description: "All topics that match, on all pages."}
+        messages: {type: integer, description: "Since the topic began, including messages that have expired."}
+        bytes: {type: integer}
+        rate: {type: number, description: Messages per second over the last 8 to 16 seconds.}
     Member:
       type: object
       required: [id, since, connections]
@@ -1862,23 +2107,25 @@ components:
             shards: {type: integer}
             replicas: {type: integer}
             refusing: {type: integer, description: "Number of shards that refuse publishes."}
+            publishing: {enum: [ok, partial, stopped], description: Whether publishing works.}
             durability: {type: string}
             why: {type: array, items: {type: string}}
         nodes: {type: array, items: {$ref: "#/components/schemas/Node"}}
         shards: {type: array, items: {$ref: "#/components/schemas/Shard"}}
-        totals:
-          type: object
-          required: [connections, topics, published, delivered, publishRate, deliverRate, behind, latency]
-          additionalProperties: false
-          properties:
-            connections: {type: integer}
-            topics: {type: integer}
-            published: {type: integer}
-            delivered: {type: integer}
-            publishRate: {type: number}
-            deliverRate: {type: number}
-            behind: {type: integer}
-            latency: {$ref: "#/components/schemas/Latency"}
+        totals: {$ref: "#/components/schemas/Totals"}
+    Totals:
+      type: object
+      required: [connections, topics, published, delivered, publishRate, deliverRate, behind, latency]
+      additionalProperties: false
+      properties:
+        connections: {type: integer}
+        topics: {type: integer}
+        published: {type: integer}
+        delivered: {type: integer}
+        publishRate: {type: number}
+        deliverRate: {type: number}
+        behind: {type: integer}
+        latency: {$ref: "#/components/schemas/Latency"}
     Node:
       type: object
       description: A node that does not respond has no numbers.
@@ -1908,6 +2155,14 @@ components:
         connections: {type: object, additionalProperties: {type: integer}}
         behind: {type: integer}
         shards: {type: object, required: [leader, follower], additionalProperties: false, properties: {leader: {type: integer}, follower: {type: integer}}}
+        disk:
+          type: object
+          description: only on nodes that store shards
+          required: [free]
+          additionalProperties: false
+          properties:
+            free: {type: integer, description: bytes that messages can use}
+            fullIn: {type: integer, description: "seconds until the disk is full; only while it fills"}
         rates: {type: object, required: [published, delivered], additionalProperties: false, properties: {published: {type: number}, delivered: {type: number}}}
         latency: {$ref: "#/components/schemas/Latency"}
     Shard:

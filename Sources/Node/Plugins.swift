@@ -6,6 +6,7 @@ internal import DurableStreams
 public import EdgeKit
 public import FeatureKit
 internal import HTTPServer
+internal import Inspection
 internal import MQTTServer
 internal import ManagedAccess
 internal import Presence
@@ -20,6 +21,7 @@ internal import WebSocketAPI
 public let shardFeatures: [any ShardFeature.Type] = [
   ConsumerFeature.self, SessionFeature.self, GroupFeature.self, PresenceFeature.self, SubscriberCountFeature.self, StreamFeature.self,
   ListFeature<StoredRevocation>.self, ListFeature<Device>.self,
+  inspectionFeature,
 ]
 
 extension NodeConfiguration {
@@ -30,6 +32,7 @@ extension NodeConfiguration {
     return [
       ConsumerPlugin(),
       GroupPlugin(),
+      InspectionPlugin(),
       PresencePlugin(),
       SubscriberCountPlugin(),
       ManagedAccessPlugin(),

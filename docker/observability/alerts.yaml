@@ -95,6 +95,38 @@ groups:
           summary: "{{ $value }} subscribers of {{ $labels.instance }} cannot keep up: their network is slow, or they subscribe to too much"
           description: They lose no messages until these expire. Use more specific filters, or increase --retention.
 
+      - alert: TidingsConsumerLags
+        expr: max by (job) (tidings_consumer_lag_seconds) > 900
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A message has waited {{ $value | humanizeDuration }} for a consumer: find it at /v1/consumers?sort=lag, and start or delete it"
+          description: The consumer loses no messages until these expire.
+
+      - alert: TidingsGroupLags
+        expr: max by (job) (tidings_group_lag_seconds) > 900
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A message has waited {{ $value | humanizeDuration }} for a group: find it at /v1/groups?sort=lag, and add workers or delete it"
+          description: If the group has members and few messages wait, its workers may fail on one message again and again.
+
+      - alert: TidingsDiskLow
+        expr: tidings_disk_free_bytes < 1e9 or tidings_disk_free_bytes < on (job, instance) 0.1 * sum by (job, instance) (tidings_journal_bytes)
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has only {{ $value | humanize1024 }}B of disk space left: enlarge the disk, or reduce --retention"
+          description: When the disk is full, publishes are refused with 507.
+
+      - alert: TidingsDiskFillsUp
+        expr: tidings_disk_full_in_seconds < 6 * 3600
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} will be full in {{ $value | humanizeDuration }}: enlarge it, reduce --retention, or find the busiest topics"
+          description: The estimate assumes that the disk keeps filling as in the last hour. It does not know when retention will begin to release space.
+
       - alert: TidingsCertificateExpires
         expr: tidings_certificate_expiry_timestamp_seconds - time() < 14 * 86400
         labels: {severity: warning}

@@ -48,6 +48,21 @@ struct ReplicaFeatureHost: FeatureHost {
 
   func topic(_ topic: Topic) -> (head: TopicHead, start: Offset) { topic.bytes.withUnsafeBytes { replica.state.topic($0) } }
 
+  var topicCount: Int { replica.state.topics.count }
+
+  func index(ofTopic name: Bytes) -> Int? { name.withUnsafeBytes { replica.state.topics.index(of: $0) } }
+
+  func visitTopics(at indices: Range<Int>, _ visit: (UnsafeRawBufferPointer, TopicSummary) -> Void) {
+    let (topics, time) = (replica.state.topics, replica.features.time)
+    for index in indices { topics.withTopic(at: index) { visit($0, topics.summary(at: index, time)) } }
+  }
+
+  func newestOffsets(matching filters: [Filter], after offset: Offset, atMost most: Int) -> [Offset]? {
+    replica.state.topics.newest(matching: filters, after: offset, atMost: most)
+  }
+
+  func feature<Feature: ShardFeature>(_ type: Feature.Type) -> Feature? { replica.features[type.tag] as? Feature }
+
   func refusal(unless requirement: ShardRequirement) -> ShardError? {
     switch requirement {
     case .leading: replica.isServing ? nil : replica.consensusRefusal() ?? .electing

@@ -1,9 +1,10 @@
 public import Core
+public import FeatureKit
 internal import Feeds
 
-/// What a shard stores for each topic: the newest offset and its time, the number and size of its messages, the current value, and whether it is closed.
+/// What a shard stores for each topic: the newest offset and its time, the number, size and rate of its messages, the current value, and whether it is closed.
 ///
-/// Each topic uses about 90 bytes and its name.
+/// Each topic uses about 100 bytes and its name.
 public struct TopicHeads {
   public struct Head {
     public internal(set) var newest: Offset
@@ -14,7 +15,11 @@ public struct TopicHeads {
     private var bits: UInt32
     /// The index in `retained` plus one, or 0 if there is no current value.
     var retained: UInt32 = 0
+    /// The number of messages in the period that contains `time`, and in the period before. Snapshots leave them out.
+    private var recent: (current: UInt32, previous: UInt32) = (0, 0)
 
+    /// A period is 8,192 ms, so that a shift finds it.
+    private static var periodBits: Int64 { 13 }
     private static let closedBit: UInt32 = 1 << 31
     static let maximumCount = closedBit - 1
 
@@ -31,12 +36,29 @@ public struct TopicHeads {
 
     mutating func add(_ record: RecordView) {
       newest = record.offset
-      time = record.time
+      advance(to: record.time)
+      recent.current &+= 1
       bytes &+= UInt64(record.length)
       if count < Head.maximumCount { bits += 1 }
     }
 
-    mutating func add(_ parts: IncompleteRequests.Parts) {
+    @inline(__always) private mutating func advance(to now: WallTime) {
+      let periods = now.milliseconds &>> Head.periodBits &- time.milliseconds &>> Head.periodBits
+      if periods > 0 { recent = (0, periods == 1 ? recent.current : 0) }
+      time = now
+    }
+
+    /// Thousandths of a message per second, in this period and the one before.
+    func rate(at now: WallTime) -> UInt64 {
+      var head = self
+      head.advance(to: now)
+      let period: Int64 = 1 << Head.periodBits
+      return (UInt64(head.recent.current) + UInt64(head.recent.previous)) * 1_000_000 / UInt64(period + now.milliseconds & (period - 1))
+    }
+
+    mutating func add(_ parts: IncompleteRequests.Parts, at now: WallTime) {
+      advance(to: now)
+      recent.current &+= UInt32(truncatingIfNeeded: parts.count)
       bytes &+= parts.bytes
       bits += UInt32(min(parts.count, UInt64(Head.maximumCount - count)))
     }
@@ -76,6 +98,17 @@ public struct TopicHeads {
   public func head(at index: Int) -> Head { table[at: index] }
   public func withTopic<R>(at index: Int, _ body: (UnsafeRawBufferPointer) -> R) -> R { table.withKey(at: index, body) }
 
+  public func index(of topic: UnsafeRawBufferPointer) -> Int? { table.index(of: topic) }
+
+  public func summary(at index: Int, _ now: WallTime) -> TopicSummary {
+    let head = table[at: index]
+    var summary = TopicSummary()
+    (summary.topics, summary.messages, summary.bytes, summary.rate) = (1, UInt64(head.count), head.bytes, head.rate(at: now))
+    (summary.updated, summary.isClosed) = (head.time, head.isClosed)
+    summary.hasValue = head.retained != 0 && (expiringCount == 0 || !retained[Int(head.retained) - 1].recordView.isExpired(at: now))
+    return summary
+  }
+
   /// The current value of the topic, even if it has expired.
   public func retainedValue(_ topic: UnsafeRawBufferPointer) -> Bytes? {
     guard let index = table.index(of: topic) else { return nil }
@@ -112,7 +145,7 @@ public struct TopicHeads {
   /// Counts the other messages of the request that ends with this record, which is applied next.
   mutating func add(_ parts: IncompleteRequests.Parts, before record: RecordView) {
     let index = insert(record.topic, Head(newest: .zero, time: record.time, count: 0, bytes: 0)).index
-    table[at: index].add(parts)
+    table[at: index].add(parts, at: record.time)
   }
 
   @inline(__always) private mutating func insert(_ topic: UnsafeRawBufferPointer, _ head: @autoclosure () -> Head) -> (index: Int, inserted: Bool) {

@@ -64,6 +64,9 @@ public struct NodeSummary {
   public var totals: [String: Int] = [:]
   /// Of the nodes that are alive, without duplicates.
   public var versions: [String] = []
+  /// The figures of the last hour as JSON objects, oldest first.
+  public var history: [Bytes] = []
+  public static let historyInterval = TimeSpan.seconds(10)
 
   public init() {}
 }

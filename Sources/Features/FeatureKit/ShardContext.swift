@@ -16,6 +16,10 @@ public struct ShardContext<Table: FeatureTable> {
   /// The table after all committed commands. Do not store it: the next command would have to copy it.
   public var table: Table { host.tables[Table.self] }
 
+  /// The table of another feature, which the shard must have.
+  public func table<Other: FeatureTable>(of type: Other.Type) -> Other { host.tables[type] }
+  public var contents: any ShardContents { host }
+
   /// Lets a search through the table remember its position there. `body` must change nothing that commands or snapshots depend on.
   public func search<Found>(_ body: (inout Table) -> Found) -> Found { body(&host.tables[Table.self]) }
 
@@ -124,14 +128,13 @@ public struct LogPage {
 }
 
 /// The replica's side of a `ShardContext`, without the types of a feature.
-package protocol FeatureHost {
+package protocol FeatureHost: ShardContents {
   var shard: ShardID { get }
   var moment: (now: Instant, time: WallTime, term: UInt64) { get }
   var log: (trimmed: Offset, committed: Offset) { get }
   var tables: FeatureTables { get nonmutating set }
   var mayPropose: Bool { get }
 
-  func topic(_ topic: Topic) -> (head: TopicHead, start: Offset)
   func refusal(unless requirement: ShardRequirement) -> ShardError?
   func observeTurns(_ isOn: Bool, for feature: FeatureTag)
   func send(_ reply: ShardReply, to edge: EdgeReactorID?)

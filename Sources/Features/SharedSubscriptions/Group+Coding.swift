@@ -79,7 +79,7 @@ extension GroupName: Coded {
 extension GroupOperation: Coded {
   public static let blanks: [Self] = [
     .join(.blank), .leave(opening: 0, isPermanent: false), .acknowledge([]), .release(opening: 0, []), .claim(session: 0, []),
-    .extendExpiry(seconds: 0), .finish([]), .delete,
+    .extendExpiry(seconds: 0), .finish([]), .delete, .reset(.zero),
   ]
 
   public func coded(by c: Coder) -> Self {
@@ -92,6 +92,7 @@ extension GroupOperation: Coded {
     case .extendExpiry(let seconds): c.kind(5, .extendExpiry(seconds: c.number(seconds)))
     case .finish(let offsets): c.kind(6, .finish(c.offsets(offsets)))
     case .delete: c.kind(7, .delete)
+    case .reset(let offset): c.kind(8, .reset(c.value(offset)))
     }
   }
 }
@@ -109,6 +110,7 @@ extension GroupMembership: Coded {
 extension GroupCommand: Coded {
   public static let blanks: [Self] = [
     .open(.blank), .acknowledge(.blank, []), .claim(.blank, session: 0, []), .close(.blank), .extendExpiry(.blank, seconds: 0),
+    .reset(.blank, .zero),
   ]
 
   public func coded(by c: Coder) -> Self {
@@ -118,6 +120,7 @@ extension GroupCommand: Coded {
     case .claim(let group, let session, let offsets): c.kind(2, .claim(c.value(group), session: c.number(session), c.offsets(offsets)))
     case .close(let group): c.kind(3, .close(c.value(group)))
     case .extendExpiry(let group, let seconds): c.kind(4, .extendExpiry(c.value(group), seconds: c.number(seconds)))
+    case .reset(let group, let offset): c.kind(5, .reset(c.value(group), c.value(offset)))
     }
   }
 }

@@ -18,6 +18,8 @@ public final class GroupFeature: ShardFeature {
 
   private var groups = GroupCoordinator()
   private let settlingTime: TimeSpan
+  /// They wait until a new leader knows the members.
+  private var resets: [(name: GroupName, cursor: Offset, requester: Requester)] = []
 
   public init(shard: ShardID, settlingTime: TimeSpan) { self.settlingTime = min(settlingTime, Self.longestSettlingTime) }
 
@@ -25,16 +27,22 @@ public final class GroupFeature: ShardFeature {
     switch event {
     case .leads: groups.begin(at: shard.now)
     // The edges join again at the next leader.
-    case .steppedDown(let reason): endMemberships(of: groups.end(), reason, shard)
+    case .steppedDown(let reason):
+      endMemberships(of: groups.end(), reason, shard)
+      for reset in exchange(&resets, with: []) { answer(reset.requester, reason, shard) }
     case .edgeLost(let edge): groups.removeEdge(edge)
     case .turnEnded: distribute(shard)
-    case .tick: tick(shard)
+    case .tick:
+      runResets(shard)
+      tick(shard)
     case .maintenance: maintain(shard)
     case .applied: break
     }
   }
 
-  public func isIdle(_ shard: Shard) -> Bool { groups.entries.isEmpty }
+  public func isIdle(_ shard: Shard) -> Bool { groups.entries.isEmpty && resets.isEmpty }
+
+  public func members(of name: GroupName) -> Int { groups.index(of: name).map { groups[$0].assignments.members } ?? 0 }
 
   /// Edges with members of a removed group join again, which creates a new group.
   public func removed(_ names: [GroupName], _ shard: Shard) {
@@ -100,6 +108,26 @@ public final class GroupFeature: ShardFeature {
       if case .finish(let offsets) = request.operation { return finish(offsets, index, progress, requester, shard) }
       groups[index].leaving.append((requester, .groupHasMembers))
       finishLeaving(index, shard)
+    case .reset(let cursor):
+      guard shard.meets(.upToDate) else { return answer(requester, .electing, shard) }
+      resets.append((name, cursor, requester))
+      runResets(shard)
+    }
+  }
+
+  private func runResets(_ shard: Shard) {
+    guard !resets.isEmpty, hasSettled(shard) else { return }
+    for (name, cursor, requester) in exchange(&resets, with: []) {
+      if let refusal = shard.table[name] == nil ? ShardError.noSuchGroup : members(of: name) > 0 ? .groupHasMembers : nil {
+        answer(requester, refusal, shard)
+        continue
+      }
+      // The assignments belong to the old cursor, also those of a member that joins before the command is applied.
+      removed([name], shard)
+      shard.propose(.reset(name, cursor)) { [self] result in
+        removed([name], shard)
+        answer(requester, result.refusal, shard)
+      }
     }
   }
 
@@ -235,8 +263,7 @@ public final class GroupFeature: ShardFeature {
       }
     }
     for progress in shard.table.all where shard.mayPropose {
-      let members = groups.index(of: progress.group).map { groups[$0].assignments.members } ?? 0
-      guard groups.hasEnded(progress, members: members, at: shard.now) else { continue }
+      guard groups.hasEnded(progress, members: members(of: progress.group), at: shard.now) else { continue }
       groups.remove(progress.group)
       shard.propose(.close(progress.group), for: .upkeep)
     }

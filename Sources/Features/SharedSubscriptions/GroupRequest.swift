@@ -11,6 +11,7 @@ public import Core
 ///       ── leave ───────────────────▶            the group keeps its progress, but ends if the last member left permanently
 ///   any edge ── finish(offsets) ────▶ log        a worker acknowledges; the edge that has the messages gets a push
 ///            ── delete ─────────────▶ log        the group ends, unless it has members
+///            ── reset(offset) ──────▶ log        the group continues after the offset, unless it has members
 /// ```
 public enum GroupOperation: Sendable {
   case join(GroupMembership)
@@ -27,6 +28,7 @@ public enum GroupOperation: Sendable {
   /// Like `acknowledge`, but a client has chosen the offsets, and another edge may have the messages.
   case finish([Offset])
   case delete
+  case reset(Offset)
 }
 
 /// The members of a group at one edge.

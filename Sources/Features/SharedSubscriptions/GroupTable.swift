@@ -47,6 +47,8 @@ public enum GroupCommand: Sendable, Hashable {
   case close(GroupName)
   /// Keeps the group without members for at least this many seconds, because one of its sessions lasts that long.
   case extendExpiry(GroupName, seconds: UInt32)
+  /// Everything up to the offset is done, and nothing after it.
+  case reset(GroupName, Offset)
 }
 
 /// The groups of one shard.
@@ -70,6 +72,11 @@ public struct GroupTable: RowTable {
       if rows.update(group, { $0.claim(offsets, by: session) }) == false { return .failure(.claimedByOther) }
     case .close(let group): rows.remove(group)
     case .extendExpiry(let group, let seconds): rows.update(group) { $0.expiry = max($0.expiry, seconds) }
+    case .reset(let group, let cursor):
+      rows.update(group) { progress in
+        progress = progress.moved(to: min(cursor, offset))
+        progress.updated = time
+      }
     }
     return .success(())
   }
@@ -88,7 +95,7 @@ extension GroupProgress: Row {
   public var key: GroupName { group }
   public var label: (name: Bytes, topic: Bytes) { (group.name, group.filter.bytes) }
 
-  /// The same group at another offset, in a log where nothing else of its progress applies.
+  /// The same group at another offset, where nothing else of its progress applies.
   public func moved(to cursor: Offset) -> GroupProgress {
     GroupProgress(group: group, cursor: cursor, created: created, updated: updated, expiry: expiry)
   }

@@ -27,6 +27,7 @@ struct MetricsPage {
     readers(&writer)
     plugins(&writer)
     shards(&writer)
+    disk(&writer)
     loops(&writer)
     cluster(&writer)
     return writer.finish()
@@ -158,6 +159,14 @@ struct MetricsPage {
       Int($0.counters.erasedBytes)
     }
     each(.counter("tidings_snapshots_total", "Snapshots that were written.")) { Int($0.counters.snapshots) }
+  }
+
+  private func disk(_ writer: inout MetricsWriter) {
+    guard let disk = plan.disk(at: now) else { return }
+    writer.write(.gauge("tidings_disk_free_bytes", "Disk space that messages can use."), disk.freeBytes)
+    writer.write(
+      .gauge("tidings_disk_full_in_seconds", "Time until the disk is full, if it keeps filling as in the last hour."),
+      disk.secondsUntilFull.map { Double($0) } ?? .infinity)
   }
 
   private func loops(_ writer: inout MetricsWriter) {

@@ -199,6 +199,12 @@ final class NodePlan: Sendable {
 }
 
 extension NodePlan {
+  /// The space that messages can use, and when it will be used up. Nil on a node that stores no shards.
+  func disk(at now: Instant) -> (freeBytes: Int, secondsUntilFull: Int?)? {
+    guard let free = store?.directory.reserve.space.freeBytes else { return nil }
+    return (free, sharedState.history.secondsUntilFull(freeBytes: free, at: now))
+  }
+
   /// Why a restored broker does not serve yet, or nil.
   var missingBrokers: String? {
     guard clusterPlan.awaitsBrokers, !sharedState.hasMetBrokers else { return nil }
@@ -227,6 +233,7 @@ final class NodeSharedState: Sendable {
     var hasMetBrokers = false
     var clockProblem: String?
     var isClockSettled = false
+    var history = StatusHistory()
   }
 
   private let state = Mutex(State())
@@ -249,6 +256,9 @@ final class NodeSharedState: Sendable {
 
   func setPeers(_ peers: PeerView) { state.withLock { $0.peers = peers } }
   var peers: PeerView { state.withLock { $0.peers } }
+
+  var history: StatusHistory { state.withLock { $0.history } }
+  func addToHistory(_ json: Bytes, freeBytes: Int?, at now: Instant) { state.withLock { $0.history.add(json, freeBytes: freeBytes, at: now) } }
 
   /// Why a node is not in a cluster yet, as a sentence.
   var formationStatus: String { state.withLock { $0.formationStatus } }

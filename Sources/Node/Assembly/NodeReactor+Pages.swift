@@ -35,7 +35,12 @@ extension NodeReactor {
   func shareReport() {
     collectReports { [unowned self] reports in
       clusterService?.timekeeper.voters = Set(reports.flatMap { $0.shards.flatMap(\.raft.membership.voters) })
-      clusterService?.shareReport(makeNodeReport(reports))
+      let report = makeNodeReport(reports)
+      clusterService?.shareReport(report)
+      if plan.sharedState.history.isDue(at: loop.now) {
+        let sample = StatusPage(plan: plan, own: report, peers: plan.sharedState.peers).renderSample(at: loop.wallTime)
+        plan.sharedState.addToHistory(sample, freeBytes: plan.disk(at: loop.now)?.freeBytes, at: loop.now)
+      }
       if statusNotifier.finishUpdate() { plan.sharedState.requestStatusPush() }
     }
   }

@@ -119,6 +119,13 @@ struct NodeReportBuilder {
     json.member("leader", shards.count { $0.isServing }, into: &buffer)
     json.member("follower", shards.count { !$0.isServing }, into: &buffer)
     json.endObject(into: &buffer)
+    if let disk = plan.disk(at: now) {
+      json.name("disk", into: &buffer)
+      json.beginObject(into: &buffer)
+      json.member("free", disk.freeBytes, into: &buffer)
+      if let seconds = disk.secondsUntilFull { json.member("fullIn", seconds, into: &buffer) }
+      json.endObject(into: &buffer)
+    }
     json.name("rates", into: &buffer)
     json.beginObject(into: &buffer)
     json.name("published", into: &buffer)

@@ -21,6 +21,7 @@ extension NodeSummary {
       if member.status == .alive, !member.version.isEmpty { versions.insert(member.version) }
     }
     self.versions = versions.sorted()
+    history = plan.sharedState.history.items
   }
 
   private mutating func count(_ role: String, isAlive: Bool) {

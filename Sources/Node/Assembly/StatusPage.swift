@@ -37,6 +37,18 @@ struct StatusPage {
     return buffer.freeze()
   }
 
+  /// One item of the history.
+  func renderSample(at time: WallTime) -> Bytes {
+    var buffer = ByteBuffer(capacity: 256)
+    var json = JSONWriter()
+    json.beginObject(into: &buffer)
+    json.member("time", time.timestamp, into: &buffer)
+    json.member("state", health.state.rawValue, into: &buffer)
+    writeTotals(shards, &json, &buffer)
+    json.endObject(into: &buffer)
+    return buffer.freeze()
+  }
+
   /// Members that send no reports.
   private var membersWithoutReport: [PeerView.Member] {
     peers.members.filter { member in !reports.contains { $0.node == member.node } }
@@ -87,6 +99,7 @@ struct StatusPage {
     json.member("shards", plan.hasCluster ? plan.shardCount : 0, into: &buffer)
     json.member("replicas", plan.replicas, into: &buffer)
     json.member("refusing", health.refusingPublishes, into: &buffer)
+    json.member("publishing", health.state == .unavailable ? "stopped" : health.refusingPublishes > 0 ? "partial" : "ok", into: &buffer)
     json.member("durability", plan.configuration.durability.rawValue, into: &buffer)
     json.name("why", into: &buffer)
     json.beginArray(into: &buffer)

@@ -23,7 +23,9 @@ public struct APIPlugin: Plugin {
     http.add([.get, .head], "/v1/subscribers", [], SubscriberQuery(counts: registry.service()).run)
     http.add([.get, .head, .delete], "/v1/consumers/*", [], consumers.showOrDelete)
     http.add([.post], "/v1/consumers/*/ack", [], consumers.acknowledge)
+    http.add([.post], "/v1/consumers/*/reset", [], consumers.reset)
     http.add([.delete], "/v1/groups/*", [], workers.delete)
+    http.add([.post], "/v1/groups/*/reset", [], workers.reset)
     http.add([.post], "/v1/groups/*/ack", [], workers.acknowledge)
   }
 }

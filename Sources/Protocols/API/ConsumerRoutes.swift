@@ -12,14 +12,13 @@ struct ConsumerRoutes {
 
   /// Calls `then` with the stored name of the consumer that the request names, if the client may use it.
   private func withConsumer(_ request: Request, then: @escaping (String) -> Void) throws(Problem) {
+    var parameters = ReadParameters()
+    try withConsumer(request, of: parameters.parse(request, accepting: ["owner"]), then: then)
+  }
+
+  private func withConsumer(_ request: Request, of named: Owner?, then: @escaping (String) -> Void) throws(Problem) {
     let (name, client) = (try request.nameAsText(), request.client)
-    var owner = client.owner
-    try request.parameters { parameter, value in
-      guard parameter == "owner" else { return Problem(unknownParameter: parameter) }
-      guard let named = Owner(value) else { return .invalidOwner }
-      owner = named
-      return nil
-    }
+    let owner = named ?? client.owner
     let isAdministrator = !request.edge.isAccessEnforced || client.isAdministrator
     if !isAdministrator, let problem = consumers.refusal(client) { throw problem }
     guard isAdministrator || owner == client.owner else { throw client.accessProblem("The consumers of other users require the grant 'admin'.") }
@@ -43,11 +42,29 @@ struct ConsumerRoutes {
         return send(.show(name: stored), stored, request) { consumer in request.respond(json: { $0.members(of: consumer) }) }
       }
       send(.delete(name: stored), stored, request) { _ in
-        let (name, owner) = (Owner.unqualify(Bytes(stored)).text, Owner(of: Bytes(stored)))
-        if request.client.isAdministrator { request.client.recordCommand("delete consumer \(name) of \(owner)") }
+        record("delete", stored, request.client)
         request.respond(.noContent)
       }
     }
+  }
+
+  func reset(_ request: Request) throws(Problem) {
+    var parameters = ReadParameters()
+    let owner = try parameters.parse(request, accepting: ["owner", "since"])
+    try withConsumer(request, of: owner) { [parameters] stored in
+      send(.show(name: stored), stored, request) { consumer throws(Problem) in
+        try parameters.findReset(of: consumer.filters, request) { cursor in
+          send(.acknowledge(name: stored, cursor: cursor, reset: true), stored, request) { consumer in
+            record("reset", stored, request.client)
+            request.respond(json: { $0.members(of: consumer) })
+          }
+        }
+      }
+    }
+  }
+
+  private func record(_ command: String, _ stored: String, _ client: Client) {
+    if client.isAdministrator { client.recordCommand("\(command) consumer \(Owner.unqualify(Bytes(stored)).text) of \(Owner(of: Bytes(stored)))") }
   }
 
   /// The body is `{"cursor":"…"}`. With `"reset":true` the cursor may move backwards.

@@ -2,6 +2,7 @@ internal import Consumers
 public import Core
 public import EdgeKit
 internal import Feeds
+internal import HTTPServer
 internal import JSON
 public import Presence
 public import Reading
@@ -30,6 +31,13 @@ public struct ReadParameters {
   private enum Since: Equatable {
     case start(ReadQuery.Start)
     case ago(TimeSpan)
+
+    func start(at now: WallTime) -> ReadQuery.Start {
+      switch self {
+      case .start(let position): position
+      case .ago(let span): .time(WallTime(milliseconds: now.milliseconds - Int64(span.milliseconds)))
+      }
+    }
   }
 
   private var cursor: ReadQuery.Start?
@@ -132,6 +140,25 @@ public struct ReadParameters {
     return nil
   }
 
+  /// Parses the parameters of a request about a consumer or a group, and returns `owner`.
+  mutating func parse(_ request: Request, accepting names: [String]) throws(Problem) -> Owner? {
+    var owner: Owner?
+    try request.parameters { name, value in
+      guard names.contains(name) else { return Problem(unknownParameter: name) }
+      guard name == "owner" else { return apply(name, value) }
+      owner = Owner(value)
+      return owner == nil ? .invalidOwner : nil
+    }
+    return owner
+  }
+
+  /// Finds the cursor that `since` stands for. A failure is the response.
+  func findReset(of filters: [Filter], _ request: Request, then: @escaping (Cursor) -> Void) throws(Problem) {
+    guard let since else { throw Problem(.badRequest, "Say where to continue: since=earliest, since=latest, a duration such as 5m, or a time.") }
+    let found = request.onSuccess { (cursor: Cursor) in then(cursor) }
+    request.client.findStart(of: ReadQuery(filters: filters, start: since.start(at: request.edge.wallTime))) { found($0.mapError { Problem($0) }) }
+  }
+
   /// Nil unless the client wants to be a worker of a group.
   public func workerOptions() throws(Problem) -> GroupWorker.Options? {
     guard let group else {
@@ -215,10 +242,7 @@ public struct ReadParameters {
     } else if let last {
       start = .last(last)
     } else if let since {
-      switch since {
-      case .start(let position): start = position
-      case .ago(let span): start = .time(WallTime(milliseconds: now.milliseconds - Int64(span.milliseconds)))
-      }
+      start = since.start(at: now)
     }
     return nil
   }

@@ -36,7 +36,7 @@ final class Workers {
 
   /// The body is `{"positions":["3.17",…]}`.
   func acknowledge(_ request: Request) throws(Problem) {
-    let (name, body) = (try group(of: request), request.body)
+    let (name, body) = (try group(of: request, accepting: ["topic"]).name, request.body)
     if let error = JSONValidator.validate(body.bytes) { throw Problem(.badRequest, "The body is not JSON: \(error.description).") }
     var positions: [Position] = []
     do throws(JSONError) {
@@ -56,16 +56,32 @@ final class Workers {
   }
 
   func delete(_ request: Request) throws(Problem) {
-    groups.delete(try group(of: request), request.client, then: request.onSuccess { _ in request.respond(.noContent) })
+    let name = try group(of: request, accepting: ["topic", "owner"]).name
+    groups.delete(name, request.client, then: confirm("delete", name, request))
   }
 
-  private func group(of request: Request) throws(Problem) -> GroupName {
+  func reset(_ request: Request) throws(Problem) {
+    let (name, parameters) = try group(of: request, accepting: ["topic", "owner", "since"])
+    try parameters.findReset(of: [name.filter], request) { [self] in groups.reset(name, to: $0, request.client, then: confirm("reset", name, request))
+    }
+  }
+
+  private func confirm(_ command: String, _ name: GroupName, _ request: Request) -> (Result<Void, Problem>) -> Void {
+    request.onSuccess { _ in
+      if request.client.isAdministrator {
+        request.client.recordCommand("\(command) group \(Owner.unqualify(name.name).text) of \(Owner(of: name.name))")
+      }
+      request.respond(.noContent)
+    }
+  }
+
+  private func group(of request: Request, accepting names: [String]) throws(Problem) -> (name: GroupName, parameters: ReadParameters) {
     var parameters = ReadParameters()
-    try request.parameters { $0 == "topic" ? parameters.apply($0, $1) : Problem(unknownParameter: $0) }
+    let owner = try parameters.parse(request, accepting: names)
     guard parameters.filters.count == 1 else {
       throw Problem(.badRequest, "Add topic=FILTER once. The same name with another filter is another group.")
     }
-    return try groups.name(request.nameAsText(), parameters.filters[0], request.client)
+    return (try groups.name(request.nameAsText(), parameters.filters[0], of: owner, request.client), parameters)
   }
 }
 

@@ -2,6 +2,7 @@ internal import Core
 public import EdgeKit
 internal import HTTP
 internal import HTTPServer
+internal import Inspection
 internal import Security
 
 /// The routes for operators: health, status, metrics, commands, backups, what clients own, and the dashboard.
@@ -41,8 +42,13 @@ public struct AdminPlugin: Plugin {
     http.add([.post], "/v1/devices/*/secret", for: .admin, DeviceRoutes.rotate)
     http.add([.put], "/v1/devices/*/grants", for: .admin, DeviceRoutes.setGrants)
     http.add([.get, .head], "/v1/backup", for: .admin, Backup.readPage)
-    http.add([.get, .head], "/v1/consumers", for: .admin) { request throws(Problem) in try OwnedRoutes.list(request, asConsumers: true) }
-    http.add([.get, .head], "/v1/owned", for: .admin) { request throws(Problem) in try OwnedRoutes.list(request, asConsumers: false) }
+    let inspection = InspectionRoutes(inspector: registry.service())
+    http.add([.get, .head], "/v1/cluster/history", .needsNoCluster, for: .status, status.showHistory)
+    http.add([.get, .head], "/v1/cluster/topics", for: .admin, inspection.listTopics)
+    http.add([.get, .head], "/v1/cluster/tree", for: .admin, inspection.listBranches)
+    http.add([.get, .head], "/v1/consumers", for: .admin, inspection.listConsumers)
+    http.add([.get, .head], "/v1/groups", for: .admin, inspection.listGroups)
+    http.add([.get, .head], "/v1/owned", for: .admin, OwnedRoutes.list)
     http.add([.delete], "/v1/owned", for: .admin, OwnedRoutes.remove)
     for (path, page) in WebPage.paths {
       let file = WebFile(page)

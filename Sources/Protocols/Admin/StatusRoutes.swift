@@ -28,6 +28,15 @@ final class StatusRoutes {
     }
   }
 
+  func showHistory(_ request: Request) {
+    edge.node.summary { summary in
+      request.respond(json: { json in
+        json.member("interval", NodeSummary.historyInterval.milliseconds / 1000)
+        json.array("items") { json in for item in summary.history { json.member(nil, json: item) } }
+      })
+    }
+  }
+
   /// Sends the status immediately, then every second and whenever it changes.
   func subscribe(_ request: Request) {
     (request.isChunked ? chunked : untilClose).begin(request)

@@ -49,6 +49,12 @@ ALERTS = {
     "TidingsReadersBehind": (
         15, {f"tidings_readers_behind{{{NODE}}}": "20x20", f'tidings_connections{{{NODE},transport="sse"}}': "100x20"},
         {f"tidings_readers_behind{{{NODE}}}": "20x20", f'tidings_connections{{{NODE},transport="sse"}}': "300x20"}),
+    "TidingsConsumerLags": (7, {f"tidings_consumer_lag_seconds{{{SHARD}}}": "1000x9"}, {f"tidings_consumer_lag_seconds{{{SHARD}}}": "60x9"}),
+    "TidingsGroupLags": (7, {f"tidings_group_lag_seconds{{{SHARD}}}": "1000x9"}, {f"tidings_group_lag_seconds{{{SHARD}}}": "60x9"}),
+    "TidingsDiskLow": (
+        7, {f"tidings_disk_free_bytes{{{NODE}}}": "5000000000x9", f"tidings_journal_bytes{{{SHARD}}}": "90000000000x9"},
+        {f"tidings_disk_free_bytes{{{NODE}}}": "5000000000x9", f"tidings_journal_bytes{{{SHARD}}}": "9000000000x9"}),
+    "TidingsDiskFillsUp": (17, {f"tidings_disk_full_in_seconds{{{NODE}}}": "7200x20"}, {f"tidings_disk_full_in_seconds{{{NODE}}}": "7200x5 200000x15"}),
     "TidingsCertificateExpires": (
         1, {f'tidings_certificate_expiry_timestamp_seconds{{{NODE},names="a.example"}}': "1000000x9"},
         {f'tidings_certificate_expiry_timestamp_seconds{{{NODE},names="a.example"}}': "2000000x9"}),

@@ -39,7 +39,8 @@ class ReadOnlyProxyTests(unittest.TestCase):
         """Returns everything that a client could have changed: messages, values, consumers, present members and nodes."""
         status = self.node.json("/v1/cluster")
         return {
-            "messages": [shard["committed"] for shard in status["shards"]], "consumers": self.node.json("/v1/consumers"),
+            "messages": [shard["committed"] for shard in status["shards"]],
+            "consumers": [{**each, "lag": None} for each in self.node.json("/v1/consumers")["items"]],
             "present": self.node.json("/v1/presence?topic=%23"), "nodes": [(node["name"], node["state"]) for node in status["nodes"]],
         }
 

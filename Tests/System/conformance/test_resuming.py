@@ -74,7 +74,7 @@ class Resuming(NodeTest):
         self.assertEqual(self.data("consumer=worker-2&ack=explicit"), ["3"])
         self.assert_problem(self.fetch("GET", "/v1/events?consumer=worker-2&topic=other"), 409)
         self.assert_problem(self.fetch("GET", "/v1/events?consumer=unheard-of"), 404)
-        listed = self.fetch("GET", "/v1/consumers").json()["consumers"]
+        listed = self.fetch("GET", "/v1/consumers").json()["items"]
         self.assertLessEqual({"worker-1", "worker-2"}, {each["name"] for each in listed})
         shown = self.fetch("GET", "/v1/consumers/worker-2").json()
         self.assertEqual((shown["name"], shown["topics"], shown["cursor"]), ("worker-2", ["jobs/#"], page["cursor"]))

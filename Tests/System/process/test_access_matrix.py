@@ -207,6 +207,12 @@ TABLE = [
     ("move a consumer back", (*EVENTS, WEBSOCKET, *MQTT), None, ONLY_HTTP),
 
     ("list all consumers", REQUESTS, "admin", request("GET", "/v1/consumers")),
+    ("list all groups", REQUESTS, "admin", request("GET", "/v1/groups")),
+    ("list all topics", REQUESTS, "admin", request("GET", "/v1/cluster/topics")),
+    ("see the tree of topics", REQUESTS, "admin", request("GET", "/v1/cluster/tree")),
+    ("see the last hour", REQUESTS, "status", request("GET", "/v1/cluster/history")),
+    *((operation, (*EVENTS, WEBSOCKET, *MQTT), None, ONLY_HTTP) for operation in (
+        "list all groups", "list all topics", "see the tree of topics", "see the last hour")),
     ("show a consumer", REQUESTS, "admin", request("GET", "/v1/consumers/{name}?owner=user:observer")),
     ("delete a consumer", REQUESTS, "admin", request("DELETE", "/v1/consumers/{name}?owner=user:observer")),
     ("list what clients own", REQUESTS, "admin", request("GET", "/v1/owned?kind=sessions")),

@@ -319,7 +319,7 @@ def test_a_consumer_that_is_ahead_of_the_backup_misses_nothing_new(store, tmp_pa
     store.before = lambda method, path: False
     succeed("restore", "--data", tmp_path, "s3://bucket/a", **store.variables)
     with Node(data=str(tmp_path)) as node:
-        restored = [consumer["name"] for consumer in node.json("/v1/consumers")["consumers"]]
+        restored = [consumer["name"] for consumer in node.json("/v1/consumers")["items"]]
         assert restored and len(saved) < len(read(node, "#")) < 6 * len(saved)
         new = publish_round(node, "new")
         assert all(consume(node, name) == new for name in restored)

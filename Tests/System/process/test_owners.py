@@ -213,14 +213,14 @@ class AdministrationTests(OwnerTestCase):
         cls.addClassCleanup(cluster.stop)
         cls.node = cluster.start().edges[0]
 
-    def listed(self, query, path="/v1/owned", field="items"):
+    def listed(self, query, path="/v1/owned"):
         """Returns all items, from pages of three."""
         items, after = [], ""
         while after is not None:
             status, page = self.call("root", "GET", f"{path}?{query}&limit=3&after={after}")
             self.assertEqual(status, 200, page)
-            self.assertLessEqual(len(page[field]), 3)
-            items, after = items + page[field], page.get("next")
+            self.assertLessEqual(len(page["items"]), 3)
+            items, after = items + page["items"], page.get("next")
         return items
 
     def command(self, *words):
@@ -231,7 +231,7 @@ class AdministrationTests(OwnerTestCase):
         expected = [(f"user:{user}", f"c{number}") for user in ("ann", "bob") for number in range(4)]
         for owner, name in expected:
             self.call(owner[5:], "GET", f"/v1/events?consumer={name}&topic=a")
-        self.assertEqual([(each["owner"], each["name"]) for each in self.listed("", "/v1/consumers", "consumers")], expected)
+        self.assertEqual([(each["owner"], each["name"]) for each in self.listed("", "/v1/consumers")], expected)
         self.assertEqual(self.call("root", "DELETE", "/v1/owned?kind=consumers&owner=user:ann"), (200, {"removed": 4}))
         self.command("consumers", "delete", "c0", "--owner", "user:bob")
         self.assertEqual(self.command("owned", "consumers").split(), "NAME OWNER c1 user:bob c2 user:bob c3 user:bob".split())

@@ -274,7 +274,7 @@ class ReadingTests(unittest.TestCase):
         status, _, _ = self.node.request("POST", "/v1/consumers/worker/ack", json.dumps({"cursor": first["cursor"]}), {"Content-Type": "application/json"})
         self.assertIn(status, (200, 204))
         until(lambda: [event["data"] for event in self.node.json(query)["events"]] == ["2", "3"], 5, "the consumer's position to advance")
-        self.assertIn("worker", [each["name"] for each in self.node.json("/v1/consumers")["consumers"]])
+        self.assertIn("worker", [each["name"] for each in self.node.json("/v1/consumers")["items"]])
         self.assertIn(self.node.request("DELETE", "/v1/consumers/worker")[0], (200, 204))
         self.assertEqual(self.node.get("/v1/consumers/worker")[0], 404)
 

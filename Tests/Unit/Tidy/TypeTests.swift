@@ -8,7 +8,7 @@ struct TypeTests {
   static let maximumRequirements = 12
 
   /// The protocols that must still be divided, each with a size that it must not exceed meanwhile.
-  static let largeProtocols = ["FeatureKit.FeatureHost": 14]
+  static let largeProtocols = ["FeatureKit.FeatureHost": 13]
 
   private static let sizes = ModuleTable.here.rows.filter { $0.path.hasPrefix("Sources/") }.reduce(into: TypeSizes()) { sizes, row in
     for file in SourceTree.here.swiftFiles(of: row) { sizes.add(file, of: row.name) }

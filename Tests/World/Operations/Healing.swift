@@ -39,6 +39,7 @@ extension SimulatedCluster {
     try recover("after the last fault")
     report.recoveryTime = now - start
     try checkSubscriberCounts()
+    try checkLags()
     try ticker?.checkLastMessages(self)
     try outcasts?.checkAllAreOut(self)
     try checkNothingIsLost()
@@ -152,6 +153,32 @@ extension SimulatedCluster {
         guard now < deadline else { throw CheckError("t\(topic) has \(expected) Redis subscriptions, but the cluster counts \(counted)") }
         try wait(.milliseconds(500))
       }
+    }
+  }
+
+  /// Checks that each consumer is listed, and that an exact lag counts the messages after its cursor, apart from those that can have expired.
+  private func checkLags() throws {
+    guard !(0..<plan.shards).contains(where: isStoppedByDamage) else { return }
+    for consumer in consumers where consumer.progress.isOpen {
+      guard let item = try list("/v1/consumers?name=consumer-\(consumer.index)").first else { throw CheckError("\(consumer) is not listed") }
+      guard let lag = try item["lag"].map({ try ReceivedJSON.members(of: Bytes($0)) }), lag["exact"] == "true" else { continue }
+      let cursor = try ReceivedJSON.cursor(item["cursor"] ?? "")
+      let waiting = ledger.shards.enumerated().flatMap { $1.records[Ledger.index(after: cursor[ShardID($0)], in: $1.records)...] }
+      let least = plan.hasShortRetention ? 0 : waiting.count { $0.expiresAt == nil }
+      guard let messages = lag["messages"].flatMap({ Int($0) }), (least...waiting.count).contains(messages) else {
+        throw CheckError("\(least) to \(waiting.count) messages wait for \(consumer), but its lag is \(item["lag"] ?? "")")
+      }
+    }
+  }
+
+  /// The items of a list that no shard is missing from.
+  func list(_ target: String) throws -> [[String: String]] {
+    let deadline = now + .seconds(30)
+    while true {
+      let page = try ReceivedJSON.members(of: require(200, "GET", target))
+      guard let missing = page["missing"] else { return try ReceivedJSON.elements(of: page["items"] ?? "").map { try ReceivedJSON.members(of: $0) } }
+      guard now < deadline else { throw CheckError("\(target) lacks \(missing)") }
+      try wait(.milliseconds(500))
     }
   }
 

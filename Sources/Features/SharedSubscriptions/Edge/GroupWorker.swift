@@ -1,6 +1,6 @@
 public import Core
 public import EdgeKit
-internal import Feeds
+public import Feeds
 public import Reading
 
 /// A member of a group for protocols that have no acknowledgements of their own. It has each message for a limited time, as a lease. The
@@ -112,12 +112,14 @@ struct WorkerLease {
 }
 
 extension GroupService {
-  /// The stored name of one of the client's own groups, if it may be a worker of that group.
-  public func name(_ chosen: String, _ filter: Filter, _ client: Client) throws(Problem) -> GroupName {
+  /// The stored name of one of the client's own groups, if it may be a worker of that group. An administrator can name any `owner`.
+  public func name(_ chosen: String, _ filter: Filter, of owner: Owner? = nil, _ client: Client) throws(Problem) -> GroupName {
     // These are the names that MQTT can write between `$share/` and the filter.
     guard (1...GroupLimits.chosenNameBytes).contains(chosen.utf8.count), !chosen.utf8.contains(where: "/+#\0".utf8.contains) else {
       throw Problem(.badRequest, "A group name must have 1 to \(GroupLimits.chosenNameBytes) bytes, and none of '/', '+' and '#'.")
     }
+    if let owner, client.isAdministrator { return GroupName(name: owner.qualify(Bytes(chosen)), filter: filter) }
+    guard owner == nil || owner == client.owner else { throw client.accessProblem("The groups of other users require the grant 'admin'.") }
     if let problem = client.problem(unlessUser: "Only users can be workers of a group.") ?? client.refusal(of: [filter]) { throw problem }
     return GroupName(name: client.owner.qualify(Bytes(chosen)), filter: filter)
   }
@@ -135,6 +137,11 @@ extension GroupService {
   /// Ends a group that has no members, and discards its progress.
   public func delete(_ name: GroupName, _ client: Client, then: @escaping (Result<Void, Problem>) -> Void) {
     ask(shards(of: name).map { ($0, .delete) }, about: name, client, then: then)
+  }
+
+  /// Lets a group that has no members continue after a cursor.
+  public func reset(_ name: GroupName, to cursor: Cursor, _ client: Client, then: @escaping (Result<Void, Problem>) -> Void) {
+    ask(shards(of: name).map { ($0, .reset(cursor[$0])) }, about: name, client, then: then)
   }
 
   private func ask(_ requests: [(ShardID, GroupOperation)], about name: GroupName, _ client: Client, then: @escaping (Result<Void, Problem>) -> Void)

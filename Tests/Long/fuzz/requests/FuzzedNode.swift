@@ -10,6 +10,7 @@ import EdgeKit
 import FeatureKit
 import Feeds
 import HTTPServer
+import Inspection
 import Journal
 import MQTT
 import MQTTServer
@@ -78,6 +79,7 @@ final class FuzzedNode: EdgeHost, SocketHost, NodeServices, ShardTransport {
       settings.settlingTime = .zero
       settings.features = [
         ConsumerFeature.self, SessionFeature.self, GroupFeature.self, PresenceFeature.self, SubscriberCountFeature.self, StreamFeature.self,
+        inspectionFeature,
       ]
       settings.retention = Retention(ageMilliseconds: 120_000, bytes: 1 << 20)
       settings.recentTailBytes = 2 << 10
@@ -90,7 +92,7 @@ final class FuzzedNode: EdgeHost, SocketHost, NodeServices, ShardTransport {
     settings.access = access
     settings.reading.pageBytes = 8 << 10
     let plugins: [any Plugin] = [
-      ConsumerPlugin(), GroupPlugin(), PresencePlugin(), SubscriberCountPlugin(), HTTPPlugin(HTTPSettings()), APIPlugin(),
+      ConsumerPlugin(), GroupPlugin(), InspectionPlugin(), PresencePlugin(), SubscriberCountPlugin(), HTTPPlugin(HTTPSettings()), APIPlugin(),
       WebSocketPlugin(hasEcho: false),
       DurableStreamsPlugin(),
       MQTTPlugin(MQTTSettings()), AdminPlugin(),

@@ -14,7 +14,7 @@ extension MessageSource {
       .join(GroupMembership(opening: 1, members: 1, credit: 0)), .leave(opening: random.next(), isPermanent: random.below(2) == 0),
       .acknowledge(offsets),
       .release(opening: random.next(), offsets), .claim(session: random.next(), offsets), .extendExpiry(seconds: UInt32(random.below(1000))),
-      .finish(offsets), .delete,
+      .finish(offsets), .delete, .reset(Offset(UInt64(random.below(1000)))),
     ]
   }
 

@@ -82,6 +82,7 @@ struct ConsumerTests {
     client.send(request("/v1/consumers") + request("/v1/consumers/one") + request("/v1/consumers/two", method: "DELETE"))
     client.send(request("/v1/consumers/two") + post("/v1/consumers/one/ack", "{}") + request("/v1/events?topic=b&consumer=one"))
     harness.settle()
+    harness.advance(by: .seconds(3))
     let answers = client.responses()
     #expect(answers.map(\.status) == [200, 200, 200, 200, 200, 204, 404, 400, 409])
     #expect(answers[3].body.all(between: "\"name\":\"", and: "\"") == ["one", "two"])

@@ -8,6 +8,7 @@ import EdgeKit
 import Feeds
 import Glibc
 import HTTPServer
+import Inspection
 import Presence
 import SharedSubscriptions
 import SubscriberCounts
@@ -59,7 +60,7 @@ final class EdgeHarness: ShardTransport {
     var settings = Settings(edge: EdgeSettings(cluster: Self.cluster, node: Self.node, nodeName: "test", version: "0.0.0", shardCount: count))
     change(&settings)
     let plugins: [any Plugin] = [
-      ConsumerPlugin(), GroupPlugin(), PresencePlugin(), SubscriberCountPlugin(), HTTPPlugin(settings.http), APIPlugin(),
+      ConsumerPlugin(), GroupPlugin(), InspectionPlugin(), PresencePlugin(), SubscriberCountPlugin(), HTTPPlugin(settings.http), APIPlugin(),
       WebSocketPlugin(hasEcho: settings.diagnostics),
       DurableStreamsPlugin(),
       MQTTPlugin(settings.mqtt), RedisPlugin(), AdminPlugin(), LinePlugin(),

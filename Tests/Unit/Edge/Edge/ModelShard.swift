@@ -6,6 +6,7 @@ import Sessions
 import SharedSubscriptions
 import Streams
 
+@testable import Inspection
 @testable import SubscriberCounts
 
 /// A simple in-memory model of a shard: a log, the registered filters, and consumers.
@@ -80,10 +81,7 @@ final class ModelShard {
       interests += change.add
       pushedUpTo = committed
       outbox.append(.interest(InterestReply(shard: id, ticket: ticket, liveFrom: committed, closed: change.add.filter { areClosed([$0]) })))
-    // The model lists all consumers, and removes nothing.
-    case .owned:
-      let items = consumers.values.sorted { $0.name < $1.name }.map { OwnedItem(id: Bytes($0.name + "\0"), detail: try! $0.encoded()) }
-      outbox.append(.owned(OwnedReply(shard: id, ticket: ticket, result: .success(OwnedPage(items: items)))))
+    case .owned: outbox.append(.owned(OwnedReply(shard: id, ticket: ticket, result: .success(OwnedPage()))))
     case .feature:
       if let operation = request.operation(as: ConsumerOperation.self) { consumer(operation, ticket, at: wall) }
       if let operation = request.operation(as: PresenceOperation.self) { handlePresence(operation, request, at: wall) }
@@ -99,10 +97,20 @@ final class ModelShard {
         groupRequests.append(GroupRequest(ticket: ticket, group: shared.group, operation: shared.operation))
         if repliesToGroups { sendGroupReply(.answer(ticket, refusal)) }
       }
+      if let inspection = request.operation(as: InspectionRequest.self) {
+        outbox.append(.answer(FeatureAnswer(shard: id, ticket: ticket, result: .success(answer(inspection)))))
+      }
       if let lookup = request.operation(as: StreamLookup.self) {
         outbox.append(.answer(FeatureAnswer(shard: id, ticket: ticket, result: .success(StreamAnswer(streamStatus(of: lookup.topic))))))
       }
     }
+  }
+
+  /// The model lists all consumers, and measures nothing.
+  private func answer(_ request: InspectionRequest) -> InspectionAnswer {
+    guard case .consumers = request else { return .done }
+    let rows = consumers.values.sorted { $0.name < $1.name }.map { MeasuredConsumer(consumer: $0) }
+    return .consumers(OwnedPage(items: rows.map { OwnedItem(id: Bytes($0.consumer.name + "\0"), detail: try! $0.encoded()) }))
   }
 
   /// In the model, every topic is a durable stream of text.

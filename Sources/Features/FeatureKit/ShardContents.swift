@@ -1,0 +1,49 @@
+public import Core
+
+/// What a shard contains after all committed entries, for a feature that looks beyond its own table.
+public protocol ShardContents {
+  /// Each topic has an index below this number. When a topic is removed, the last one gets its index.
+  var topicCount: Int { get }
+
+  func index(ofTopic name: Bytes) -> Int?
+  func visitTopics(at indices: Range<Int>, _ visit: (_ name: UnsafeRawBufferPointer, TopicSummary) -> Void)
+  /// The end of a topic, and the offset after which its messages begin.
+  func topic(_ topic: Topic) -> (head: TopicHead, start: Offset)
+  /// The newest offset of each matching topic that has messages after `offset`. Nil if there are more than `most`, or too many topics to examine.
+  func newestOffsets(matching filters: [Filter], after offset: Offset, atMost most: Int) -> [Offset]?
+  /// Another feature of the same replica.
+  func feature<Feature: ShardFeature>(_ type: Feature.Type) -> Feature?
+}
+
+/// The numbers of one topic, or the sums of several.
+public struct TopicSummary: Sendable, Equatable {
+  public var topics: UInt64 = 0
+  /// Since the topic began, including messages that have expired.
+  public var messages: UInt64 = 0
+  public var bytes: UInt64 = 0
+  /// In thousandths of a message per second.
+  public var rate: UInt64 = 0
+  /// The time of the newest message.
+  public var updated = WallTime(milliseconds: 0)
+  /// Of several topics: whether it is true for one of them.
+  public var hasValue = false
+  public var isClosed = false
+
+  public init() {}
+
+  public mutating func add(_ other: TopicSummary) {
+    (topics, messages, bytes, rate) = (topics &+ other.topics, messages &+ other.messages, bytes &+ other.bytes, rate &+ other.rate)
+    (updated, hasValue, isClosed) = (max(updated, other.updated), hasValue || other.hasValue, isClosed || other.isClosed)
+  }
+}
+
+extension TopicSummary: Coded {
+  public static let blanks = [TopicSummary()]
+
+  public func coded(by c: Coder) -> Self {
+    var summary = self
+    (summary.topics, summary.messages, summary.bytes, summary.rate) = (c.number(topics), c.number(messages), c.number(bytes), c.number(rate))
+    (summary.updated, summary.hasValue, summary.isClosed) = (c.value(updated), c.flag(hasValue), c.flag(isClosed))
+    return summary
+  }
+}

@@ -1,0 +1,265 @@
+internal import Clocks
+internal import Consumers
+public import Core
+public import EdgeKit
+public import FeatureKit
+internal import Feeds
+internal import Reading
+internal import SharedSubscriptions
+
+public struct InspectionPlugin: Plugin {
+  public init() {}
+
+  public func install(in registry: Registry) { registry.add(Inspector(registry)) }
+}
+
+/// One page of a list, from all shards that have answered.
+public struct InspectedPage<Item> {
+  public internal(set) var items: [Item] = []
+  /// Where the next page begins; nil for the last one.
+  public internal(set) var next: Bytes?
+  public internal(set) var missing: [ShardID] = []
+}
+
+/// Asks the shards about their contents, for one event loop. It checks no grants.
+public final class Inspector {
+  private unowned(unsafe) let edge: EdgeContext
+  private var pending: [Ticket: (InspectionAnswer?) -> Void] = [:]
+  private var lastRequest: UInt32 = 0
+  /// Each list and each round has at most one step here.
+  private var steps = Queue<() -> Void>()
+  private var timer: TimerKey!
+  private var isTimerSet = false
+
+  init(_ registry: Registry) {
+    edge = registry.edge
+    timer = registry.addTimer { [unowned self] in runStep() }
+    registry.receive[.feature(.inspection)] = { [unowned self] in receive($0) }
+  }
+
+  // MARK: Topics
+
+  /// `then` also gets the sums of all topics that match. It is not called if the client has gone.
+  public func listTopics(_ query: TopicQuery, for client: SlotKey, then: @escaping (InspectedPage<TopicRow>, TopicSummary) -> Void) {
+    var listing = TopicListing(query: query, client: client, began: edge.now, then: then)
+    askAll(shards(of: query.filters), { _ in .countSteps(query) }) { [self] answers in
+      for (shard, answer) in answers {
+        guard case .steps(let count)? = answer else {
+          listing.missing.append(shard)
+          continue
+        }
+        if count > 0 { listing.remaining.append((shard, 0..<count)) }
+      }
+      continueListing(listing)
+    }
+  }
+
+  private struct TopicListing {
+    var query: TopicQuery
+    let client: SlotKey
+    let began: Instant
+    let then: (InspectedPage<TopicRow>, TopicSummary) -> Void
+    var remaining: [(shard: ShardID, steps: Range<Int>)] = []
+    var page = TopicPage()
+    var missing: [ShardID] = []
+  }
+
+  private func continueListing(_ listing: TopicListing) {
+    guard edge.client(listing.client) != nil else { return }
+    guard let (shard, steps) = listing.remaining.last else {
+      let rows = Array(listing.page.rows.prefix(listing.query.limit))
+      let hasNext = listing.query.order == .name && listing.page.rows.count > rows.count
+      // No name is between a name and the same one with a zero byte.
+      let next = hasNext ? rows.last.map { Bytes($0.name.array + [0]) } : nil
+      return listing.then(InspectedPage(items: rows, next: next, missing: listing.missing.sorted()), listing.page.total)
+    }
+    afterPause { [self] in
+      ask(shard, .topics(listing.query, step: steps.lowerBound, of: steps.upperBound)) { [self] answer in
+        var listing = listing
+        listing.remaining.removeLast()
+        if case .topics(let page)? = answer {
+          listing.page.merge(page, listing.query)
+          listing.query.bound = listing.page.bound(of: listing.query)
+          if steps.count > 1 { listing.remaining.append((shard, steps.dropFirst())) }
+        } else {
+          listing.missing.append(shard)
+          if edge.now - listing.began > InspectionLimits.patience { listing.missing += exchange(&listing.remaining, with: []).map(\.shard) }
+        }
+        continueListing(listing)
+      }
+    }
+  }
+
+  // MARK: Consumers and groups
+
+  public func listConsumers(_ query: LagQuery, then: @escaping (InspectedPage<MeasuredConsumer>) -> Void) {
+    askAll(allShards, { _ in .consumers(query) }) { [self] answers in
+      var (merged, page) = (OwnedPage(), InspectedPage<MeasuredConsumer>())
+      for (shard, answer) in answers {
+        if case .consumers(let part)? = answer { merged.merge(part, limit: query.limit) } else { page.missing.append(shard) }
+      }
+      // The shards have encoded the details, and encoding checks the same limits.
+      page.items = merged.items.compactMap { try? MeasuredConsumer(decoding: $0.detail) }
+      if merged.hasMore, !query.isByLag { page.next = merged.items.last?.id }
+      refresh(page, query, then: then)
+    }
+  }
+
+  public func listGroups(_ query: LagQuery, then: @escaping (InspectedPage<MeasuredGroup>) -> Void) {
+    askAll(allShards, { _ in .groups(query) }) { [self] answers in
+      var (groups, page) = ([GroupName: MeasuredGroup](), InspectedPage<MeasuredGroup>())
+      for (shard, answer) in answers {
+        guard case .groups(let parts)? = answer else {
+          page.missing.append(shard)
+          continue
+        }
+        for part in parts { if groups[part.name]?.add(part) == nil { groups[part.name] = part } }
+      }
+      let all = query.sorted(groups.values).filter { query.after.precedes($0.key(in: query)) }
+      page.items = Array(all.prefix(query.limit))
+      for index in page.items.indices where shards(of: [page.items[index].name.filter]).contains(where: page.missing.contains) {
+        page.items[index].lag = nil
+      }
+      if all.count > query.limit, !query.isByLag { page.next = page.items.last?.key(in: query) }
+      refresh(page, query, then: then)
+    }
+  }
+
+  /// Measures the items again for a limited time. So a short list is up to date, and a long one is still quick.
+  private func refresh<Item: Lagging>(_ listed: InspectedPage<Item>, _ query: LagQuery, then: @escaping (InspectedPage<Item>) -> Void) {
+    var page = listed
+    let end = edge.now + InspectionLimits.refreshTime
+    func measure(from index: Int) {
+      guard index < page.items.count, page.missing.isEmpty, edge.now < end else {
+        if query.isByLag { page.items = query.sorted(page.items) }
+        return then(page)
+      }
+      afterPause { [self] in
+        page.items[index].measure(with: self) { lag in
+          if let lag { page.items[index].lag = lag }
+          measure(from: index + 1)
+        }
+      }
+    }
+    measure(from: 0)
+  }
+
+  // MARK: Lag
+
+  /// The messages after a cursor that match up to `Consumer.maximumFilters` filters. Nil if a shard has not answered.
+  public func lag(of filters: [Filter], after cursor: Cursor, then: @escaping (Lag?) -> Void) {
+    addLags(of: shards(of: filters), { .lag(filters, after: min(cursor[$0], .largestAssigned)) }, then: then)
+  }
+
+  fileprivate func measure(_ consumer: Consumer, then: @escaping (Lag?) -> Void) {
+    lag(of: consumer.filters, after: consumer.cursor) { [self] lag in
+      let shard = Bytes(consumer.name).withUnsafeBytes { ShardID(storing: $0, among: edge.settings.shardCount) }
+      // If the report is lost, the next round repeats it.
+      if let lag { ask(shard, .report(consumer: consumer.name, lag)) { _ in } }
+      then(lag)
+    }
+  }
+
+  fileprivate func measure(_ group: GroupName, then: @escaping (Lag?) -> Void) {
+    addLags(of: shards(of: [group.filter]), { _ in .lagOfGroup(group) }, then: then)
+  }
+
+  private func addLags(of shards: [ShardID], _ request: (ShardID) -> InspectionRequest, then: @escaping (Lag?) -> Void) {
+    askAll(shards, request) { [self] answers in
+      var sum = Lag(measured: edge.wallTime)
+      for (_, answer) in answers {
+        guard case .lag(let lag)? = answer else { return then(nil) }
+        sum = sum.adding(lag)
+      }
+      then(sum)
+    }
+  }
+
+  /// If a request fails, the shard's leader begins another round.
+  private func continueRound(of shard: ShardID) {
+    afterPause { [self] in
+      ask(shard, .next) { [self] answer in
+        switch answer {
+        case .consumer(let consumer)?: measure(consumer) { [self] _ in continueRound(of: shard) }
+        case .group(let name)?: ask(shard, .lagOfGroup(name)) { [self] _ in continueRound(of: shard) }
+        default: break
+        }
+      }
+    }
+  }
+
+  // MARK: Requests
+
+  private var allShards: [ShardID] { (0..<edge.settings.shardCount).map { ShardID($0) } }
+
+  private func shards(of filters: [Filter]) -> [ShardID] { ShardID.shards(of: filters, among: edge.settings.shardCount) }
+
+  /// The answer is nil if the shard has refused the request, or has not answered in time.
+  private func ask(_ shard: ShardID, _ request: InspectionRequest, then: @escaping (InspectionAnswer?) -> Void) {
+    lastRequest &+= 1
+    let ticket = Ticket(.feature(.inspection), lastRequest)
+    pending[ticket] = then
+    edge.ask(shard, ticket, .feature(FeatureRequest(request, .forClient)))
+  }
+
+  private func askAll(_ shards: [ShardID], _ request: (ShardID) -> InspectionRequest, then: @escaping ([(ShardID, InspectionAnswer?)]) -> Void) {
+    guard !shards.isEmpty else { return then([]) }
+    var answers: [(ShardID, InspectionAnswer?)] = []
+    for shard in shards {
+      ask(shard, request(shard)) { answer in
+        answers.append((shard, answer))
+        if answers.count == shards.count { then(answers.sorted { $0.0 < $1.0 }) }
+      }
+    }
+  }
+
+  private func receive(_ reply: ShardReply) -> Bool {
+    if let answer = FeatureAnswer<InspectionAnswer>(reply) {
+      pending.removeValue(forKey: answer.ticket)?(try? answer.result.get())
+      return true
+    }
+    guard case .roundIsDue? = reply.pushed(as: InspectionAnswer.self)?.value, case .feature(let push) = reply else { return false }
+    continueRound(of: push.shard)
+    return true
+  }
+
+  private func afterPause(_ step: @escaping () -> Void) {
+    steps.append(step)
+    setTimer()
+  }
+
+  private func runStep() {
+    isTimerSet = false
+    if !steps.isEmpty { steps.removeFirst()() }
+    setTimer()
+  }
+
+  private func setTimer() {
+    guard !isTimerSet, !steps.isEmpty else { return }
+    isTimerSet = true
+    edge.schedule(timer, after: InspectionLimits.pause)
+  }
+}
+
+/// An item of a list with lags.
+private protocol Lagging {
+  var lag: Lag? { get set }
+  func key(in query: LagQuery) -> Bytes
+  func measure(with inspector: Inspector, then: @escaping (Lag?) -> Void)
+}
+
+extension MeasuredConsumer: Lagging {
+  fileprivate func key(in query: LagQuery) -> Bytes { query.key(Bytes(consumer.name), Bytes(), lag) }
+  fileprivate func measure(with inspector: Inspector, then: @escaping (Lag?) -> Void) { inspector.measure(consumer, then: then) }
+}
+
+extension MeasuredGroup: Lagging {
+  fileprivate func key(in query: LagQuery) -> Bytes { query.key(name.name, name.filter.bytes, lag) }
+  fileprivate func measure(with inspector: Inspector, then: @escaping (Lag?) -> Void) { inspector.measure(name, then: then) }
+}
+
+extension LagQuery {
+  fileprivate func sorted<Item: Lagging>(_ items: some Sequence<Item>) -> [Item] {
+    items.map { (key: $0.key(in: self), item: $0) }.sorted { $0.key.precedes($1.key) }.map(\.item)
+  }
+}

@@ -1,0 +1,132 @@
+internal import Consumers
+internal import Core
+public import FeatureKit
+internal import Feeds
+internal import SharedSubscriptions
+
+/// The part of the feature that runs in a shard. It needs the features of consumers and groups.
+public var inspectionFeature: any ShardFeature.Type { InspectionFeature.self }
+
+/// Answers questions about a shard's topics, consumers and groups at its leader, and remembers the last lag of each.
+final class InspectionFeature: ShardFeature {
+  typealias Shard = ShardContext<NoTable>
+  typealias Answer = InspectionAnswer
+
+  private struct Round {
+    var consumers: [String]
+    var groups: [GroupName]
+    let began: Instant
+    var continued: Instant
+  }
+
+  static let requirement = ShardRequirement.leading
+  static let gauges = [
+    FeatureGauge("tidings_consumer_lag_messages", "The most messages that wait for one consumer of the shard; only on the leader."),
+    FeatureGauge("tidings_consumer_lag_seconds", "The age of the oldest message that waits for a consumer of the shard; only on the leader."),
+    FeatureGauge("tidings_group_lag_messages", "The most messages in the shard that wait for one group; only on the leader."),
+    FeatureGauge("tidings_group_lag_seconds", "The age of the oldest message in the shard that waits for a group; only on the leader."),
+  ]
+
+  /// Rows that were deleted remain here until the next round.
+  private var consumerLags: [String: Lag] = [:]
+  private var groupLags: [GroupName: Lag] = [:]
+  private var round: Round?
+  private var nextRoundAt = Instant.zero
+
+  init(shard: ShardID, settlingTime: TimeSpan) {}
+
+  func handle(_ request: InspectionRequest, from requester: Requester, _ shard: Shard) {
+    func answer(_ answer: InspectionAnswer) { shard.reply(to: requester, .success(answer)) }
+    switch request {
+    case .countSteps(let query): answer(.steps(query.countSteps(in: shard.contents)))
+    case .topics(let query, let step, let steps): answer(.topics(query.run(step: step, of: steps, in: shard.contents)))
+    case .consumers(let query): answer(.consumers(listConsumers(query, shard)))
+    case .groups(let query): answer(.groups(listGroups(query, shard)))
+    case .lag(let filters, let cursor):
+      LagMeasurement.run(filters, after: cursor, shard) { shard.reply(to: requester, $0.map(InspectionAnswer.lag)) }
+    case .lagOfGroup(let name):
+      guard let progress = shard.groups[name] else { return answer(.lag(Lag(measured: shard.time))) }
+      LagMeasurement.run([name.filter], after: progress.cursor, group: progress, shard) { [self] result in
+        if case .success(let lag) = result, shard.meets(.leading) { groupLags[name] = lag }
+        shard.reply(to: requester, result.map(InspectionAnswer.lag))
+      }
+    case .report(let name, let lag):
+      if shard.consumers[name] != nil { consumerLags[name] = lag }
+      answer(.done)
+    case .next: answer(continueRound(shard))
+    }
+  }
+
+  func handle(_ event: ShardEvent, _ shard: Shard) {
+    switch event {
+    case .steppedDown: (consumerLags, groupLags, round, nextRoundAt) = ([:], [:], nil, .zero)
+    case .maintenance: if shard.now >= round.map({ $0.continued + InspectionLimits.roundTimeout }) ?? nextRoundAt { beginRound(shard) }
+    case .leads, .edgeLost, .applied, .turnEnded, .tick: break
+    }
+  }
+
+  func isIdle(_ shard: Shard) -> Bool { true }
+
+  func measure(_ shard: Shard) -> [FeatureGauge: Int] {
+    forgetDeleted(shard)
+    let largest = [Array(consumerLags.values), Array(groupLags.values)].flatMap { [$0.map(\.messages).max(), $0.map(\.seconds).max()] }
+    return Dictionary(uniqueKeysWithValues: zip(Self.gauges, largest.map { Int(clamping: $0 ?? 0) }))
+  }
+
+  // MARK: Lists
+
+  private func listConsumers(_ query: LagQuery, _ shard: Shard) -> OwnedPage {
+    var page = OwnedPage()
+    for consumer in shard.consumers.rows.values {
+      let name = Bytes(consumer.name)
+      guard query.contains(name) else { continue }
+      let row = MeasuredConsumer(consumer: consumer, lag: consumerLags[consumer.name])
+      let key = query.key(name, Bytes(), row.lag)
+      guard query.after.precedes(key), key.withUnsafeBytes({ page.accepts($0) }) else { continue }
+      do throws(CodingError) {
+        page.add(OwnedItem(id: key, detail: try row.encoded()), limit: query.limit)
+      } catch { preconditionFailure("a stored consumer exceeds a limit: \(error)") }
+    }
+    return page
+  }
+
+  private func listGroups(_ query: LagQuery, _ shard: Shard) -> [MeasuredGroup] {
+    let feature = shard.contents.feature(GroupFeature.self)
+    return shard.groups.all.filter { query.contains($0.group.name) }.prefix(GroupLimits.perShard).map {
+      MeasuredGroup(name: $0.group, members: feature?.members(of: $0.group) ?? 0, updated: $0.updated, lag: groupLags[$0.group])
+    }
+  }
+
+  // MARK: Rounds
+
+  private func beginRound(_ shard: Shard) {
+    forgetDeleted(shard)
+    (round, nextRoundAt) = (nil, shard.now + InspectionLimits.shortestRest)
+    let (consumers, groups) = (shard.consumers.rows.values.map(\.name).sorted(), shard.groups.all.map(\.group))
+    guard !consumers.isEmpty || !groups.isEmpty else { return }
+    round = Round(consumers: consumers, groups: groups, began: shard.now, continued: shard.now)
+    shard.push(InspectionAnswer.roundIsDue, to: nil)
+  }
+
+  private func continueRound(_ shard: Shard) -> InspectionAnswer {
+    guard let began = round?.began else { return .done }
+    round?.continued = shard.now
+    while let name = round?.consumers.popLast() { if let consumer = shard.consumers[name] { return .consumer(consumer) } }
+    if let name = round?.groups.popLast() { return .group(name) }
+    // A round that has waited for an election must not stop the measurements for long.
+    let rest = TimeSpan.milliseconds((shard.now - began).milliseconds * InspectionLimits.restFactor)
+    (round, nextRoundAt) = (nil, shard.now + min(max(rest, InspectionLimits.shortestRest), InspectionLimits.longestRest))
+    return .done
+  }
+
+  private func forgetDeleted(_ shard: Shard) {
+    let (consumers, groups) = (shard.consumers, shard.groups)
+    for name in consumerLags.keys.filter({ consumers[$0] == nil }) { consumerLags[name] = nil }
+    for name in groupLags.keys.filter({ groups[$0] == nil }) { groupLags[name] = nil }
+  }
+}
+
+extension ShardContext {
+  fileprivate var consumers: ConsumerTable { table(of: ConsumerTable.self) }
+  fileprivate var groups: GroupTable { table(of: GroupTable.self) }
+}
