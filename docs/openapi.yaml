@@ -2189,8 +2189,3 @@ components:
         committed: {type: integer}
         bytes: {type: integer}
         topics: {type: integer}
-        newestTopics:
-          description: "Up to 5 topics of the shard, usually the newest. Reported by the leader."
-          type: array
-          maxItems: 5
-          items: {type: object, required: [name, messages], additionalProperties: false, properties: {name: {type: string}, messages: {type: integer}}}

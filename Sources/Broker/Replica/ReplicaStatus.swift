@@ -2,7 +2,6 @@ public import Core
 public import FeatureKit
 public import Journal
 public import Raft
-internal import Shard
 
 /// The status of a replica, for the cluster's status and for metrics.
 public struct ReplicaStatus: Sendable, Equatable {
@@ -16,16 +15,6 @@ public struct ReplicaStatus: Sendable, Equatable {
     /// Publishes are refused. The text gives the cause.
     case failed(String)
   }
-
-  public struct Topic: Sendable, Equatable {
-    public var name: Bytes
-    /// The total number of messages, including expired ones.
-    public var messages: UInt32
-  }
-
-  /// The number of topics in a status, and the maximum length of their names. All nodes receive them once a second.
-  static let namedTopics = 5
-  static let longestTopicName = 200
 
   public var shard: ShardID
   public var condition: Condition
@@ -41,8 +30,6 @@ public struct ReplicaStatus: Sendable, Equatable {
   /// The size of the uncommitted entries.
   public var pendingBytes: Int
   public var topics: Int
-  /// A few topics, usually the newest ones, for people who look at the cluster.
-  public var newestTopics: [Topic]
   public var retainedValues: Int
   public var keys: Int
   public var feeds: Int
@@ -50,16 +37,6 @@ public struct ReplicaStatus: Sendable, Equatable {
   public var gauges: [FeatureGauge: Int] = [:]
   public var waitingReads: Int
   public var counters: ReplicaCounters
-
-  static func newest(of topics: TopicHeads) -> [Topic] {
-    let count = topics.count
-    return (max(0, count - namedTopics)..<count).reversed().compactMap { index in
-      let name = topics.withTopic(at: index) { Bytes(copying: $0) }
-      // Topics that start with `$` are internal.
-      guard name.count <= longestTopicName, name.count > 0, name[0] != UInt8(ascii: "$") else { return nil }
-      return Topic(name: name, messages: topics.head(at: index).count)
-    }
-  }
 }
 
 /// What has happened since the replica was opened. The values never decrease.

@@ -186,17 +186,6 @@ struct NodeReportBuilder {
     json.member("committed", status.committed.value, into: &buffer)
     json.member("bytes", status.bytes, into: &buffer)
     json.member("topics", status.topics, into: &buffer)
-    if status.isServing {
-      json.name("newestTopics", into: &buffer)
-      json.beginArray(into: &buffer)
-      for topic in status.newestTopics {
-        json.beginObject(into: &buffer)
-        json.member("name", topic.name.text, into: &buffer)
-        json.member("messages", Int(topic.messages), into: &buffer)
-        json.endObject(into: &buffer)
-      }
-      json.endArray(into: &buffer)
-    }
     json.endObject(into: &buffer)
     return buffer.freeze()
   }

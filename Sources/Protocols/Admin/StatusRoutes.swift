@@ -21,11 +21,7 @@ final class StatusRoutes {
   }
 
   func show(_ request: Request) {
-    edge.node.status { status in
-      do throws(JSONError) {
-        request.respond(.ok, try StatusTopics(in: status).status(for: request.client.access.permissions)) { $0.appendNoStoreField() }
-      } catch { request.respond(Problem(.unavailable, "A node has sent a report that is not JSON.")) }
-    }
+    edge.node.status { status in request.respond(.ok, status) { $0.appendNoStoreField() } }
   }
 
   func showHistory(_ request: Request) {
@@ -48,15 +44,10 @@ final class StatusRoutes {
 
   /// A slow subscriber is skipped, because the next status replaces this one.
   private func publish(_ status: Bytes) {
-    // `show` reports a status that cannot be read.
-    guard let topics = try? StatusTopics(in: status) else { return }
-    var bodies: [ObjectIdentifier: Bytes] = [:]
     subscribers.removeAll { key in
       guard let client = edge.client(key), let stream = client.session as? EventStreamProtocol else { return true }
       if client.output.isEmpty {
-        let body = bodies[ObjectIdentifier(client.access)] ?? topics.status(for: client.access.permissions)
-        bodies[ObjectIdentifier(client.access)] = body
-        client.write(asChunk: stream.isChunked) { buffer in body.withUnsafeBytes { SSEEncoder.append(data: $0, into: &buffer) } }
+        client.write(asChunk: stream.isChunked) { buffer in status.withUnsafeBytes { SSEEncoder.append(data: $0, into: &buffer) } }
       }
       return false
     }

@@ -7,26 +7,17 @@ import unittest
 from harness.access import MQTTPackets
 from harness.mqtt import wire
 from harness.node import BINARY, Node, until
-from harness.sse import HTTPStream
 from harness.users import TestWithUsers, basic
 
 
 class ReachTests(TestWithUsers):
     def test_status(self):
-        """The status names only the topics that the client may subscribe to, and all of them for an administrator"""
-        node = self.start("users status, publish #\nuser ann subscribe news/#\nuser eve admin\n")
-        for topic in ("news/1", "private/bob", "news/2"):
-            node.publish(topic, "x", basic("bob"))
-
-        def names(status):
-            return sorted(topic["name"] for shard in status["shards"] for topic in shard["newestTopics"])
-        for user, expected in (("ann", ["news/1", "news/2"]), ("bob", []), ("eve", ["news/1", "news/2", "private/bob"])):
-            self.assertEqual(names(node.json("/v1/cluster", basic(user))), expected)
-            stream = HTTPStream(node.port, "/v1/cluster/events", basic(user))
-            self.addCleanup(stream.close)
-            while not (line := stream.read_line()).startswith(b"data: "):
-                pass
-            self.assertEqual(names(json.loads(line[6:])), expected)
+        """The grant `status` shows no names of topics"""
+        node = self.start("users status, publish #\nuser eve admin\n")
+        node.publish("private/bob", "x", basic("bob"))
+        for path in ("/v1/cluster", "/v1/cluster/history", "/metrics", "/v1/cluster/topics", "/v1/cluster/tree"):
+            self.assertNotIn(b"private", node.get(path, basic("ann"))[2], path)
+        self.assertIn(b"private/bob", node.get("/v1/cluster/topics", basic("eve"))[2])
 
     def test_system_topic(self):
         """A combining mark after `$` does not hide a system topic"""

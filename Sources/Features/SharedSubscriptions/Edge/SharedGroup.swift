@@ -285,7 +285,7 @@ public final class SharedGroup {
       }
       memberships[shardIndex].confirmedExpiry = max(memberships[shardIndex].confirmedExpiry, seconds)
       return isLive ? .live : .nothing
-    case .claim, .finish, .delete: break
+    case .claim, .finish, .delete, .reset: break
     case .leave:
       // The leave is repeated, unless there are members again.
       if refusal != nil, opening == memberships[shardIndex].opening, members.isEmpty { memberships[shardIndex].reported = (1, 0) }
