@@ -42,13 +42,14 @@ extension Command {
       Command(PubCommand.description, "TOPIC [MESSAGE | -]", "publish messages", alias: "publish", PubCommand.run),
       Command(SubCommand.description, "FILTER…", "subscribe and print messages", alias: "subscribe", SubCommand.run),
       Command(DeleteCommand.description, "FILTER…", "delete the messages and values of topics", DeleteCommand.run),
-      ConsumersCommand.command,
+      TopicsCommand.command, ConsumersCommand.consumers, ConsumersCommand.groups,
     ]
     let access: [Command] = [
       Command(CertificateCommand.description, "[HOST…]", "create a certificate for development", CertificateCommand.run),
       Command(PasswordCommand.description, "FILE NAME", "add, change or delete a user's password", PasswordCommand.run),
       Command(TokenCommand.description, "--user NAME", "create a token for a client", TokenCommand.run),
       Command(AccessCommand.description, "explain", "explain who may do what", words: ["explain", "convert"], AccessCommand.run),
+      CredentialsCommand.devices, CredentialsCommand.revoke,
       Command(OwnedCommand.description, "KIND", "list and remove what clients have created", words: OwnedCommand.kinds, OwnedCommand.run),
     ]
     let cluster: [Command] = [
@@ -61,8 +62,8 @@ extension Command {
       Command(NodeCommand.leave, "NODE", "remove a node from the cluster permanently", NodeCommand.runLeave),
     ]
     return [
-      ("Run a node", node), ("Publish and subscribe", messages), ("Control access", access), ("Operate a cluster", cluster),
-      ("Set up your shell", [ContextCommand.command, CompletionCommand.command]),
+      ("Run a node", node), ("Publish and subscribe", messages), ("Control access", access),
+      ("Operate a cluster", cluster), ("Set up your shell", [ContextCommand.command, CompletionCommand.command]),
     ]
   }
 

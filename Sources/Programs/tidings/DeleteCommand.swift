@@ -1,4 +1,5 @@
 import Client
+import Core
 import JSON
 import Node
 import Terminal
@@ -28,9 +29,12 @@ enum DeleteCommand {
       return ExitCode.ok
     }
     if Console.isInteractive, !arguments.has("yes"), !topics.isEmpty {
+      let size = try deletion.size(of: arguments.operands).map {
+        "up to \(ValueText.counted($0.messages, "message")) (\(ByteSize.rounded($0.bytes)))"
+      }
       for topic in topics.prefix(namedTopics) { Console.printNotice("  " + topic.printable()) }
       if topics.count > namedTopics { Console.printNotice("  and \(topics.count - namedTopics) more") }
-      guard Console.confirm("Delete \(ValueText.counted(topics.count, "topic")) with all messages? You cannot undo this.") else {
+      guard Console.confirm("Delete \(ValueText.counted(topics.count, "topic")) with \(size ?? "all their messages")? You cannot undo this.") else {
         Console.printNotice("nothing was deleted")
         return ExitCode.failed
       }

@@ -49,7 +49,7 @@ extension HTTPClient {
       let size = min(left, HTTPClient.maximumPageSize)
       let response = try send(.get, path, query + [("limit", "\(size)"), (shape.next.parameter, after)])
       let page = try response.document()
-      guard let items = (page[shape.items] ?? page["consumers"])?.array else { throw ClientError.malformedResponse("it is not a list") }
+      guard let items = page[shape.items]?.array else { throw ClientError.malformedResponse("it is not a list") }
       for item in items.prefix(left) { try body(item, response.body.slice(item.range)) }
       for name in page.missing where !end.missing.contains(name) { end.missing.append(name) }
       after = page[shape.next.field]?.string

@@ -22,6 +22,19 @@ public struct TopicDeletion {
     return found.sorted()
   }
 
+  /// Returns an upper bound of what the topics store: it includes expired messages. Nil if the user is no administrator, or a shard does not answer.
+  public func size(of filters: [String]) throws(ClientError) -> (messages: Int, bytes: Int)? {
+    let page: JSONValue
+    do {
+      page = try client.send(.get, "/v1/cluster/topics", filters.map { ("topic", $0) } + [("limit", "1")]).document()
+    } catch {
+      guard case .rejected(let problem) = error, problem.status == 401 || problem.status == 403 else { throw error }
+      return nil
+    }
+    guard page.missing.isEmpty, let messages = page["total"]?["messages"]?.integer, let bytes = page["total"]?["bytes"]?.integer else { return nil }
+    return (messages, bytes)
+  }
+
   /// Deletes one topic. Returns false if there was nothing to delete.
   public func delete(_ topic: String) throws(ClientError) -> Bool {
     let response = try client.perform(ClientRequest(.delete, RequestTarget.topicPath(topic, under: "/v1/streams/")))

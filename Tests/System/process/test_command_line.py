@@ -215,7 +215,7 @@ class CommandTests(unittest.TestCase):
             self.node.publish(topic, "12345")
         code, shown = on_terminal("delete", "asked/#", "--url", self.node.url, typed="\n")
         self.assertEqual(code, 1)
-        self.assertIn("  asked/a\n  asked/b\nDelete 2 topics with", shown)
+        self.assertIn("  asked/a\n  asked/b\nDelete 2 topics with up to 3 messages (", shown)
         self.assertEqual(self.run_here("delete", "asked/#", "--dry-run", "--json")[1], '{"topic":"asked/a"}\n{"topic":"asked/b"}\n')
         self.assertEqual(on_terminal("delete", "asked/a", "--yes", "--json", "--url", self.node.url), (0, '{"deleted":1}\n'))
         self.assertIn("1 topic deleted", on_terminal("delete", "asked/#", "--url", self.node.url, typed="y\n")[1])

@@ -4,7 +4,7 @@ import Testing
 
 @testable import Client
 
-@Suite("Status and consumers as text")
+@Suite("Status and lists")
 struct StatusTests {
   private func response(_ body: String) -> ClientResponse {
     ClientResponse(status: 200, contentType: "application/json", retryAfter: nil, body: Bytes(body))
@@ -76,20 +76,5 @@ struct StatusTests {
     let end = try client.list("/l", [("search", "a/b"), ("owner", nil)], limit: 3) { items.append($1.text) }
     #expect(items == ["1", "2", "3"] && end == ListEnd(isCut: true, missing: ["x", "y"]))
     #expect(server.requests[2].hasPrefix("GET /l?search=a%2Fb&limit=2&after=b "))
-  }
-
-  @Test("A consumer is reset to a cursor, or to a time, which is resolved for its topics")
-  func reset() throws {
-    let moved = ScriptedServer.response("{}")
-    let shown = ScriptedServer.response(#"{"name":"c","topics":["a/#"]}"#, extra: "Connection: close\r\n")
-    let stream = ScriptedServer.stream("retry: 5\n\nid: v1~0123456789ab~0.7\n\nid: v1~0123456789ab~0.8\ndata: {}\n\n")
-    let server = ScriptedServer([[shown], [stream], [moved]])
-    let commands = ConsumerClient(client: HTTPClient(server: ServerURL(host: "127.0.0.1", port: server.port)), name: "c/d")
-    #expect(try commands.reset(to: .since("earliest")).isSuccess)
-    let requests = server.requests
-    #expect(requests[0].hasPrefix("GET /v1/consumers/c%2Fd "))
-    #expect(requests[1].hasPrefix("GET /v1/events?topic=a%2F%23&format=json&since=earliest "))
-    #expect(requests[2].hasPrefix("POST /v1/consumers/c%2Fd/ack "))
-    #expect(requests[2].hasSuffix(#"{"cursor":"v1~0123456789ab~0.7","reset":true}"#))
   }
 }

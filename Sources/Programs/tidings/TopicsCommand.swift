@@ -1,0 +1,73 @@
+import Client
+import Core
+import HTTP
+import JSON
+import Node
+import Terminal
+
+/// `tidings topics`: lists topics, shows what they store, and closes them.
+enum TopicsCommand {
+  private static let numbers: [Listing.Column] = [
+    .init("messages"), .init("bytes", as: "size", ValueText.size), .init("rate", ValueText.rate), .init("updated", Listing.relativeTime),
+  ]
+  /// The most characters of a payload that a table shows.
+  private static let payloadWidth = 200
+
+  static var command: Command {
+    let sort = OptionDescription("sort", "ORDER", default: "name", "'name', or the highest 'rate', 'messages' or 'bytes' first")
+    return Command(
+      "topics", "list topics and their messages; close a topic", about: "List topics, show what they store, and close them.",
+      actions: [
+        Action("list", "[FILTER…]", options: Listing.options + [sort]) { arguments, filters in
+          let columns: [Listing.Column] = [.init("name")] + numbers + [.init("hasValue", as: "value", ifTrue), .init("closed", ifTrue)]
+          let listing = Listing(path: "/v1/cluster/topics", noun: "topics", columns: columns)
+          return try listing.print(arguments, arguments.query("sort") + filters.map { ("topic", $0) })
+        },
+        Action("tree", "[PREFIX]", options: Listing.options) { arguments, words in
+          let prefix = words.first.map { $0.hasSuffix("/") ? $0 : $0 + "/" }
+          let listing = Listing(path: "/v1/cluster/tree", noun: "topics", columns: [.init("name"), .init("topics")] + numbers)
+          return try listing.print(arguments, [("prefix", prefix)])
+        },
+        Action("messages", "TOPIC", options: [Listing.limit]) { arguments, topics in
+          let columns: [Listing.Column] = [.init("time"), .init("position"), .init("type"), .init(heading: "payload", cell: payload)]
+          return try Listing(path: "/v1/history", noun: "messages", columns: columns, shape: .history).print(arguments, [("topic", topics[0])])
+        },
+        Action("value", "TOPIC", run: printValue),
+        Action("close", "TOPIC") { arguments, topics in
+          var options = PublishOptions(topic: topics[0])
+          options.closesTopic = true
+          let response = try Publisher(client: NodeConnection.client(arguments)).publish(Bytes(), options)
+          return Output.done("'\(topics[0])' was closed", arguments, json: response.body)
+        },
+      ], notes: ["'tidings delete' deletes topics."],
+      examples: ["tidings topics --sort rate -n 10", "tidings topics tree sensors", "tidings topics messages orders/42"])
+  }
+
+  private static func ifTrue(_ value: JSONValue?) -> String { value?.boolean == true ? "yes" : "" }
+
+  private static func payload(_ event: JSONValue, _ json: Bytes) -> String {
+    guard let data = event["data"] else { return event["data_base64"] == nil ? "" : "(binary)" }
+    let start = event.range.lowerBound
+    let text = data.string ?? json.slice(data.range.lowerBound - start..<data.range.upperBound - start).text
+    let shown = text.unicodeScalars.prefix(payloadWidth)
+    return String(shown) + (shown.endIndex < text.endIndex ? "…" : "")
+  }
+
+  private static func printValue(_ arguments: Arguments, _ topics: [String]) throws -> Int32 {
+    let response = try NodeConnection.client(arguments).send(.get, RequestTarget.topicPath(topics[0]))
+    if arguments.has("json") || Console.isTerminal {
+      return Output.result(response.body.text.printable(keeping: ["\n", "\t"]) + "\n", arguments) { json in
+        json.member("topic", topics[0])
+        json.member("datacontenttype", response.contentType)
+        if let text = String(validating: response.body.array, as: UTF8.self) {
+          json.member("text", text)
+        } else {
+          var encoded = ByteBuffer()
+          response.body.withUnsafeBytes { Base64.append(encoded: $0, into: &encoded) }
+          json.member("base64", text: encoded.freeze())
+        }
+      }
+    }
+    return response.body.withUnsafeBytes { Console.write($0) } ? ExitCode.ok : ExitCode.failed
+  }
+}

@@ -1,0 +1,77 @@
+"""The commands that manage credentials, topics and consumers. The routes behind them have their own tests."""
+
+import http.server
+import json
+import subprocess
+import threading
+
+from harness.node import BINARY, free_port, until
+from harness.terminal import VARIABLES, on_terminal
+from harness.users import TestWithUsers
+
+
+def test_incomplete_list():
+    """If a node does not answer, a list has the rest, names the node, and fails"""
+    class Answer(http.server.BaseHTTPRequestHandler):
+        def do_GET(self):
+            self.wfile.write(b'HTTP/1.0 200 OK\r\n\r\n{"items":[{"name":"a"}],"missing":["edge-2"]}')
+
+    with http.server.HTTPServer(("127.0.0.1", free_port()), Answer) as server:
+        threading.Thread(target=server.handle_request, daemon=True).start()
+        done = subprocess.run([BINARY, "topics", "--url", f"127.0.0.1:{server.server_port}"], capture_output=True, text=True, timeout=30)
+    assert (done.returncode, done.stdout) == (1, "NAME\na\n")
+    assert "incomplete: no answer from edge-2" in done.stderr
+
+
+class ManagementTests(TestWithUsers):
+    def setUp(self):
+        self.start("user root admin, publish #, subscribe #\nuser ann publish a/#, subscribe a/#\n")
+        self.variables = VARIABLES | {"TIDINGS_URL": self.node.url, "TIDINGS_TOKEN": self.token("root")}
+
+    def tidings(self, *words, code=0, **variables):
+        """Returns standard output and standard error together."""
+        done = subprocess.run([BINARY, *words], stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, timeout=30, env=self.variables | variables)
+        self.assertEqual(done.returncode, code, done.stdout)
+        return done.stdout
+
+    def items(self, *words):
+        return [json.loads(line) for line in self.tidings(*words, "--json").splitlines()]
+
+    def test_credentials(self):
+        """A device gets a secret, grants and a new secret, and is revoked"""
+        secrets = dict(line.split() for line in self.tidings("devices", "add", *(f"d{number}" for number in range(1001)), "--grants", "publish x").splitlines())
+        self.assertEqual(sorted(secrets), [device["name"] for device in self.items("devices")])
+        self.assertRegex(on_terminal("devices", "--search", "d10", "-n", "2", **self.variables)[1], r"\nd10 .*publish x\nd100 .*\nthere may be more than these 2")
+
+        def publish(secret):
+            words = [BINARY, "pub", "y", "1", "--user", "d7"]
+            return subprocess.run(words, capture_output=True, env=self.variables | {"TIDINGS_PASSWORD": secret}).returncode == 0
+        self.tidings("devices", "grant", "d7", "publish y")
+        secret = self.tidings("devices", "rotate", "d7", "--grace", "1h").split()[1]
+        until(lambda: publish(secret) and publish(secrets["d7"]))
+        self.tidings("revoke", "user", "d7", "--reason", "stolen")
+        until(lambda: not publish(secret))
+        self.assertRegex(self.tidings("revoke", "list"), r"\nd7 .* root +stolen\n$")
+        self.tidings("revoke", "undo", "user", "d7")
+        self.assertIn("not revoked", self.tidings("revoke", "undo", "user", "d7", code=1))
+        self.assertEqual(self.items("devices", "delete", "d7"), [{"deleted": "d7"}])
+
+    def test_topics(self):
+        """Topics, consumers and groups are listed with the worst first"""
+        for topic, body in [("a/1", "x"), ("a/2", "y"), ("a/2", "z\x1b")]:
+            self.tidings("pub", topic, body, "--retain")
+        self.assertEqual([topic["name"] for topic in self.items("topics", "list", "a/#", "--sort", "messages")], ["a/2", "a/1"])
+        self.assertRegex(self.tidings("topics", "messages", "a/2"), r"PAYLOAD\n.* z\\u001b\n.* y\n$")
+        self.assertEqual(self.tidings("topics", "value", "a/2"), "z\x1b")
+        for query in ("consumer=c&topic=a/%23", "group=g&topic=a/%23"):
+            self.assertIn(self.node.get(f"/v1/events?{query}&wait=0", self.bearer("ann"))[0], (200, 204))
+        for kind, *name in (["consumers", "c"], ["groups", "g", "a/#"]):
+            until(lambda: not self.items(kind)[0].get("members"))
+            self.tidings(kind, "reset", *name, "--since", "earliest", "--owner", "user:ann")
+            until(lambda: self.items(kind, "--sort", "lag")[0]["lag"]["messages"] == 3)
+            self.assertRegex(self.tidings(kind), r"LAG +OLDEST +UPDATED\n. +user:ann +a/# .* 3 ")
+            self.tidings(kind, "delete", *name, "--owner", "user:ann")
+        self.tidings("topics", "close", "a/1")
+        self.assertTrue(self.items("topics", "--search", "a/1")[0]["closed"])
+        # A user who is no administrator is asked too.
+        self.assertIn("Delete 2 topics with all their messages?", on_terminal("delete", "a/#", typed="n\n", **self.variables | {"TIDINGS_TOKEN": self.token("ann")})[1])
