@@ -1535,6 +1535,7 @@ paths:
     get:
       operationId: dashboard
       tags: [pages]
+      security: []
       summary: The dashboard
       parameters: &page
         - $ref: "#/components/parameters/If-None-Match"
@@ -1542,12 +1543,10 @@ paths:
         "200": {description: The dashboard. Also available at /index.html., headers: &pageHeaders {ETag: {$ref: "#/components/headers/ETag"}, Cache-Control: {$ref: "#/components/headers/Cache-Control"}}, content: {text/html: {schema: {type: string}}}}
         "304": {$ref: "#/components/responses/Unchanged"}
         "400": {$ref: "#/components/responses/Malformed"}
-        "401": {$ref: "#/components/responses/Unauthorized"}
         "403": {$ref: "#/components/responses/Forbidden"}
         "408": {$ref: "#/components/responses/TooSlow"}
         "414": {$ref: "#/components/responses/TargetTooLong"}
         "417": {$ref: "#/components/responses/NoSuchExpectation"}
-        "429": {$ref: "#/components/responses/TooMany"}
         "431": {$ref: "#/components/responses/HeadTooLarge"}
   /dashboard.js:
     get:
@@ -1568,6 +1567,30 @@ paths:
   /messages.js:
     get:
       operationId: messagesScript
+      tags: [pages]
+      security: []
+      summary: Part of the dashboard
+      parameters: *page
+      responses: *script
+  /pages.js:
+    get:
+      operationId: pagesScript
+      tags: [pages]
+      security: []
+      summary: Part of the dashboard
+      parameters: *page
+      responses: *script
+  /widgets.js:
+    get:
+      operationId: widgetsScript
+      tags: [pages]
+      security: []
+      summary: Part of the dashboard
+      parameters: *page
+      responses: *script
+  /common.js:
+    get:
+      operationId: commonScript
       tags: [pages]
       security: []
       summary: Part of the dashboard

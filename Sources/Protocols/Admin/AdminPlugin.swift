@@ -24,7 +24,7 @@ public struct AdminPlugin: Plugin {
       request.edge.node.metrics { request.respond(.ok, type: "text/plain; version=0.0.4; charset=utf-8", $0) { $0.appendNoStoreField() } }
     }
     http.add([.get, .head], "/v1/cluster", forPeople, for: .status, status.show)
-    http.add([.get, .head], "/v1/cluster/events", forPeople.union(.isLongLived), for: .status, status.subscribe)
+    http.add([.get, .head], "/v1/cluster/events", [.isLongLived, .needsNoCluster], for: .status, status.subscribe)
     for command in AdminCommand.allCases {
       http.add([.post], "/v1/cluster/nodes/*/\(command.rawValue)", .needsNoCluster, for: .admin) { request throws(Problem) in
         let node = try request.nameAsText()
@@ -50,11 +50,8 @@ public struct AdminPlugin: Plugin {
     http.add([.get, .head], "/v1/groups", for: .admin, inspection.listGroups)
     http.add([.get, .head], "/v1/owned", for: .admin, OwnedRoutes.list)
     http.add([.delete], "/v1/owned", for: .admin, OwnedRoutes.remove)
-    for (path, page) in WebPage.paths {
-      let file = WebFile(page)
-      let traits = forPeople.union(page == .index ? .isPipelined : [.isPipelined, .isPublic])
-      http.add([.get, .head], path, traits, for: page == .index ? .status : nil, file.respond)
-    }
+    // The files contain no data. The dashboard asks for credentials itself, and sends them with its requests.
+    for path in WebPage.paths { http.add([.get, .head], path, [.isPublic, .isPipelined, .needsNoCluster], WebPage(path).respond) }
   }
 
   private static func checkReadiness(_ request: Request) throws(Problem) {

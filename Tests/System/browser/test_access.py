@@ -7,7 +7,8 @@ import shutil
 import subprocess
 import tempfile
 
-from harness.browser import Browser, BrowserTestCase
+from harness.browser import BrowserTestCase
+from harness.dashboard import Dashboard
 from harness.node import BINARY, Node, free_port, until
 
 RULES = "user ann subscribe orders/#, subscribe news/#, status\nuser writer publish #\nuser root admin\n"
@@ -34,8 +35,8 @@ class AccessTests(BrowserTestCase):
         shutil.rmtree(cls.folder)
         super().tearDownClass()
 
-    def open(self, path, credentials=""):
-        return self.browser.open(f"https://{credentials}localhost:{self.https}{path}", accepts_any_certificate=True)
+    def open(self, path):
+        return self.browser.open(f"https://localhost:{self.https}{path}", accepts_any_certificate=True)
 
     def token(self, user, *options):
         command = [BINARY, "token", "--secret-file", self.folder / "secret", "--user", user, *options]
@@ -43,16 +44,20 @@ class AccessTests(BrowserTestCase):
 
     def test_dashboard(self):
         """The dashboard asks for a name and a password, and then shows the live status over HTTPS"""
-        page = self.open("/", "ann:secret@")
-        page.until('document.body.dataset.link === "live"')
-        self.assertTrue(page.evaluate('document.getElementById("access").hidden'))
+        page = self.open("/")
+        dashboard = Dashboard(page)
+        dashboard.sign_in("ann", "secret")
+        self.assertEqual(dashboard.texts("#access, nav, #highlights"), [], "Ann is no administrator")
+        self.node.publish("news/password", "for Ann", headers={"Authorization": f"Bearer {self.token('writer')}"})
+        page.run('document.querySelector("[name=filter]").value = "news/password"')
+        dashboard.click("Subscribe")
+        dashboard.wait_for("for Ann", "#list")
         self.assertEqual(page.console, [])
 
     def test_explanations(self):
         """The dashboard tells an administrator whether a client may do something, and which rule decides"""
-        # Another browser, because this one remembers the password of Ann.
-        browser = self.enterContext(Browser())
-        page = browser.open(f"https://root:secret@localhost:{self.https}/", accepts_any_certificate=True)
+        page = self.open("/")
+        Dashboard(page).sign_in("", self.token("root"))
         page.until('!document.getElementById("access").hidden')
         for user, action, topic, answer in [
             ("ann", "subscribe", "orders/42", "Yes: line 1 allows 'subscribe orders/#'"), ("ann", "publish", "orders/42", "No: no rule allows it"),

@@ -2,6 +2,7 @@
 
 from harness.browser import BrowserTestCase
 from harness.cluster import Cluster
+from harness.dashboard import CONTRAST
 from harness.node import Node, until
 
 # The values on the page, for comparisons.
@@ -38,6 +39,7 @@ class DashboardTests(BrowserTestCase):
             page.until(f"{state_of(killed)} === 'dead'", 30)
             page.until("document.querySelector('#verdict').dataset.state === 'degraded'")
             page.until(f"document.querySelector('#why').textContent.includes('{killed.name} is dead')")
+            page.until("document.querySelector('#publishing').textContent === 'Publishing works.'")
             page.until("[...document.querySelectorAll('#shards li')].every((cell) => cell.dataset.state === 'under-replicated')", 20)
             self.assertNotIn(killed.name, page.evaluate(LEADERS))
             cluster.edges[0].publish("while/dead", "x")
@@ -165,37 +167,3 @@ class DashboardTests(BrowserTestCase):
             known = page.evaluate("performance.now()")
             until(lambda: shows_new_leaders(page.evaluate("told.at(-1)[1]")), 20, "the page to receive the new leaders")
             self.assertLess(page.evaluate("performance.now()") - known, 2500)
-
-
-# Compares every visible text with the nearest opaque background behind it.
-CONTRAST = """
-  document.querySelector("#verdict").dataset.state = "%s";
-  const canvas = document.createElement("canvas").getContext("2d", { willReadFrequently: true });
-  const rgb = (color) => {
-    canvas.clearRect(0, 0, 1, 1);
-    canvas.fillStyle = color;
-    canvas.fillRect(0, 0, 1, 1);
-    return [...canvas.getImageData(0, 0, 1, 1).data];
-  };
-  const light = ([red, green, blue]) => {
-    const [r, g, b] = [red, green, blue].map((part) => (part /= 255) <= 0.04045 ? part / 12.92 : ((part + 0.055) / 1.055) ** 2.4);
-    return 0.2126 * r + 0.7152 * g + 0.0722 * b;
-  };
-  const behind = (element) => {
-    for (; element; element = element.parentElement) {
-      const color = rgb(getComputedStyle(element).backgroundColor);
-      if (color[3] === 255) return color;
-    }
-    return rgb("white");
-  };
-  const weak = [];
-  const walker = document.createTreeWalker(document.body, NodeFilter.SHOW_TEXT);
-  while (walker.nextNode()) {
-    const element = walker.currentNode.parentElement;
-    if (!walker.currentNode.textContent.trim() || !element.checkVisibility() || element.closest("option")) continue;
-    const [a, b] = [light(rgb(getComputedStyle(element).color)), light(behind(element))].sort((a, b) => b - a);
-    const ratio = (a + 0.05) / (b + 0.05);
-    if (ratio < 4.5) weak.push(`${element.className || element.id || element.tagName} ${walker.currentNode.textContent.trim().slice(0, 20)}: ${ratio.toFixed(2)}`);
-  }
-  return weak;
-"""

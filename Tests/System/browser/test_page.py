@@ -4,6 +4,7 @@ import json
 import unittest
 
 from harness.browser import BrowserTestCase
+from harness.dashboard import Dashboard
 from harness.node import Node
 
 EMPTY_PAGE = "/healthz"
@@ -36,19 +37,21 @@ class PageTests(BrowserTestCase):
             self.assertEqual(page.console, [])
 
     def test_subscribes_on_request(self):
-        """An open page receives no messages until the user subscribes. It lists the topics, and a click subscribes to one"""
+        """An open page receives no messages until the user subscribes. It lists the topics, and a topic can be watched"""
         with Node() as node:
             for number in range(3):
                 node.publish("a topic, with spaces", f"early {number}")
             page = self.browser.open(node.url + "/")
-            page.until("""[...document.querySelectorAll("#topics button")].some((button) => button.textContent === "a topic, with spaces · 3")""")
+            dashboard = Dashboard(page)
+            dashboard.wait_for("a topic, with spaces", "#highlights")
             for number in range(200):
                 node.publish(f"busy/{number % 4}", "x" * 1000)
-            page.until("""[...document.querySelectorAll("#topics button")].some((button) => button.textContent === "busy/3 · 50")""")
+            dashboard.wait_for("203 so far", "#publish-note")
             self.assertEqual(page.evaluate('document.querySelectorAll("#list li").length'), 0)
             totals = node.json("/v1/cluster")["totals"]
             self.assertEqual((totals["published"], totals["delivered"]), (203, 0))
-            page.run('[...document.querySelectorAll("#topics button")].find((button) => button.textContent.startsWith("a topic")).click()')
+            dashboard.click("a topic, with spaces")
+            dashboard.click("Watch live")
             page.until('document.querySelectorAll("#list li").length === 3')
             node.publish("busy/0", "not asked for")
             node.publish("a topic, with spaces", "late")

@@ -227,8 +227,6 @@ TABLE = [
     ("see the status", (POLL, LONG_POLL, NDJSON, WEBSOCKET, *MQTT), None, "the status is a document or an SSE stream"),
     ("see the metrics", REQUESTS, "status", request("GET", "/metrics")),
     ("see the metrics", (*EVENTS, WEBSOCKET, *MQTT), None, ONLY_HTTP),
-    ("open the dashboard", REQUESTS, "status", request("GET", "/")),
-    ("open the dashboard", (*EVENTS, WEBSOCKET, *MQTT), None, ONLY_HTTP),
 ]
 
 

@@ -1,33 +1,53 @@
-// The part of the dashboard that shows the cluster. The node sends its status every second, and whenever something
-// changes.
+// The overview of the cluster, and signing in. The node sends its status every second, and whenever something changes.
+
+import { NONE, age, authorization, byId, bytes, count, each, element, many, mark, now, rate, request, say, send, whole } from "/common.js";
+import { TRANSPORTS, showPages } from "/pages.js";
+import "/messages.js";
 
 const SILENCE = 6_000; // ms without a message after which the node counts as disconnected
-const RETRY = 3_000; // ms between attempts to reconnect when the browser has given up
-const SPAN = 120_000; // ms that the small charts cover
-
-const byId = (id) => document.getElementById(id);
+const RETRY = 3_000; // ms between attempts to reconnect
+const HOUR = 3_600_000; // ms that the charts cover at most
+const GAP = 25_000; // ms between two samples at which a chart is interrupted
 
 // -- Connection
 
-let source = null;
-let heardAt = 0;
-let askedAt = 0;
 let own = "this node";
+let heardAt = 0;
 
-function listen() {
-  source?.close();
-  askedAt = performance.now();
-  source = new EventSource("/v1/cluster/events");
-  source.onmessage = (event) => {
-    heardAt = performance.now();
-    link("live", "live");
-    show(JSON.parse(event.data));
-  };
-  source.onerror = lose;
+/** Shows the status until the node refuses the user. `EventSource` could not send credentials. */
+async function listen() {
+  for (;;) {
+    const control = new AbortController();
+    // A node that hangs does not close its connections, so only missing messages reveal it.
+    let timer = setTimeout(() => control.abort(), SILENCE);
+    try {
+      const response = await send("GET", "/v1/cluster/events", {}, { signal: control.signal });
+      if (!heardAt) await enter(control.signal);
+      const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
+      for (let rest = "", piece; !(piece = await reader.read()).done; ) {
+        const lines = (rest + piece.value).split("\n");
+        rest = lines.pop();
+        const data = lines.findLast((line) => line.startsWith("data:"));
+        if (!data) continue;
+        clearTimeout(timer);
+        timer = setTimeout(() => control.abort(), SILENCE);
+        if (document.body.dataset.link === "signed-out") return control.abort();
+        heardAt = performance.now();
+        link("live", "live");
+        show(JSON.parse(data.slice("data:".length)));
+      }
+    } catch (error) {
+      if (error.status === 401 || error.status === 403) return askToSignIn(authorization || error.status === 403 ? error.message : "");
+      if (error.status && document.body.dataset.link !== "signed-out") link("lost", error.message);
+    }
+    control.abort();
+    lose();
+    await new Promise((resolve) => setTimeout(resolve, RETRY));
+  }
 }
 
 function lose() {
-  if (document.body.dataset.link === "lost") return;
+  if (["lost", "signed-out"].includes(document.body.dataset.link)) return;
   const since = new Date(Date.now() - (heardAt ? performance.now() - heardAt : 0)).toLocaleTimeString("en-GB");
   document.title = `disconnected · ${own} · Tidings`;
   link("lost", heardAt ? `${own} does not respond. Last update: ${since}` : "This node does not respond");
@@ -39,60 +59,53 @@ function link(state, words) {
   say(byId("link"), words);
 }
 
-// A node that hangs does not close its connections, so only missing messages reveal it.
-setInterval(() => {
-  const now = performance.now();
-  if (now - Math.max(heardAt, askedAt) > SILENCE) lose();
-  const isDead = source.readyState === EventSource.CLOSED;
-  if (now - askedAt > (isDead ? RETRY : SILENCE) && (isDead || now - heardAt > SILENCE)) listen();
-}, 1_000);
+// -- Signing in
 
-// -- Rendering
-
-/** Changes an element only if its text differs, to avoid flicker and repeated screen reader announcements. */
-function say(element, words) {
-  if (element.textContent !== words) element.textContent = words; // never HTML, because nodes choose their names
+/** Loads the last hour, and offers what the user may do. */
+async function enter(signal) {
+  const [{ enforced, user, admin }, history] = await Promise.all(["/v1/access", "/v1/cluster/history"].map((path) => request("GET", path, {}, { signal })));
+  samples = history.items.map(({ time, totals }) => sampleOf(totals, Date.parse(time)));
+  say(byId("user"), user ?? "");
+  byId("sign-out").hidden = !authorization;
+  byId("sign-in").hidden = !enforced || Boolean(authorization);
+  byId("access").hidden = !enforced || !admin;
+  showPages(admin);
 }
 
-function mark(element, name, value) {
-  if (value === undefined) delete element.dataset[name];
-  else if (element.dataset[name] !== String(value)) element.dataset[name] = value;
+function askToSignIn(reason) {
+  sessionStorage.removeItem("authorization");
+  document.title = "Sign in · Tidings";
+  document.querySelector("dialog[open]")?.close();
+  link("signed-out", "not signed in");
+  showPages(false);
+  say(byId("refused"), reason);
+  byId("unencrypted").hidden = isSecureContext;
+  byId("login").elements.user.focus();
 }
 
-/** Creates one child of `parent` for each of `items`, in order. Existing children are reused. */
-function each(parent, items, key, make, fill) {
-  const known = new Map([...parent.children].map((child) => [child.dataset.key, child]));
-  items.forEach((item, place) => {
-    const name = String(key(item));
-    const child = known.get(name) ?? make(item);
-    child.dataset.key = name;
-    known.delete(name);
-    if (parent.children[place] !== child) parent.insertBefore(child, parent.children[place] ?? null);
-    fill(child, item);
-  });
-  for (const child of known.values()) child.remove();
-}
+byId("login").addEventListener("submit", async (event) => {
+  event.preventDefault();
+  const { user, secret } = event.target.elements;
+  const pair = new TextEncoder().encode(`${user.value}:${secret.value}`);
+  const header = user.value ? `Basic ${btoa(String.fromCharCode(...pair))}` : `Bearer ${encodeURI(secret.value.trim())}`;
+  say(byId("refused"), "");
+  try {
+    await request("GET", "/v1/access", {}, { headers: { Authorization: header } });
+    sessionStorage.setItem("authorization", header);
+    location.reload();
+  } catch (error) {
+    say(byId("refused"), error.message);
+    secret.select();
+  }
+});
 
-function element(tag, className, words = "") {
-  const made = document.createElement(tag);
-  if (className) made.className = className;
-  made.textContent = words;
-  return made;
-}
+byId("sign-in").addEventListener("click", () => askToSignIn(""));
+byId("sign-out").addEventListener("click", () => {
+  sessionStorage.removeItem("authorization");
+  location.reload();
+});
 
-const whole = new Intl.NumberFormat("en", { maximumFractionDigits: 0 });
-const compact = new Intl.NumberFormat("en", { notation: "compact", maximumFractionDigits: 1 });
-const NONE = "–";
-
-function count(value) {
-  if (value === undefined || value === null) return NONE;
-  return value < 100_000 ? whole.format(value) : compact.format(value);
-}
-
-function rate(value) {
-  if (value === undefined || value === null) return NONE;
-  return value > 0 && value < 10 ? value.toFixed(1) : count(value);
-}
+// -- Status
 
 /** Latencies are the upper bounds of histogram buckets. */
 function duration(milliseconds) {
@@ -100,26 +113,6 @@ function duration(milliseconds) {
   if (milliseconds >= 30_000) return "> 10 s";
   return milliseconds < 1000 ? `≤ ${milliseconds} ms` : `≤ ${milliseconds / 1000} s`;
 }
-
-function age(seconds) {
-  if (seconds === undefined) return NONE;
-  const units = [[86_400, "d"], [3600, "h"], [60, "m"], [1, "s"]];
-  const first = units.findIndex(([length]) => seconds >= length);
-  if (first < 0) return "0s";
-  const next = units[first + 1];
-  const rest = next ? Math.floor((seconds % units[first][0]) / next[0]) : 0;
-  return `${Math.floor(seconds / units[first][0])}${units[first][1]}${rest ? ` ${rest}${next[1]}` : ""}`;
-}
-
-function bytes(value) {
-  if (value === undefined) return NONE;
-  const units = ["B", "kB", "MB", "GB", "TB"];
-  let power = 0;
-  while (value >= 1000 && power < units.length - 1) { value /= 1000; power += 1; }
-  return `${power && value < 10 ? value.toFixed(1) : Math.round(value)} ${units[power]}`;
-}
-
-const many = (number, word) => `${count(number)} ${word}${number === 1 ? "" : "s"}`;
 
 function show(status) {
   const { cluster, totals } = status;
@@ -135,7 +128,6 @@ function show(status) {
   showNodes(sorted, here, hues);
   showShards(shards, new Map(nodes.map((node) => [node.id, node])), hues);
   showTransports(nodes, totals);
-  showTopics(shards, totals);
   showTotals(totals);
 }
 
@@ -144,6 +136,10 @@ function show(status) {
 function showHealth(cluster, nodes, totals) {
   byId("verdict").dataset.state = cluster.state;
   say(byId("health"), cluster.state);
+  const partly = `Publishing is stopped on ${cluster.refusing} of ${cluster.shards} shards.`;
+  say(byId("publishing"), { ok: "Publishing works.", partial: partly, stopped: "Publishing is stopped." }[cluster.publishing]);
+  mark(byId("alert"), "state", cluster.state);
+  say(byId("alert"), cluster.state === "healthy" ? "" : cluster.state);
   const alive = nodes.filter((node) => node.state === "alive").length;
   say(byId("summary-nodes"), `${alive === nodes.length ? "" : `${alive} of `}${many(nodes.length, "node")} alive`);
   const parts = [];
@@ -156,13 +152,22 @@ function showHealth(cluster, nodes, totals) {
   document.title = cluster.state === "healthy" ? `${own} · Tidings` : `${cluster.state} · ${own} · Tidings`;
 }
 
-const samples = [];
+let samples = [];
+
+const slowestOf = (totals) => Object.entries(totals.latency ?? {}).sort(([, a], [, b]) => b.p99 - a.p99 || b.p50 - a.p50)[0];
+const sampleOf = (totals, at) => ({ at, publish: totals.publishRate, deliver: totals.deliverRate, client: totals.connections, latency: slowestOf(totals)?.[1].p99 });
+const CHARTS = { publish: rate, deliver: rate, client: count, latency: duration };
+
+/** The time that the charts cover: an hour, or less if the node has started since. */
+const span = () => Math.min(HOUR, Math.max(60_000, now() - samples[0].at));
 
 function showTotals(totals) {
-  const slowest = Object.entries(totals.latency ?? {}).sort(([, a], [, b]) => b.p99 - a.p99 || b.p50 - a.p50)[0];
-  const now = Date.now();
-  samples.push({ at: now, publish: totals.publishRate, deliver: totals.deliverRate, client: totals.connections, latency: slowest?.[1].p99 });
-  while (samples[0].at < now - SPAN - 2_000) samples.shift();
+  const slowest = slowestOf(totals);
+  // The newest sample is replaced until it is far enough from the one before, so that a chart has a few hundred points.
+  if (samples.length > 1 && samples.at(-1).at - samples.at(-2).at < span() / 360) samples.pop();
+  samples.push(sampleOf(totals, now()));
+  while (samples[0].at < now() - HOUR) samples.shift();
+  say(byId("span"), span() > HOUR - 60_000 ? "The charts show the last hour." : `The charts show the last ${many(Math.round(span() / 60_000), "minute")}.`);
 
   say(byId("publish-rate"), rate(totals.publishRate));
   say(byId("publish-note"), `${count(totals.published)} so far`);
@@ -174,11 +179,22 @@ function showTotals(totals) {
   say(byId("latency"), duration(slowest?.[1].p99));
   say(byId("latency-note"), slowest ? `p50 ${duration(slowest[1].p50)}` : "no recent deliveries");
   say(byId("latency-over"), slowest ? ` · ${TRANSPORTS[slowest[0]] ?? slowest[0]}` : "");
-  for (const name of ["publish", "deliver", "client", "latency"]) curve(byId(`${name}-spark`), name, now);
+  for (const name in CHARTS) curve(byId(`${name}-spark`), name, now(), span());
+}
+
+// A chart tells the value under the pointer.
+for (const [name, format] of Object.entries(CHARTS)) {
+  const chart = byId(`${name}-spark`).parentElement;
+  chart.addEventListener("pointerleave", () => mark(chart, "value", undefined));
+  chart.addEventListener("pointermove", ({ clientX }) => {
+    const { right, width } = chart.getBoundingClientRect();
+    const sample = samples.find(({ at }) => at >= now() - (span() * (right - clientX)) / width) ?? samples.at(-1);
+    if (sample) mark(chart, "value", `${format(sample[name])} at ${new Date(sample.at).toLocaleTimeString("en-GB")}`);
+  });
 }
 
 /** Draws a line for each period without interruptions. The latest sample is at the right end. */
-function curve(picture, name, now) {
+function curve(picture, name, latest, length) {
   const top = Math.max(1, ...samples.map((sample) => sample[name] ?? 0)) * 1.08;
   let line = "";
   let area = "";
@@ -186,9 +202,9 @@ function curve(picture, name, now) {
   let last = null;
   const end = () => { if (start !== null) area += `V32H${start}Z`; start = last = null; };
   for (const sample of samples) {
-    if (sample[name] === undefined || (last && sample.at - last > SILENCE)) end();
+    if (sample[name] === undefined || (last && sample.at - last > GAP)) end();
     if (sample[name] === undefined) continue;
-    const x = (120 * (1 - (now - sample.at) / SPAN)).toFixed(2);
+    const x = (120 * (1 - (latest - sample.at) / length)).toFixed(2);
     const y = (31 - 30 * sample[name] / top).toFixed(2);
     line += `${start === null ? "M" : "L"}${x} ${y}`;
     area += start === null ? `M${x} 32V${y}` : `L${x} ${y}`;
@@ -209,15 +225,17 @@ function huesOf(nodes, shards) {
   return new Map([...ids].sort().map((id, place) => [id, place % 8]));
 }
 
-const TRANSPORTS = { websocket: "WebSocket", sse: "SSE", ndjson: "NDJSON", longpoll: "long-poll", mqtt: "MQTT", http: "HTTP" };
+const DISK_WARNING = 86_400; // seconds until a disk is full, below which the page says so
 
+/** The label, the text, and whether it is a warning. */
 const FIGURES = [
   ["Up", (node) => age(node.uptime)],
   ["Leads", (node) => count(node.shards?.leader)],
   ["Follows", (node) => count(node.shards?.follower)],
+  ["Disk free", (node) => bytes(node.disk?.free) + (node.disk?.fullIn < DISK_WARNING ? `, full in ${age(node.disk.fullIn)}` : ""), (node) => node.disk?.fullIn < DISK_WARNING],
   ["Published /s", (node) => rate(node.rates?.published)],
   ["Delivered /s", (node) => rate(node.rates?.delivered)],
-  ["Behind", (node) => count(node.behind)],
+  ["Behind", (node) => count(node.behind), (node) => node.behind > 0],
   ["Clients", (node) => count(node.connections?.total)],
 ];
 
@@ -250,7 +268,7 @@ function showNodes(nodes, here, hues) {
       const words = FIGURES[place][1](node);
       say(cell, words);
       cell.classList.toggle("absent", words === NONE);
-      cell.classList.toggle("late", FIGURES[place][0] === "Behind" && node.behind > 0);
+      cell.classList.toggle("late", FIGURES[place][2]?.(node) ?? false);
     });
     const split = Object.entries(TRANSPORTS).filter(([kind]) => node.connections?.[kind] > 0);
     say(row.querySelector(".split"), split.map(([kind, label]) => `${count(node.connections[kind])}\u00a0${label}`).join(" · "));
@@ -333,30 +351,12 @@ function showRows(shards, nameOf) {
   });
 }
 
-// -- Topics
-
-/** Shows the topics in the status, which are all topics if there are few. A click subscribes to a topic; see messages.js. */
-function showTopics(shards, totals) {
-  const topics = shards.flatMap((shard) => shard.newestTopics ?? []).sort((a, b) => a.name.localeCompare(b.name, "en", { numeric: true }));
-  say(byId("topics-note"), topics.length < totals.topics ? `${count(topics.length)} of ${count(totals.topics)}` : topics.length === 0 ? "none yet" : "all");
-  const make = ({ name }) => {
-    const item = element("li");
-    const button = element("button", "quiet");
-    button.type = "button";
-    button.title = "Subscribe to this topic";
-    button.addEventListener("click", () => document.dispatchEvent(new CustomEvent("topic", { detail: name })));
-    item.append(button);
-    return item;
-  };
-  each(byId("topics"), topics, ({ name }) => name, make, (item, { name, messages }) => say(item.firstChild, `${name} · ${count(messages)}`));
-}
-
 // -- Transports
 
 function showTransports(nodes, totals) {
   const kinds = Object.keys(TRANSPORTS)
     .map((kind) => ({ kind, clients: nodes.reduce((sum, node) => sum + (node.connections?.[kind] ?? 0), 0), ...totals.latency?.[kind] }))
-    .filter(({ kind, clients }) => kind !== "mqtt" || clients > 0);
+    .filter(({ kind, clients }) => !["mqtt", "redis"].includes(kind) || clients > 0);
   const make = () => {
     const row = element("tr");
     const head = element("th");
@@ -375,16 +375,6 @@ function showTransports(nodes, totals) {
 
 // -- Access
 
-// The page's own address can contain a password, with which fetch() does not work.
-const ACCESS = `${location.origin}/v1/access`;
-
-/** Shows the form only to administrators of a node with access rules. */
-async function offerExplanations() {
-  const answer = await fetch(ACCESS).catch(() => null);
-  const { enforced, admin } = answer?.ok ? await answer.json() : {};
-  byId("access").hidden = !enforced || !admin;
-}
-
 const explain = byId("explain");
 
 explain.elements.action.addEventListener("change", ({ target }) => {
@@ -393,11 +383,10 @@ explain.elements.action.addEventListener("change", ({ target }) => {
 
 explain.addEventListener("submit", async (event) => {
   event.preventDefault();
-  const answer = await fetch(`${ACCESS}?${new URLSearchParams(new FormData(explain))}`).catch(() => null);
-  const { allowed, reason, detail } = (await answer?.json()) ?? { detail: "This node does not respond." };
+  const question = Object.fromEntries(new FormData(explain));
+  const { allowed, reason, message: detail } = await request("GET", "/v1/access", question).catch((error) => error);
   byId("explained").className = `said ${allowed ? "good" : "bad"}`;
   say(byId("explained"), detail ?? `${allowed ? "Yes" : "No"}: ${reason}`);
 });
 
-offerExplanations();
 listen();

@@ -1,13 +1,18 @@
 // The part of the dashboard that publishes and subscribes. It does not subscribe automatically, because a busy cluster
 // has more messages than a browser can handle.
 
+import { authorization, byId, element, payload, say } from "/common.js";
 import { connect } from "/tidings.js";
 
 const SHOWN = 300; // maximum number of messages on the page
-const byId = (id) => document.getElementById(id);
 const list = byId("list");
 const follow = byId("follow");
 const publish = byId("publish");
+
+// A browser's WebSocket can sign in with a token, but not with a password.
+const [scheme, token] = authorization?.split(" ") ?? [];
+const connection = { Basic: { transports: ["sse", "longpoll"] }, Bearer: { token } }[scheme];
+follow.querySelector("[value=websocket]").disabled = scheme === "Basic";
 
 let client = null;
 let subscription = null;
@@ -38,10 +43,11 @@ function begin(cursor) {
   const { filter, start, transport } = follow.elements;
   const options = cursor ? { cursor } : Object.fromEntries(new URLSearchParams(start.value));
   byId("followed").textContent = "";
-  client = connect(location.href, {
+  client = connect(location.origin, {
+    ...connection,
     ...(transport.value && { transports: [transport.value] }),
     onStatus: (status) => show(status),
-    onError: (error) => say("followed", error.message, "bad"),
+    onError: (error) => report("followed", error.message, "bad"),
   });
   if (!cursor) clear();
   const mine = client;
@@ -98,22 +104,8 @@ function row(item, isCalm) {
   if (item.type) topic.append(element("span", "tag", item.type));
   if (item.retained) topic.append(element("span", "tag", "current value"));
   line.append(when, element("span", "position", item.position ?? "unstored"), topic);
-  const data = text(item.data);
-  if (data !== "") line.append(element("pre", "", data));
+  line.append(payload(item.data) ?? "");
   return line;
-}
-
-function text(data) {
-  if (data === undefined) return "";
-  if (data instanceof Uint8Array) return `${data.length} bytes: ${Array.from(data.slice(0, 64), (byte) => byte.toString(16).padStart(2, "0")).join(" ")}`;
-  return typeof data === "string" ? data : JSON.stringify(data);
-}
-
-function element(name, className, content) {
-  const made = document.createElement(name);
-  made.className = className;
-  made.textContent = content; // never HTML, because anyone can publish
-  return made;
 }
 
 function clear() {
@@ -138,27 +130,27 @@ byId("hold").addEventListener("click", () => {
 
 publish.addEventListener("submit", async (event) => {
   event.preventDefault();
-  const { topic, payload, type, retain } = publish.elements;
+  const { topic, payload: body, type, retain } = publish.elements;
   try {
-    const options = { type: type.value || undefined, retain: retain.checked, contentType: contentType(payload.value) };
-    const { position } = await (client ?? connect()).publish(topic.value, payload.value, options);
-    say("published", position ? `stored on disk at ${position}` : "sent, but not stored", "good");
+    const options = { type: type.value || undefined, retain: retain.checked, contentType: contentType(body.value) };
+    const { position } = await (client ?? connect(location.origin, connection)).publish(topic.value, body.value, options);
+    report("published", position ? `stored on disk at ${position}` : "sent, but not stored", "good");
   } catch (error) {
-    say("published", error.message, "bad");
+    report("published", error.message, "bad");
   }
 });
 
-function contentType(payload) {
+function contentType(text) {
   try {
-    JSON.parse(payload);
+    JSON.parse(text);
     return "application/json";
   } catch {
     return undefined;
   }
 }
 
-function say(where, what, how) {
-  byId(where).textContent = what;
+function report(where, what, how) {
+  say(byId(where), what);
   byId(where).className = `said ${how}`;
 }
 

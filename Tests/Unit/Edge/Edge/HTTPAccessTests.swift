@@ -28,7 +28,7 @@ struct HTTPAccessTests {
     ("status", { request("/v1/cluster", $0) }, ["viewer", "root"]),
     ("status events", { request("/v1/cluster/events", $0) }, ["viewer", "root"]),
     ("metrics", { request("/metrics", $0) }, ["viewer", "root"]),
-    ("dashboard", { request("/", $0) }, ["viewer", "root"]),
+    ("dashboard", { request("/", $0) }, ["", "reader", "writer", "viewer", "root"]),
     ("drain", { post("/v1/cluster/nodes/a/drain", "", $0) }, ["root"]),
     ("list consumers", { request("/v1/consumers", $0) }, ["root"]),
     ("health", { request("/healthz", $0) }, ["", "reader", "writer", "viewer", "root"]),

@@ -10,10 +10,7 @@ typedef struct {
   size_t count;
 } tidings_web_file;
 
-tidings_web_file tidings_web_index_html(void);
-tidings_web_file tidings_web_dashboard_js(void);
-tidings_web_file tidings_web_messages_js(void);
-tidings_web_file tidings_web_dashboard_css(void);
-tidings_web_file tidings_web_tidings_js(void);
+/// Returns the script or style sheet with this path, and for any other path the page itself.
+tidings_web_file tidings_web_file_at(const char *_Nonnull path);
 
 #endif
