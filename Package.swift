@@ -89,6 +89,9 @@ let modules: [Module] = [
       "Core", "JSON", "Security", "Access", "Feeds", "EdgeKit", "Consumers", "Sessions", "SharedSubscriptions", "HTTP", "SSE", "HTTPServer", "API",
       "CWeb", "ManagedAccess", "FeatureKit", "Inspection",
     ]),
+  Module(
+    path: "Sources/Protocols/ClientAdmin", kind: .plugin,
+    imports: ["Core", "Clocks", "JSON", "Security", "Access", "Feeds", "EdgeKit", "Sessions", "MQTT", "HTTP", "HTTPServer", "API"]),
   Module(path: "Sources/Broker/Replica", kind: .pure, imports: ["Core", "Clocks", "Journal", "Shard", "Feeds", "Raft", "FeatureKit", "Placement"]),
   Module(
     path: "Sources/Programs/Restore", kind: .pure,
@@ -108,7 +111,7 @@ let modules: [Module] = [
       "Core", "Clocks", "Hosting", "JSON", "HTTP", "Security", "Access", "Feeds", "Journal", "GroupLogs", "Raft", "Replica", "Gossip",
       "Placement", "Sealing", "Wire", "Disks", "Links", "Broker", "EdgeKit", "Edge", "HTTPServer", "API", "WebSocketAPI", "DurableStreams",
       "MQTTServer", "Redis", "Admin", "FeatureKit", "Consumers", "Presence", "Sessions", "SharedSubscriptions", "Streams", "SubscriberCounts",
-      "ManagedAccess", "Inspection",
+      "ManagedAccess", "Inspection", "ClientAdmin",
     ]),
   Module(
     path: "Tests/World", kind: .pure,

@@ -692,6 +692,167 @@ paths:
         "414": {$ref: "#/components/responses/TargetTooLong"}
         "417": {$ref: "#/components/responses/NoSuchExpectation"}
         "431": {$ref: "#/components/responses/HeadTooLarge"}
+  /v1/clients:
+    parameters:
+      - {name: user, in: query, description: Only the clients of this user., schema: {type: string}, example: ann}
+      - {name: clientId, in: query, description: Only the clients with this identifier., schema: {type: string}}
+    get:
+      operationId: listClients
+      tags: [operate]
+      summary: List the clients of all nodes
+      description: "`search` looks at the user, the client identifier and the address."
+      parameters:
+        - $ref: "#/components/parameters/pageSearch"
+        - $ref: "#/components/parameters/pageLimit"
+        - $ref: "#/components/parameters/pageAfter"
+        - {name: transport, in: query, description: Only the clients of this transport., schema: {type: string}}
+        - {name: node, in: query, description: Only the clients of the node with this name., schema: {type: string}}
+        - {name: topic, in: query, description: Only the clients with a subscription that matches this topic., schema: {type: string, minLength: 1}}
+        - {name: behind, in: query, description: Only the clients that are behind or that keep up., schema: {type: boolean}}
+      responses:
+        "200":
+          description: One page.
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [items]
+                additionalProperties: false
+                properties:
+                  items: {type: array, items: {$ref: "#/components/schemas/Client"}}
+                  next: {$ref: "#/components/schemas/PageNext"}
+                  missing: {$ref: "#/components/schemas/PageMissing"}
+        "400": {$ref: "#/components/responses/Malformed"}
+        "401": {$ref: "#/components/responses/Unauthorized"}
+        "403": {$ref: "#/components/responses/Forbidden"}
+        "408": {$ref: "#/components/responses/TooSlow"}
+        "414": {$ref: "#/components/responses/TargetTooLong"}
+        "417": {$ref: "#/components/responses/NoSuchExpectation"}
+        "429": {$ref: "#/components/responses/TooMany"}
+        "431": {$ref: "#/components/responses/HeadTooLarge"}
+        "503": {$ref: "#/components/responses/Unavailable"}
+    delete:
+      operationId: disconnectClients
+      tags: [operate]
+      summary: Disconnect all clients of a user or with an identifier
+      description: "Requires `user` or `clientId`."
+      responses:
+        "200":
+          description: The clients were disconnected.
+          content:
+            application/json:
+              schema: {$ref: "#/components/schemas/Disconnected"}
+        "400": {$ref: "#/components/responses/Malformed"}
+        "401": {$ref: "#/components/responses/Unauthorized"}
+        "403": {$ref: "#/components/responses/Forbidden"}
+        "408": {$ref: "#/components/responses/TooSlow"}
+        "413": {$ref: "#/components/responses/TooLarge"}
+        "414": {$ref: "#/components/responses/TargetTooLong"}
+        "417": {$ref: "#/components/responses/NoSuchExpectation"}
+        "429": {$ref: "#/components/responses/TooMany"}
+        "431": {$ref: "#/components/responses/HeadTooLarge"}
+        "503": {$ref: "#/components/responses/Unavailable"}
+  /v1/clients/{id}:
+    parameters:
+      - {name: id, in: path, required: true, description: The `id` in the list., schema: {type: string, minLength: 1}, example: 9f3c61d2a07b44e80000000200000001}
+    get:
+      operationId: showClient
+      tags: [operate]
+      summary: Show a client
+      responses:
+        "200":
+          description: The client.
+          content:
+            application/json:
+              schema: {$ref: "#/components/schemas/Client"}
+        "400": {$ref: "#/components/responses/Malformed"}
+        "401": {$ref: "#/components/responses/Unauthorized"}
+        "403": {$ref: "#/components/responses/Forbidden"}
+        "404": {$ref: "#/components/responses/NotFound"}
+        "408": {$ref: "#/components/responses/TooSlow"}
+        "414": {$ref: "#/components/responses/TargetTooLong"}
+        "417": {$ref: "#/components/responses/NoSuchExpectation"}
+        "429": {$ref: "#/components/responses/TooMany"}
+        "431": {$ref: "#/components/responses/HeadTooLarge"}
+        "503": {$ref: "#/components/responses/Unavailable"}
+    delete:
+      operationId: disconnectClient
+      tags: [operate]
+      summary: Disconnect a client
+      responses:
+        "200":
+          description: The client was disconnected.
+          content:
+            application/json:
+              schema: {$ref: "#/components/schemas/Disconnected"}
+        "400": {$ref: "#/components/responses/Malformed"}
+        "401": {$ref: "#/components/responses/Unauthorized"}
+        "403": {$ref: "#/components/responses/Forbidden"}
+        "404": {$ref: "#/components/responses/NotFound"}
+        "408": {$ref: "#/components/responses/TooSlow"}
+        "413": {$ref: "#/components/responses/TooLarge"}
+        "414": {$ref: "#/components/responses/TargetTooLong"}
+        "417": {$ref: "#/components/responses/NoSuchExpectation"}
+        "429": {$ref: "#/components/responses/TooMany"}
+        "431": {$ref: "#/components/responses/HeadTooLarge"}
+        "503": {$ref: "#/components/responses/Unavailable"}
+  /v1/sessions:
+    get:
+      operationId: listSessions
+      tags: [operate]
+      summary: List the stored MQTT sessions
+      description: "`search` looks at the client identifier and the owner."
+      parameters:
+        - $ref: "#/components/parameters/pageSearch"
+        - $ref: "#/components/parameters/pageLimit"
+        - $ref: "#/components/parameters/pageAfter"
+        - {name: connected, in: query, description: Only the sessions whose client is connected or away., schema: {type: boolean}}
+      responses:
+        "200":
+          description: One page.
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [items]
+                additionalProperties: false
+                properties:
+                  items: {type: array, items: {$ref: "#/components/schemas/Session"}}
+                  next: {$ref: "#/components/schemas/PageNext"}
+                  missing: {$ref: "#/components/schemas/PageMissing"}
+        "400": {$ref: "#/components/responses/Malformed"}
+        "401": {$ref: "#/components/responses/Unauthorized"}
+        "403": {$ref: "#/components/responses/Forbidden"}
+        "408": {$ref: "#/components/responses/TooSlow"}
+        "414": {$ref: "#/components/responses/TargetTooLong"}
+        "417": {$ref: "#/components/responses/NoSuchExpectation"}
+        "429": {$ref: "#/components/responses/TooMany"}
+        "431": {$ref: "#/components/responses/HeadTooLarge"}
+        "503": {$ref: "#/components/responses/Unavailable"}
+  /v1/sessions/{clientId}:
+    parameters:
+      - {name: clientId, in: path, required: true, description: The client identifier., schema: {type: string, minLength: 1}, example: meter-7}
+      - $ref: "#/components/parameters/owner"
+    get:
+      operationId: showSession
+      tags: [operate]
+      summary: Show a stored MQTT session and what waits for it
+      responses:
+        "200":
+          description: The session.
+          content:
+            application/json:
+              schema: {$ref: "#/components/schemas/Session"}
+        "400": {$ref: "#/components/responses/Malformed"}
+        "401": {$ref: "#/components/responses/Unauthorized"}
+        "403": {$ref: "#/components/responses/Forbidden"}
+        "404": {$ref: "#/components/responses/NotFound"}
+        "408": {$ref: "#/components/responses/TooSlow"}
+        "414": {$ref: "#/components/responses/TargetTooLong"}
+        "417": {$ref: "#/components/responses/NoSuchExpectation"}
+        "429": {$ref: "#/components/responses/TooMany"}
+        "431": {$ref: "#/components/responses/HeadTooLarge"}
+        "503": {$ref: "#/components/responses/Unavailable"}
   /v1/owned:
     parameters:
       - {name: kind, in: query, required: true, schema: {enum: [consumers, sessions, shared-subscriptions, keys]}, example: keys}
@@ -1861,6 +2022,55 @@ components:
         secret: {type: string, pattern: "^tds_[0-9a-f]{32}$"}
     PageNext: {type: string, description: "The value of `after` for the next page. The last page has none. A page that is not the last can be short or empty."}
     PageMissing: {type: array, items: {type: string}, description: "The nodes or shards that did not answer. Only if the list is incomplete."}
+    Client:
+      type: object
+      required: [id, transport, node, since, subscriptions, filters, behind]
+      additionalProperties: false
+      properties:
+        id: {type: string, description: Identifies this connection.}
+        user: {type: string}
+        clientId: {type: string, description: "The MQTT client identifier, or the name of a Redis client."}
+        address: {type: string}
+        transport: {type: string}
+        node: {type: string}
+        since: {type: string, format: date-time}
+        subscriptions: {type: integer, minimum: 0}
+        filters: {type: array, items: {type: string}, description: "Up to 3 in a list, otherwise up to 1,000."}
+        behind:
+          type: object
+          required: [entries, bytes]
+          additionalProperties: false
+          properties:
+            entries: {type: integer, minimum: 0, description: Log entries of its shards that the client has not reached.}
+            bytes: {type: integer, minimum: 0, description: What waits for the client in the node.}
+    Disconnected:
+      type: object
+      required: [disconnected]
+      additionalProperties: false
+      properties:
+        disconnected: {type: integer, minimum: 0}
+        missing: {$ref: "#/components/schemas/PageMissing"}
+    Session:
+      type: object
+      required: [clientId, connected, subscriptions, filters]
+      additionalProperties: false
+      properties:
+        clientId: {type: string}
+        owner: {type: string}
+        connected: {type: boolean}
+        disconnectedAt: {type: string, format: date-time}
+        expiresAt: {type: string, format: date-time}
+        subscriptions: {type: integer, minimum: 0}
+        filters: {type: array, items: {type: string}, description: "Up to 3 in a list, otherwise up to 1,000."}
+        waiting:
+          type: object
+          description: "Only for one session, whose client is away."
+          required: [messages, bytes, more]
+          additionalProperties: false
+          properties:
+            messages: {type: integer, minimum: 0}
+            bytes: {type: integer, minimum: 0}
+            more: {type: boolean, description: Counting has stopped early.}
     Problem:
       type: object
       required: [type, title, status, detail]

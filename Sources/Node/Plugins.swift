@@ -1,6 +1,7 @@
 internal import API
 internal import Access
 internal import Admin
+internal import ClientAdmin
 internal import Consumers
 internal import DurableStreams
 public import EdgeKit
@@ -42,6 +43,7 @@ extension NodeConfiguration {
       DurableStreamsPlugin(),
       MQTTPlugin(pluginValues),
       RedisPlugin(),
+      ClientAdminPlugin(pluginValues),
       AdminPlugin(),
     ]
   }

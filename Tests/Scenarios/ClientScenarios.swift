@@ -42,6 +42,19 @@ struct ClientScenarios {
     }
   }
 
+  @Test("A list of clients names a node that does not answer, and is complete again afterwards")
+  func clientList() {
+    scenario(with: { ($0.managesClients, $0.brokersServeClients) = (true, true) }) { cluster in
+      let (asked, silent) = (cluster.machines[3], cluster.machines[4])
+      let visitor = SimulatedVisitor("guest", at: cluster.machines[0], cluster)
+      try cluster.wait(.seconds(3))
+      #expect(try !cluster.ask(asked, "GET", "/v1/clients").text.contains("missing"))
+      silent.process?.pausedUntil = cluster.now + .seconds(4)
+      let page = try cluster.ask(asked, "GET", "/v1/clients?search=guest").text
+      #expect(visitor.isConnected && page.contains(#""clientId":"guest""#) && page.hasSuffix(#""missing":["edge-2"]}"#), "\(page)")
+    }
+  }
+
   @Test("Redis clients stay connected and miss nothing while each broker dies")
   func redisClients() {
     let report = scenario(with: { $0.redisClients = 3 }) { cluster in

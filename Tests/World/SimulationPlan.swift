@@ -44,6 +44,8 @@ public struct SimulationPlan: Sendable {
   var hasAccessRules = false
   var hasHostileClient = false
   var hasPoller = false
+  /// An operator lists and disconnects clients, and the nodes store the events of clients.
+  var managesClients = false
   var hasPipeliningProducer = false
   /// Unstored messages, and subscribers that want only the newest ones.
   var hasTicker = false
@@ -157,6 +159,7 @@ public struct SimulationPlan: Sendable {
     hasHostileClient = draw.one(in: 4)
     hasPoller = draw.one(in: 3)
     hasTicker = seed % 3 == 1
+    managesClients = seed % 4 == 2
     http2Percent = draw(0, 30, 100)
     // The following clients need all messages when they reconnect.
     guard !hasShortRetention else { return }
@@ -252,6 +255,7 @@ public struct SimulationPlan: Sendable {
       --mqtt-max-session-expiry 1h --mqtt-max-inflight 12 --mqtt-receive-maximum 32 --redis \(machine.address(.redis))
       """
     text += hasAccessRules ? " --access \(Self.rulesPath) --jwt-secret-file \(Self.tokenSecretPath)" : " --auth none"
+    if managesClients { text += " --client-events stored" }
     if hasTicker { text += " --unstored n/rule" }
     if isClustered {
       text += """

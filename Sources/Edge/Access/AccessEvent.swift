@@ -4,6 +4,8 @@ internal import JSON
 /// What happens to the access of clients, as a message on a topic that administrators can subscribe to.
 public struct AccessEvent: Sendable, Hashable {
   public static let topic = "$tidings/access"
+  /// Connects and disconnects have a topic of their own, because they are many.
+  public static let clientsTopic = "$tidings/clients"
 
   /// The event type of the message.
   public enum Kind: String, Sendable {

@@ -48,8 +48,8 @@ public struct AccessPolicy: Sendable {
       case .limit: break
       }
     }
-    // Who administers the cluster sees what happens to its access.
-    if isAdmin { subscribe.append(AccessEvent.topic) }
+    // Who administers the cluster sees what happens to its access and its clients.
+    if isAdmin { subscribe += [AccessEvent.topic, AccessEvent.clientsTopic] }
     return Permissions(publish: publish, subscribe: subscribe, enterAsAnyone: enterAsAnyone, stamp: stamp, status: mayReadStatus, admin: isAdmin)
   }
 
@@ -106,7 +106,7 @@ public struct AccessPolicy: Sendable {
       filter.filter(for: identity).map { Permissions(publish: [$0], subscribe: []).allows(.publish, topic) } ?? false
     case (.subscribe(let filter), .subscribe(let wanted)):
       filter.filter(for: identity).map { Permissions(publish: [], subscribe: [$0]).allows(.subscribe, wanted) } ?? false
-    case (.privilege(.admin), .subscribe(AccessEvent.topic)): true
+    case (.privilege(.admin), .subscribe(AccessEvent.topic)), (.privilege(.admin), .subscribe(AccessEvent.clientsTopic)): true
     case (.privilege(let granted), .privilege(let wanted)): granted == wanted || granted == .admin
     default: false
     }

@@ -35,7 +35,11 @@ extension EdgeReactor {
     let now = now
     let due = scheduledDisconnects.prefix { $0.0 <= now }
     scheduledDisconnects.removeFirst(due.count)
-    for (_, key) in due { if let connection = connections[key], !connection.isClosed { connection.notify(.drain) } }
+    for (_, key) in due {
+      guard let connection = connections[key], !connection.isClosed else { continue }
+      connection.noteDisconnect(.draining)
+      connection.notify(.drain)
+    }
     if let first = scheduledDisconnects.first {
       _ = host.schedule(TimerKey(PollToken(kind: Self.drainTimer).rawValue), at: first.0)
     }

@@ -7,7 +7,7 @@ public import Security
 /// A connected client, as its protocol sees it. The commands check grants, limits and budgets themselves, so a protocol cannot forget them.
 public typealias Client = any ClientCommands
 
-public protocol ClientCommands: ConnectionCommands, AccessCommands, PublishingCommands, ReadingCommands {
+public protocol ClientCommands: ConnectionCommands, AccessCommands, PublishingCommands, ReadingCommands, ManagementCommands {
   var context: EdgeContext { get }
 }
 
@@ -23,6 +23,8 @@ open class ClientState {
   public package(set) final var access: ClientAccess
   /// When the client last sent something.
   public package(set) final var lastActive: Instant
+  /// `connectedAt`, without the byte that an optional needs.
+  private var connectedTime = Int64.min
 
   public package(set) final var isClosed = false
   public package(set) final var isWriteScheduled = false
@@ -36,6 +38,12 @@ open class ClientState {
   public package(set) final var isThrottled = false
   /// The connection ends after the next complete write. Unlike after `closeWhenSent`, the protocol continues until then.
   public final var closesWhenSent = false
+
+  /// Set from `markConnected` until the connection ends.
+  public package(set) final var connectedAt: WallTime? {
+    get { connectedTime == .min ? nil : WallTime(milliseconds: connectedTime) }
+    set { connectedTime = newValue?.milliseconds ?? .min }
+  }
 
   package init(key: SlotKey, session: any ClientProtocol, access: ClientAccess, now: Instant) {
     self.key = key

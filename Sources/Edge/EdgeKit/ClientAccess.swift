@@ -100,12 +100,23 @@ public enum AccessEnd {
   case expired
   /// The credentials themselves are no longer valid.
   case withdrawn
+  /// An administrator has disconnected the client. Its credentials are still valid.
+  case disconnected
+
+  package var reason: DisconnectReason {
+    switch self {
+    case .revoked, .withdrawn: .accessRevoked
+    case .expired: .accessExpired
+    case .disconnected: .administrator
+    }
+  }
 
   public var explanation: String {
     switch self {
     case .revoked: "You may no longer read one of your topics. Connect again to continue with the others."
     case .expired: "Your token or certificate has expired. Connect again with a new one."
     case .withdrawn: "Your credentials were revoked or replaced."
+    case .disconnected: "An administrator has ended this connection."
     }
   }
 }

@@ -50,11 +50,13 @@ public struct ClientStatus {
   public let heldBytes: Int
   /// Whether the client may still do what the protocol does for it outside of subscriptions. The edge checks those itself.
   public let mayContinue: Bool
+  /// The identifier that the client has given itself; empty if it has none.
+  public let name: Bytes
   /// Whether the client signs in only to look at the state of the node. That is possible before the node has the revocations of its cluster.
   public var onlyInspects = false
 
-  public init(isIdle: Bool = false, heldBytes: Int = 0, mayContinue: Bool = true) {
-    (self.isIdle, self.heldBytes, self.mayContinue) = (isIdle, heldBytes, mayContinue)
+  public init(isIdle: Bool = false, heldBytes: Int = 0, mayContinue: Bool = true, name: Bytes = Bytes()) {
+    (self.isIdle, self.heldBytes, self.mayContinue, self.name) = (isIdle, heldBytes, mayContinue, name)
   }
 }
 

@@ -6,6 +6,8 @@ internal import Core
 public final class ClientVisits {
   /// A further visit is dropped. Its question gets no answer, so the node is reported as missing.
   private static let maximumWaiting = 256
+  /// Somebody waits for a visit, so it takes several small steps of the sweep at once.
+  private static let smallestStep = 256
 
   private struct Visit {
     var sweep: Sweep
@@ -31,10 +33,12 @@ public final class ClientVisits {
   }
 
   private func runStep() {
-    var slots = waiting[0].sweep.removeStep()
-    while slots.upperBound <= waiting[0].firstSlot, !waiting[0].sweep.isFinished { slots = waiting[0].sweep.removeStep() }
+    var slots = waiting[0].firstSlot..<waiting[0].firstSlot
+    while slots.count < Self.smallestStep, !waiting[0].sweep.isFinished {
+      slots = slots.lowerBound..<max(slots.lowerBound, waiting[0].sweep.removeStep().upperBound)
+    }
     let visit = waiting[0]
-    let wantsMore = slots.allSatisfy { $0 < visit.firstSlot || edge.client(inSlot: $0).map(visit.body) ?? true }
+    let wantsMore = slots.allSatisfy { edge.client(inSlot: $0).map(visit.body) ?? true }
     let isFinished = !wantsMore || visit.sweep.isFinished
     if isFinished { waiting.removeFirst() }
     if !waiting.isEmpty { edge.schedule(timer, after: Sweep.pause) }

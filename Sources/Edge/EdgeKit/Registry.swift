@@ -55,6 +55,7 @@ public final class Registry {
   /// Whether a plug-in calls `NodeControl.share`. Until it does, clients that sign in wait.
   public var providesStoredAccess = false
   public var attachments: [any ClientAttachment] = []
+  public var clientChanged: [(Client, ClientChange) -> Void] = []
   /// Stores what has been sent for a subscription whose `StoredCursor` is acknowledged automatically.
   public var storeCursor: ((_ name: String, Cursor) -> Void)?
 

@@ -16,24 +16,28 @@ extension ShardError {
 
 extension ShardRequest.Operation {
   public static func session(_ operation: SessionOperation) -> Self { .feature(FeatureRequest(operation, .repeated)) }
+  /// For a request that an administrator waits for.
+  public static func sessionQuery(_ operation: SessionOperation) -> Self { .feature(FeatureRequest(operation, .forClient)) }
 }
 
 extension SessionOperation: FeatureValue {
   public static let feature = FeatureTag.sessions
-  public static let blanks: [Self] = [.change(.blank), .heartbeat(.blank), .claim(.blank, [])]
+  public static let blanks: [Self] = [.change(.blank), .heartbeat(.blank), .claim(.blank, []), .search(.blank), .find(Bytes())]
 
   public func coded(by c: Coder) -> Self {
     switch self {
     case .change(let change): c.kind(0, .change(c.value(change)))
     case .heartbeat(let owner): c.kind(1, .heartbeat(c.value(owner)))
     case .claim(let owner, let claims): c.kind(2, .claim(c.value(owner), c.claims(claims)))
+    case .search(let search): c.kind(3, .search(c.value(search)))
+    case .find(let client): c.kind(4, .find(c.client(client)))
     }
   }
 }
 
 extension SessionAnswer: FeatureValue {
   public static let feature = FeatureTag.sessions
-  public static let blanks: [Self] = [.opened(.blank), .done, .heartbeat(term: 0), .lost([])]
+  public static let blanks: [Self] = [.opened(.blank), .done, .heartbeat(term: 0), .lost([]), .found([], remaining: 0)]
 
   public func coded(by c: Coder) -> Self {
     switch self {
@@ -41,6 +45,7 @@ extension SessionAnswer: FeatureValue {
     case .done: c.kind(1, .done)
     case .heartbeat(let term): c.kind(2, .heartbeat(term: c.number(term)))
     case .lost(let claims): c.kind(3, .lost(c.claims(claims)))
+    case .found(let sessions, let remaining): c.kind(4, .found(c.list(sessions, atMost: OwnedPage.maximumItems), remaining: c.number(remaining)))
     }
   }
 }

@@ -33,6 +33,10 @@ public final class SessionFeature: ShardFeature {
       // The owner learned of these from entries that this leader has applied.
       let table = shard.table
       reply(to: requester, .success(.lost(claims.filter { !table.holds($0, owner) })), shard)
+    case .search(let search): reply(to: requester, .success(shard.table.run(search)), shard)
+    case .find(let client):
+      let session = shard.table[client]?.summary(of: client, withProgress: true)
+      reply(to: requester, .success(.found(session.map { [$0] } ?? [], remaining: 0)), shard)
     }
   }
 

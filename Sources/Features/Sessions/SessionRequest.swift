@@ -9,6 +9,9 @@ public enum SessionOperation: Sendable {
   case heartbeat(SessionOwner)
   /// Asks which of these sessions no longer belong to the owner. Sent to a new leader, because notices of the old one may be missing.
   case claim(SessionOwner, [SessionClaim])
+  /// For administrators. Both are answered with `found`.
+  case search(SessionSearch)
+  case find(Bytes)
 }
 
 public typealias SessionReply = FeatureAnswer<SessionAnswer>
@@ -20,6 +23,8 @@ public enum SessionAnswer: Sendable, Equatable {
   case heartbeat(term: UInt64)
   /// The claimed sessions that no longer belong to the owner.
   case lost([SessionClaim])
+  /// A search is complete when no sessions remain to be examined.
+  case found([SessionSummary], remaining: UInt32)
 }
 
 /// What a shard reports about its sessions without a request.

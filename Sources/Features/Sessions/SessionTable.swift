@@ -302,6 +302,20 @@ public struct SessionTable: FeatureTable {
 
   public func list(into listing: inout OwnedListing) { for index in 0..<count { byClient.withKey(at: index) { listing.offer($0) } } }
 
+  func run(_ search: SessionSearch) -> SessionAnswer {
+    var (found, bytes, index) = ([SessionSummary](), 0, min(count, Int(search.remaining ?? .max)))
+    let end = max(0, index - SessionSearch.sessionsPerStep)
+    while index > end, found.count < search.limit, bytes < SessionSearch.bytesPerStep {
+      index -= 1
+      guard search.isConnected != (byClient[at: index].owner == nil), byClient.withKey(at: index, { search.text.occurs(in: $0) }) else { continue }
+      let (client, session) = session(at: index)
+      guard let summary = session.summary(of: client, withProgress: false) else { continue }
+      found.append(summary)
+      bytes += client.count + summary.subscriptions.count
+    }
+    return .found(found, remaining: UInt32(clamping: index))
+  }
+
   /// Removes sessions. Their wills are discarded, also those that are due.
   public mutating func remove(_ selection: OwnedSelection) -> (count: Int, removal: Removal) {
     let before = count

@@ -7,7 +7,7 @@ internal import HTTPServer
 
 enum Backup {
   /// All topics except `$tidings/cluster`, which describes nodes that a restored cluster does not have.
-  private static let filters = ["#", AccessEvent.topic].map { (text: String) -> Filter in
+  private static let filters = ["#", AccessEvent.topic, AccessEvent.clientsTopic].map { (text: String) -> Filter in
     do throws(TopicError) { return try Filter(text) } catch { preconditionFailure("\(error)") }
   }
 

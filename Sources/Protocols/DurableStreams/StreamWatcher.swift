@@ -73,6 +73,7 @@ final class StreamWatcher: RequestProtocol {
   /// Sends the data that exists already, as fast as the client reads it.
   func start(_ client: Client) {
     client.speak(self)
+    if !isLongPoll { client.markConnected() }
     stream.reportFailure = { _ in client.closeWhenSent() }
     sendScanned(client)
   }
@@ -96,6 +97,7 @@ final class StreamWatcher: RequestProtocol {
   /// Subscribes to the topic, where the scanner has reached its end.
   func subscribe(_ client: Client) {
     client.speak(self)
+    if !isLongPoll { client.markConnected() }
     let edge = client.context
     let cursor = Cursor(cluster: edge.settings.cluster, positions: [Position(edge.shard(of: stream.topic), scanner.after)])
     let query = ReadQuery(filters: [Filter(Topic(trusting: stream.topic))], start: .cursor(cursor))

@@ -62,6 +62,7 @@ extension ClientCommands {
       return true
     case .pong, .message, .needMore: return true
     case .close(let close):
+      noteDisconnect(.clientLeft)
       WebSocketEncoder.append(closeReply: close.code, into: &output.own)
       closeWhenSent()
     case .failed(let failure): closeForProtocolError(failure.code, failure.reason)
@@ -78,6 +79,7 @@ extension ClientCommands {
   /// Closes the connection because the client violated the protocol.
   public func closeForProtocolError(_ code: WebSocketCloseCode, _ reason: StaticString) {
     context.counters.protocolErrors += 1
+    noteDisconnect(.protocolError)
     closeWebSocket(code, reason)
   }
 }

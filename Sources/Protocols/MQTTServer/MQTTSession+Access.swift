@@ -116,6 +116,6 @@ extension MQTTSession {
   }
 
   func accessEnded(_ end: AccessEnd, _ client: Client) {
-    withChannel(client) { $0.end(.notAuthorized, end.explanation, at: edge.now, into: &$1) }
+    withChannel(client) { $0.end(end == .disconnected ? .administrativeAction : .notAuthorized, end.explanation, at: edge.now, into: &$1) }
   }
 }

@@ -18,6 +18,10 @@ internal import WebSocket
 extension MQTTSession: ClientProtocol {
   var profile: ClientProfile { ClientProfile(mqtt.transport, traits: .deliversItself, subscriber: self) }
 
+  func status(of client: Client) -> ClientStatus {
+    ClientStatus(name: sessionName == nil ? channel.requestedIdentifier ?? Bytes() : clientIdentifier)
+  }
+
   func handle(_ event: ClientEvent, _ client: Client) {
     switch event {
     case .started: connectionStarted(client)
@@ -58,8 +62,7 @@ extension MQTTSession: ClientProtocol {
 
   /// Handles the end of a connection. The will becomes due unless the client has sent DISCONNECT.
   func connectionEnded(_ client: Client) {
-    if isCounted { mqtt.clients.change(by: -1) }
-    isCounted = false
+    if client.connectedAt != nil { mqtt.clients.change(by: -1) }
     mqtt.traffic.bytesReceived += client.undecodedBytes
     if let sessionName, mqtt.sessions.clients[sessionName] == client.key { mqtt.sessions.clients[sessionName] = nil }
     channel.connectionLost(at: edge.now, into: &mqtt.output)
@@ -89,6 +92,20 @@ extension MQTTSession: ClientProtocol {
     let deadlines = [channel.deadline, pending.readRetryAt, pending.closesAt].compactMap(\.self)
     guard let deadline = deadlines.min() else { return client.setTimer(after: mqtt.settings.idleCheckInterval) }
     client.setTimer(after: max(deadline - edge.now, .milliseconds(1)))
+  }
+}
+
+extension DisconnectReason {
+  fileprivate init(_ code: MQTTReasonCode?) {
+    switch code {
+    case .keepAliveTimeout: self = .keepAliveTimeout
+    case .sessionTakenOver: self = .takenOver
+    case .notAuthorized: self = .accessRevoked
+    case .malformedPacket, .protocolError, .topicFilterInvalid, .topicNameInvalid, .receiveMaximumExceeded, .topicAliasInvalid, .packetTooLarge,
+      .payloadFormatInvalid:
+      self = .protocolError
+    default: self = .closedByNode
+    }
   }
 }
 
@@ -226,6 +243,7 @@ extension MQTTSession {
 
   /// A stored session must know where its subscriptions start, so that it receives the messages that follow the DISCONNECT.
   private func closeAfterSubscribing(_ client: Client) {
+    client.noteDisconnect(channel.hasReceivedDisconnect ? .clientLeft : DisconnectReason(channel.closeReason))
     guard channel.hasReceivedDisconnect, channel.sessionExpiry > 0, !pending.subscribes.isEmpty, client.isMQTT else {
       return closeMQTT(client)
     }

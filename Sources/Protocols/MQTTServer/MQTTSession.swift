@@ -116,8 +116,6 @@ final class MQTTSession {
   var edge: EdgeContext { mqtt.edge }
   // The small properties fill the last word of the channel.
   var channel: MQTTChannel
-  /// Whether the client is included in the node's client count.
-  var isCounted = false
   /// Identifies the client's own messages in the log, for the option No Local.
   var publisher: UInt32
 

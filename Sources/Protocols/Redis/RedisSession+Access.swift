@@ -54,6 +54,8 @@ extension RedisSession {
       end(with: RedisError(code: "LOADING", reason), client)
     } else if edge.isAccessEnforced, let certificate = client.socketCredentials {
       check(certificate, for: .certificate, client)
+    } else if !mustSignIn(client) {
+      client.markConnected()
     }
     return pause == .nothing && !hasEnded
   }
@@ -128,6 +130,7 @@ extension RedisSession {
     case (.auth, nil): reply(client) { $0.append("+OK\r\n") }
     case (.hello(let version, let name), nil): greet(version, name: name, client)
     }
+    if refusal == nil { client.markConnected() }
     // The client may have become another user.
     if checkSignInTime(client), !subscriptions.isEmpty { client.enforceAccess() }
   }

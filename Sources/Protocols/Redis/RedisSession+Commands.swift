@@ -29,6 +29,7 @@ extension RedisSession {
       reply(client) { $0.append("+OK\r\n") }
     case .quit:
       reply(client) { $0.append("+OK\r\n") }
+      client.noteDisconnect(.clientLeft)
       client.closeWhenSent()
     }
     return true

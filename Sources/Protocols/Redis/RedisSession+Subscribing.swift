@@ -179,8 +179,12 @@ extension RedisSession: Subscriber {
       continueLater(after: Self.readRetryDelay, client)
     case .failed(let error): end(with: RedisError(Problem(error)), client)
     case .gap: end(with: RedisError("Messages that you have not received no longer exist. Subscribe again."), client)
-    case .revoked: end(with: RedisError(code: "NOPERM", AccessEnd.revoked.explanation), client)
-    case .overBudget: end(with: RedisError("The subscriptions of your connections have used up --user-memory."), client)
+    case .revoked:
+      client.noteDisconnect(.accessRevoked)
+      end(with: RedisError(code: "NOPERM", AccessEnd.revoked.explanation), client)
+    case .overBudget:
+      client.noteDisconnect(.memoryLimit)
+      end(with: RedisError("The subscriptions of your connections have used up --user-memory."), client)
     default: client.handleByDefault(event)
     }
   }

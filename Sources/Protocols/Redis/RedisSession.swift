@@ -60,7 +60,9 @@ final class RedisSession: ClientProtocol {
   var profile: ClientProfile { ClientProfile(redis.transport, traits: [.deliversItself, .keepsOutputMemory], subscriber: self) }
 
   func status(of client: Client) -> ClientStatus {
-    ClientStatus(isIdle: subscriptions.isEmpty && publishes.isEmpty, heldBytes: incompleteBytes + decoder.heldBytes + subscriptions.patternBytes)
+    ClientStatus(
+      isIdle: subscriptions.isEmpty && publishes.isEmpty, heldBytes: incompleteBytes + decoder.heldBytes + subscriptions.patternBytes,
+      name: name ?? Bytes())
   }
 
   func isInputPaused(_ client: Client) -> Bool {
@@ -92,6 +94,7 @@ final class RedisSession: ClientProtocol {
     } catch {
       if finishEarlierCommands(client) {
         redis.edge.counters.protocolErrors += 1
+        client.noteDisconnect(.protocolError)
         end(with: RedisError("Protocol error: \(error.text)"), client)
       }
       return false
@@ -171,6 +174,7 @@ final class RedisSession: ClientProtocol {
     case .signedIn(let result):
       signedIn(result, client)
       if !hasEnded { resume(client) }
+    case .accessEnded(.disconnected): end(with: RedisError(AccessEnd.disconnected.explanation), client)
     case .accessEnded(let reason): end(with: RedisError(code: "NOPERM", reason.explanation), client)
     case .inputEnded, .drain:
       isEnding = true

@@ -53,6 +53,7 @@ extension WebSocketSession {
   }
 
   func accessEnded(_ end: AccessEnd, _ client: Client) {
+    if end == .disconnected { return client.closeWebSocket(.policyViolation, "an administrator has ended this connection") }
     sendError(client, OperationError(code: "unauthorized", detail: end.explanation))
     client.closeWebSocket(.policyViolation, "access has ended")
   }

@@ -43,6 +43,7 @@ extension WebSocketSession: ClientProtocol {
 
   private func connectionStarted(_ client: Client) {
     guard !isEcho else { return }
+    client.markConnected()
     client.setTimer(after: edge.settings.heartbeat)
     send("welcome", client) { json in
       json.member("node", edge.settings.node.description)

@@ -217,6 +217,14 @@ TABLE = [
     ("delete a consumer", REQUESTS, "admin", request("DELETE", "/v1/consumers/{name}?owner=user:observer")),
     ("list what clients own", REQUESTS, "admin", request("GET", "/v1/owned?kind=sessions")),
     ("remove what clients own", REQUESTS, "admin", request("DELETE", "/v1/owned?kind=keys&owner=user:nobody")),
+    ("list clients", REQUESTS, "admin", request("GET", "/v1/clients")),
+    ("show a client", REQUESTS, "admin", request("GET", "/v1/clients/none", allowed=404)),
+    ("disconnect a client", REQUESTS, "admin", request("DELETE", "/v1/clients/none", allowed=404)),
+    ("disconnect a user", REQUESTS, "admin", request("DELETE", "/v1/clients?user=nobody-at-all")),
+    ("list sessions", REQUESTS, "admin", request("GET", "/v1/sessions")),
+    ("show a session", REQUESTS, "admin", request("GET", "/v1/sessions/none", allowed=404)),
+    *((operation, (*EVENTS, WEBSOCKET, *MQTT), None, ONLY_HTTP) for operation in (
+        "list clients", "show a client", "disconnect a client", "disconnect a user", "list sessions", "show a session")),
     # A node without a cluster cannot drain.
     ("drain a node", REQUESTS, "admin", request("POST", "/v1/cluster/nodes/{node}/drain", allowed=409)),
     *((operation, (*EVENTS, WEBSOCKET, *MQTT), None, ONLY_HTTP) for operation in (

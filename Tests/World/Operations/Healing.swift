@@ -42,6 +42,7 @@ extension SimulatedCluster {
     try checkLags()
     try ticker?.checkLastMessages(self)
     try outcasts?.checkAllAreOut(self)
+    if plan.managesClients { try checkClientList() }
     try checkNothingIsLost()
   }
 

@@ -43,6 +43,7 @@ final class Connection: ClientState {
   /// From the profile of the session, so that reading and writing need no call for them.
   private(set) var traits: ClientTraits
   private var transportNumber: UInt8
+  var disconnectReason: DisconnectReason?
 
   init(_ edge: EdgeReactor, key: SlotKey, socket: ClientSocket, session: any ClientProtocol, now: Instant) {
     self.edge = edge

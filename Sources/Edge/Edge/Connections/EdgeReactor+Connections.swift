@@ -245,9 +245,11 @@ extension EdgeReactor {
   func detach(_ connection: Connection) {
     let closing = closingProtocols[connection.transportIndex]
     guard connection.session !== closing else { return }
+    connection.reportDisconnect()
     for attachment in registry.attachments { attachment.clientEnded(connection) }
     // The protocol may need the current cursors of its subscriptions.
     connection.notify(.ended)
+    connection.connectedAt = nil
     if connection.audience != nil { reading.leaveAudience(connection) }
     connection.stopReading()
     reading.abandonOwnAudience(of: connection)

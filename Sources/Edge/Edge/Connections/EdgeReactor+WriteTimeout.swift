@@ -31,6 +31,7 @@ extension EdgeReactor {
       } else if now - progress.at >= settings.writeTimeout {
         counters.writeTimeouts += 1
         connection.discardsOutput = true
+        connection.noteDisconnect(.writeTimeout)
         close(connection)
         continue
       }

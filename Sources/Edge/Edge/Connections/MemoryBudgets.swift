@@ -137,6 +137,7 @@ final class MemoryBudgets: EdgeService {
         guard let connection = connections[key] else { continue }
         counters.writeTimeouts += 1
         connection.discardsOutput = true
+        connection.noteDisconnect(.memoryLimit)
         edge.close(connection)
       }
     }

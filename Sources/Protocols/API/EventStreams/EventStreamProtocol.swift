@@ -35,6 +35,7 @@ public final class EventStreamProtocol: ClientProtocol {
     }
     guard !request.options.isHead else { return request.client.closeWhenSent() }
     request.client.speak(self)
+    request.client.markConnected()
     sendRetryDelay(request.client)
   }
 

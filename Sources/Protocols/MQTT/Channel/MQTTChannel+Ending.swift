@@ -78,6 +78,7 @@ extension MQTTChannel {
     _ reason: MQTTReasonCode, _ text: Bytes?, serverReference: String?, into output: inout MQTTChannelOutput
   ) {
     guard !isClosed else { return }
+    closeReason = reason
     // Before 5.0, only clients send DISCONNECT.
     if isVersion5 {
       var packet = MQTTDisconnect(reason.isAllowed(in: .disconnect) ? reason : .unspecifiedError)

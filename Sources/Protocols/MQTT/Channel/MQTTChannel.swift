@@ -60,6 +60,8 @@ public struct MQTTChannel: ~Copyable {
 
   /// The next packet identifier while there is no activity.
   var idleNextIdentifier: UInt16 = 1
+  /// Why the server has ended the connection of a client that was connected.
+  public internal(set) var closeReason: MQTTReasonCode?
 
   /// Creates a channel for a new connection.
   public init(settings: MQTTChannelSettings, at now: Instant) { self.init(sharing: MQTTSharedSettings(settings), at: now) }
@@ -72,6 +74,11 @@ public struct MQTTChannel: ~Copyable {
 
   /// The protocol version, or nil before CONNECT.
   public var version: MQTTVersion? { decoder.version }
+
+  /// The client identifier in CONNECT, until the client is accepted or refused.
+  public var requestedIdentifier: Bytes? {
+    if case .connecting(let connect) = phase { connect.clientIdentifier } else { nil }
+  }
 
   public var isConnected: Bool {
     if case .connected = phase { true } else { false }

@@ -152,7 +152,7 @@ extension MQTTSessionService {
   func acceptConnect(_ session: MQTTSession, _ acceptance: MQTTConnectAcceptance, _ client: Client, restore: () -> Void = {}) {
     session.withChannel(client) { $0.accept(acceptance, at: edge.now, into: &$1) }
     guard client.isMQTT else { return }
-    session.isCounted = true
+    client.markConnected()
     mqtt.clients.change(by: 1)
     mqtt.traffic.connects += 1
     session.scheduleMQTTTimer(client)

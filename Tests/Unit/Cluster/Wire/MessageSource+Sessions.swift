@@ -17,6 +17,7 @@ extension MessageSource {
       .change(.close(SessionClosing(save, expiry: 9, will: .delay(seconds: 3)))), .change(.close(SessionClosing(save, expiry: 9, will: .publish))),
       .change(.close(SessionClosing(save, expiry: 9, will: .discard))), .change(.ownerLost(owner())), .change(.expire(claim())),
       .change(.removeWill(random.next())), .heartbeat(owner()), .claim(owner(), []), .claim(owner(), [claim(), claim()]),
+      .search(SessionSearch(text: id(), isConnected: false, remaining: 9, limit: 5)), .find(id()),
     ]
   }
 
@@ -26,6 +27,7 @@ extension MessageSource {
       .success(.opened(SessionOpened(epoch: random.next(), identity: random.next(), kept: nil))),
       .success(.opened(SessionOpened(epoch: random.next(), identity: random.next(), kept: kept))), .success(.done),
       .success(.heartbeat(term: random.next())), .success(.lost([])), .success(.lost([claim()])), .failure(.sessionLost),
+      .success(.found([.blank], remaining: 7)),
     ]
     return answers.map { .answer(SessionReply(shard: shard(), ticket: ticket(), result: $0)) } + [
       .push(SessionNotice.takenOver(ShardID(7), claim()), from: ShardID(7)),

@@ -24,6 +24,7 @@ struct ModelSessions {
     switch operation {
     case .heartbeat: return .success(.heartbeat(term: 1))
     case .claim: return .success(.lost([]))
+    case .search, .find: return .success(.found([], remaining: 0))
     case .change(let change):
       changes.append(change)
       switch change {

@@ -90,7 +90,7 @@ extension AccessService {
     let mayContinue = !connection.access.isOver && connection.status.mayContinue
     if mayContinue, connection.usesOnlyAllowedTopics { return false }
     let continues = mayContinue && (connection.subscriptionSet?.continueWithAllowedTopics() ?? connection.continueWithAllowedTopics())
-    if !continues { connection.notify(.accessEnded(connection.access.isOver ? .withdrawn : .revoked)) }
+    if !continues { connection.endAccess(connection.access.isOver ? .withdrawn : .revoked) }
     return true
   }
 
@@ -118,7 +118,7 @@ extension AccessService {
       guard let connection = connections[slot: slot], let end = connection.access.identity.expiresAt else { continue }
       if end <= time {
         // The client's will still needs the permission that it had.
-        connection.notify(.accessEnded(.expired))
+        connection.endAccess(.expired)
         connection.setAccess(everybody)
       } else if !connection.isExpiryAnnounced, end.milliseconds - time.milliseconds <= Int64(Self.warningTime.milliseconds) {
         connection.isExpiryAnnounced = true

@@ -1,0 +1,45 @@
+internal import Core
+public import EdgeKit
+internal import HTTP
+internal import HTTPServer
+internal import Security
+
+/// Lists and disconnects clients, shows the sessions of absent ones, and publishes connects and disconnects.
+public struct ClientAdminPlugin: Plugin {
+  private static let events = Option(
+    "client-events", "MODE", .choice(ClientEvents.Mode.allCases.map(\.rawValue)), default: ClientEvents.Mode.live.rawValue,
+    "connects and disconnects on the topic $tidings/clients: live (for current subscribers), stored, or off")
+  public static let options = [events]
+
+  private let mode: ClientEvents.Mode
+
+  public init(_ values: OptionValues) { mode = values.text(Self.events).flatMap(ClientEvents.Mode.init) ?? .live }
+
+  public func install(in registry: Registry) {
+    let directory = registry.add(ClientDirectory(registry))
+    registry.add(ClientEvents(registry, mode, directory))
+    let http: HTTPService = registry.service()
+    http.add([.get, .head], "/v1/clients", for: .admin, ClientRoutes.list)
+    http.add([.delete], "/v1/clients", for: .admin, ClientRoutes.disconnectAll)
+    http.add([.get, .head], "/v1/clients/*", for: .admin, ClientRoutes.show)
+    http.add([.delete], "/v1/clients/*", for: .admin, ClientRoutes.disconnect)
+    http.add([.get, .head], "/v1/sessions", for: .admin) { request throws(Problem) in try SessionList(request).continueSearch() }
+    http.add([.get, .head], "/v1/sessions/*", for: .admin, SessionRoutes.show)
+  }
+}
+
+/// How much is shown of a client or a session.
+enum ShownLimits {
+  static let filtersInList = 3
+  static let filtersInDetail = 1000
+  /// Of a client identifier. A search looks at all of it.
+  static let nameBytes = 256
+}
+
+extension Problem {
+  /// Sets a parameter that is `true` or `false`, or returns why that is not possible.
+  static func setting(_ flag: inout Bool?, named name: String, to value: String) -> Problem? {
+    flag = Bool(value)
+    return flag == nil ? Problem(.badRequest, "'\(name)' must be true or false.") : nil
+  }
+}

@@ -1,0 +1,82 @@
+internal import Access
+internal import Core
+internal import EdgeKit
+internal import JSON
+
+/// Answers questions about the clients of one event loop.
+final class ClientDirectory {
+  /// Beyond this size, an answer leaves out filters. So clients with long filters cannot make it exceed its limit.
+  private static let bytesWithFilters = QuestionLimits.answerBytes / 4
+
+  private unowned(unsafe) let edge: EdgeContext
+  private let visits: ClientVisits
+  private let loop: UInt64
+
+  init(_ registry: Registry) {
+    (edge, visits, loop) = (registry.edge, ClientVisits(registry), registry.edge.randomNumber())
+    registry.answer(FindClients.self, find)
+    registry.answer(DescribeClients.self) { [self] question, reply in reply(describe(question)) }
+    registry.answer(DisconnectClients.self, disconnect)
+  }
+
+  private func client(_ id: ClientID) -> Client? {
+    guard id.loop == loop, let client = edge.client(id.key), client.connectedAt != nil else { return nil }
+    return client
+  }
+
+  private func find(_ question: FindClients, reply: @escaping (ClientIDs) -> Void) {
+    var found = ClientIDs(ids: [])
+    if let after = question.after, after.loop > loop { return reply(found) }
+    visits.visit(from: question.after.map { $0.loop == loop ? Int($0.key.index) + 1 : 0 } ?? 0) { [loop] client in
+      if question.selection.contains(client) { found.ids.append(ClientID(loop: loop, key: client.key)) }
+      return found.ids.count < question.limit
+    } then: {
+      reply(found)
+    }
+  }
+
+  private func describe(_ question: DescribeClients) -> DescribeClients.Answer {
+    var (answer, bytes) = (DescribeClients.Answer(loop: loop, objects: []), 0)
+    for client in question.clients.ids.compactMap(client) {
+      let (count, filters) = client.subscribedFilters(atMost: bytes < Self.bytesWithFilters ? question.filters : 0)
+      let lag = client.lag
+      let object = Bytes.object { json in
+        identify(client, in: &json)
+        json.member("subscriptions", count)
+        json.array("filters") { json in for filter in filters { json.member(nil, filter.description) } }
+        json.object("behind") { json in
+          json.member("entries", lag.entries)
+          json.member("bytes", lag.bytes)
+        }
+      }
+      answer.objects.append(object)
+      bytes += object.count
+    }
+    return answer
+  }
+
+  /// The fields that lists and events have in common.
+  func identify(_ client: Client, in json: inout JSONBuilder) {
+    json.member("id", ClientID(loop: loop, key: client.key).description)
+    if let user = client.access.identity.user { json.member("user", user) }
+    let name = client.name
+    if !name.isEmpty { json.member("clientId", name.slice(0..<min(name.count, ShownLimits.nameBytes)).text) }
+    if let address = client.addressText { json.member("address", address) }
+    json.member("transport", client.session.profile.transport.name)
+    json.member("node", edge.settings.nodeName)
+    if let since = client.connectedAt { json.member("since", since) }
+  }
+
+  private func disconnect(_ question: DisconnectClients, reply: @escaping (DisconnectClients.Answer) -> Void) {
+    var answer = DisconnectClients.Answer(count: 0)
+    func disconnectIfSelected(_ client: Client) -> Bool {
+      guard question.selection.contains(client) else { return true }
+      client.disconnect()
+      answer.count += 1
+      return true
+    }
+    guard let id = question.selection.id else { return visits.visit(disconnectIfSelected) { reply(answer) } }
+    _ = client(id).map(disconnectIfSelected)
+    reply(answer)
+  }
+}
