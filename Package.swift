@@ -37,7 +37,7 @@ let modules: [Module] = [
   Module(path: "Sources/Edge/Access", kind: .pure, imports: ["Core", "JSON", "Security", "COpenSSL"]),
   Module(path: "Sources/Base/Feeds", kind: .pure, imports: ["Core"]),
   Module(path: "Sources/Edge/Reading", kind: .pure, imports: ["Core", "Feeds"]),
-  Module(path: "Sources/Edge/EdgeKit", kind: .pure, imports: ["Core", "Clocks", "JSON", "Security", "Access", "Feeds", "Reading"]),
+  Module(path: "Sources/Edge/EdgeKit", kind: .pure, imports: ["Core", "Clocks", "Hosting", "JSON", "Security", "Access", "Feeds", "Reading"]),
   Module(path: "Sources/Features/FeatureKit", kind: .pure, imports: ["Core", "Feeds"]),
   Module(path: "Sources/Features/Consumers", kind: .plugin, imports: ["Core", "Feeds", "Reading", "EdgeKit", "FeatureKit"]),
   Module(

@@ -916,6 +916,166 @@ paths:
         "429": {$ref: "#/components/responses/TooMany"}
         "431": {$ref: "#/components/responses/HeadTooLarge"}
         "503": {$ref: "#/components/responses/Unavailable"}
+  /v1/refusals:
+    get:
+      operationId: listRefusals
+      tags: [operate]
+      summary: List what clients were refused, newest first
+      description: "`search` looks at the client identifier, the user, the address, the topic, the detail and the node."
+      parameters:
+        - $ref: "#/components/parameters/pageSearch"
+        - $ref: "#/components/parameters/pageLimit"
+        - $ref: "#/components/parameters/pageAfter"
+        - {name: reason, in: query, description: Only the refusals with this reason., schema: {$ref: "#/components/schemas/RefusalReason"}}
+      responses:
+        "200":
+          description: One page.
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [items]
+                additionalProperties: false
+                properties:
+                  items: {type: array, items: {$ref: "#/components/schemas/RecordedRefusal"}}
+                  next: {$ref: "#/components/schemas/PageNext"}
+                  missing: {$ref: "#/components/schemas/PageMissing"}
+        "400": {$ref: "#/components/responses/Malformed"}
+        "401": {$ref: "#/components/responses/Unauthorized"}
+        "403": {$ref: "#/components/responses/Forbidden"}
+        "408": {$ref: "#/components/responses/TooSlow"}
+        "414": {$ref: "#/components/responses/TargetTooLong"}
+        "417": {$ref: "#/components/responses/NoSuchExpectation"}
+        "429": {$ref: "#/components/responses/TooMany"}
+        "431": {$ref: "#/components/responses/HeadTooLarge"}
+        "503": {$ref: "#/components/responses/Unavailable"}
+  /v1/traces:
+    get:
+      operationId: listTraces
+      tags: [operate]
+      summary: List the traces, newest first
+      responses:
+        "200":
+          description: All traces.
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [items]
+                additionalProperties: false
+                properties:
+                  items: {type: array, items: {$ref: "#/components/schemas/Trace"}}
+                  missing: {$ref: "#/components/schemas/PageMissing"}
+        "400": {$ref: "#/components/responses/Malformed"}
+        "401": {$ref: "#/components/responses/Unauthorized"}
+        "403": {$ref: "#/components/responses/Forbidden"}
+        "408": {$ref: "#/components/responses/TooSlow"}
+        "414": {$ref: "#/components/responses/TargetTooLong"}
+        "417": {$ref: "#/components/responses/NoSuchExpectation"}
+        "429": {$ref: "#/components/responses/TooMany"}
+        "431": {$ref: "#/components/responses/HeadTooLarge"}
+        "503": {$ref: "#/components/responses/Unavailable"}
+    post:
+      operationId: startTrace
+      tags: [operate]
+      summary: Record what a client does, or what happens on a topic
+      description: "Requires at least one of `client`, `user`, `address` and `topic`. All that are given must match."
+      parameters:
+        - {name: client, in: query, description: A client identifier., schema: {type: string, minLength: 1}, example: meter-7}
+        - {name: user, in: query, description: The name of a user., schema: {type: string, minLength: 1}}
+        - {name: address, in: query, description: An IP address or a network., schema: {type: string, minLength: 1}, example: 127.0.0.0/8}
+        - {name: topic, in: query, description: A filter., schema: {type: string, minLength: 1}}
+        - {name: for, in: query, description: A duration from 1s to 1h., schema: {type: string, default: 5m}, example: 1s}
+      responses:
+        "201":
+          description: The trace runs.
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [id, started, until]
+                additionalProperties: false
+                properties:
+                  id: {type: string}
+                  client: {type: string}
+                  user: {type: string}
+                  address: {type: string}
+                  topic: {type: string}
+                  started: {type: string, format: date-time}
+                  until: {type: string, format: date-time}
+                  missing: {$ref: "#/components/schemas/PageMissing"}
+        "400": {$ref: "#/components/responses/Malformed"}
+        "401": {$ref: "#/components/responses/Unauthorized"}
+        "403": {$ref: "#/components/responses/Forbidden"}
+        "408": {$ref: "#/components/responses/TooSlow"}
+        "413": {$ref: "#/components/responses/TooLarge"}
+        "414": {$ref: "#/components/responses/TargetTooLong"}
+        "417": {$ref: "#/components/responses/NoSuchExpectation"}
+        "429": {$ref: "#/components/responses/TooMany"}
+        "431": {$ref: "#/components/responses/HeadTooLarge"}
+        "503": {$ref: "#/components/responses/Unavailable"}
+  /v1/traces/{id}:
+    parameters:
+      - {name: id, in: path, required: true, description: The `id` of the trace., schema: {type: string, minLength: 1}, example: 9f3c61d2a07b44e8}
+    get:
+      operationId: readTrace
+      tags: [operate]
+      summary: List the events of a trace, oldest first
+      parameters:
+        - $ref: "#/components/parameters/pageSearch"
+        - $ref: "#/components/parameters/pageLimit"
+        - $ref: "#/components/parameters/pageAfter"
+      responses:
+        "200":
+          description: One page.
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [items, running, dropped, cursor]
+                additionalProperties: false
+                properties:
+                  items: {type: array, items: {$ref: "#/components/schemas/TraceEvent"}}
+                  running: {type: boolean}
+                  dropped: {type: integer, description: The events that the nodes have not kept.}
+                  cursor: {type: string, description: Pass it as `after` to get later events.}
+                  next: {$ref: "#/components/schemas/PageNext"}
+                  missing: {$ref: "#/components/schemas/PageMissing"}
+        "400": {$ref: "#/components/responses/Malformed"}
+        "401": {$ref: "#/components/responses/Unauthorized"}
+        "403": {$ref: "#/components/responses/Forbidden"}
+        "404": {$ref: "#/components/responses/NotFound"}
+        "408": {$ref: "#/components/responses/TooSlow"}
+        "414": {$ref: "#/components/responses/TargetTooLong"}
+        "417": {$ref: "#/components/responses/NoSuchExpectation"}
+        "429": {$ref: "#/components/responses/TooMany"}
+        "431": {$ref: "#/components/responses/HeadTooLarge"}
+        "503": {$ref: "#/components/responses/Unavailable"}
+    delete:
+      operationId: deleteTrace
+      tags: [operate]
+      summary: End a trace, and delete its events
+      responses:
+        "200":
+          description: The trace is deleted.
+          content:
+            application/json:
+              schema:
+                type: object
+                additionalProperties: false
+                properties:
+                  missing: {$ref: "#/components/schemas/PageMissing"}
+        "400": {$ref: "#/components/responses/Malformed"}
+        "401": {$ref: "#/components/responses/Unauthorized"}
+        "403": {$ref: "#/components/responses/Forbidden"}
+        "404": {$ref: "#/components/responses/NotFound"}
+        "408": {$ref: "#/components/responses/TooSlow"}
+        "413": {$ref: "#/components/responses/TooLarge"}
+        "414": {$ref: "#/components/responses/TargetTooLong"}
+        "417": {$ref: "#/components/responses/NoSuchExpectation"}
+        "429": {$ref: "#/components/responses/TooMany"}
+        "431": {$ref: "#/components/responses/HeadTooLarge"}
+        "503": {$ref: "#/components/responses/Unavailable"}
   /v1/revocations:
     get:
       operationId: listRevocations
@@ -2087,6 +2247,54 @@ components:
     Cursor: {type: string, pattern: '^v1~[0-9a-f]{12}(~[0-9]{1,4}\.[0-9]{1,19})*$', description: Send it back unchanged.}
     CursorOrNone: {anyOf: [{$ref: "#/components/schemas/Cursor"}, {const: "", description: No cursor yet.}]}
     StreamOffset: {type: string, pattern: '^[0-9a-f]{16}_[0-9a-f]{16}$'}
+    RefusalReason: {type: string, enum: [tls, credentials, forbidden, invalid, too-large, limit, conflict, storage, unavailable]}
+    RecordedRefusal:
+      type: object
+      required: [time, firstTime, count, reason, detail, node]
+      additionalProperties: false
+      properties:
+        time: {type: string, format: date-time}
+        firstTime: {type: string, format: date-time}
+        count: {type: integer, minimum: 1}
+        reason: {$ref: "#/components/schemas/RefusalReason"}
+        detail: {type: string}
+        client: {type: string, description: The client identifier.}
+        user: {type: string}
+        address: {type: string, description: With the port if that is known.}
+        topic: {type: string}
+        transport: {type: string}
+        node: {type: string}
+    Trace:
+      type: object
+      required: [id, started, until, running, events]
+      additionalProperties: false
+      properties:
+        id: {type: string}
+        client: {type: string}
+        user: {type: string}
+        address: {type: string}
+        topic: {type: string}
+        started: {type: string, format: date-time}
+        until: {type: string, format: date-time}
+        running: {type: boolean}
+        events: {type: integer}
+    TraceEvent:
+      type: object
+      required: [time, event, node]
+      additionalProperties: false
+      properties:
+        time: {type: string, format: date-time}
+        event: {type: string, enum: [connected, subscribed, unsubscribed, published, delivered, refused, disconnected]}
+        client: {type: string, description: The client identifier.}
+        user: {type: string}
+        address: {type: string, description: With the port if that is known.}
+        topic: {type: string}
+        transport: {type: string}
+        node: {type: string}
+        bytes: {type: integer, description: The size of the message.}
+        payload: {type: string, description: The first 128 bytes of a text.}
+        reason: {type: string, description: Of a refusal or a disconnect.}
+        detail: {type: string}
     Position: {type: string, pattern: '^[0-9]+\.[0-9]+$', description: SHARD.OFFSET}
     Time: {type: string, format: date-time}
     Span: {type: string, pattern: '^([1-9][0-9]{0,5}(ms|s)|[1-9][0-9]{0,4}m|[1-9][0-9]{0,2}h|[1-4]?[1-9]d|1h30m)$'}

@@ -40,8 +40,6 @@ public protocol ClientSockets: AnyObject {
   func receive(from socket: FileDescriptor, into target: UnsafeMutableRawBufferPointer) -> ClientInput
   func send(_ bytes: UnsafeRawPointer, count: Int, to socket: FileDescriptor) -> IOResult
   func send(parts: UnsafePointer<OutputPart>, count: Int, to socket: FileDescriptor) -> IOResult
-  /// nil if the connection has ended.
-  func peer(of socket: FileDescriptor) -> SocketAddress?
   func finishSending(_ socket: FileDescriptor)
   func unacknowledgedBytes(of socket: FileDescriptor) -> Int
   func close(_ socket: FileDescriptor, discardsOutput: Bool)
@@ -54,6 +52,8 @@ public protocol ClientEncryption: AnyObject {
   func isEncrypted(_ socket: FileDescriptor) -> Bool
   func credentials(of socket: FileDescriptor) -> Credentials?
   func applicationProtocol(of socket: FileDescriptor) -> String?
+  func handshakeFailure(of socket: FileDescriptor) -> String?
+  func receiveUnencrypted(from socket: FileDescriptor, into target: UnsafeMutableRawBufferPointer) -> ClientInput
   /// Call this before the edge handles the event.
   func socketReady(_ token: PollToken)
   /// Closes the sockets whose last bytes could not be sent in time. Call it once a second.

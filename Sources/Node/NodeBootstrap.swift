@@ -271,8 +271,11 @@ final class NodeBootstrap {
       do throws(SystemError) {
         // Limit the unsent data in the kernel too, in addition to what the node itself buffers for a client.
         let listening = try machine.listen(on: address.endpoint.address, loops: configuration.reactors, unsentBytes: 128 << 10)
+        let hasProxyHeader = configuration.proxyProtocol.contains(address.option)
         for (reactor, list) in listening.enumerated() {
-          listeners[reactor] += list.map { ClientListener(listener: $0, speaks: address.speaks, isEncrypted: address.isEncrypted) }
+          listeners[reactor] += list.map {
+            ClientListener(listener: $0, speaks: address.speaks, isEncrypted: address.isEncrypted, hasProxyHeader: hasProxyHeader)
+          }
         }
         if address.endpoint.port == 0, let first = listening[0].first {
           address.endpoint = Endpoint(host: address.endpoint.host, port: first.boundAddress.port)
@@ -371,6 +374,7 @@ final class NodeBootstrap {
   private func edgeSettings(_ cluster: ClusterID, shards: Int) -> EdgeSettings {
     var settings = EdgeSettings(cluster: cluster, node: identity.node, nodeName: configuration.name, version: TidingsNode.version, shardCount: shards)
     settings.unstoredTopics = configuration.unstoredTopics
+    settings.trustedProxies = configuration.trustedProxies
     settings.userMemory = configuration.userMemoryBytes
     settings.fanout.readerBuffer = configuration.readerBufferBytes
     settings.writeTimeout = configuration.writeTimeout

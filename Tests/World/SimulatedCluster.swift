@@ -163,6 +163,7 @@ public final class SimulatedCluster {
     if plan.hasHostileClient { soon { HostileClient(random: SeededGenerator(seed: self.clientRandom.next())).performNextAction(self) } }
     if plan.workers > 0, plan.hasHTTPWorker { soon { SimulatedWorker(index: self.clients.count).poll(self) } }
     if plan.managesClients { soon(disconnectRandomStream) }
+    if plan.managesClients { soon(traceEverything) }
     if plan.hasPoller { soon { SimulatedPoller().poll(self) } }
     if plan.hasPipeliningProducer { soon { PipeliningProducer().begin(self) } }
     if plan.hasTicker {

@@ -44,7 +44,7 @@ public struct SimulationPlan: Sendable {
   var hasAccessRules = false
   var hasHostileClient = false
   var hasPoller = false
-  /// An operator lists and disconnects clients, and the nodes store the events of clients.
+  /// An operator lists, traces and disconnects clients, and the nodes store the events of clients.
   var managesClients = false
   var hasPipeliningProducer = false
   /// Unstored messages, and subscribers that want only the newest ones.

@@ -79,6 +79,14 @@ groups:
           summary: "{{ $labels.instance }} refuses connections: increase --max-connections and the limit of open files, or add edges"
           description: Clients retry with other nodes. If all edges are full, they cannot connect.
 
+      - alert: TidingsRefusals
+        expr: sum by (job, reason) (rate(tidings_refusals_total[5m])) > 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Clients are refused {{ $value | humanize }} times per second with the reason '{{ $labels.reason }}': see who at /v1/refusals"
+          description: Devices may have old credentials or wrong topics, or somebody is guessing.
+
       - alert: TidingsDiskBehind
         expr: sum by (job, instance) (tidings_journal_pending_bytes) > 1e8
         for: 1m

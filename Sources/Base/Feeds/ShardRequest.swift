@@ -48,6 +48,12 @@ extension ShardID {
 /// The way from an edge to the shards: a direct call, the mailbox of another event loop, or a link to another node.
 public protocol ShardTransport: AnyObject {
   func send(_ request: ShardRequest, to shard: ShardID)
+  /// The topic of a client's message that its shard has just refused. Results do not contain it, so that they stay small.
+  func removeTopic(ofRefused ticket: Ticket) -> Bytes?
+}
+
+extension ShardTransport {
+  public func removeTopic(ofRefused ticket: Ticket) -> Bytes? { nil }
 }
 
 /// Unstamped records that one edge reactor has collected for one shard in one turn of its event loop.

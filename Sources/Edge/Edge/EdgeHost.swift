@@ -44,8 +44,10 @@ public protocol SocketHost: AnyObject {
   func isEncrypted(_ socket: ClientSocket) -> Bool
   /// The protocol that the client has chosen in its TLS handshake (ALPN); nil if it has named none.
   func applicationProtocol(of socket: ClientSocket) -> String?
-  /// Where the client connects from. `forwardedFor` is the header `X-Forwarded-For`, which counts only if a trusted proxy has sent it.
-  func source(of socket: ClientSocket, forwardedFor: String?) -> ClientSource
+  /// Why a TLS handshake that the client has begun is not complete; nil if there is none.
+  func handshakeFailure(of socket: ClientSocket) -> String?
+  /// Reads what a proxy sends before the TLS handshake.
+  func receiveUnencrypted(from socket: ClientSocket, into target: UnsafeMutableRawBufferPointer) -> ClientInput
   /// Closes the sending direction.
   func finishSending(_ socket: ClientSocket)
   /// The number of sent bytes that the client has not received yet.
@@ -58,7 +60,10 @@ extension SocketHost {
   public func credentials(of socket: ClientSocket) -> Credentials? { nil }
   public func isEncrypted(_ socket: ClientSocket) -> Bool { false }
   public func applicationProtocol(of socket: ClientSocket) -> String? { nil }
-  public func source(of socket: ClientSocket, forwardedFor: String?) -> ClientSource { .unknown }
+  public func handshakeFailure(of socket: ClientSocket) -> String? { nil }
+  public func receiveUnencrypted(from socket: ClientSocket, into target: UnsafeMutableRawBufferPointer) -> ClientInput {
+    receive(from: socket, into: target)
+  }
 }
 
 /// Identifies the socket of a client. On a node, this is a file descriptor.

@@ -30,6 +30,7 @@ extension EdgeReactor {
     closeStalled()
     storedCursors.acknowledgeAll()
     access.runMaintenance()
+    refusals.reportDue(at: now, nodeServices.report)
     for run in registry.everySecond { run() }
     scheduleMaintenance()
   }

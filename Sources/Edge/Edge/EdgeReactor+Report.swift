@@ -68,6 +68,10 @@ extension EdgeReactor {
         delivered: transport.deliveries, latency: transport.latency)
     }
     var report = EdgeReport(clients: lastGauges, transports: transports)
+    for reason in RefusalReason.allCases {
+      report.plugins.count(
+        "tidings_refusals_total", "Refusals to clients of all protocols, by reason.", refusals.total(of: reason), label: ("reason", reason.name))
+    }
     for add in registry.reports { add(&report.plugins) }
     report.counters = counters
     report.bytesSent = fanout.counters.bytes

@@ -28,7 +28,8 @@ public final class EdgeReactor: EdgeState {
   unowned(unsafe) let shards: any ShardTransport
   unowned(unsafe) let nodeServices: any NodeServices
 
-  let hasUnstoredTopics: Bool
+  /// Whether publishes need a closer look, because there are unstored topics or an observer.
+  private(set) var examinesPublishes: Bool
   let publishing: PublishingService
   let fanout: Fanout
   // Set at the end of `init`. They are not `lazy`, which would cost a call for each use.
@@ -76,7 +77,7 @@ public final class EdgeReactor: EdgeState {
     sockets = EdgeSockets(host)
     connectionBudget = ConnectionBudget(limit: settings.maximumConnections, host: host)
     self.shards = shards
-    hasUnstoredTopics = !settings.unstoredTopics.isEmpty
+    examinesPublishes = !settings.unstoredTopics.isEmpty
     self.nodeServices = nodeServices
     fanout = Fanout(host: host, sockets: sockets, cluster: settings.cluster, shardCount: settings.shardCount, limits: settings.fanout)
     publishing = PublishingService(shardCount: settings.shardCount, key: EdgeKey(edge: host.randomNumber()))
@@ -107,6 +108,12 @@ public final class EdgeReactor: EdgeState {
   /// Passes a `ClusterQuestion` to its plug-in. The reply is nil if there is no valid answer.
   public func answer(tag: UInt8, _ question: Bytes, reply: @escaping (Bytes?) -> Void) {
     if let answer = registry.questions[tag] { answer(question, reply) } else { reply(nil) }
+  }
+
+  public override func setObserver(_ observer: (any ClientObserver)?) {
+    super.setObserver(observer)
+    examinesPublishes = observer != nil || !settings.unstoredTopics.isEmpty
+    fanout.observer = observer
   }
 
   // MARK: Access
@@ -207,8 +214,16 @@ public final class EdgeReactor: EdgeState {
     switch result.outcome {
     case .accepted: counters.published += 1
     case .duplicate: break
-    case .refused: counters.publishErrors += 1
+    case .refused(let error): publishRefused(result.ticket, error)
     }
+  }
+
+  @inline(never) private func publishRefused(_ ticket: Ticket, _ error: ShardError) {
+    counters.publishErrors += 1
+    let topic = shards.removeTopic(ofRefused: ticket)
+    // Only the protocol knows what the refusal of a feature means.
+    if case .feature = error { return }
+    connection(of: ticket)?.recorded(Problem(error), topic: topic ?? Bytes())
   }
 
   /// Delivers the messages that shards have pushed, in the order in which they were published.
@@ -308,7 +323,7 @@ extension EdgeReactor: EdgeCommands {
   }
 
   public func accept(_ socket: any CarriedSocket, within carrier: Client, speaking listener: ListenerProtocol) {
-    accept(sockets.add(socket, within: carrier.connection), speaking: listener)
+    accept(sockets.add(socket, within: carrier.connection), from: carrier.address, speaking: listener)
   }
 }
 

@@ -13,6 +13,6 @@ public protocol NodeServices: NodeControl {
   func deliver(_ turn: PasswordGate.Turn)
   /// Counts what the user does on all event loops of the node; nil: users have no limits.
   func usage(of user: String) -> (any SharedUserUsage)?
-  /// Logs clients that could not sign in.
-  func report(_ refusedSignIns: Refusals)
+  /// Logs the last of `count` refusals with the same reason.
+  func report(_ refusal: Refusal, count: Int)
 }

@@ -25,6 +25,8 @@ open class ClientState {
   public package(set) final var lastActive: Instant
   /// `connectedAt`, without the byte that an optional needs.
   private var connectedTime = Int64.min
+  /// Where the client is, also behind a trusted proxy. A protocol in which proxies say that sets it.
+  public final var address = RemoteAddress.unknown
 
   public package(set) final var isClosed = false
   public package(set) final var isWriteScheduled = false
@@ -86,8 +88,8 @@ public protocol AccessCommands: ClientState {
   /// How the client has identified itself when it connected, for example with a certificate.
   var socketCredentials: Credentials? { get }
 
-  /// Finds out who the client is. If the result is nil, the event `signedIn` follows. `forwardedFor` counts only if a trusted proxy has sent it.
-  func signIn(with credentials: Credentials, forwardedFor: @autoclosure () -> String?) -> SignInResult?
+  /// Finds out who the client is. If the result is nil, the event `signedIn` follows.
+  func signIn(with credentials: Credentials) -> SignInResult?
   /// Uses the result for all further requests, or with nil signs the client out. Returns why that is not possible.
   @discardableResult func use(_ access: ClientAccess?) -> String?
   /// Continues with new credentials of the same user. Returns why that is not possible.
@@ -103,7 +105,7 @@ public protocol AccessCommands: ClientState {
   func discardToken()
 
   /// Records that the client may not make a request, and returns the problem for it.
-  func accessProblem(_ detail: String) -> Problem
+  func accessProblem(_ detail: String, topic: Bytes) -> Problem
   /// Records what an administrator has done.
   func recordCommand(_ command: String)
 }
@@ -155,7 +157,7 @@ extension ClientCommands {
   }
 
   public func resumeInput() { resumeInput(evenIfEmpty: false) }
-  public func signIn(with credentials: Credentials) -> SignInResult? { signIn(with: credentials, forwardedFor: nil) }
+  public func accessProblem(_ detail: String) -> Problem { accessProblem(detail, topic: Bytes()) }
 
   public func allows(_ action: Permissions.Action, _ text: UnsafeRawBufferPointer) -> Bool { access.permissions.allows(action, text) }
   public func allows(_ action: Permissions.Action, _ text: Bytes) -> Bool { text.withUnsafeBytes { allows(action, $0) } }
@@ -169,20 +171,25 @@ extension ClientCommands {
 
   /// Why `publish` would refuse this topic, or nil.
   public func refusal(ofTopic topic: UnsafeRawBufferPointer, for grant: Permissions.Action = .publish) -> Problem? {
-    if Topic.isSystem(topic) { return Problem(.forbidden, "Topics that begin with '$' are reserved for the system. Publish to another topic.") }
-    return allows(grant, topic) ? nil : accessProblem("You may not publish to this topic.")
+    if Topic.isSystem(topic) {
+      let problem = Problem(.forbidden, "Topics that begin with '$' are reserved for the system. Publish to another topic.")
+      return recorded(problem, topic: Bytes(copying: topic))
+    }
+    return allows(grant, topic) ? nil : accessProblem("You may not publish to this topic.", topic: Bytes(copying: topic))
   }
 
   /// Why the client may not subscribe to these filters, or nil.
   public func refusal(of filters: [Filter]) -> Problem? {
-    filters.first { !allows(.subscribe, $0.bytes) }.map { accessProblem("You may not subscribe to '\($0)'.") }
+    filters.first { !allows(.subscribe, $0.bytes) }.map { accessProblem("You may not subscribe to '\($0)'.", topic: $0.bytes) }
   }
 
   /// Publishes a plain message, and checks everything. The result comes to `publishFinished` with the returned number.
   public func publish(_ payload: Bytes, to topic: Bytes) throws(Problem) -> UInt32 {
-    if let error = topic.withUnsafeBytes(Topic.validationError) { throw Problem(.badRequest, "Invalid topic: \(error.description).") }
+    if let error = topic.withUnsafeBytes(Topic.validationError) {
+      throw recorded(Problem(.badRequest, "Invalid topic: \(error.description)."), topic: topic)
+    }
     let limit = context.settings.maximumMessage
-    guard payload.count <= limit else { throw Problem(.contentTooLarge, "A message can have at most \(limit) bytes.") }
+    guard payload.count <= limit else { throw recorded(Problem(.contentTooLarge, "A message can have at most \(limit) bytes."), topic: topic) }
     let number = context.requestNumbers.next()
     let problem = NewMessage.with(topic: topic, payload: payload) { message in
       (message.draft.flags, message.number) = (RecordFlags(payload: payload.bytes, isJSON: false), number)

@@ -9,8 +9,6 @@ public protocol ManagementCommands: ClientState {
   /// Ends the connection for an administrator. The protocol gets the event `accessEnded`, to tell the client.
   func disconnect()
 
-  /// Where the client connects from; nil if that is not known.
-  var addressText: String? { get }
   /// The number of the client's filters, and some of them.
   func subscribedFilters(atMost limit: Int) -> (count: Int, filters: [Filter])
   func isSubscribed(to topic: Topic) -> Bool

@@ -21,6 +21,8 @@ open class EdgeState {
   /// Whether clients are restricted at all.
   public package(set) final var isAccessEnforced: Bool
   public package(set) final var isDraining = false
+  public let refusals = RefusalLog()
+  public private(set) final var observer: (any ClientObserver)?
 
   package init(id: EdgeReactorID, settings: EdgeSettings, node: any NodeControl) {
     self.id = id
@@ -29,6 +31,9 @@ open class EdgeState {
     renderer = EventRenderer(cluster: settings.cluster)
     isAccessEnforced = settings.access != nil
   }
+
+  /// An observer is called for every message, so set one only while it is needed.
+  open func setObserver(_ observer: (any ClientObserver)?) { self.observer = observer }
 }
 
 public protocol EdgeClock: AnyObject {

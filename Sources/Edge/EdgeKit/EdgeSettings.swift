@@ -16,6 +16,9 @@ public struct EdgeSettings: Sendable {
   /// Whether the node is not part of a cluster yet. It then reports what it waits for, and serves nothing else.
   public var isForming = false
 
+  /// The proxies that may say where a client is.
+  public var trustedProxies: [AddressRange] = []
+
   /// The messages of these topics are not stored.
   public var unstoredTopics: [Filter] = []
 
@@ -45,6 +48,7 @@ public struct EdgeSettings: Sendable {
     self.shardCount = shardCount
   }
 
+  public func isTrustedProxy(_ address: RemoteAddress) -> Bool { trustedProxies.contains { $0.contains(address) } }
   public func isUnstored(_ topic: UnsafeRawBufferPointer) -> Bool { unstoredTopics.contains { $0.matches(topic) } }
 }
 

@@ -19,11 +19,20 @@ public struct Problem: Error {
   public var isBehind = false
   /// Only for publishes.
   public var outcome: PublishOutcome?
+  /// Whether it is in the `RefusalLog`.
+  public private(set) var isRecorded = false
 
   public init(_ kind: Kind, _ detail: String, cause: ShardError? = nil) {
     (self.kind, self.detail, self.cause) = (kind, detail, cause)
     if kind == .unavailable || kind == .tooManyRequests { retryAfterSeconds = 1 }
     if kind == .insufficientStorage { retryAfterSeconds = 10 }
+  }
+
+  /// For a problem that only repeats what the edge has recorded, such as the result of `signIn`.
+  public var asRecorded: Problem {
+    var problem = self
+    problem.isRecorded = true
+    return problem
   }
 }
 
@@ -101,8 +110,9 @@ extension ShardError {
 }
 
 extension Problem {
+  /// For the result of a publish, which the edge has recorded.
   public init(ofPublish error: ShardError) {
     self.init(error)
-    outcome = error.outcome
+    (outcome, isRecorded) = (error.outcome, true)
   }
 }

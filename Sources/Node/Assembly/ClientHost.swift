@@ -32,13 +32,11 @@ final class ClientHost: EdgeHost, SocketHost {
   func credentials(of socket: ClientSocket) -> Credentials? { encryption?.credentials(of: socket.descriptor) }
   func isEncrypted(_ socket: ClientSocket) -> Bool { encryption?.isEncrypted(socket.descriptor) ?? false }
   func applicationProtocol(of socket: ClientSocket) -> String? { encryption?.applicationProtocol(of: socket.descriptor) }
+  func handshakeFailure(of socket: ClientSocket) -> String? { encryption?.handshakeFailure(of: socket.descriptor) }
 
-  func source(of socket: ClientSocket, forwardedFor: String?) -> ClientSource {
-    guard let peer = sockets.peer(of: socket.descriptor) else { return .unknown }
-    let address = plan.configuration.trustedProxies.client(behind: peer.unmapped, forwardedFor: forwardedFor)
-    return ClientSource(high: address.v6Bits.high, low: address.v6Bits.low, text: address.host)
+  func receiveUnencrypted(from socket: ClientSocket, into target: UnsafeMutableRawBufferPointer) -> ClientInput {
+    encryption?.receiveUnencrypted(from: socket.descriptor, into: target) ?? receive(from: socket, into: target)
   }
-
   func receive(from socket: ClientSocket, into target: UnsafeMutableRawBufferPointer) -> ClientInput {
     sockets.receive(from: socket.descriptor, into: target)
   }

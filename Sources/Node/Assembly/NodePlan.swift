@@ -218,6 +218,8 @@ struct ClientListener: Sendable {
   let listener: any Listener
   let speaks: ListenerProtocol
   let isEncrypted: Bool
+  /// Whether trusted proxies begin with the PROXY protocol.
+  let hasProxyHeader: Bool
 }
 
 /// State that the reactors and the main thread share. Not used on hot paths.

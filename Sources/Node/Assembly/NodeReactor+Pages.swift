@@ -109,14 +109,19 @@ extension NodeReactor: NodeServices {
     }
   }
 
-  func report(_ refusals: Refusals) {
-    let subject = refusals.count == 1 ? "A client" : "\(refusals.count) clients"
-    var fields: KeyValuePairs<String, LogValue> = ["clients": .number(refusals.count)]
-    if let address = refusals.address {
-      fields = ["clients": .number(refusals.count), "address": .text(address)]
-      if let user = refusals.user { fields = ["clients": .number(refusals.count), "address": .text(address), "user": .text(user)] }
+  func report(_ refusal: Refusal, count: Int) {
+    let client = refusal.client
+    let texts = [
+      ("reason", refusal.reason.name), ("client", client.name), ("user", client.user), ("address", client.address.host ?? ""),
+      ("topic", refusal.topic), ("transport", client.transport),
+    ]
+    let fields = [("refusals", LogValue.number(count))] + texts.filter { !$0.1.isEmpty }.map { ($0.0, LogValue.text($0.1)) }
+    let more = count == 1 ? "" : " This is the last of \(count) such refusals."
+    if refusal.reason == .credentials {
+      plan.log.write(.warning, "sign-in-refused", "A client could not sign in: \(refusal.detail)\(more)", fields)
+    } else {
+      plan.log.write(.info, "refused", "A client was refused: \(refusal.detail)\(more)", fields)
     }
-    plan.log.warning("sign-in-refused", "\(subject) could not sign in. The last reason: \(refusals.reason)", fields)
   }
 
   func run(_ command: AdminCommand, on node: String, then: @escaping (Result<Bytes, Problem>) -> Void) {

@@ -14,6 +14,7 @@ internal import Wire
 /// ```
 extension NodeReactor: ShardTransport {
   func send(_ request: ShardRequest, to shard: ShardID) { routing.submit(shard, request, at: loop.now) }
+  func removeTopic(ofRefused ticket: Ticket) -> Bytes? { routing.removeTopic(ofRefused: ticket) }
 
   func send(_ routed: RoutedSend) {
     if routed.to == plan.node { return sendLocally(routed.request, to: routed.shard) }

@@ -177,9 +177,10 @@ final class NodeReactor: EventLoopApplication {
     let key = TimerKey(PollToken(kind: Self.listenerTimer, SlotKey(index: UInt32(listener), generation: 0)).rawValue)
     let clientProtocol = acceptors[listener].listener.speaks
     let encryption = acceptors[listener].listener.isEncrypted ? clientHost.encryption : nil
-    let outcome = loop.accept(&acceptors[listener].box.acceptor, resumeKey: key) { descriptor, _ in
+    let hasProxyHeader = acceptors[listener].listener.hasProxyHeader
+    let outcome = loop.accept(&acceptors[listener].box.acceptor, resumeKey: key) { descriptor, peer in
       encryption?.encrypt(descriptor, for: clientProtocol)
-      edge.accept(ClientSocket(descriptor.rawValue), speaking: clientProtocol)
+      edge.accept(ClientSocket(descriptor.rawValue), from: RemoteAddress(peer), speaking: clientProtocol, hasProxyHeader: hasProxyHeader)
     }
     if case .paused(let error) = outcome {
       plan.log.warning(

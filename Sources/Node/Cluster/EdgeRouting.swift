@@ -53,6 +53,8 @@ final class EdgeRouting {
   /// Moves the replies for the edge into an empty array, whose memory is used for the next ones.
   func moveReplies(into replies: inout [ShardReply]) { swap(&replies, &output.replies) }
 
+  func removeTopic(ofRefused ticket: Ticket) -> Bytes? { output.refusedTopics.removeValue(forKey: ticket) }
+
   var hasReplies: Bool { !output.replies.isEmpty }
 
   private func collectOutput() {

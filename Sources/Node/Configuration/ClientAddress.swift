@@ -9,7 +9,8 @@ struct ClientAddress {
   /// Nobody has asked for this address. If it is taken, the node starts without it.
   var isOptional = false
 
-  var flag: String { "--" + (isEncrypted ? speaks.tlsOption : speaks.option) }
+  var option: String { isEncrypted ? speaks.tlsOption : speaks.option }
+  var flag: String { "--" + option }
   /// The end of a hint, for an address that is open unless the operator closes it.
   var hintToTurnOff: String { isEncrypted || speaks.defaultPort == nil ? "" : ", or use \(flag) off" }
 }

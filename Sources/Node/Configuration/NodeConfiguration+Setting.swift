@@ -1,5 +1,6 @@
 import Core
 import EdgeKit
+import HTTPServer
 import Replica
 import Security
 
@@ -55,7 +56,11 @@ extension NodeConfiguration {
       do throws(TextParseError) { hosts = try HostPolicy(reading: NodeConfiguration.splitList(text)) } catch {
         throw UsageError("\(location): \(error)")
       }
-    case "trusted-proxies": trustedProxies = try TrustedProxies(reading: NodeConfiguration.splitList(text), at: location)
+    case "trusted-proxies": trustedProxies = try NodeConfiguration.addressRanges(text, at: location)
+    case "proxy-header": forwardedHeader = try NodeConfiguration.choice(text, option, at: location)
+    case "proxy-protocol":
+      let names = listenerProtocols.flatMap { [$0.option, $0.tlsOption] }
+      proxyProtocol = try NodeConfiguration.splitList(text).map { name throws(UsageError) in try OptionValue.choice(name, of: names, for: location) }
     case "reader-buffer": readerBufferBytes = try OptionValue.size(text, in: ServeOption.Bounds.readerBufferBytes, of: location)
     case "write-timeout": writeTimeout = try OptionValue.duration(text, in: ServeOption.Bounds.writeTimeout, of: location)
     case "heartbeat": heartbeat = try OptionValue.duration(text, in: ServeOption.Bounds.heartbeat, of: location)
@@ -96,6 +101,13 @@ extension NodeConfiguration {
     let word = try OptionValue.choice(text, of: words, for: location)
     guard let value = T(rawValue: word) else { preconditionFailure("'\(word)' of --\(option.name) has no meaning") }
     return value
+  }
+
+  private static func addressRanges(_ text: String, at location: String) throws(UsageError) -> [AddressRange] {
+    try splitList(text).map { entry throws(UsageError) in
+      if let range = AddressRange(entry) { return range }
+      throw UsageError("\(location): '\(entry)' is not an IP address or a network", hint: "for example 10.0.0.5, 10.0.0.0/8 or fd00::/64")
+    }
   }
 
   private static func fileName(_ text: String, at location: String) throws(UsageError) -> String {

@@ -1,6 +1,7 @@
 package import Broker
 public import Core
 package import EdgeKit
+internal import HTTPServer
 internal import Replica
 public import Security
 
@@ -81,7 +82,10 @@ public struct NodeConfiguration: Sendable {
   public var origins = OriginPolicy()
   /// nil if `--hosts` is not set.
   var hosts: HostPolicy?
-  var trustedProxies = TrustedProxies()
+  var trustedProxies: [AddressRange] = []
+  var forwardedHeader = ForwardedHeader.xForwardedFor
+  /// The options of the addresses at which trusted proxies begin with the PROXY protocol.
+  var proxyProtocol: [String] = []
   /// The maximum number of bytes buffered for one subscriber.
   public var readerBufferBytes = 256 << 10
   public var userMemoryBytes = 128 << 20
@@ -127,14 +131,19 @@ extension NodeConfiguration {
 
   /// All reasons why the node must not start with this configuration.
   public var exposureProblems: [UsageError] {
-    guard !isAuthenticationExplicit, access.isEmpty else { return clusterProblems + certificateProblems + accessProblems }
-    return clusterProblems + certificateProblems
+    guard !isAuthenticationExplicit, access.isEmpty else { return clusterProblems + certificateProblems + proxyProblems + accessProblems }
+    return clusterProblems + certificateProblems + proxyProblems
       + publicListeners.map { option, open in
         UsageError(
           "\(option) \(open) can be reached from other machines, but access is not configured",
           hint: "say with --access FILE who may do what, use --auth none to give everyone full access, or listen on loopback:"
             + " \(option) 127.0.0.1:\(open.port)")
       }
+  }
+
+  private var proxyProblems: [UsageError] {
+    guard !proxyProtocol.isEmpty, trustedProxies.isEmpty else { return [] }
+    return [UsageError("--proxy-protocol applies only to trusted proxies, but there are none", hint: "give their addresses with --trusted-proxies")]
   }
 
   /// Addresses on which clients from other machines can connect.

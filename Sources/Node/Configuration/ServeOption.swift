@@ -126,7 +126,13 @@ public enum ServeOption {
       "host names to which the node answers without TLS, besides IP addresses and local names; '*' for all"),
     Option(
       "trusted-proxies", "NETWORK,…", .list, default: "none",
-      "addresses of proxies whose header X-Forwarded-For says where a client is, so that wrong passwords count for that client"),
+      "addresses of proxies that may say where a client is, in a header or with the PROXY protocol"),
+    Option(
+      "proxy-header", "NAME", .choice(["x-forwarded-for", "forwarded"]), default: "x-forwarded-for",
+      "the HTTP header to which trusted proxies add the client's address: 'x-forwarded-for' or 'forwarded'"),
+    Option(
+      "proxy-protocol", "OPTION,…", .list, default: "none",
+      "the listeners, such as mqtt,mqtts, at which trusted proxies must begin with the PROXY protocol (version 1 or 2)"),
   ]
 
   private static let clients: [Option] = [

@@ -33,7 +33,7 @@ final class Batch {
       switch EventDraft.decode(body.bytes, range, isLine: isLines) {
       case .failure(let problem):
         request.edge.counters.publishErrors += 1
-        batch.items.append(.failed(problem))
+        batch.items.append(.failed(client.recorded(problem)))
       case .success(let event):
         let problem = event.publish(by: client, as: first &+ UInt32(index), isCounted: true)
         batch.items.append(problem.map { .failed($0) } ?? .waiting(topic: event.topic))

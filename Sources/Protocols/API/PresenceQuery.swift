@@ -80,7 +80,7 @@ enum PresenceQuery {
     if let problem = parameters.problem { throw problem }
     let (client, shardCount) = (request.client, request.edge.settings.shardCount)
     for filter in parameters.filters where !client.allows(.subscribe, filter.bytes) {
-      throw client.accessProblem("You may not subscribe to '\(filter)' or see its members.")
+      throw client.accessProblem("You may not subscribe to '\(filter)' or see its members.", topic: filter.bytes)
     }
     let shards = ShardID.shards(of: parameters.filters, among: shardCount)
     var (all, remaining) = (PresenceList(topics: [], count: 0), shards.count)

@@ -17,7 +17,9 @@ struct SubscriberQuery {
     guard topics.count == 1 else { throw Problem(.badRequest, "Add topic=TOPIC exactly once.") }
     let topic: Topic
     do throws(TopicError) { topic = try Topic(topics[0]) } catch { throw Problem(.badRequest, "topic: \(error.description).") }
-    guard request.client.mayCount(topic) else { throw request.client.accessProblem("You may neither publish nor subscribe to '\(topic)'.") }
+    guard request.client.mayCount(topic) else {
+      throw request.client.accessProblem("You may neither publish nor subscribe to '\(topic)'.", topic: topic.bytes)
+    }
     counts.count([topic], withPatterns: true, request.client) { result in
       switch result {
       case .failure(let problem): request.respond(problem)

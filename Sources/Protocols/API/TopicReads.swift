@@ -33,7 +33,7 @@ final class TopicReads {
   func readCurrentValue(_ request: Request) throws(Problem) {
     let topic = try request.name()
     if let problem = topic.withUnsafeBytes(Topic.validationError) { throw Problem(.badRequest, "Invalid topic: \(problem.description).") }
-    guard request.client.allows(.subscribe, topic) else { throw request.client.accessProblem("You may not read this topic.") }
+    guard request.client.allows(.subscribe, topic) else { throw request.client.accessProblem("You may not read this topic.", topic: topic) }
     let shard = request.edge.shard(of: topic)
     read([Filter(Topic(trusting: topic))], .current, from: shard, request) { [self] page throws(Problem) in
       guard let value = page.pieces.first(where: { $0.count > 0 }) else {

@@ -50,6 +50,8 @@ public struct AdminPlugin: Plugin {
     http.add([.get, .head], "/v1/groups", for: .admin, inspection.listGroups)
     http.add([.get, .head], "/v1/owned", for: .admin, OwnedRoutes.list)
     http.add([.delete], "/v1/owned", for: .admin, OwnedRoutes.remove)
+    RefusalRoutes.install(in: registry, http)
+    TraceRoutes.install(in: registry, http)
     // The files contain no data. The dashboard asks for credentials itself, and sends them with its requests.
     for path in WebPage.paths { http.add([.get, .head], path, [.isPublic, .isPipelined, .needsNoCluster], WebPage(path).respond) }
   }

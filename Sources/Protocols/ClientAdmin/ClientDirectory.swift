@@ -61,7 +61,7 @@ final class ClientDirectory {
     if let user = client.access.identity.user { json.member("user", user) }
     let name = client.name
     if !name.isEmpty { json.member("clientId", name.slice(0..<min(name.count, ShownLimits.nameBytes)).text) }
-    if let address = client.addressText { json.member("address", address) }
+    if let address = client.address.text { json.member("address", address) }
     json.member("transport", client.session.profile.transport.name)
     json.member("node", edge.settings.nodeName)
     if let since = client.connectedAt { json.member("since", since) }

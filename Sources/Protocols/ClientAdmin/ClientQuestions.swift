@@ -48,7 +48,7 @@ struct ClientSelection: Coded {
     if let isBehind, (client.lag != (0, 0)) != isBehind { return false }
     if let topic, !client.isSubscribed(to: topic) { return false }
     return search.isEmpty || isFound(in: client.name) || isFound(in: Bytes(client.access.identity.user ?? ""))
-      || isFound(in: Bytes(client.addressText ?? ""))
+      || isFound(in: Bytes(client.address.text ?? ""))
   }
 
   private func isFound(in text: Bytes) -> Bool { text.withUnsafeBytes { search.occurs(in: $0) } }

@@ -36,18 +36,18 @@ final class StreamService {
     let (head, client, topic) = (http.head, http.client, request.topic)
     if let problem = topic.withUnsafeBytes(Topic.validationError) { throw Problem(.badRequest, "Invalid name of a stream: \(problem.description).") }
     if head.method == .get || head.method == .head {
-      guard client.allows(.subscribe, topic) else { throw client.accessProblem("You may not read this stream.") }
+      guard client.allows(.subscribe, topic) else { throw client.accessProblem("You may not read this stream.", topic: topic) }
       return head.method == .get ? request.get(StreamQuery(head.query, http.headSpan)) : request.describe()
     }
     if topic.withUnsafeBytes(Topic.isSystem) { throw Problem(.forbidden, "Names that begin with '$' are reserved for the system.") }
-    guard client.allows(.publish, topic) else { throw client.accessProblem("You may not write to this stream.") }
+    guard client.allows(.publish, topic) else { throw client.accessProblem("You may not write to this stream.", topic: topic) }
     // The messages of other requests are counted when their number is known.
     if let problem = client.countPublishes(head.method == .delete ? 1 : 0) { throw problem }
     if head.method == .delete { return request.delete(isForced: StreamQuery(head.query, http.headSpan).isForced) }
     let headers = try StreamHeaders.read(head, http.headSpan).get()
     if head.method == .post { return request.append(headers, http.body) }
     if let source = headers.forkedFrom, !client.allows(.subscribe, source) {
-      throw client.accessProblem("You may not read the stream that you want to fork.")
+      throw client.accessProblem("You may not read the stream that you want to fork.", topic: source)
     }
     // The address of the stream, as the client knows it.
     let scheme = http.field(.xForwardedProto) ?? (client.isEncrypted ? "https" : "http")

@@ -7,6 +7,8 @@ extension Problem {
   init(ofWrite error: ShardError, hasMessages: Bool = true) {
     self = StreamRefusal(error).map { Problem($0) } ?? Problem(error)
     (cause, outcome) = (error, hasMessages ? error.outcome : nil)
+    // The edge has recorded it, unless it is that of a feature.
+    if StreamRefusal(error) == nil { self = asRecorded }
   }
 
   /// Why a durable stream was not changed.

@@ -177,7 +177,7 @@ final class BodyPublisher {
   private func checkAccess(_ client: Client) -> Bool {
     if client.allows(.publish, topic) { return true }
     if problem == nil { announceInterruption(client) }
-    fail(client.accessProblem("You may no longer publish to this topic."))
+    fail(client.accessProblem("You may no longer publish to this topic.", topic: topic))
     return false
   }
 
@@ -310,7 +310,7 @@ extension HTTPSession {
     if problem == nil, !facts.isStored || topic.withUnsafeBytes(edge.settings.isUnstored) { problem = Problem(needsStorage: "Tidings-Split") }
     let response = reserveResponse(options)
     if let problem {
-      respondWithProblem(client, response, problem)
+      respondWithProblem(client, response, record(problem, topic: topic, client))
       return nil
     }
     let closes = head.first(.tidingsClose).map { span.text($0) != "false" } ?? true

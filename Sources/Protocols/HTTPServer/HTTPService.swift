@@ -28,6 +28,7 @@ public struct HTTPPlugin: Plugin {
 
 public struct HTTPSettings: Sendable {
   public var origins = OriginPolicy()
+  public var forwardedHeader = ForwardedHeader.xForwardedFor
   /// nil: the node answers to every name.
   public var hosts: HostPolicy?
   /// The maximum time for a request head to arrive.

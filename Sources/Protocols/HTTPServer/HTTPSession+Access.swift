@@ -17,7 +17,7 @@ extension HTTPSession {
         client.use(nil)
         return
       }
-      guard let result = client.signIn(with: found, forwardedFor: forwardedFor) else {
+      guard let result = client.signIn(with: found) else {
         isSigningIn = true
         return
       }
@@ -29,11 +29,11 @@ extension HTTPSession {
   private func use(_ result: SignInResult, _ client: Client) {
     switch result {
     case .accepted(let access):
-      if let reason = client.use(access) { signInProblem = Problem(.tooManyRequests, reason) }
+      if let reason = client.use(access) { signInProblem = Problem(.tooManyRequests, reason).asRecorded }
     // Browsers keep sending a cookie that is no longer valid. What everybody may read must remain available.
     case .refused where head.first(.authorization) == nil && head.first(.cookie) != nil: client.use(nil)
-    case .refused(let reason): signInProblem = Problem(.unauthorized, reason)
-    case .unavailable(let reason): signInProblem = Problem(.unavailable, reason)
+    case .refused(let reason): signInProblem = Problem(.unauthorized, reason).asRecorded
+    case .unavailable(let reason): signInProblem = Problem(.unavailable, reason).asRecorded
     }
     if signInProblem != nil { client.use(nil) }
   }
@@ -45,12 +45,6 @@ extension HTTPSession {
     use(result, client)
     // The request can be complete already, so there may be no further input.
     client.resumeInput(evenIfEmpty: true)
-  }
-
-  /// All lines of `X-Forwarded-For`.
-  var forwardedFor: String? {
-    guard head.fields.contains(.xForwardedFor) else { return nil }
-    return head.fields.all(.xForwardedFor).map { headSpan.text($0) }.joined(separator: ",")
   }
 
   /// Whether a page has sent the request that may not act as the browser's user. Browsers add cookies, passwords and certificates by themselves.

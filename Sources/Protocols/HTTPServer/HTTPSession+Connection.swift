@@ -36,6 +36,7 @@ extension HTTPSession: ClientProtocol {
   // MARK: Input
 
   func connectionStarted(_ client: Client) {
+    if edge.settings.isTrustedProxy(client.address) { proxy = client.address }
     client.setTimer(after: client.isFromReserve ? Self.reserveTimeout : http.settings.idleTimeout)
   }
 

@@ -50,7 +50,7 @@ extension HTTPSession {
     let topicStart = topics.count
     var headers = PublishHeaders(isRetained: head.method == .put)
     if let problem = decodeTopic() ?? headers.parse(&head, headSpan, http) {
-      return refusePublish(problem, options, client)
+      return refusePublish(problem, topic: topicStart..<topics.count, options, client)
     }
     lastPublish = HTTPRequestPattern(head, fixedPathBytes: Router.topicsPath.utf8CodeUnitCount).map {
       RepeatablePublish(pattern: $0, headers: headers, options: options)
@@ -83,7 +83,7 @@ extension HTTPSession {
       } else {
         let topicStart = topics.count
         if let problem = decodeTopic(path, in: rest) {
-          refusePublish(problem, options, client)
+          refusePublish(problem, topic: topicStart..<topics.count, options, client)
           isValid = false
         }
         topic = topicStart..<topics.count
@@ -97,8 +97,9 @@ extension HTTPSession {
     return offset
   }
 
-  private func refusePublish(_ problem: Problem, _ options: ResponseOptions, _ client: Client) {
+  private func refusePublish(_ problem: Problem, topic: Range<Int>, _ options: ResponseOptions, _ client: Client) {
     edge.counters.publishErrors += 1
+    let problem = client.recorded(problem, topic: Bytes(copying: topics.bytes.extracting(topic)))
     respondWithProblem(client, reserveResponse(options), problem)
   }
 

@@ -70,6 +70,7 @@ extension HTTPSession {
   func headArrived(_ client: Client) {
     let edge = edge
     route = http.router.route(of: &head, headSpan)
+    if let proxy { findAddress(behind: proxy, client) }
     if client.isFromReserve, !route.traits.contains(.isHealthCheck) { return client.refuse(as: .http) }
     wasAccessEnforced = edge.isAccessEnforced
     if wasAccessEnforced { signIn(client) }
@@ -90,7 +91,11 @@ extension HTTPSession {
   /// ones.
   func rejectMalformedRequest(_ failure: HTTPDecodeError, _ client: Client) {
     edge.counters.protocolErrors += 1
-    let problem = Problem(Problem.Kind(rawValue: failure.status.rawValue) ?? .badRequest, "\(failure.explanation)")
+    // Without a valid head, the address is still that of the proxy's previous request.
+    if let proxy, bodyStarted == nil { client.address = proxy }
+    let problem = client.recorded(
+      Problem(Problem.Kind(rawValue: failure.status.rawValue) ?? .badRequest, "\(failure.explanation)"),
+      topic: bodyStarted == nil ? Bytes() : requestedTopic)
     if let publisher = bodyPublisher, !publisher.hasEnded {
       publisher.fail(problem)
       return finishPublishingBody(client)
@@ -135,7 +140,7 @@ extension HTTPSession {
 
   func requestArrived(_ client: Client, body: RawSpan) {
     let (options, problem) = examineRequest(client)
-    if let problem { return respondWithProblem(client, reserveResponse(options), problem) }
+    if let problem { return respondWithProblem(client, reserveResponse(options), record(problem, topic: requestedTopic, client)) }
     guard route.handler != nil else { return publish(client, options, body: body) }
     let body = Bytes(copying: body)
     guard !route.traits.contains(.isPipelined), !pendingResponses.isEmpty else { return dispatch(options, body: body, client) }
@@ -146,7 +151,7 @@ extension HTTPSession {
     let request = Request(self, route, options, body: body, client)
     // The response ends the pause.
     if !route.traits.contains(.isPipelined) { isPaused = true }
-    do throws(Problem) { try route.handler?(request) } catch { request.respond(error) }
+    do throws(Problem) { try route.handler?(request) } catch { request.respond(record(error, topic: requestedTopic, client)) }
     request.body = Bytes()
   }
 
@@ -245,7 +250,23 @@ extension HTTPSession {
     if inputHasEnded, pendingResponses.isEmpty, client.undecodedBytes == 0 { client.closesWhenSent = true }
   }
 
+  /// Every problem that a client gets is a refusal, except that something does not exist or that the node is not ready.
+  @discardableResult func record(_ problem: Problem, topic: @autoclosure () -> Bytes = Bytes(), _ client: Client) -> Problem {
+    let isAnswer = problem.kind == .notFound || problem.kind == .gone || route.traits.contains(.isPublic)
+    return isAnswer || problem.isRecorded ? problem : client.recorded(problem, topic: topic())
+  }
+
+  /// The topic in the path of the current request, which need not be valid; empty if there is none.
+  var requestedTopic: Bytes {
+    let start = Router.topicsPath.description.utf8
+    var topic = ByteBuffer()
+    guard headSpan.text(head.path).utf8.starts(with: start), PercentCoding.decode(head.path.dropFirst(start.count), in: headSpan, into: &topic)
+    else { return Bytes() }
+    return topic.freeze()
+  }
+
   func respondWithProblem(_ client: Client, _ sequence: UInt32, _ problem: Problem, as status: HTTPStatus? = nil) {
+    record(problem, client)
     sendResponse(client, sequence) { options, buffer in append(problem, as: status, options, into: &buffer) { _ in } }
   }
 

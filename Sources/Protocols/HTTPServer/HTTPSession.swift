@@ -17,6 +17,8 @@ final class HTTPSession {
   var bodyPublisher: BodyPublisher?
   /// The route, determined when the head is complete.
   var route: Route
+  /// The peer, if it is a trusted proxy.
+  var proxy: RemoteAddress?
   /// Whether the first bytes of the connection have been examined.
   var hasReceivedInput = false
   /// Whether the credentials in `head` were checked.

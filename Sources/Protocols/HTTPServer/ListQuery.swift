@@ -44,13 +44,16 @@ extension Problem {
 }
 
 extension JSONBuilder {
+  /// Writes a value for the parameter `after`.
+  public mutating func member(_ name: StaticString, pageKey: Bytes) {
+    var text = ByteBuffer()
+    pageKey.withUnsafeBytes { Base64.append(encoded: $0, into: &text) }
+    member(name, String(text.freeze().text.compactMap { $0 == "+" ? "-" : $0 == "/" ? "_" : $0 == "=" ? nil : $0 }))
+  }
+
   /// Follows the items of a list. `next` is the sort key after which the next page begins, and `missing` names what has not answered.
   public mutating func endList(next: Bytes?, missing: [String] = []) {
-    if let next {
-      var text = ByteBuffer()
-      next.withUnsafeBytes { Base64.append(encoded: $0, into: &text) }
-      member("next", String(text.freeze().text.compactMap { $0 == "+" ? "-" : $0 == "/" ? "_" : $0 == "=" ? nil : $0 }))
-    }
+    if let next { member("next", pageKey: next) }
     if !missing.isEmpty { array("missing") { json in for name in missing { json.member(nil, name) } } }
   }
 }

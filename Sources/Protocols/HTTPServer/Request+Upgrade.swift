@@ -4,9 +4,6 @@ internal import HTTP
 public import WebSocket
 
 extension Request {
-  /// All lines of `X-Forwarded-For`.
-  public var forwardedFor: String? { session.forwardedFor }
-
   /// Turns the connection into a WebSocket. `accept` learns whether the client has offered one of the `protocols`, and how it compresses.
   public func upgrade(
     protocols: [StaticString], allowsCompression: Bool, _ accept: (_ isOffered: Bool, DeflateAgreement?) throws(Problem) -> any ClientProtocol
@@ -33,6 +30,7 @@ extension Request {
       client.speak(next)
       next.handle(.started, client)
     case .failure(let error):
+      client.recordRefusal(.invalid, "\(error.reason)")
       let closing = ResponseOptions(connection: .close, origin: options.origin)
       client.write { buffer in
         http.append(Problem(.badRequest, "\(error.reason)"), as: HTTPStatus(rawValue: UInt16(error.status)), closing, into: &buffer) {
@@ -80,6 +78,7 @@ extension ClientCommands {
   public func closeForProtocolError(_ code: WebSocketCloseCode, _ reason: StaticString) {
     context.counters.protocolErrors += 1
     noteDisconnect(.protocolError)
+    recordRefusal(code == .messageTooBig ? .tooLarge : .invalid, "The client has violated the WebSocket protocol: \(reason).")
     closeWebSocket(code, reason)
   }
 }

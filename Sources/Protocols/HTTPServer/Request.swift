@@ -150,6 +150,7 @@ public final class Request {
   public func respond(json members: (inout JSONBuilder) -> Void) { respond(.ok, .object(members)) { $0.appendNoStoreField() } }
 
   public func respond(_ problem: Problem, fields: (inout ByteBuffer) -> Void = { _ in }) {
+    if session.pendingIndex(number) != nil { session.record(problem, client) }
     respond(raw: { session.append(problem, options, into: &$0, fields: fields) })
   }
 

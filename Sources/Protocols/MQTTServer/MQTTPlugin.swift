@@ -122,9 +122,7 @@ final class MQTTService {
       // The client must offer the subprotocol ([MQTT-6.0.0-3]).
       guard isOffered else { throw Problem(.badRequest, "This address supports only MQTT over WebSocket. Request the subprotocol mqtt.") }
       try request.refuseParametersOfWebSocket()
-      let session = MQTTSession(self, framing: MQTTFraming(maximumMessage: settings.channel.maximumPacketSize))
-      if edge.isAccessEnforced { session.pending.forwardedFor = request.forwardedFor }
-      return session
+      return MQTTSession(self, framing: MQTTFraming(maximumMessage: settings.channel.maximumPacketSize))
     }
   }
 

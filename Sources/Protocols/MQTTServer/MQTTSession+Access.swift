@@ -14,16 +14,16 @@ extension MQTTSession {
 
   /// Continues with the connection if the client may connect. A client that sends neither a password nor a certificate signs in as nobody.
   func signIn(_ connect: MQTTConnect, _ client: Client) {
-    let forwardedFor = pending.forwardedFor.take()
     guard edge.isAccessEnforced else { return mqtt.sessions.openSession(self, connect, client) }
     guard let credentials = credentials(connect, client) else {
       guard client.access.permissions != .nothing else {
+        client.recordRefusal(.credentials, "The client has sent no password, token or certificate.")
         return mqtt.sessions.rejectConnect(self, client, .notAuthorized, "Sign in with a user name and a password, or with a token as the password.")
       }
       return mqtt.sessions.openSession(self, connect, client)
     }
     pending.signIn = .connect(connect)
-    if let result = client.signIn(with: credentials, forwardedFor: forwardedFor) {
+    if let result = client.signIn(with: credentials) {
       signedIn(result, client)
     }
   }

@@ -219,6 +219,8 @@ extension MQTTSession {
     case .release(let identifier): persistence?.release(identifier)
     case .resend(let token, _, _): persistence?.redeliveries.append(MQTTRedelivery(token: token, wasSent: true))
     case .dropped(let reason, let text): mqtt.reportDropped(of: self, reason, text)
+    case .refused(let reason, let text, let topic, let identifier):
+      client.recordRefusal(reason == .packetTooLarge ? .tooLarge : .invalid, "\(text)", topic: topic, name: identifier)
     case .refusedConnect(let identifier, let reason, let text): mqtt.reportRefusedConnect(of: identifier, reason, text)
     // The will is sent to the shard when the session is closed. The client may have lost the permission since it has connected.
     case .will(let will, _): pending.isWillDue = client.allows(.publish, will.topic)
@@ -227,13 +229,10 @@ extension MQTTSession {
   }
 
   func accept(_ connect: MQTTConnect, _ client: Client) {
-    if edge.isDraining {
-      return withChannel(client) {
-        $0.refuse(.serverUnavailable, "This node is draining. Connect to another node.", at: edge.now, into: &$1)
-      }
-    }
-    if edge.settings.isForming {
-      return withChannel(client) { $0.refuse(.serverUnavailable, "This node is not part of a cluster yet.", at: edge.now, into: &$1) }
+    if edge.isDraining || edge.settings.isForming {
+      let text = edge.isDraining ? "This node is draining. Connect to another node." : "This node is not part of a cluster yet."
+      client.recordRefusal(.unavailable, text)
+      return withChannel(client) { $0.refuse(.serverUnavailable, text, at: edge.now, into: &$1) }
     }
     signIn(connect, client)
   }

@@ -19,6 +19,18 @@ extension MQTTService {
       client)
   }
 
+  /// Counts and records the result of `refusal`.
+  func countRefusedMessage(_ reason: MQTTReasonCode, _ text: String, topic: Bytes, _ client: Client) {
+    edge.counters.publishErrors += 1
+    switch reason {
+    // The edge has recorded it.
+    case .notAuthorized: break
+    case .topicNameInvalid: client.recordRefusal(.forbidden, text, topic: topic)
+    case .quotaExceeded: client.recordRefusal(.tooLarge, text, topic: topic)
+    default: client.recordRefusal(.invalid, text, topic: topic)
+    }
+  }
+
   func setFlags(_ draft: inout RecordDraft, isRetained: Bool, _ payload: Bytes, _ contentType: Bytes?) {
     // An empty retained message clears the topic's current value ([MQTT-3.3.1-6]).
     if isRetained { draft.flags.insert(payload.isEmpty ? .clear : .retain) }
@@ -54,7 +66,7 @@ extension MQTTService {
       return (.topicNameInvalid, "Topics that begin with '$' are reserved for the system. Publish to another topic.")
     }
     guard client.allows(.publish, topic) else {
-      _ = client.accessProblem("You may not publish to this topic.")
+      _ = client.accessProblem("You may not publish to this topic.", topic: topic)
       return (.notAuthorized, "You may not publish to this topic.")
     }
     if payload.count > edge.settings.maximumMessage {
@@ -102,7 +114,7 @@ extension MQTTSession {
     if request.topic.isEqual(to: Self.tokenTopic) { return renew(request.payload, .publish(request.ticket), client) }
     let facts = MQTTRecordFields(request.userProperties)
     if let (reason, text) = mqtt.refusal(of: request, facts, client) {
-      edge.counters.publishErrors += 1
+      mqtt.countRefusedMessage(reason, text, topic: request.topic, client)
       return completePublish(request.ticket, .refused(reason, text), client)
     }
     countPublish(client)

@@ -36,6 +36,7 @@ extension MQTTSession: Subscriber {
     switch mqtt.startCursor(of: request).flatMap({ cursor in mqtt.wantsPositions(request).map { (cursor, $0) } }) {
     case .success(let found): (cursor, wantsPositions) = found
     case .failure(let text):
+      client.recordRefusal(.invalid, text.description, topic: request.subscriptions.first?.filter ?? Bytes())
       // The request is rejected before anything changes, so existing subscriptions continue.
       let codes = request.subscriptions.map { _ in MQTTReasonCode.implementationSpecificError }
       return withChannel(client) { $0.subscribed(request.ticket, codes, text.description, at: edge.now, into: &$1) }
@@ -49,7 +50,7 @@ extension MQTTSession: Subscriber {
     var groups: [SharedGroup] = []
     for subscription in request.subscriptions {
       if let share = mqtt.groups.joinGroup(self, subscription, request.identifier, client) {
-        codes.append(share.code)
+        codes.append(share.code == .quotaExceeded ? refuse(oneMore: subscription.filter, client) : share.code)
         if let group = share.group { groups.append(group) }
         continue
       }
@@ -62,7 +63,7 @@ extension MQTTSession: Subscriber {
       let wantsValues = subscription.retainHandling == .always || (subscription.retainHandling == .ifNew && known == nil)
       let refusal: MQTTReasonCode? =
         if known == nil, !mqtt.sessions.hasRoom(self, for: filter.bytes) {
-          .quotaExceeded
+          refuse(oneMore: filter.bytes, client)
         } else if filter.isSysFilter {
           refusal(ofSysFilter: filter, client)
         } else {
@@ -93,7 +94,12 @@ extension MQTTSession: Subscriber {
 
   private func refusal(ofSysFilter filter: Filter, _ client: Client) -> MQTTReasonCode? {
     guard client.refusal(of: [filter]) == nil else { return .notAuthorized }
-    return subscriptions[filter] == nil && subscriptions.totals.sysFilters >= Self.maximumSysFilters ? .quotaExceeded : nil
+    return subscriptions[filter] == nil && subscriptions.totals.sysFilters >= Self.maximumSysFilters ? refuse(oneMore: filter.bytes, client) : nil
+  }
+
+  private func refuse(oneMore filter: Bytes, _ client: Client) -> MQTTReasonCode {
+    client.recordRefusal(.limit, "The session has no room for this subscription.", topic: filter)
+    return .quotaExceeded
   }
 
   func unsubscribe(_ request: MQTTUnsubscribeRequest, _ client: Client) {

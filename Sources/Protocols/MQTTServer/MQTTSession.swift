@@ -78,8 +78,6 @@ final class MQTTSession {
   /// What the client waits for, and what else an idle client does not have.
   struct Pending: UsuallyUnused {
     var signIn: PendingSignIn?
-    /// `X-Forwarded-For` of the request that has opened the WebSocket, until CONNECT arrives.
-    var forwardedFor: String?
     var subscribes: [PendingSubscribe] = []
     /// When to repeat a failed read.
     var readRetryAt: Instant?
@@ -96,7 +94,7 @@ final class MQTTSession {
 
     var isUnused: Bool {
       signIn == nil && subscribes.isEmpty && readRetryAt == nil && backlog.isEmpty && dropped == nil && lingering == 0 && !isWillDue
-        && closesAt == nil && forwardedFor == nil
+        && closesAt == nil
     }
   }
 

@@ -38,6 +38,7 @@ extension RedisSession {
     guard !hasEnded, mustSignIn(client), signIn.request == nil else { return !hasEnded }
     let left = signIn.deadline - redis.edge.now
     if left <= .zero {
+      client.recordRefusal(.credentials, "The client has not signed in in time.")
       end(with: RedisError(code: "NOAUTH", "Authentication required."), client)
     } else if !isTimerSet {
       client.setTimer(after: left)
@@ -51,6 +52,7 @@ extension RedisSession {
     signIn.hasStarted = true
     if edge.isDraining || edge.settings.isForming {
       let reason = edge.isDraining ? "This node is draining. Connect to another node." : "This node is not part of a cluster yet."
+      client.recordRefusal(.unavailable, reason)
       end(with: RedisError(code: "LOADING", reason), client)
     } else if edge.isAccessEnforced, let certificate = client.socketCredentials {
       check(certificate, for: .certificate, client)

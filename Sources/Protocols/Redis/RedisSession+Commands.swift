@@ -40,6 +40,7 @@ extension RedisSession {
     case "post", "host:":
       // A web page can make a browser send a request to this address. The lines of its body must not run as commands.
       redis.edge.counters.protocolErrors += 1
+      client.recordRefusal(.invalid, "The client has sent an HTTP request to the address for Redis.")
       client.close()
     case "get" where request.count == 2 && request.text(1) == "__Booksleeve_TieBreak":
       // StackExchange.Redis reads this key to choose among masters.

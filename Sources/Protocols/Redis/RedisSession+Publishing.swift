@@ -36,12 +36,12 @@ extension RedisSession: CountReceiver {
   /// Returns false if the message must wait.
   func publish(_ request: RedisRequest, sharded: Bool, _ client: Client) -> Bool {
     let (channel, payload) = (request[1], request[2])
-    guard channel.count <= Topic.maximumLength else { return refusePublish(.longChannel, client) }
+    guard channel.count <= Topic.maximumLength else { return refuse(tooLarge: .longChannel, channel, client) }
     guard payload.count <= redis.maximumMessage else {
-      return refusePublish(RedisError("A message can have at most \(redis.maximumMessage) bytes."), client)
+      return refuse(tooLarge: RedisError("A message can have at most \(redis.maximumMessage) bytes."), channel, client)
     }
     return ChannelName.withTopic(of: channel, sharded: sharded) { topic in
-      topic.count <= Topic.maximumLength ? publish(payload, to: topic, client) : refusePublish(.longChannel, client)
+      topic.count <= Topic.maximumLength ? publish(payload, to: topic, client) : refuse(tooLarge: .longChannel, channel, client)
     }
   }
 
@@ -66,6 +66,11 @@ extension RedisSession: CountReceiver {
     (publishes.shard, publishes.areStored) = (shard, isStored)
     if publishes.exceedsLimits() { pause = .room }
     return true
+  }
+
+  private func refuse(tooLarge error: RedisError, _ channel: UnsafeRawBufferPointer, _ client: Client) -> Bool {
+    client.recordRefusal(.tooLarge, error.text, topic: Bytes(copying: channel))
+    return refusePublish(error, client)
   }
 
   private func refusePublish(_ error: RedisError, _ client: Client) -> Bool {

@@ -62,6 +62,9 @@ extension RedisSession: Subscriber {
     do throws(RedisError) {
       var wanted: [Result<CountedSubscription, RedisError>] = []
       for index in step { wanted.append(Result { () throws(RedisError) in try Self.subscription(kind, request[index]) }) }
+      for case (let index, .failure(let error)) in zip(step, wanted) where isAdding {
+        client.recordRefusal(.invalid, error.text, topic: Bytes(copying: request[index]))
+      }
       // As in Redis, one name without a grant refuses the others too.
       for each in wanted where isAdding { if let problem = client.refusal(of: [try each.get().filter]) { throw RedisError(problem) } }
       for (index, each) in zip(step, wanted) {
@@ -101,9 +104,10 @@ extension RedisSession: Subscriber {
 
   private func add(_ subscription: CountedSubscription, _ change: SubscriptionChange, _ client: Client) throws(RedisError) {
     if case .pattern = subscription, subscriptions.patterns.count >= RedisLimits.patterns {
-      throw RedisError("A connection can have at most \(RedisLimits.patterns) patterns.")
+      let problem = Problem(.tooManyRequests, "A connection can have at most \(RedisLimits.patterns) patterns.")
+      throw RedisError(client.recorded(problem, topic: subscription.filter.bytes))
     }
-    if let problem = redis.counts.add(subscription, client) { throw RedisError(problem) }
+    if let problem = redis.counts.add(subscription, client) { throw RedisError(client.recorded(problem, topic: subscription.filter.bytes)) }
     let filter = subscription.filter
     // A filter that the client has already is added again. Its start tells a client that is behind where the new subscription begins.
     if !change.filters.contains(filter) {

@@ -95,6 +95,7 @@ final class RedisSession: ClientProtocol {
       if finishEarlierCommands(client) {
         redis.edge.counters.protocolErrors += 1
         client.noteDisconnect(.protocolError)
+        client.recordRefusal(.invalid, "Protocol error: \(error.text)")
         end(with: RedisError("Protocol error: \(error.text)"), client)
       }
       return false
@@ -119,6 +120,7 @@ final class RedisSession: ClientProtocol {
       guard let command else { return try runUnknownCommand(request, client) }
       return try run(command, request, client)
     } catch {
+      client.recordRefusal(mustSignIn ? .credentials : .invalid, error.text)
       reply(client) { $0.append(error: error) }
       return true
     }

@@ -36,12 +36,12 @@ extension WebSocketSession {
     switch result {
     case .accepted(let access):
       if let reason = client.use(access) {
-        return sendError(client, OperationError(code: "too-many-connections", detail: reason), reference: reference)
+        return sendError(client, OperationError(code: "too-many-connections", detail: reason, refusal: nil), reference: reference)
       }
       confirmSignIn(reference, client)
       client.enforceAccess()
-    case .refused(let reason): sendError(client, OperationError(code: "unauthorized", detail: reason), reference: reference)
-    case .unavailable(let reason): sendError(client, OperationError(code: "unavailable", detail: reason), reference: reference)
+    case .refused(let reason): sendError(client, OperationError(code: "unauthorized", detail: reason, refusal: nil), reference: reference)
+    case .unavailable(let reason): sendError(client, OperationError(code: "unavailable", detail: reason, refusal: nil), reference: reference)
     }
   }
 
@@ -54,7 +54,7 @@ extension WebSocketSession {
 
   func accessEnded(_ end: AccessEnd, _ client: Client) {
     if end == .disconnected { return client.closeWebSocket(.policyViolation, "an administrator has ended this connection") }
-    sendError(client, OperationError(code: "unauthorized", detail: end.explanation))
+    sendError(client, OperationError(code: "unauthorized", detail: end.explanation, refusal: nil))
     client.closeWebSocket(.policyViolation, "access has ended")
   }
 }

@@ -117,6 +117,7 @@ extension WebSocketSession: ClientProtocol {
   func send(_ notice: Notice, _ client: Client) { send(notice.name, client) { $0.members(of: notice.object) } }
 
   func sendError(_ client: Client, _ error: OperationError, id: Bytes? = nil, reference: Bytes? = nil) {
+    if let reason = error.refusal { client.recordRefusal(reason, error.detail) }
     send("error", id: id, reference: reference, client) { json in
       json.member("code", error.code.description)
       json.member("detail", error.detail)

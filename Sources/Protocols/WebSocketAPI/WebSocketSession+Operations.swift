@@ -86,7 +86,7 @@ extension WebSocketSession {
 
   func publish(_ event: EventDraft, _ reference: Bytes?, _ client: Client) {
     guard pending.publishes.count < WebSocketLimits.pendingPublishes else {
-      return sendError(client, OperationError(code: "overloaded", detail: "Too many publishes are pending."), reference: reference)
+      return sendError(client, OperationError(code: "overloaded", detail: "Too many publishes are pending.", refusal: .limit), reference: reference)
     }
     let number = edge.requestNumbers.next()
     if let problem = event.publish(by: client, as: number) {
@@ -143,8 +143,8 @@ extension WebSocketSession {
     let bindings = client.subscriptions.cursors.filter { name != nil || $0.subscriptionID == id?.text }.compactMap(\.storedCursor?.name)
     // The subscription keeps its consumer if the client continues with a token of another owner.
     let bound = bindings.first { name == nil || Owner.unqualify(Bytes($0)).text == name }
-    func refuse(_ code: StaticString, _ detail: String) {
-      sendError(client, OperationError(code: code, detail: detail), id: id, reference: reference)
+    func refuse(_ code: StaticString, _ detail: String, as reason: RefusalReason = .invalid) {
+      sendError(client, OperationError(code: code, detail: detail, refusal: reason), id: id, reference: reference)
     }
     guard let stored = bound ?? name.flatMap({ ReadParameters.isConsumerName($0) ? $0 : nil }), let parsedCursor,
       service.consumers.isFromThisCluster(parsedCursor)
@@ -154,10 +154,10 @@ extension WebSocketSession {
     }
     // Other consumers can have topics that the client may not read.
     guard !edge.isAccessEnforced || bound != nil else {
-      return refuse("forbidden", "You can acknowledge only for consumers that you read as on this connection.")
+      return refuse("forbidden", "You can acknowledge only for consumers that you read as on this connection.", as: .forbidden)
     }
     guard pending.acknowledgements < WebSocketLimits.pendingAcknowledgements else {
-      return refuse("overloaded", "Too many acknowledgements are pending.")
+      return refuse("overloaded", "Too many acknowledgements are pending.", as: .limit)
     }
     pending.acknowledgements += 1
     service.consumers.request(.acknowledge(name: stored, cursor: parsedCursor, reset: false), named: stored, client) { [self] result in

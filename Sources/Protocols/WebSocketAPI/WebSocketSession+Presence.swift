@@ -38,7 +38,9 @@ extension WebSocketSession {
     }
     let name = options.name(of: client) ?? Bytes()
     service.presence.apply(options, client) { [self] refusal in
-      if let refusal { return sendError(client, OperationError(code: "presence-full", detail: refusal), id: id, reference: reference) }
+      if let refusal {
+        return sendError(client, OperationError(code: "presence-full", detail: refusal, refusal: .limit), id: id, reference: reference)
+      }
       send("entered", id: id, reference: reference, client) { json in
         json.member("topic", text: topic.bytes)
         json.member("member", text: name)

@@ -81,9 +81,9 @@ extension WebSocketSession: Subscriber {
   private func send(_ refusal: SubscriptionRefusal, _ id: Bytes, _ client: Client) {
     let error =
       switch refusal {
-      case .forbidden(let problem): OperationError(code: "forbidden", detail: problem.detail)
+      case .forbidden(let problem): OperationError(code: "forbidden", detail: problem.detail, refusal: nil)
       case .nameInUse: OperationError(code: "id-in-use", detail: "This 'id' is already in use. Unsubscribe it first.")
-      case .tooMany(let problem): OperationError(code: "too-many", detail: problem.detail)
+      case .tooMany(let problem): OperationError(code: "too-many", detail: problem.detail, refusal: nil)
       }
     sendError(client, error, id: id)
   }

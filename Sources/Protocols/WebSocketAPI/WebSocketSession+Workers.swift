@@ -58,7 +58,7 @@ extension WebSocketSession {
     if worker.acknowledge(position) { return }
     // The lease has ended, so another member may have the message.
     guard pending.acknowledgements < WebSocketLimits.pendingAcknowledgements else {
-      return refuse(OperationError(code: "overloaded", detail: "Too many acknowledgements are pending."))
+      return refuse(OperationError(code: "overloaded", detail: "Too many acknowledgements are pending.", refusal: .limit))
     }
     pending.acknowledgements += 1
     service.groups.acknowledge([position], of: worker.name, client) { [self] result in

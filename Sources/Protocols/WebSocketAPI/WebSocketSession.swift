@@ -99,6 +99,8 @@ struct OperationError {
   var detail: String
   /// Only for publishes.
   var outcome: PublishOutcome?
+  /// What it is recorded as; nil if the edge has done that, or if nothing was refused.
+  var refusal: RefusalReason? = .invalid
 }
 
 extension OperationError {
@@ -106,5 +108,6 @@ extension OperationError {
   init(_ problem: Problem, fallback: StaticString = "bad-request") {
     let isForbidden = problem.kind == .forbidden || problem.kind == .unauthorized
     self.init(code: problem.cause?.code ?? (isForbidden ? "forbidden" : fallback), detail: problem.detail, outcome: problem.outcome)
+    refusal = problem.isRecorded ? nil : RefusalReason(problem)
   }
 }

@@ -33,9 +33,6 @@ extension FileDescriptor {
     SystemCalls.send(self, parts, count)
   }
 
-  /// The address of the peer; nil if the connection has ended.
-  public var peerAddress: SocketAddress? { SystemCalls.peerAddress(of: self) }
-
   /// The number of sent bytes that the peer has not acknowledged yet.
   public var unacknowledgedBytes: Int { SystemCalls.unacknowledgedBytes(self) }
 

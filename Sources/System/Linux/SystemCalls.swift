@@ -214,15 +214,6 @@ enum SystemCalls {
     return SocketAddress(storage)
   }
 
-  static func peerAddress(of descriptor: FileDescriptor) -> SocketAddress? {
-    var storage = sockaddr_storage()
-    var length = socklen_t(MemoryLayout<sockaddr_storage>.size)
-    let result = withUnsafeMutableBytes(of: &storage) { bytes in
-      getpeername(descriptor.rawValue, bytes.baseAddress?.assumingMemoryBound(to: sockaddr.self), &length)
-    }
-    return result == 0 ? SocketAddress(storage) : nil
-  }
-
   /// Returns the descriptor of the connection, or a negative error number.
   static func accept(_ listener: FileDescriptor, peer storage: inout sockaddr_storage) -> Int32 {
     var length = socklen_t(MemoryLayout<sockaddr_storage>.size)

@@ -30,11 +30,13 @@ final class LinuxClientSockets: ClientSockets {
     } catch { return false }
   }
 
-  func peer(of socket: FileDescriptor) -> SocketAddress? { socket.peerAddress }
-
   func receive(from socket: FileDescriptor, into target: UnsafeMutableRawBufferPointer) -> ClientInput {
     if let secureSockets, secureSockets.contains(socket) { return secureSockets.receive(from: socket, into: target) }
-    return switch socket.receive(into: target.baseAddress.unsafelyUnwrapped, count: target.count) {
+    return receiveUnencrypted(from: socket, into: target)
+  }
+
+  @inline(__always) func receiveUnencrypted(from socket: FileDescriptor, into target: UnsafeMutableRawBufferPointer) -> ClientInput {
+    switch socket.receive(into: target.baseAddress.unsafelyUnwrapped, count: target.count) {
     // A short read means that the socket is empty.
     case .bytes(let count): .bytes(count, mayHaveMore: count == target.count)
     case .wouldBlock: .wouldBlock
@@ -85,6 +87,7 @@ extension LinuxClientSockets: ClientEncryption {
 
   func isEncrypted(_ socket: FileDescriptor) -> Bool { secureSockets?.contains(socket) ?? false }
   func applicationProtocol(of socket: FileDescriptor) -> String? { secureSockets?.applicationProtocol(of: socket) }
+  func handshakeFailure(of socket: FileDescriptor) -> String? { secureSockets?.handshakeFailure(of: socket) }
 
   func credentials(of socket: FileDescriptor) -> Credentials? {
     guard let certificate = secureSockets?.clientCertificate(of: socket), let name = certificate.name else { return nil }

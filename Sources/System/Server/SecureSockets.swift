@@ -29,6 +29,7 @@ final class SecureSockets {
     var isFinished = false
     /// Set when the edge has closed the connection while `unsent` was not empty.
     var closesAt: Instant?
+    var hasBegunHandshake = false
     var hasFailed = false
     /// The client sends nothing more.
     var hasEnded = false
@@ -40,6 +41,8 @@ final class SecureSockets {
   private var sessions: [Session?] = []
   /// Connections with unsent bytes.
   private var waiting: [PollToken: FileDescriptor] = [:]
+  /// Why handshakes have failed, until their sockets are closed.
+  private var handshakeFailures: [FileDescriptor: String] = [:]
   private let records = TLSRecords()
   private let received = UnsafeMutableRawBufferPointer.allocate(byteCount: SecureSockets.receiveSize, alignment: 64)
   private let gathered = UnsafeMutableRawBufferPointer.allocate(byteCount: SecureSockets.bytesPerSend, alignment: 64)
@@ -73,6 +76,11 @@ final class SecureSockets {
   func clientCertificate(of socket: FileDescriptor) -> ClientCertificate? { session(of: socket)?.connection.clientCertificate }
 
   func applicationProtocol(of socket: FileDescriptor) -> String? { session(of: socket)?.connection.applicationProtocol }
+
+  func handshakeFailure(of socket: FileDescriptor) -> String? {
+    guard let session = session(of: socket), session.hasBegunHandshake, !session.connection.isEstablished else { return nil }
+    return handshakeFailures[socket] ?? "The client has not finished the TLS handshake. It may not trust the node's certificate."
+  }
 
   // MARK: Receiving
 
@@ -117,10 +125,13 @@ final class SecureSockets {
     let wasEstablished = session.connection.isEstablished
     let (count, end) = session.connection.receive(bytes, into: target)
     if !wasEstablished {
+      session.hasBegunHandshake = true
       if session.connection.isEstablished {
         counts.countHandshake(session.connection.isResumed ? .resumed : .complete)
-      } else if case .failed = end {
+      } else if case .failed(let error) = end {
         counts.countHandshake(.failed)
+        let names = session.connection.refusedCertificate.map { " It is for '\($0.subject)', and was issued by '\($0.issuer)'." } ?? ""
+        handshakeFailures[socket] = "The TLS handshake has failed: \(error).\(names)"
       }
     }
     // The handshake, and the alert that explains an error to the client.
@@ -234,6 +245,7 @@ final class SecureSockets {
   private func remove(_ socket: FileDescriptor) -> FileDescriptor {
     if let session = session(of: socket) { waiting[session.token] = nil }
     sessions[Int(socket.rawValue)] = nil
+    if !handshakeFailures.isEmpty { handshakeFailures[socket] = nil }
     return socket
   }
 

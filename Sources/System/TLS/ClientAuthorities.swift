@@ -44,7 +44,7 @@ public struct ClientCertificate: Hashable, Sendable {
     expiresAt = TLSCertificate.time(X509_get0_notAfter(certificate))
   }
 
-  private static func commonName(_ subject: OpaquePointer?) -> String? {
+  static func commonName(_ subject: OpaquePointer?) -> String? {
     let index = X509_NAME_get_index_by_NID(subject, NID_commonName, -1)
     guard index >= 0, X509_NAME_get_index_by_NID(subject, NID_commonName, index) < 0 else { return nil }
     var text: UnsafeMutablePointer<UInt8>?

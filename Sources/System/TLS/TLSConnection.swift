@@ -130,6 +130,16 @@ public final class TLSConnection {
     ERR_clear_error()
   }
 
+  /// The common names in the peer's certificate, if the handshake has failed because of it. Anybody can have written them.
+  public var refusedCertificate: (subject: String, issuer: String)? {
+    guard failureReason == SSL_R_CERTIFICATE_VERIFY_FAILED, let chain = SSL_get0_verified_chain(handle),
+      let certificate = OpaquePointer(OPENSSL_sk_value(chain, 0))
+    else { return nil }
+    return (
+      ClientCertificate.commonName(X509_get_subject_name(certificate)) ?? "", ClientCertificate.commonName(X509_get_issuer_name(certificate)) ?? ""
+    )
+  }
+
   private func failToSend() -> Bool {
     _ = fail()
     return false

@@ -45,6 +45,9 @@ ALERTS = {
         10, {f'tidings_reactor_working_seconds_total{{{NODE},reactor="0"}}': "0+58x20"}, {f'tidings_reactor_working_seconds_total{{{NODE},reactor="0"}}': "0+30x20"}),
     "TidingsConnectionsRefused": (
         5, {f"tidings_connections_refused_total{{{NODE}}}": "0+1x9"}, {f"tidings_connections_refused_total{{{NODE}}}": "9x9", f"tidings_accept_pauses_total{{{NODE}}}": "9x9"}),
+    "TidingsRefusals": (
+        20, {f'tidings_refusals_total{{{NODE},reason="tls"}}': "0+90x30"},
+        {f'tidings_refusals_total{{{NODE},reason="{reason}"}}': "0+45x30" for reason in ("tls", "limit")}),
     "TidingsDiskBehind": (5, {f"tidings_journal_pending_bytes{{{SHARD}}}": "100000001x9"}, {f"tidings_journal_pending_bytes{{{SHARD}}}": "1000x9"}),
     "TidingsReadersBehind": (
         15, {f"tidings_readers_behind{{{NODE}}}": "20x20", f'tidings_connections{{{NODE},transport="sse"}}': "100x20"},

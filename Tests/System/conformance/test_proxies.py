@@ -7,7 +7,7 @@ import unittest
 
 from harness.cluster import Cluster
 from harness.mqtt_publisher import MQTTPublisher, MQTTOverWebSocket
-from harness.node import free_port
+from harness.node import free_port, until
 from harness.sse import HTTPStream
 from harness.websocket import WebSocket
 from harness.workload import Workload
@@ -37,10 +37,11 @@ class ProxyTests:
         for edge in cls.cluster.edges:
             edge.mqtt = free_port()
             edge.options += ("--mqtt", f"127.0.0.1:{edge.mqtt}", "--heartbeat", "1s", "--drain-window", "2s")
+            edge.options += ("--trusted-proxies", "127.0.0.1", "--proxy-protocol", "mqtt")
         cls.cluster.start()
         cls.proxy = cls.kind(cls.cluster.edges)
         cls.addClassCleanup(cls.proxy.stop)
-        cls.proxy.start()
+        cls.proxy.send_proxy_protocol().start()
 
     def assert_immediate(self, began):
         self.assertLess(time.monotonic() - began, IMMEDIATE, f"{self.proxy.file} delays data")
@@ -107,6 +108,19 @@ class ProxyTests:
         yield MQTTOverWebSocket(self.proxy.port, f"{name}-socket")
         if self.proxy.has_mqtt_over_tcp:
             yield mqtt.Client(self.proxy.mqtt, f"{name}-tcp")
+
+    def test_address(self):
+        """The node sees the address of the client, not that of the proxy or one that the client claims"""
+        sent = {self.proxy.port: b"POST /v1/topics/$where HTTP/1.1\r\nHost: localhost\r\nX-Forwarded-For: 192.0.2.1\r\nContent-Length: 0\r\n\r\n"}
+        if self.proxy.has_mqtt_over_tcp:
+            sent[self.proxy.mqtt] = mqtt.connect("where") + mqtt.publish("$where", qos=1, mid=1)
+        for port, data in sent.items():
+            line = socket.create_connection(("127.0.0.1", port), 5, ("127.0.0.2", 0))
+            self.addCleanup(line.close)
+            line.sendall(data)
+        refusals = lambda: self.proxy.json("/v1/refusals?search=$where")["items"]
+        until(lambda: len(refusals()) == len(sent), 5, "the refusals")
+        self.assertEqual({item["address"].split(":")[0] for item in refusals()}, {"127.0.0.2"})
 
     def test_mqtt(self):
         """MQTT works over WebSocket, and over TCP if the proxy supports it"""

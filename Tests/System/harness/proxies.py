@@ -53,6 +53,11 @@ class Proxy:
         self.path.write_text(text.replace("http {", f"http {{ client_body_timeout {seconds}s;"))
         return self
 
+    def send_proxy_protocol(self):
+        """Turns on the line that the file has for it. Call it before the start."""
+        self.path.write_text(re.sub(r"# (proxy_protocol on;|default-server send-proxy-v2)", r"\1", self.path.read_text()))
+        return self
+
     @property
     def address(self):
         return f"{self.host}:{self.port}"

@@ -215,6 +215,13 @@ TABLE = [
         "list all groups", "list all topics", "see the tree of topics", "see the last hour")),
     ("show a consumer", REQUESTS, "admin", request("GET", "/v1/consumers/{name}?owner=user:observer")),
     ("delete a consumer", REQUESTS, "admin", request("DELETE", "/v1/consumers/{name}?owner=user:observer")),
+    ("list refusals", REQUESTS, "admin", request("GET", "/v1/refusals?limit=1")),
+    ("list traces", REQUESTS, "admin", request("GET", "/v1/traces")),
+    ("start a trace", REQUESTS, "admin", request("POST", "/v1/traces", allowed=400)),
+    ("read a trace", REQUESTS, "admin", request("GET", "/v1/traces/0", allowed=404)),
+    ("delete a trace", REQUESTS, "admin", request("DELETE", "/v1/traces/0", allowed=404)),
+    *((operation, (*EVENTS, WEBSOCKET, *MQTT), None, ONLY_HTTP) for operation in (
+        "list refusals", "list traces", "start a trace", "read a trace", "delete a trace")),
     ("list what clients own", REQUESTS, "admin", request("GET", "/v1/owned?kind=sessions")),
     ("remove what clients own", REQUESTS, "admin", request("DELETE", "/v1/owned?kind=keys&owner=user:nobody")),
     ("list clients", REQUESTS, "admin", request("GET", "/v1/clients")),

@@ -49,7 +49,6 @@ extension SimulatedConnections: ClientSockets {
     return all.isEmpty ? .bytes(0) : send(all.readPointer, count: all.count, to: socket)
   }
 
-  func peer(of socket: FileDescriptor) -> SocketAddress? { self[socket].peerAddress }
   func finishSending(_ socket: FileDescriptor) { self[socket].finishSending() }
   func unacknowledgedBytes(of socket: FileDescriptor) -> Int { self[socket].unacknowledgedBytes }
   func close(_ socket: FileDescriptor, discardsOutput: Bool) { self[socket].close(discardsOutput: discardsOutput) }

@@ -69,7 +69,7 @@ extension SimulatedCluster {
     return items
   }
 
-  private static func page(_ body: Bytes) throws(CheckError) -> (items: [[String: String]], next: String?) {
+  static func page(_ body: Bytes) throws(CheckError) -> (items: [[String: String]], next: String?) {
     let page = try ReceivedJSON.members(of: body)
     return (try ReceivedJSON.elements(of: page["items"] ?? "").map(ReceivedJSON.members), page["next"])
   }

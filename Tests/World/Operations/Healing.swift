@@ -43,6 +43,7 @@ extension SimulatedCluster {
     try ticker?.checkLastMessages(self)
     try outcasts?.checkAllAreOut(self)
     if plan.managesClients { try checkClientList() }
+    if plan.managesClients { try checkRefusalsAndTrace() }
     try checkNothingIsLost()
   }
 

@@ -238,9 +238,11 @@ struct RoutedBatch {
     } while !answeredEarly.isEmpty && answeredEarly.remove(firstOpen) != nil
   }
 
-  private func hasOwnKey(_ entry: Int) -> Bool {
-    let position = batch.entries[firstOpen..<entry].reduce(firstPosition) { $0 + $1.length }
-    return EdgeKey.isEdgeKey(RecordView(trusting: batch.records.readPointer + position).messageKey)
+  private func hasOwnKey(_ entry: Int) -> Bool { EdgeKey.isEdgeKey(record(entry).messageKey) }
+
+  /// The record of an unanswered entry.
+  func record(_ entry: Int) -> RecordView {
+    RecordView(trusting: batch.records.readPointer + batch.entries[firstOpen..<entry].reduce(firstPosition) { $0 + $1.length })
   }
 
   /// Refuses all unanswered entries.

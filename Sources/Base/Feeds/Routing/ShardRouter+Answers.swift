@@ -83,6 +83,9 @@ extension ShardRouter {
         later = refusal
         continue
       }
+      if case .refused = result.outcome, result.ticket.owner.connectionSlot != nil {
+        output.refusedTopics[result.ticket] = Bytes(copying: routes[index].publishes[batch].record(entry).topic)
+      }
       if let answer = routes[index].publishes[batch].complete(entry, result) { answers.append(answer) }
       isDone = true
     }

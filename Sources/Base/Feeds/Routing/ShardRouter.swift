@@ -206,6 +206,8 @@ public struct RouterOutput {
   public var sends: [RoutedSend] = []
   /// To the edge, in this order.
   public var replies: [ShardReply] = []
+  /// The topics of the messages of clients that `replies` refuses for a reason of the shard. The edge removes them.
+  public var refusedTopics: [Ticket: Bytes] = [:]
 
   public init() {}
 

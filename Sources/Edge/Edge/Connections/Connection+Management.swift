@@ -32,11 +32,6 @@ extension Connection {
     if acceptsProtocol { closeWhenSent() }
   }
 
-  var addressText: String? {
-    let source = edge.sockets.source(of: socket, forwardedFor: nil)
-    return source.text == ClientSource.unknown.text ? nil : source.text
-  }
-
   func subscribedFilters(atMost limit: Int) -> (count: Int, filters: [Filter]) {
     // An own audience can have very many filters, which must not be copied.
     if let own = ownAudience?.own {

@@ -96,7 +96,7 @@ extension Connection: ClientCommands {
   }
 
   func refuse(as listener: ListenerProtocol) {
-    edge.refuse(socket, as: listener)
+    edge.refuse(socket, from: address, as: listener)
     close()
   }
 }

@@ -5,30 +5,37 @@ public import EdgeKit
 extension EdgeReactor {
   // MARK: Accepting
 
-  /// Accepts the socket of a client that connected to a listener of this reactor.
-  public func accept(_ socket: ClientSocket, speaking listener: ListenerProtocol) {
+  /// Accepts the socket of a client that connected to a listener of this reactor. With `hasProxyHeader`, trusted proxies begin with the PROXY protocol.
+  public func accept(_ socket: ClientSocket, from address: RemoteAddress, speaking listener: ListenerProtocol, hasProxyHeader: Bool = false) {
     counters.accepted += 1
     guard let served = registry.listeners[listener], let pool = connectionBudget.acquire(mayUseReserve: listener.servesHealthChecks) else {
-      refuse(socket, as: listener)
+      refuse(socket, from: address, as: listener)
       return sockets.close(socket, discardsOutput: false)
     }
     let now = now
-    let key = connections.insert { Connection(self, key: $0, socket: socket, session: served.makeSession(), now: now) }
+    var session = served.makeSession()
+    if hasProxyHeader, settings.isTrustedProxy(address) { session = ProxyHeaderReader(before: session) }
+    let key = connections.insert { Connection(self, key: $0, socket: socket, session: session, now: now) }
     guard let connection = connections[key] else { return }
-    connection.isFromReserve = pool == .reserve
+    (connection.isFromReserve, connection.address) = (pool == .reserve, address)
     guard sockets.watch(socket, for: PollToken(kind: Self.connectionKind, key)) else {
       connectionBudget.release(pool)
       connections.remove(key)
       return sockets.close(socket, discardsOutput: false)
     }
+    start(connection)
+  }
+
+  func start(_ connection: Connection) {
     connection.notify(.started)
     // Most clients send something immediately after connecting.
     read(connection)
   }
 
   /// The node has reached its connection limit. The caller closes the socket.
-  func refuse(_ socket: ClientSocket, as listener: ListenerProtocol) {
+  func refuse(_ socket: ClientSocket, from address: RemoteAddress, as listener: ListenerProtocol) {
     counters.refused += 1
+    record(Refusal(.limit, "The node has reached --max-connections.", client: ClientDescription(address: address)))
     guard let refusal = registry.listeners[listener]?.refusal(), !refusal.isEmpty else { return }
     // This fits into the kernel's buffer of a new socket. If the client has already gone, the result does not matter.
     _ = refusal.withUnsafeBytes { sockets.send($0.baseAddress.unsafelyUnwrapped, count: $0.count, to: socket) }
@@ -41,6 +48,9 @@ extension EdgeReactor {
 
   func read(_ connection: Connection) {
     if connection.isInputPaused {
+      if type(of: connection.session) == ProxyHeaderReader.self {
+        return unsafeDowncast(connection.session, to: ProxyHeaderReader.self).read(connection)
+      }
       connection.mayReadMore = true
       return
     }
@@ -261,6 +271,7 @@ extension EdgeReactor {
   func close(_ connection: Connection) {
     guard !connection.isClosed else { return }
     connection.isClosed = true
+    if let failure = sockets.handshakeFailure(of: connection.socket) { connection.recordRefusal(.tls, failure) }
     memory.recount(connection)
     detach(connection)
     for segment in connection.output.sharedSegments { release(segment) }

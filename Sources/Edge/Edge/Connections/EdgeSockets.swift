@@ -28,8 +28,10 @@ final class EdgeSockets {
   func credentials(of socket: ClientSocket) -> Credentials? { outer(socket).flatMap(host.credentials) }
   func isEncrypted(_ socket: ClientSocket) -> Bool { outer(socket).map(host.isEncrypted) ?? false }
 
-  func source(of socket: ClientSocket, forwardedFor: String?) -> ClientSource {
-    outer(socket).map { host.source(of: $0, forwardedFor: forwardedFor) } ?? .unknown
+  func handshakeFailure(of socket: ClientSocket) -> String? { socket.isCarried ? nil : host.handshakeFailure(of: socket) }
+
+  func receiveUnencrypted(from socket: ClientSocket, into target: UnsafeMutableRawBufferPointer) -> ClientInput {
+    host.receiveUnencrypted(from: socket, into: target)
   }
 
   func watch(_ socket: ClientSocket, for connection: PollToken) -> Bool {

@@ -63,7 +63,7 @@ public final class PresenceService: ClientAttachment {
     }
     if !options.topicsToEnter.isEmpty, let problem = client.problem(unlessUser: "Only users can enter topics.") { return problem }
     for topic in options.topicsToEnter + options.topicsToWatch where !client.allows(.subscribe, topic.bytes) {
-      return client.accessProblem("You may not subscribe to '\(topic)' or see its members.")
+      return client.accessProblem("You may not subscribe to '\(topic)' or see its members.", topic: topic.bytes)
     }
     for topic in options.topicsToEnter {
       guard let name = options.name(of: client) else {
@@ -71,7 +71,8 @@ public final class PresenceService: ClientAttachment {
       }
       guard mayEnter(topic, as: name, client) else {
         return client.accessProblem(
-          "You may enter '\(topic)' only under your user name. Leave out the member's name, or ask for the grant 'enter-as-anyone'.")
+          "You may enter '\(topic)' only under your user name. Leave out the member's name, or ask for the grant 'enter-as-anyone'.",
+          topic: topic.bytes)
       }
     }
     for topic in options.topicsToWatch where !registry.canWatch(topic, for: client.owner) {

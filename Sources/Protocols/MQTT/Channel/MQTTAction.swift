@@ -34,6 +34,9 @@ public enum MQTTAction: Sendable {
   indirect case dropped(MQTTReasonCode, Bytes?)
   /// A CONNECT was refused. The client receives at most a return code, so log the reason.
   indirect case refusedConnect(client: Bytes, MQTTReasonCode, Bytes?)
+  /// The channel itself has refused something, and has told the client as far as its protocol version allows. Record it. `client` is the identifier
+  /// in a refused CONNECT.
+  indirect case refused(MQTTReasonCode, StaticString, topic: Bytes = Bytes(), client: Bytes? = nil)
   /// Publish the will after `delay` seconds, unless the session is resumed before. Reported at most once.
   indirect case will(MQTTWill, delay: UInt32)
   /// Close the connection after the preceding bytes are sent.

@@ -6,9 +6,11 @@ extension MQTTChannel {
     clientPacketLimit = connect.properties.maximumPacketSize ?? .max
     sendsReasons = connect.properties.requestProblemInformation ?? true
     if let (reason, text) = problem(connect) {
+      output.actions.append(.refused(reason, text, client: connect.clientIdentifier))
       return refuse(reason, Bytes(sentence: text), serverReference: nil, into: &output)
     }
     if let will = connect.will, let (reason, text) = problem(will) {
+      output.actions.append(.refused(reason, text, topic: will.topic, client: connect.clientIdentifier))
       guard connect.version != .v5 else { return refuse(reason, Bytes(sentence: text), serverReference: nil, into: &output) }
       output.actions.append(.refusedConnect(client: connect.clientIdentifier, reason, Bytes(sentence: text)))
       // This is the closest return code. Without one, the client could not even detect that it was refused.

@@ -12,6 +12,7 @@ extension MQTTChannel {
       endWithError(.keepAliveTimeout, "No packet arrived for 1.5 times the keep-alive interval.", into: &output)
     } else {
       output.counters.connectTimeouts += 1
+      output.actions.append(.refused(.protocolError, "The client has sent no CONNECT in time."))
       close(into: &output)
     }
   }
@@ -53,6 +54,7 @@ extension MQTTChannel {
   /// Handles input that is not a valid packet.
   mutating func fail(_ error: MQTTDecodeError, into output: inout MQTTChannelOutput) {
     output.counters.violations += 1
+    output.actions.append(.refused(error.reasonCode, error.explanation))
     switch phase {
     case .connected: endWithError(error.reasonCode, error.explanation, into: &output)
     case .awaitingConnect where version == nil:
@@ -64,8 +66,9 @@ extension MQTTChannel {
   }
 
   /// Handles a protocol violation (section 4.13). MQTT 5.0 clients receive the reason, and the connection is closed.
-  mutating func fail(_ reason: MQTTReasonCode, _ text: StaticString, into output: inout MQTTChannelOutput) {
+  mutating func fail(_ reason: MQTTReasonCode, _ text: StaticString, topic: Bytes = Bytes(), into output: inout MQTTChannelOutput) {
     output.counters.violations += 1
+    output.actions.append(.refused(reason, text, topic: topic))
     endWithError(reason, text, into: &output)
   }
 

@@ -6,16 +6,16 @@ extension MQTTChannel {
   mutating func handle(_ publish: MQTTPublish, of input: RawSpan, into output: inout MQTTChannelOutput) {
     // [MQTT-3.2.2-11], [MQTT-3.2.2-14].
     guard publish.qos <= settings.maximumQoS else {
-      return refuseUnsupported(publish, .qosNotSupported, "The QoS of the message is not supported.", into: &output)
+      return refuseUnsupported(publish, .qosNotSupported, "The QoS of the message is not supported.", topic: publish.topic(in: input), into: &output)
     }
     guard !publish.isRetained || settings.isRetainAvailable else {
-      return refuseUnsupported(publish, .retainNotSupported, "Retained messages are not supported.", into: &output)
+      return refuseUnsupported(publish, .retainNotSupported, "Retained messages are not supported.", topic: publish.topic(in: input), into: &output)
     }
     let problem = topicProblem(input.extracting(publish.topic))
     if problem == .wildcard || (problem == .other && publish.qos == .atMostOnce && isVersion5) {
       // A wildcard violates the protocol ([MQTT-3.3.2-2]). For other invalid topics, only QoS 0 in 5.0 has no
       // acknowledgement that could report the error.
-      return fail(.topicNameInvalid, "The topic of the message is not valid.", into: &output)
+      return fail(.topicNameInvalid, "The topic of the message is not valid.", topic: publish.topic(in: input), into: &output)
     }
     var topic: Bytes?
     if publish.topicAlias != 0 {
@@ -35,10 +35,12 @@ extension MQTTChannel {
     }
     guard publish.qos == .atMostOnce || isNewMessage(publish, into: &output) else { return }
     if problem != nil {
-      return refuse(publish, .topicNameInvalid, "Topics have at most 1,024 bytes and no control characters.", into: &output)
+      return refuse(
+        publish, .topicNameInvalid, "Topics have at most 1,024 bytes and no control characters.", topic: publish.topic(in: input), into: &output)
     }
     if publish.isPayloadText, !input.extracting(publish.payload).withUnsafeBytes(UTF8Validator.isValid) {
-      return refuse(publish, .payloadFormatInvalid, "The payload is marked as UTF-8, but it is not valid UTF-8.", into: &output)
+      return refuse(
+        publish, .payloadFormatInvalid, "The payload is marked as UTF-8, but it is not valid UTF-8.", topic: publish.topic(in: input), into: &output)
     }
     let size = publish.payload.upperBound - publish.topic.lowerBound
     let ticket = active.incoming.begin(publish.qos, publish.packetIdentifier, size: size)
@@ -77,7 +79,7 @@ extension MQTTChannel {
         fail(.packetIdentifierInUse, "The packet identifier is in use.", into: &output)
         return false
       }
-      refuse(publish, .packetIdentifierInUse, "The packet identifier is in use.", into: &output)
+      refuse(publish, .packetIdentifierInUse, "The packet identifier is in use.", topic: Bytes(), into: &output)
       return false
     }
     // [MQTT-3.3.4-7]. There is no receive maximum before 5.0.
@@ -91,10 +93,11 @@ extension MQTTChannel {
   /// Refuses a message without asking the caller. In 5.0, the acknowledgement of QoS 1 and 2 contains the reason, and
   /// QoS 0 closes the connection.
   private mutating func refuse(
-    _ publish: MQTTPublish, _ reason: MQTTReasonCode, _ text: StaticString, into output: inout MQTTChannelOutput
+    _ publish: MQTTPublish, _ reason: MQTTReasonCode, _ text: StaticString, topic: Bytes, into output: inout MQTTChannelOutput
   ) {
-    guard isVersion5 else { return drop(publish.qos, publish.packetIdentifier, reason, text, into: &output) }
-    guard publish.qos != .atMostOnce else { return fail(reason, text, into: &output) }
+    guard isVersion5 else { return drop(publish.qos, publish.packetIdentifier, reason, text, topic: topic, into: &output) }
+    guard publish.qos != .atMostOnce else { return fail(reason, text, topic: topic, into: &output) }
+    output.actions.append(.refused(reason, text, topic: topic))
     output.counters.count(reason)
     active.incoming.refuse(publish.qos, publish.packetIdentifier, reason, Bytes(sentence: text))
     acknowledge(into: &output)
@@ -102,10 +105,10 @@ extension MQTTChannel {
 
   /// Refuses a message that CONNACK has already excluded for clients with 5.0.
   private mutating func refuseUnsupported(
-    _ publish: MQTTPublish, _ reason: MQTTReasonCode, _ text: StaticString, into output: inout MQTTChannelOutput
+    _ publish: MQTTPublish, _ reason: MQTTReasonCode, _ text: StaticString, topic: Bytes, into output: inout MQTTChannelOutput
   ) {
-    guard isVersion5 else { return drop(publish.qos, publish.packetIdentifier, reason, text, into: &output) }
-    fail(reason, text, into: &output)
+    guard isVersion5 else { return drop(publish.qos, publish.packetIdentifier, reason, text, topic: topic, into: &output) }
+    fail(reason, text, topic: topic, into: &output)
   }
 
   /// Acknowledges a message of a client before 5.0, but does not publish it.
@@ -113,8 +116,9 @@ extension MQTTChannel {
   /// These versions cannot refuse a message. If the connection were closed instead, the client would send this message
   /// again on every new connection, and all later messages would have to wait.
   mutating func drop(
-    _ qos: MQTTQoS, _ identifier: UInt16, _ reason: MQTTReasonCode, _ text: StaticString, into output: inout MQTTChannelOutput
+    _ qos: MQTTQoS, _ identifier: UInt16, _ reason: MQTTReasonCode, _ text: StaticString, topic: Bytes, into output: inout MQTTChannelOutput
   ) {
+    output.actions.append(.refused(reason, text, topic: topic))
     recordDropped(reason, Bytes(sentence: text), into: &output)
     guard qos != .atMostOnce else { return }
     active.incoming.refuse(qos, identifier, .success, nil)
@@ -186,4 +190,9 @@ extension MQTTChannel {
     _ = active.incoming.release(identifier)
     send(.complete, identifier, into: &output)
   }
+}
+
+extension MQTTPublish {
+  /// For a refusal.
+  @inline(never) fileprivate func topic(in input: RawSpan) -> Bytes { Bytes(copying: input.extracting(topic)) }
 }

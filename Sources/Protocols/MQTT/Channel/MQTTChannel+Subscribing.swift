@@ -17,6 +17,8 @@ extension MQTTChannel {
       request.codes.append(refusal)
       if let refusal {
         output.counters.count(refusal)
+        let text: StaticString = isFree ? "The filter is not valid, or not supported." : "The packet identifier is in use."
+        output.actions.append(.refused(refusal, text, topic: subscription.filter))
         continue
       }
       // The client can request a higher QoS than the maximum, and is then granted the maximum ([MQTT-3.2.2-10]).

@@ -118,6 +118,10 @@ extension MQTTSessionService {
       // The client may have lost the permission during the will's delay, or its node may have failed.
       if let control = edge.accessControl, sender?.mayPublish(to: view.topic, by: control, at: edge.wallTime) != true {
         edge.counters.requestsRefused += 1
+        let (detail, gone) = (
+          "The sender of a will may no longer publish to its topic.", ClientDescription(address: .unknown, transport: mqtt.transport.name)
+        )
+        edge.record(Refusal(.forbidden, detail, topic: Bytes(copying: view.topic), client: gone))
         return request(shard, .change(.removeWill(number)), for: .removeWill)
       }
       edge.publish(encoded: bytes, registry.ticket(for: .will(shard, number)))

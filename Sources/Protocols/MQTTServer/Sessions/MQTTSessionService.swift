@@ -58,9 +58,11 @@ final class MQTTSessionService {
       resumeSession(session, opened.kept, client, persistence)
     case .failure(.quotaExceeded), .failure(.overloaded):
       // MQTT 3.1.1 has no code for a quota. This one indicates that the client can try again.
+      client.recordRefusal(.limit, "The shard, or the user, has too many sessions.")
       rejectConnect(session, client, session.channel.version == .v5 ? .quotaExceeded : .serverUnavailable, "The session limit has been reached.")
     // Another node can send any kind of answer.
     case .success, .failure:
+      client.recordRefusal(.unavailable, "The shard of the session is not available.")
       rejectConnect(session, client, .serverUnavailable, "The session is not available at the moment. Try again.")
     }
   }
@@ -116,8 +118,8 @@ final class MQTTSessionService {
 
 extension MQTTSessionService {
   func openSession(_ session: MQTTSession, _ connect: MQTTConnect, _ client: Client) {
-    if let (reason, text) = connect.will.flatMap({ mqtt.refusal(of: $0, client) }) {
-      edge.counters.publishErrors += 1
+    if let will = connect.will, let (reason, text) = mqtt.refusal(of: will, client) {
+      mqtt.countRefusedMessage(reason, "Will message: \(text)", topic: will.topic, client)
       if session.channel.version != .v5 { mqtt.reportRefusedConnect(of: connect.clientIdentifier, reason, Bytes("Will message: \(text)")) }
       return rejectConnect(session, client, session.channel.version == .v5 ? reason : .notAuthorized, "Will message: \(text)")
     }
@@ -125,6 +127,7 @@ extension MQTTSessionService {
     let identifier = isAssigned ? Bytes("tidings-\(edge.randomNumber().hexadecimal)") : connect.clientIdentifier
     let stored = client.owner.qualify(identifier)
     guard stored.count <= SessionChange.maximumClientLength else {
+      client.recordRefusal(.invalid, "The client identifier is too long.")
       return rejectConnect(session, client, .clientIdentifierNotValid, "The client identifier is too long.")
     }
     // An existing connection must close its session before this one opens it.

@@ -230,7 +230,7 @@ final class FuzzedNode: EdgeHost, SocketHost, NodeServices, ShardTransport {
   func connect(_ listener: ListenerProtocol) -> Socket {
     let socket = Socket(ClientSocket(Int32(sockets.count)))
     sockets.append(socket)
-    edge.accept(socket.id, speaking: listener)
+    edge.accept(socket.id, from: .unknown, speaking: listener)
     return socket
   }
 
@@ -312,7 +312,7 @@ final class FuzzedNode: EdgeHost, SocketHost, NodeServices, ShardTransport {
   }
   func awaitMaintenance(within wait: TimeSpan, then: @escaping (Problem?) -> Void) { then(nil) }
   func warn(_ event: String, _ message: String, _ fields: KeyValuePairs<String, LogValue>) {}
-  func report(_ refusals: Refusals) {}
+  func report(_ refusal: Refusal, count: Int) {}
   func share(_ stored: StoredAccess, restricts: Bool) {}
   func replaceToken(ofStream number: UInt64, by token: Bytes) {}
   var passwordGate: (any SharedPasswordGate)? { nil }

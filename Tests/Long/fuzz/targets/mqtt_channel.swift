@@ -120,7 +120,7 @@ private func answer(
       let (rendering, bytes) = message(channel.version ?? .v5)
       _ = channel.redeliver(MQTTDelivery(.atLeastOnce, token: token), rendering, of: bytes.span.bytes, into: &output)
     case .will: wills += 1
-    case .acknowledged, .received, .release, .dropped, .refusedConnect, .reauthenticate, .close: break
+    case .acknowledged, .received, .release, .dropped, .refused, .refusedConnect, .reauthenticate, .close: break
     }
   }
   answers += output.bytes.withUnsafeBytes { [UInt8]($0) }

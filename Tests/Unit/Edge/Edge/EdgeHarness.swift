@@ -83,10 +83,14 @@ final class EdgeHarness: ShardTransport {
   // MARK: Clients
 
   /// Connects a client. `buffer` limits the size of the kernel's send buffer.
-  func connect(buffer: Int? = nil, speaking listener: ListenerProtocol = .http) throws -> TestClient {
+  func connect(buffer: Int? = nil, from host: String = "192.0.2.1", speaking listener: ListenerProtocol = .http, hasProxyHeader: Bool = false) throws
+    -> TestClient
+  {
     let client = try TestClient(buffer: buffer)
     clients.append(client)
-    edge.accept(ClientSocket(client.serverEnd.rawValue), speaking: listener)
+    edge.accept(
+      ClientSocket(client.serverEnd.rawValue), from: RemoteAddress(host: host, port: 4000) ?? .unknown, speaking: listener,
+      hasProxyHeader: hasProxyHeader)
     return client
   }
 
@@ -299,8 +303,8 @@ final class FakeNodeServices: NodeServices {
     return usage
   }
 
-  private(set) var signInRefusals: [Refusals] = []
-  func report(_ refusals: Refusals) { signInRefusals.append(refusals) }
+  private(set) var loggedRefusals: [(last: Refusal, count: Int)] = []
+  func report(_ refusal: Refusal, count: Int) { loggedRefusals.append((refusal, count)) }
 
   func respondToAll(_ text: String) { for then in exchange(&waiting, with: []) { then(Bytes(text)) } }
 }

@@ -42,6 +42,8 @@ struct EveryProtocolTests {
     let speaker = try Speaker(transport, subscribingTo: "secrets", harness)
     harness.publish("secrets", "<0>")
     #expect(speaker.readAll().isEmpty && harness.edge.counters.requestsRefused == 1)
+    let recorded = harness.edge.refusals.entries.map { [$0.refusal.reason.name, $0.refusal.topic, $0.refusal.client.address.text, "\($0.count)"] }
+    #expect(recorded == [["forbidden", "secrets", "192.0.2.1:4000", "1"]])
   }
 
   @Test("A slow reader gets everything in order, and little waits for it", arguments: transports)

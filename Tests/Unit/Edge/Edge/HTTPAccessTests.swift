@@ -1,5 +1,6 @@
 import Access
 import Core
+import EdgeKit
 import Feeds
 import MQTT
 import Testing
@@ -163,11 +164,11 @@ struct HTTPAccessTests {
     _ = try harness.connect(sending: request("/v1/cluster", "Authorization: Basic c2VjcmV0OnNlY3JldA==")) // secret:secret
     harness.pages.checkPasswords()
     harness.advance(by: .seconds(5))
-    #expect(harness.pages.signInRefusals.map(\.count) == [3])
-    #expect(harness.pages.signInRefusals.first?.user == "reader")
+    #expect(harness.pages.loggedRefusals.map(\.count) == [3])
+    #expect(harness.pages.loggedRefusals.first?.last.client.user == "reader")
     harness.advance(by: .seconds(10))
-    #expect(harness.pages.signInRefusals.map(\.count) == [3, 1])
-    #expect(harness.pages.signInRefusals.last?.user == nil)
+    #expect(harness.pages.loggedRefusals.map(\.count) == [3, 1])
+    #expect(harness.pages.loggedRefusals.last?.last.client.user == "")
   }
 
   @Test("Each request has its own sender, also on a connection that a proxy shares between users")

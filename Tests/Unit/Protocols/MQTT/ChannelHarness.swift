@@ -187,15 +187,17 @@ final class ChannelHarness {
 
   private func collectResponse() -> ChannelResponse {
     var said = ChannelResponse(output.bytes.withUnsafeBytes { [UInt8]($0) })
-    said.actions = output.actions.map(describe)
+    said.actions = output.actions.compactMap(describe)
     output.removeAll()
     // This must never change what the channel does next.
     channel.releaseIdleMemory()
     return said
   }
 
-  private func describe(_ action: MQTTAction) -> String {
+  private func describe(_ action: MQTTAction) -> String? {
     switch action {
+    // It only tells administrators what the bytes tell the client. See `RefusalTests` of the edge.
+    case .refused: return nil
     case .connect(let connect): return "connect \(connect.clientIdentifier.text)"
     case .publish(let request):
       publishes.append(request)

@@ -3,14 +3,26 @@ internal import Core
 internal import EdgeKit
 internal import Feeds
 
-/// Refusals, changes and commands: as counters, in the node's log, and on a topic for administrators.
+/// Refusals, changes and commands: as counters, in the `RefusalLog`, and on a topic for administrators.
 extension AccessService {
-  func signInRefused(_ reason: String, user: String? = nil, from source: ClientSource? = nil) {
+  /// `reason` is for administrators. `source` is for a client that has gone.
+  func signInRefused(_ reason: String, _ key: SlotKey, user: String? = nil, from source: ClientSource? = nil) {
     counters.signInsRefused += 1
-    refusedSignIns.add(reason, user: user, address: source?.text)
+    refusedSignIns.add(reason, user: user)
+    // The user that the connection has had so far may be somebody else behind the same proxy.
+    if let connection = connections[key] { return connection.recordRefusal(.credentials, reason, user: user ?? "") }
+    let address = source.flatMap { RemoteAddress(host: $0.text) } ?? .unknown
+    edge.record(Refusal(.credentials, reason, client: ClientDescription(user: user, address: address)))
   }
 
-  func requestRefused(_ reason: String, _ connection: Connection) {
+  /// Records that nobody can tell at the moment whether the client's credentials are right.
+  func unavailable(_ reason: String, _ connection: Connection) -> SignInResult {
+    connection.recordRefusal(.unavailable, reason, user: "")
+    return .unavailable(reason)
+  }
+
+  func requestRefused(_ reason: String, topic: Bytes, _ connection: Connection) {
+    connection.recordRefusal(.forbidden, reason, topic: topic)
     counters.requestsRefused += 1
     let user = connection.access.identity.user
     let name = user.map { Bytes($0) }
@@ -18,12 +30,11 @@ extension AccessService {
     refusedRequests[name, default: Refusals()].add(reason, user: user)
   }
 
-  /// Many refusals become one report, so that nobody can fill the log and the topic.
+  /// Many refusals become one report, so that nobody can fill the topic.
   func reportRefusals() {
     guard refusedSignIns.count > 0 || !refusedRequests.isEmpty, now >= nextReportAt else { return }
     nextReportAt = now + Refusals.reportInterval
     if refusedSignIns.count > 0 {
-      nodeServices.report(refusedSignIns)
       record(.signInRefused, count: refusedSignIns.count, user: refusedSignIns.user, refusedSignIns.reason)
     }
     for refusals in refusedRequests.values.sorted(by: { ($0.user ?? "") < ($1.user ?? "") }) {

@@ -49,7 +49,7 @@ extension AccessService {
   }
 
   /// A guesser does not wait for its answers, and must appear in the counters all the same.
-  private func countUnanswered(_ waiting: WaitingPassword) { signInRefused(Self.crowded, from: waiting.attempt.source) }
+  private func countUnanswered(_ waiting: WaitingPassword) { signInRefused(Self.crowded, waiting.connection, from: waiting.attempt.source) }
 
   func passwordWasRight(_ password: AdmittedPassword) {
     let now = now

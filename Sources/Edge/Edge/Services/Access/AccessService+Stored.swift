@@ -6,7 +6,6 @@ internal import EdgeKit
 struct EarlySignIn {
   let connection: SlotKey
   let credentials: Credentials
-  let forwardedFor: String?
   let until: Instant
 }
 
@@ -32,10 +31,9 @@ extension AccessService {
   }
 
   /// Continues like `signIn` when the lists are there.
-  func awaitLists(_ connection: Connection, _ credentials: Credentials, forwardedFor: String?) -> SignInResult? {
-    guard earlySignIns.count < Self.maximumEarlySignIns, !settings.isForming else { return .unavailable(Self.listsAreMissing) }
-    earlySignIns.append(
-      EarlySignIn(connection: connection.key, credentials: credentials, forwardedFor: forwardedFor, until: now + Self.longestEarlyWait))
+  func awaitLists(_ connection: Connection, _ credentials: Credentials) -> SignInResult? {
+    guard earlySignIns.count < Self.maximumEarlySignIns, !settings.isForming else { return unavailable(Self.listsAreMissing, connection) }
+    earlySignIns.append(EarlySignIn(connection: connection.key, credentials: credentials, until: now + Self.longestEarlyWait))
     return nil
   }
 
@@ -44,9 +42,9 @@ extension AccessService {
     for early in exchange(&earlySignIns, with: []) {
       guard let connection = connections[early.connection], !connection.isClosed else { continue }
       if !lacksLists(for: early.credentials, of: connection) {
-        if let result = signIn(connection, with: early.credentials, forwardedFor: early.forwardedFor) { connection.notify(.signedIn(result)) }
+        if let result = signIn(connection, with: early.credentials) { connection.notify(.signedIn(result)) }
       } else if early.until <= now {
-        connection.notify(.signedIn(.unavailable(Self.listsAreMissing)))
+        connection.notify(.signedIn(unavailable(Self.listsAreMissing, connection)))
       } else {
         earlySignIns.append(early)
       }

@@ -65,9 +65,9 @@ final class AccessService: EdgeService {
   // MARK: Signing in
 
   /// Finds out who the client is. If the result is nil, the client's protocol receives it later in `signedIn`.
-  func signIn(_ connection: Connection, with sent: Credentials, forwardedFor: @autoclosure () -> String? = nil) -> SignInResult? {
+  func signIn(_ connection: Connection, with sent: Credentials) -> SignInResult? {
     let credentials = control?.recognize(sent) ?? sent
-    if lacksLists(for: credentials, of: connection) { return awaitLists(connection, credentials, forwardedFor: forwardedFor()) }
+    if lacksLists(for: credentials, of: connection) { return awaitLists(connection, credentials) }
     guard case .password(let user, let password) = credentials, !credentials.isDeviceSecret, control?.hasPasswords == true,
       let gate = nodeServices.passwordGate
     else {
@@ -75,8 +75,7 @@ final class AccessService: EdgeService {
     }
     // A connection that repeats its own password does not guess. After any other password, it loses this shortcut.
     if connection.access.digest == CredentialDigest(credentials, key: digestKey), isCurrent(connection.access) { return .accepted(connection.access) }
-    let source = sockets.source(of: connection.socket, forwardedFor: forwardedFor())
-    let attempt = PasswordAttempt(user: user, password: password, from: source, key: gate.key)
+    let attempt = PasswordAttempt(user: user, password: password, from: connection.address.source, key: gate.key)
     return awaitTurn(WaitingPassword(connection: connection.key, credentials: credentials, attempt: attempt), gate, connection)
   }
 
@@ -89,12 +88,12 @@ final class AccessService: EdgeService {
     switch control.examine(credentials, at: host.wallTime) {
     case .identity(let identity): return .accepted(remember(makeAccess(identity, digest, by: control.policy), as: digest))
     case .refused(let reason):
-      signInRefused(reason)
+      signInRefused(reason, connection.key)
       return .refused(reason)
-    case .notReady: return .unavailable("The keys for tokens are not available yet. Try again in a moment.")
+    case .notReady: return unavailable("The keys for tokens are not available yet. Try again in a moment.", connection)
     case .check(let check):
       guard pendingChecks.add(check, digest, for: connection.key, password, at: now) else {
-        return .unavailable("Too many passwords are being checked. Try again in a moment.")
+        return unavailable("Too many passwords are being checked. Try again in a moment.", connection)
       }
       startChecks()
     }
@@ -156,17 +155,19 @@ final class AccessService: EdgeService {
     case .refused(let reason): refuse(entry, reason)
     case .unavailable(let reason):
       if let renewal = known[entry.digest]?.renewal { scheduleQuestion(about: renewal.credentials, entry.digest, after: Self.retryDelay) }
-      for connection in waiting(entry) { connection.notify(.signedIn(.unavailable(reason))) }
+      for connection in waiting(entry) { connection.notify(.signedIn(unavailable(reason, connection))) }
     }
   }
 
   private func refuse(_ entry: PendingChecks.Entry, _ reason: String) {
     var user: String?
     if case .password(let check) = entry.check { user = check.user }
+    var detail = reason
+    if case .password = entry.check { detail = user == nil ? "No user has this name." : "The password is wrong, or the user is revoked." }
     // The words of the application would reveal that the name is not in the password file.
     let reason = entry.passwords.isEmpty ? reason : PasswordCheck.wrong
     for password in entry.passwords { passwordWasWrong(password) }
-    for _ in entry.connections { signInRefused(reason, user: user, from: entry.passwords.last?.attempt.source) }
+    for key in entry.connections { signInRefused(detail, key, user: user, from: entry.passwords.last?.attempt.source) }
     refusals += entry.connections.map { (entry.startedAt + Self.refusalDelay, $0, reason) }
     guard let access = known.removeValue(forKey: entry.digest) else { return }
     access.end()
@@ -182,7 +183,9 @@ final class AccessService: EdgeService {
     if let usage = access.usage {
       let isOwn = connection.access.usage === usage
       guard usage.update({ $0.connect(atMost: isOwn ? nil : access.limits.connections) }) else {
-        return "You already have \(access.limits.connections ?? 0) connections to this node, and may not have more. Close one first."
+        let reason = "You already have \(access.limits.connections ?? 0) connections to this node, and may not have more. Close one first."
+        connection.recordRefusal(.limit, reason, user: access.identity.user ?? "")
+        return reason
       }
     }
     connection.setAccess(access)
@@ -193,7 +196,10 @@ final class AccessService: EdgeService {
   func renew(_ connection: Connection, with result: SignInResult) -> String? {
     switch result {
     case .accepted(let access):
-      return access.identity.isSameUser(as: connection.access.identity) ? apply(access, to: connection) : "The token belongs to another user."
+      if access.identity.isSameUser(as: connection.access.identity) { return apply(access, to: connection) }
+      let reason = "The token belongs to another user."
+      connection.recordRefusal(.credentials, reason)
+      return reason
     case .refused(let reason), .unavailable(let reason): return reason
     }
   }

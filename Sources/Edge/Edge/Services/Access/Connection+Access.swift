@@ -10,10 +10,7 @@ extension Connection {
   var socketCredentials: Credentials? { edge.sockets.credentials(of: socket) }
   var isAccessCurrent: Bool { edge.access.isCurrent(access) }
 
-  func signIn(with credentials: Credentials, forwardedFor: @autoclosure () -> String?) -> SignInResult? {
-    edge.access.signIn(self, with: credentials, forwardedFor: forwardedFor())
-  }
-
+  func signIn(with credentials: Credentials) -> SignInResult? { edge.access.signIn(self, with: credentials) }
   func use(_ access: ClientAccess?) -> String? { edge.access.apply(access ?? edge.access.everybody, to: self) }
   func renew(with result: SignInResult) -> String? { edge.access.renew(self, with: result) }
   func enforceAccess() { edge.access.enforce(on: self) }
@@ -22,10 +19,10 @@ extension Connection {
   func recordCommand(_ command: String) { edge.access.record(.command, user: access.identity.user, command) }
 
   /// A client that has not signed in can do so and try again.
-  func accessProblem(_ detail: String) -> Problem {
-    edge.access.requestRefused(detail, self)
-    guard edge.isAccessEnforced, !access.identity.isSignedIn else { return Problem(.forbidden, detail) }
-    return Problem(.unauthorized, "\(detail) Sign in first, with a token or with a name and a password.")
+  func accessProblem(_ detail: String, topic: Bytes) -> Problem {
+    edge.access.requestRefused(detail, topic: topic, self)
+    guard edge.isAccessEnforced, !access.identity.isSignedIn else { return Problem(.forbidden, detail).asRecorded }
+    return Problem(.unauthorized, "\(detail) Sign in first, with a token or with a name and a password.").asRecorded
   }
 
   /// `AccessService.apply` counts the connection for its new user.

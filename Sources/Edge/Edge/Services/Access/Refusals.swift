@@ -2,9 +2,8 @@ internal import Access
 internal import Clocks
 internal import Core
 
-/// Clients that could not sign in, and requests that nothing allows, for the node's log and for administrators. Somebody may be guessing, or an
-/// application has old credentials.
-public struct Refusals: Sendable, Equatable {
+/// Clients that could not sign in, and requests that nothing allows, for one event on the topic of administrators.
+struct Refusals {
   /// The minimum time between two reports.
   static let reportInterval = TimeSpan.seconds(10)
   /// With more users than this, the requests of the others are only counted.
@@ -12,18 +11,15 @@ public struct Refusals: Sendable, Equatable {
   /// A part of the reason can come from the client.
   private static let maximumReasonLength = 200
 
-  public private(set) var count = 0
+  private(set) var count = 0
   /// The user of the last one. For a wrong password, only if it exists: people also type passwords into the field for the name, and these must not be logged.
-  public private(set) var user: String?
-  /// Where the last one came from, if it was a password.
-  public private(set) var address: String?
+  private(set) var user: String?
   /// Why the last one was refused.
-  public private(set) var reason = ""
+  private(set) var reason = ""
 
-  mutating func add(_ reason: String, user: String? = nil, address: String? = nil) {
+  mutating func add(_ reason: String, user: String? = nil) {
     count += 1
     self.user = user
-    self.address = address
     self.reason = String(reason.prefix(Self.maximumReasonLength))
   }
 }

@@ -24,6 +24,7 @@ final class Fanout {
   /// The clock of each shard.
   private var clocks: [ShardClock]
   var isNodeTimeUsable = true
+  var observer: (any ClientObserver)?
   var audiences: [Audience?] = []
   private var vacantAudiences: [Int] = []
   /// Finds an audience by its format and filters.
@@ -255,6 +256,11 @@ final class Fanout {
     rendered.transport.deliveries += audience.members.count
     rendered.transport.payloadBytes += record.payload.count * audience.members.count
     if audience.stream.oldestUnsent == nil { audience.stream.oldestUnsent = record.time }
+    if observer != nil { observe(record, in: audience) }
+  }
+
+  @inline(never) private func observe(_ record: RecordView, in audience: Audience) {
+    if !audience.members.isEmpty { observer?.delivered(record, toStreamOf: audience.members.count) { $0.connection.audience === audience } }
   }
 
   /// Clients with an audience of their own look only at the topics that are noted here when they have caught up.

@@ -18,6 +18,7 @@ extension Connection {
     if case .cursor = query.start { reader.hasAnnouncedStart = true }
     reader.storedCursor = cursor
     wantsNewest = query.wantsNewest
+    edge.observer?.subscribed(self, to: query.filters)
     edge.reading.start(reader, on: self, format: format)
     return nil
   }
@@ -36,7 +37,14 @@ extension Connection {
     edge.reading.start(Reader(goal: .resolveStart(then), cursors: [edge.makeCursor(for: query)]), on: self, format: nil)
   }
 
-  func budgetProblem(of filters: [Filter]) -> Problem? { edge.memory.refusal(ofFilters: FilterLoad(filters), self) }
+  func budgetProblem(of filters: [Filter]) -> Problem? {
+    edge.memory.refusal(ofFilters: FilterLoad(filters), self).map { recordLimit($0, filters.first) }
+  }
+
+  func recordLimit(_ problem: Problem, _ filter: Filter?) -> Problem {
+    recordRefusal(.limit, problem.detail, topic: filter?.bytes ?? Bytes())
+    return problem.asRecorded
+  }
 
   func stopReading() {
     edge.reading.leaveAudience(self)
@@ -65,9 +73,12 @@ extension Connection {
     let transport = self.transport
     transport.deliveries += 1
     transport.payloadBytes += record.payload.count
+    observeDelivery(of: record)
     // Once the client has caught up, its latency counts like that of any other subscriber.
     if reader?.isInParkedList == true { transport.latency.record(from: record.time, to: edge.wallTime, times: 1) }
   }
+
+  @inline(__always) func observeDelivery(of record: RecordView) { edge.observer?.delivered(record, to: self) }
 }
 
 /// Connects the reader of a client with the shards, the feeds, and the client's protocol.
@@ -121,6 +132,7 @@ extension Connection: ReaderClient {
     _ = consume shardCursors
     reader.move(cursors, to: last)
     rendered.transport.deliveries += count
+    if let observer = edge.observer { for record in RecordSequence(trusting: records) { observer.delivered(record, to: self) } }
     scheduleWrite()
     return true
   }
@@ -134,6 +146,7 @@ extension Connection: ReaderClient {
     beginOutput(of: reader)
     let (encoder, time) = (edge.fanout[format].encoder, edge.time(of: record, shard))
     write { encoder.appendMessage(record, shard, at: time, isCurrent: true, into: &$0) }
+    observeDelivery(of: record)
     return true
   }
 

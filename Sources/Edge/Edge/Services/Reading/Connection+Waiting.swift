@@ -67,6 +67,7 @@ extension Connection {
     let rendered = edge.fanout[format]
     write { rendered.encoder.appendMessage(record, shard, at: record.time, isCurrent: false, into: &$0) }
     rendered.transport.deliveries += 1
+    observeDelivery(of: record)
   }
 
   /// The client is too far behind.
@@ -116,6 +117,7 @@ extension Connection {
         let cursor = rendered.carriesCursor ? edge.renderer.cursor(newest.positions) : nil
         rendered.append(record, shard, at: edge.time(of: record, shard), cursor: cursor, to: &output.own)
         rendered.transport.deliveries += 1
+        observeDelivery(of: record)
         scheduleWrite()
       }
     }

@@ -64,12 +64,12 @@ struct Subscriptions: SubscriptionCommands {
     if let problem = connection.refusal(of: [filter]) { return .forbidden(problem) }
     if !subscriber.namesSubscriptions, request.known.contains(filter) || connection.ownAudience?.has(filter) == true {
       guard cursors.count < Self.maximumRepetitions || cursors.count(where: { $0.filters.contains(filter) }) < Self.maximumRepetitions else {
-        return .tooMany(Problem(.tooManyRequests, "Wait until your earlier subscriptions to this filter have caught up."))
+        return tooMany(Problem(.tooManyRequests, "Wait until your earlier subscriptions to this filter have caught up."), filter)
       }
     } else {
       var load = request.after
       load.add(filter)
-      if let problem = edge.memory.refusal(ofFilters: load, insteadOf: request.before, connection) { return .tooMany(problem) }
+      if let problem = edge.memory.refusal(ofFilters: load, insteadOf: request.before, connection) { return tooMany(problem, filter) }
       request.after = load
       request.known.insert(filter)
     }
@@ -88,24 +88,28 @@ struct Subscriptions: SubscriptionCommands {
     if cursors.contains(subscription: name) { return .nameInUse }
     // The other subscriptions would pause while the cursor is looked up, and miss unstored messages.
     if hasStoredCursor, connection.wantsNewest {
-      return .tooMany(Problem(.badRequest, "This connection has a subscription with 'newest'. Subscribe as a consumer first, or on another one."))
+      return tooMany(
+        Problem(.badRequest, "This connection has a subscription with 'newest'. Subscribe as a consumer first, or on another one."), filters.first)
     }
     if hasStoredCursor, cursors.count(where: { $0.storedCursor != nil }) >= Self.maximumStoredCursors {
-      return .tooMany(Problem(.badRequest, "A connection can advance at most \(Self.maximumStoredCursors) stored cursors."))
+      return tooMany(Problem(.badRequest, "A connection can advance at most \(Self.maximumStoredCursors) stored cursors."), filters.first)
     }
     if let own = connection.ownAudience?.own, filters.contains(where: { own.count(of: $0) >= Self.maximumWithSameFilter }) {
-      return .tooMany(Problem(.badRequest, "At most \(Self.maximumWithSameFilter) subscriptions of a connection can have the same filter."))
+      return tooMany(
+        Problem(.badRequest, "At most \(Self.maximumWithSameFilter) subscriptions of a connection can have the same filter."), filters.first)
     }
     var request = makeRequest()
     for filter in filters { request.after.add(filter) }
-    return edge.memory.refusal(ofFilters: request.after, insteadOf: request.before, connection).map { .tooMany($0) }
+    return edge.memory.refusal(ofFilters: request.after, insteadOf: request.before, connection).map { tooMany($0, filters.first) }
   }
+
+  private func tooMany(_ problem: Problem, _ filter: Filter?) -> SubscriptionRefusal { .tooMany(connection.recordLimit(problem, filter)) }
 
   func subscribe(to query: ReadQuery, as name: String, advancing stored: (cursor: StoredCursor, isNew: Bool)?) -> SubscriptionRefusal? {
     if let refusal = refusal(of: query.filters, as: name, hasStoredCursor: stored != nil) { return refusal }
     if query.wantsNewest {
       guard cursors.count(where: \.wantsNewest) < Self.maximumNewest else {
-        return .tooMany(Problem(.badRequest, "At most \(Self.maximumNewest) subscriptions of a connection can have 'newest'."))
+        return tooMany(Problem(.badRequest, "At most \(Self.maximumNewest) subscriptions of a connection can have 'newest'."), query.filters.first)
       }
       connection.wantsNewest = true
     }
@@ -122,6 +126,7 @@ struct Subscriptions: SubscriptionCommands {
   }
 
   private func add(_ added: Cursors) {
+    edge.observer?.subscribed(connection, to: added.flatMap(\.filters))
     change { cursors in
       makeOwnAudience(for: cursors, ifMoreThan: edge.settings.fanout.sharedFilters)
       cursors += added
@@ -139,6 +144,7 @@ struct Subscriptions: SubscriptionCommands {
   }
 
   func unsubscribe(from filters: [Filter]) {
+    edge.observer?.unsubscribed(connection, from: filters)
     change { cursors in
       cursors.remove(filters)
       if let audience = connection.ownAudience { edge.fanout.remove(filters, from: audience, everywhere: true) }
@@ -149,6 +155,7 @@ struct Subscriptions: SubscriptionCommands {
     change { cursors in
       for name in names {
         let filters = cursors.remove(subscription: name)
+        edge.observer?.unsubscribed(connection, from: filters)
         if let audience = connection.ownAudience { edge.fanout.remove(filters, from: audience, everywhere: false) }
       }
     }

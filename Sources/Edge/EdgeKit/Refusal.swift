@@ -1,0 +1,134 @@
+internal import Access
+public import Core
+internal import Feeds
+
+/// Why something was refused, in all protocols.
+public enum RefusalReason: UInt8, CaseIterable, Sendable {
+  case tls, credentials, forbidden, invalid, tooLarge, limit, conflict, storage, unavailable
+
+  /// What lists, metrics and the log call it.
+  public var name: String { self == .tooLarge ? "too-large" : "\(self)" }
+
+  public init(_ problem: Problem) {
+    self =
+      switch problem.kind {
+      case .unauthorized: .credentials
+      case .forbidden: problem.cause == .quotaExceeded ? .limit : .forbidden
+      case .badRequest, .notFound, .methodNotAllowed, .notAcceptable, .requestTimeout, .gone, .unsupportedMediaType: .invalid
+      case .conflict, .preconditionFailed: .conflict
+      case .contentTooLarge: .tooLarge
+      case .tooManyRequests: .limit
+      case .insufficientStorage, .internalError: .storage
+      case .unavailable: .unavailable
+      }
+  }
+}
+
+/// Says for an administrator which client has done something. What is not known is empty.
+public struct ClientDescription: Hashable, Sendable {
+  /// Longer names are cut off.
+  public static let nameBytes = 128
+
+  public let name: String
+  public let user: String
+  public fileprivate(set) var address: RemoteAddress
+  public let transport: String
+
+  public init(name: Bytes = Bytes(), user: String? = nil, address: RemoteAddress, transport: String = "") {
+    (self.name, self.user) = (String(name, cutAt: Self.nameBytes), String(user ?? "", cutAt: Self.nameBytes))
+    (self.address, self.transport) = (address, transport)
+  }
+
+  /// `name` and `user` are for a client that does not have them yet.
+  public init(_ client: Client, name: Bytes? = nil, user: String? = nil) {
+    self.init(
+      name: name ?? client.session.status(of: client).name, user: user ?? client.access.identity.user, address: client.address,
+      transport: client.session.profile.transport.name)
+  }
+}
+
+extension ClientDescription: Coded {
+  public static let blanks = [ClientDescription(address: .unknown)]
+
+  public func coded(by c: Coder) -> ClientDescription {
+    ClientDescription(
+      name: Bytes(c.text(name, atMost: Self.nameBytes)), user: c.text(user, atMost: Self.nameBytes), address: c.value(address),
+      transport: c.text(transport, atMost: Self.nameBytes))
+  }
+}
+
+/// What a client was refused, and the true reason. The client itself may have been told less.
+public struct Refusal: Hashable, Sendable {
+  /// Longer texts are cut off. A part of the detail can come from the client.
+  public static let topicBytes = 256
+  public static let detailBytes = 512
+
+  public let reason: RefusalReason
+  public let detail: String
+  /// The topic or filter; empty if there is none.
+  public let topic: String
+  public fileprivate(set) var client: ClientDescription
+
+  public init(_ reason: RefusalReason, _ detail: String, topic: Bytes = Bytes(), client: ClientDescription) {
+    (self.reason, self.client) = (reason, client)
+    (self.detail, self.topic) = (String(detail, cutAt: Self.detailBytes), String(topic, cutAt: Self.topicBytes))
+  }
+
+  /// Equal for all attempts of a client, each of which comes from another port.
+  var withoutPort: Refusal {
+    var refusal = self
+    refusal.client.address = client.address.withoutPort
+    return refusal
+  }
+}
+
+extension Refusal: Coded {
+  public static let blanks = [Refusal(.invalid, "", client: .blank)]
+
+  public func coded(by c: Coder) -> Refusal {
+    Refusal(
+      c.choice(reason), c.text(detail, atMost: Self.detailBytes), topic: Bytes(c.text(topic, atMost: Self.topicBytes)), client: c.value(client))
+  }
+}
+
+extension String {
+  /// The whole Unicode scalars within the first `limit` bytes.
+  public init(_ text: String, cutAt limit: Int) {
+    guard var end = text.utf8.index(text.startIndex, offsetBy: limit, limitedBy: text.endIndex), end < text.endIndex else {
+      self = text
+      return
+    }
+    while UTF8.isContinuation(text.utf8[end]) { end = text.utf8.index(before: end) }
+    self.init(decoding: text.utf8[..<end], as: UTF8.self)
+  }
+
+  /// The same for bytes that need not be UTF-8.
+  public init(_ bytes: Bytes, cutAt limit: Int) {
+    self.init(bytes.withUnsafeBytes { String(decoding: $0.prefix(limit + 3), as: UTF8.self) }, cutAt: limit)
+  }
+}
+
+extension ClientCommands {
+  /// Records a refusal for administrators. The commands of the client record their own. A protocol calls this for what only it can refuse, such as
+  /// input that it cannot decode.
+  @inline(never) public func recordRefusal(_ reason: RefusalReason, _ detail: String, topic: Bytes = Bytes(), name: Bytes? = nil, user: String? = nil)
+  {
+    let edge = context
+    guard edge.refusals.admits(reason, of: key, at: edge.now) else { return }
+    edge.record(Refusal(reason, detail, topic: topic, client: ClientDescription(self, name: name, user: user)))
+  }
+
+  /// Records the problem, unless that has happened already.
+  @discardableResult public func recorded(_ problem: Problem, topic: Bytes = Bytes()) -> Problem {
+    if !problem.isRecorded { recordRefusal(RefusalReason(problem), problem.detail, topic: topic) }
+    return problem.asRecorded
+  }
+}
+
+extension EdgeCommands {
+  /// Records the refusal of something that is not a `Client`, or no longer.
+  public func record(_ refusal: Refusal) {
+    refusals.add(refusal, at: wallTime)
+    observer?.refused(refusal)
+  }
+}
