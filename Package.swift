@@ -50,6 +50,7 @@ let modules: [Module] = [
     imports: ["Core", "Clocks", "Feeds", "Reading", "EdgeKit", "FeatureKit", "Consumers", "SharedSubscriptions"]),
   Module(path: "Sources/Features/Streams", kind: .plugin, imports: ["Core", "Feeds", "FeatureKit"]),
   Module(path: "Sources/Features/ManagedAccess", kind: .plugin, imports: ["Core", "Clocks", "Access", "Feeds", "EdgeKit", "FeatureKit"]),
+  Module(path: "Sources/Features/Webhooks", kind: .plugin, imports: ["Core", "JSON", "Feeds", "Reading", "EdgeKit", "FeatureKit", "COpenSSL"]),
   Module(path: "Sources/Cluster/Gossip", kind: .pure, imports: ["Core"]),
   Module(path: "Sources/Cluster/Sealing", kind: .pure, imports: ["Core", "Gossip", "COpenSSL"]),
   Module(path: "Sources/Cluster/Placement", kind: .pure, imports: ["Core"]),
@@ -92,12 +93,15 @@ let modules: [Module] = [
   Module(
     path: "Sources/Protocols/ClientAdmin", kind: .plugin,
     imports: ["Core", "Clocks", "JSON", "Security", "Access", "Feeds", "EdgeKit", "Sessions", "MQTT", "HTTP", "HTTPServer", "API"]),
+  Module(
+    path: "Sources/Protocols/WebhookAPI", kind: .plugin,
+    imports: ["Core", "JSON", "Security", "Feeds", "Reading", "EdgeKit", "Webhooks", "HTTP", "HTTPServer", "API"]),
   Module(path: "Sources/Broker/Replica", kind: .pure, imports: ["Core", "Clocks", "Journal", "Shard", "Feeds", "Raft", "FeatureKit", "Placement"]),
   Module(
     path: "Sources/Programs/Restore", kind: .pure,
     imports: [
       "Core", "Feeds", "Journal", "Shard", "Replica", "MQTT", "FeatureKit", "Consumers", "Sessions", "SharedSubscriptions", "Streams",
-      "Access", "ManagedAccess",
+      "Access", "ManagedAccess", "Webhooks",
     ]),
   Module(path: "Sources/Cluster/Wire", kind: .pure, imports: ["Core", "Feeds", "Journal", "Raft", "Replica", "Gossip", "Placement"]),
   Module(path: "Sources/Cluster/Links", kind: .pure, imports: ["Core", "Clocks", "Hosting", "Gossip", "Sealing", "Wire"]),
@@ -112,6 +116,7 @@ let modules: [Module] = [
       "Placement", "Sealing", "Wire", "Disks", "Links", "Broker", "EdgeKit", "Edge", "HTTPServer", "API", "WebSocketAPI", "DurableStreams",
       "MQTTServer", "Redis", "Admin", "FeatureKit", "Consumers", "Presence", "Sessions", "SharedSubscriptions", "Streams", "SubscriberCounts",
       "ManagedAccess", "Inspection", "ClientAdmin",
+      "Webhooks", "WebhookAPI",
     ]),
   Module(
     path: "Tests/World", kind: .pure,

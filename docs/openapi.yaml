@@ -25,6 +25,7 @@ tags:
   - {name: subscribe, description: Subscribe to messages and read them}
   - {name: streams, description: Durable streams}
   - {name: consumers, description: Manage consumers and groups of workers}
+  - {name: webhooks, description: Post messages to a URL}
   - {name: operate, description: Monitor and manage nodes}
   - {name: pages, description: Files for browsers}
 
@@ -1594,6 +1595,121 @@ paths:
         "431": {$ref: "#/components/responses/HeadTooLarge"}
         "503": {$ref: "#/components/responses/Unavailable"}
 
+  /v1/webhooks:
+    get:
+      operationId: listWebhooks
+      tags: [webhooks]
+      summary: List the webhooks
+      parameters:
+        - $ref: "#/components/parameters/pageSearch"
+        - $ref: "#/components/parameters/pageLimit"
+        - $ref: "#/components/parameters/pageAfter"
+      responses:
+        "200":
+          description: "One page, ordered by name."
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [items]
+                additionalProperties: false
+                properties:
+                  items: {type: array, items: {$ref: "#/components/schemas/Webhook"}}
+                  next: {$ref: "#/components/schemas/PageNext"}
+        "400": {$ref: "#/components/responses/Malformed"}
+        "401": {$ref: "#/components/responses/Unauthorized"}
+        "403": {$ref: "#/components/responses/Forbidden"}
+        "408": {$ref: "#/components/responses/TooSlow"}
+        "414": {$ref: "#/components/responses/TargetTooLong"}
+        "417": {$ref: "#/components/responses/NoSuchExpectation"}
+        "429": {$ref: "#/components/responses/TooMany"}
+        "431": {$ref: "#/components/responses/HeadTooLarge"}
+        "503": {$ref: "#/components/responses/Unavailable"}
+  /v1/webhooks/{name}:
+    parameters:
+      - $ref: "#/components/parameters/consumerInPath"
+    post:
+      operationId: createWebhook
+      tags: [webhooks]
+      summary: Create a webhook
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {allOf: [{$ref: "#/components/schemas/WebhookChange"}, {required: [url, topics]}]}
+            example: {url: "https://example.com/events", topics: ["orders/#"]}
+      responses:
+        "201": {$ref: "#/components/responses/Webhook"}
+        "400": {$ref: "#/components/responses/Malformed"}
+        "401": {$ref: "#/components/responses/Unauthorized"}
+        "403": {$ref: "#/components/responses/Forbidden"}
+        "408": {$ref: "#/components/responses/TooSlow"}
+        "409": {$ref: "#/components/responses/Conflict"}
+        "413": {$ref: "#/components/responses/TooLarge"}
+        "414": {$ref: "#/components/responses/TargetTooLong"}
+        "417": {$ref: "#/components/responses/NoSuchExpectation"}
+        "429": {$ref: "#/components/responses/TooMany"}
+        "431": {$ref: "#/components/responses/HeadTooLarge"}
+        "503": {$ref: "#/components/responses/Unavailable"}
+        "507": {$ref: "#/components/responses/DiskFull"}
+    get:
+      operationId: showWebhook
+      tags: [webhooks]
+      summary: Show one webhook
+      responses:
+        "200": {$ref: "#/components/responses/Webhook"}
+        "400": {$ref: "#/components/responses/Malformed"}
+        "401": {$ref: "#/components/responses/Unauthorized"}
+        "403": {$ref: "#/components/responses/Forbidden"}
+        "404": {$ref: "#/components/responses/NotFound"}
+        "408": {$ref: "#/components/responses/TooSlow"}
+        "414": {$ref: "#/components/responses/TargetTooLong"}
+        "417": {$ref: "#/components/responses/NoSuchExpectation"}
+        "429": {$ref: "#/components/responses/TooMany"}
+        "431": {$ref: "#/components/responses/HeadTooLarge"}
+        "503": {$ref: "#/components/responses/Unavailable"}
+    put:
+      operationId: changeWebhook
+      tags: [webhooks]
+      summary: Change the given fields of a webhook
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {$ref: "#/components/schemas/WebhookChange"}
+            example: {since: earliest, newSecret: true}
+      responses:
+        "200": {$ref: "#/components/responses/Webhook"}
+        "400": {$ref: "#/components/responses/Malformed"}
+        "401": {$ref: "#/components/responses/Unauthorized"}
+        "403": {$ref: "#/components/responses/Forbidden"}
+        "404": {$ref: "#/components/responses/NotFound"}
+        "408": {$ref: "#/components/responses/TooSlow"}
+        "409": {$ref: "#/components/responses/Conflict"}
+        "413": {$ref: "#/components/responses/TooLarge"}
+        "414": {$ref: "#/components/responses/TargetTooLong"}
+        "417": {$ref: "#/components/responses/NoSuchExpectation"}
+        "429": {$ref: "#/components/responses/TooMany"}
+        "431": {$ref: "#/components/responses/HeadTooLarge"}
+        "503": {$ref: "#/components/responses/Unavailable"}
+        "507": {$ref: "#/components/responses/DiskFull"}
+    delete:
+      operationId: deleteWebhook
+      tags: [webhooks]
+      summary: Delete a webhook
+      responses:
+        "204": {description: The webhook is deleted.}
+        "400": {$ref: "#/components/responses/Malformed"}
+        "401": {$ref: "#/components/responses/Unauthorized"}
+        "403": {$ref: "#/components/responses/Forbidden"}
+        "404": {$ref: "#/components/responses/NotFound"}
+        "408": {$ref: "#/components/responses/TooSlow"}
+        "413": {$ref: "#/components/responses/TooLarge"}
+        "414": {$ref: "#/components/responses/TargetTooLong"}
+        "417": {$ref: "#/components/responses/NoSuchExpectation"}
+        "429": {$ref: "#/components/responses/TooMany"}
+        "431": {$ref: "#/components/responses/HeadTooLarge"}
+        "503": {$ref: "#/components/responses/Unavailable"}
   /v1/cluster:
     get:
       operationId: clusterStatus
@@ -2038,6 +2154,11 @@ components:
         application/json:
           schema: {$ref: "#/components/schemas/Consumer"}
           example: {name: billing, topics: [steps], cursor: v1~0123456789ab~3.2, created: "2026-11-21T16:00:00.000Z", updated: "2026-11-21T16:00:00.000Z"}
+    Webhook:
+      description: The webhook.
+      content:
+        application/json:
+          schema: {$ref: "#/components/schemas/Webhook"}
     Malformed:
       description: "Malformed HTTP, JSON, topic, filter, cursor, header or parameter."
       content:
@@ -2447,6 +2568,41 @@ components:
         created: {$ref: "#/components/schemas/Time"}
         updated: {$ref: "#/components/schemas/Time"}
         lag: {$ref: "#/components/schemas/Lag"}
+    WebhookChange:
+      type: object
+      additionalProperties: false
+      properties:
+        url: {type: string, maxLength: 2048, pattern: '^https?://[!-~]+$'}
+        topics: {type: array, minItems: 1, maxItems: 32, items: {$ref: "#/components/schemas/Filter"}}
+        since: {anyOf: [{enum: [latest, earliest]}, {$ref: "#/components/schemas/Span"}, {$ref: "#/components/schemas/Time"}], description: Where it starts or continues. Not together with `cursor`.}
+        cursor: {$ref: "#/components/schemas/Cursor"}
+        newSecret: {type: boolean, default: false, description: Replace the secret.}
+    Webhook:
+      type: object
+      required: [name, url, topics, cursor, created, updated, state, lagSeconds, delivered, failures, gaps]
+      additionalProperties: false
+      properties:
+        name: {$ref: "#/components/schemas/ConsumerName"}
+        url: {type: string}
+        topics: {type: array, minItems: 1, items: {$ref: "#/components/schemas/Filter"}}
+        cursor: {$ref: "#/components/schemas/Cursor"}
+        created: {$ref: "#/components/schemas/Time"}
+        updated: {$ref: "#/components/schemas/Time"}
+        state: {enum: [ok, failing]}
+        node: {type: string, description: The node that posts.}
+        lagSeconds: {type: integer, minimum: 0, description: The age of the oldest message that waits.}
+        delivered: {type: integer, minimum: 0}
+        failures: {type: integer, minimum: 0, description: Failed attempts in a row.}
+        lastError:
+          type: object
+          required: [time, reason]
+          additionalProperties: false
+          properties:
+            time: {$ref: "#/components/schemas/Time"}
+            reason: {type: string}
+        gaps: {type: integer, minimum: 0, description: How often messages had expired before they were posted.}
+        lastGap: {$ref: "#/components/schemas/Time"}
+        secret: {type: string, pattern: '^whsec_', description: Only in the response to the request that has generated it.}
     Group:
       type: object
       required: [name, topic, members, updated]

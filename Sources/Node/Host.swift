@@ -77,7 +77,7 @@ public protocol WebServer: Sendable {
 /// Waits for each response, so only one thread may use it, and no event loop.
 public protocol WebClient {
   /// Sends a GET, or a POST if there is a body. The request may arrive twice.
-  func request(json body: Bytes?) throws(WebError) -> WebResponse
+  func request(json body: Bytes?, headers: [(name: String, value: String)]) throws(WebError) -> WebResponse
 }
 
 public struct WebResponse: Sendable {
@@ -85,8 +85,11 @@ public struct WebResponse: Sendable {
   public let body: Bytes
   /// For how long the response may be used again.
   public let maximumAge: TimeSpan?
+  /// How long the server wants the node to wait before it tries again.
+  public let retryAfter: TimeSpan?
 
-  public init(status: Int, body: Bytes, maximumAge: TimeSpan?) {
+  public init(status: Int, body: Bytes, maximumAge: TimeSpan?, retryAfter: TimeSpan?) {
+    self.retryAfter = retryAfter
     self.status = status
     self.body = body
     self.maximumAge = maximumAge

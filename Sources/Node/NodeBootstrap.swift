@@ -37,7 +37,8 @@ final class NodeBootstrap {
   private var identity: NodeIdentity
   private var replicas: Int
   private let secret: ClusterSecret
-  private let machine: any Machine
+  private let host: any Host
+  private var machine: any Machine { host.machine }
   private let resolver: Worker
   /// The bound addresses. A port that the system has chosen stays the same in later runs.
   private(set) var addresses: [ClientAddress]
@@ -51,7 +52,7 @@ final class NodeBootstrap {
 
   init(_ configuration: NodeConfiguration, _ host: any Host, _ log: Log) throws(NodeStartError) {
     let machine = host.machine
-    self.machine = machine
+    self.host = host
     started = machine.monotonicTime()
     self.configuration = configuration
     self.log = log
@@ -192,7 +193,7 @@ final class NodeBootstrap {
       configuration: configuration, node: identity.node, cluster: cluster ?? ClusterID(0), shardCount: shards, seed: machine.randomNumber(),
       store: store,
       broker: broker, edge: edge, listeners: listeners, log: log, httpAddress: httpAddress, started: started,
-      machine: machine, connections: connections, mailboxes: mailboxes, access: access,
+      host: host, connections: connections, mailboxes: mailboxes, access: access,
       clusterPlan: clusterPlan, hasCluster: cluster != nil, replicas: replicas, holdings: heldShards)
   }
 

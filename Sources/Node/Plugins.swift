@@ -17,12 +17,15 @@ internal import SharedSubscriptions
 internal import Streams
 internal import SubscriberCounts
 internal import WebSocketAPI
+internal import WebhookAPI
+internal import Webhooks
 
 /// The features of every shard. Brokers, routers and links know them only by this list.
 public let shardFeatures: [any ShardFeature.Type] = [
   ConsumerFeature.self, SessionFeature.self, GroupFeature.self, PresenceFeature.self, SubscriberCountFeature.self, StreamFeature.self,
   ListFeature<StoredRevocation>.self, ListFeature<Device>.self,
   inspectionFeature,
+  WebhookFeature.self,
 ]
 
 extension NodeConfiguration {
@@ -44,6 +47,8 @@ extension NodeConfiguration {
       MQTTPlugin(pluginValues),
       RedisPlugin(),
       ClientAdminPlugin(pluginValues),
+      WebhookPlugin(),
+      WebhookAPIPlugin(),
       AdminPlugin(),
     ]
   }

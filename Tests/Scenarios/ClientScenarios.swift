@@ -55,6 +55,19 @@ struct ClientScenarios {
     }
   }
 
+  @Test("A webhook posts everything in order while its node dies, hangs and is replaced, and stores its progress")
+  func webhook() {
+    let report = scenario(with: { $0.hasWebhook = true }) { cluster in
+      try cluster.wait(.seconds(8))
+      cluster.restart(try cluster.requireLeader())
+      try cluster.wait(.seconds(5))
+      try cluster.requireLeader().process?.pausedUntil = cluster.now + .seconds(5)
+      try cluster.wait(.seconds(10))
+    }
+    // Without stored progress, each of the takeovers would post everything again.
+    #expect((report.acknowledged / 2..<report.acknowledged * 3 / 2).contains(report.webhookDeliveries))
+  }
+
   @Test("Redis clients stay connected and miss nothing while each broker dies")
   func redisClients() {
     let report = scenario(with: { $0.redisClients = 3 }) { cluster in

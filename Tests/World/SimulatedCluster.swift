@@ -45,6 +45,7 @@ public final class SimulatedCluster {
   var streamReaders: [SimulatedStreamReader] = []
   private(set) var ticker: SimulatedTicker?
   private(set) var outcasts: SimulatedOutcasts?
+  let receiver: SimulatedReceiver?
   var nextMessage: UInt32 = 1
   /// All faults have ended, and the cluster must recover.
   var isHealing = false
@@ -59,6 +60,7 @@ public final class SimulatedCluster {
   public init(_ plan: SimulationPlan, listener: ((String) -> Void)? = nil) {
     self.plan = plan
     self.listener = listener
+    receiver = plan.hasWebhook ? SimulatedReceiver(plan) : nil
     random = SeededGenerator(seed: plan.seed)
     clientRandom = SeededGenerator(seed: plan.seed ^ 0x6d71_7474)
     network.conditions = plan.network
@@ -170,6 +172,7 @@ public final class SimulatedCluster {
       ticker = SimulatedTicker()
       soon { self.ticker?.begin(self) }
     }
+    if let receiver { soon { receiver.performNextAction(self) } }
     soon(checkMemory)
   }
 

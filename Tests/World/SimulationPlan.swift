@@ -46,6 +46,7 @@ public struct SimulationPlan: Sendable {
   var hasPoller = false
   /// An operator lists, traces and disconnects clients, and the nodes store the events of clients.
   var managesClients = false
+  var hasWebhook = false
   var hasPipeliningProducer = false
   /// Unstored messages, and subscribers that want only the newest ones.
   var hasTicker = false
@@ -160,6 +161,7 @@ public struct SimulationPlan: Sendable {
     hasPoller = draw.one(in: 3)
     hasTicker = seed % 3 == 1
     managesClients = seed % 4 == 2
+    hasWebhook = seed % 5 < 2
     http2Percent = draw(0, 30, 100)
     // The following clients need all messages when they reconnect.
     guard !hasShortRetention else { return }
@@ -198,6 +200,7 @@ public struct SimulationPlan: Sendable {
       // If shard 0 stops, a node that starts lacks the revocations and admits no user, so the other shards could not be checked.
       hasAccessRules = false
       (clients, workers, consumers, streamWriters, redisClients) = (0, 0, 0, 0, 0)
+      hasWebhook = false
       (meanFaultMilliseconds, faultDurationPercent) = (draw(500, 2000), draw(20, 50))
       setFaults([
         .kill: 2, .allPowerCut: 3, .powerCut: 2, .isolation: 3, .shortFile: 1, .missingFile: 1, .bitRot: 2, .lostVote: 1, .damagedSnapshot: 1,

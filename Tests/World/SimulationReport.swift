@@ -38,6 +38,7 @@ public struct SimulationReport: Sendable {
   /// Users, tokens and devices that an administrator has revoked by a request.
   public var outcasts = 0
   public var workerDeliveries = 0
+  public var webhookDeliveries = 0
   public var unstoredDeliveries = 0
   public var hostileRequests = 0
   public var http2Connections = 0
@@ -58,7 +59,7 @@ public struct SimulationReport: Sendable {
       \.interruptedStarts, \.acknowledged, \.deliveries, \.gaps, \.mqttAcknowledged, \.mqttDeliveries, \.wills, \.streamsCreated, \.streamsClosed,
       \.streamsDeleted, \.streamsExpired, \.streamReads, \.erasedBytes, \.damageFound, \.repaired, \.restarts, \.replacements, \.removals,
       \.restores, \.stoppedShards, \.forks, \.revocations, \.outcasts, \.guestDeliveries, \.hostileRequests, \.http2Connections, \.redisAcknowledged,
-      \.redisDeliveries, \.workerDeliveries, \.unstoredDeliveries,
+      \.redisDeliveries, \.workerDeliveries, \.webhookDeliveries, \.unstoredDeliveries,
     ]
     for counter in counters { self[keyPath: counter] += other[keyPath: counter] }
   }

@@ -72,6 +72,8 @@ public protocol EdgeCommands: EdgeState, EdgeClock {
 
   /// Accepts a client within the connection of another one.
   func accept(_ socket: any CarriedSocket, within carrier: Client, speaking listener: ListenerProtocol)
+  /// Adds a client through which the node itself reads. Its protocol must have the trait `isOfNode`, and write nothing.
+  func startClient(speaking session: any ClientProtocol) -> Client
   func socketReady(of client: SlotKey, _ events: SocketEvents)
 }
 

@@ -25,6 +25,18 @@ public protocol NodeControl: AnyObject {
   func share(_ stored: StoredAccess, restricts: Bool)
   /// Writes a warning to the node's log.
   func warn(_ event: String, _ message: String, _ fields: KeyValuePairs<String, LogValue>)
+  /// Costs nothing until the first post.
+  func webPoster(to url: String) -> any WebPoster
+}
+
+/// Sends JSON to one URL, in order. A server that hangs delays only the posts of this object.
+public protocol WebPoster: AnyObject {
+  /// Why the URL is not valid; nil if it is.
+  var urlProblem: String? { get }
+  /// `then` is called in a later turn, with nil if the status is 2xx. The request may arrive twice. No redirect is followed.
+  func post(_ body: Bytes, headers: [(name: String, value: String)], then: @escaping (Problem?) -> Void)
+  /// Releases the connection when the last post has ended.
+  func close()
 }
 
 /// A command of an operator for one node.

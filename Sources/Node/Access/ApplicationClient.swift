@@ -83,7 +83,7 @@ final class ApplicationClient: Sendable {
     guard let body = ApplicationQuestion.body(for: credentials) else { return .refused("The name, the password or the token is not valid text.") }
     let result: CredentialResult
     do throws(WebError) {
-      let response = try client.request(json: body)
+      let response = try client.request(json: body, headers: [])
       result = ApplicationQuestion.result(
         status: response.status, body: response.body, maximumAge: response.maximumAge, to: credentials, at: machine.systemTime())
     } catch { result = .unavailable(error.reason) }

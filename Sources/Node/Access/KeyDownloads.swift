@@ -97,7 +97,7 @@ final class KeyDownloads: Sendable {
   private static func text(at server: any WebServer) throws(UsageError) -> Bytes {
     let response: WebResponse
     do throws(WebError) {
-      response = try server.makeClient(timeout: timeout, maximumResponse: AccessFiles.maximumBytes).request(json: nil)
+      response = try server.makeClient(timeout: timeout, maximumResponse: AccessFiles.maximumBytes).request(json: nil, headers: [])
     } catch { throw UsageError(error.reason) }
     guard (200..<300).contains(response.status) else { throw UsageError("the server answered with status \(response.status)") }
     return response.body

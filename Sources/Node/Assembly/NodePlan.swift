@@ -10,6 +10,7 @@ internal import Synchronization
 /// The settings and shared objects of one run of the node. All reactors use the same plan.
 final class NodePlan: Sendable {
   let configuration: NodeConfiguration
+  let host: any Host
   let machine: any Machine
   let connections: any Connections
   /// One for each event loop.
@@ -44,10 +45,11 @@ final class NodePlan: Sendable {
   init(
     configuration: NodeConfiguration, node: NodeID, cluster: ClusterID, shardCount: Int, seed: UInt64, store: BrokerStore?,
     broker: BrokerSettings, edge: EdgeSettings, listeners: [[ClientListener]], log: Log, httpAddress: String, started: Instant,
-    machine: any Machine, connections: any Connections, mailboxes: [Mailbox<ReactorMessage>], access: AccessStore?, clusterPlan: ClusterPlan,
+    host: any Host, connections: any Connections, mailboxes: [Mailbox<ReactorMessage>], access: AccessStore?, clusterPlan: ClusterPlan,
     hasCluster: Bool, replicas: Int, holdings: HeldShards?
   ) {
-    self.machine = machine
+    self.host = host
+    machine = host.machine
     self.connections = connections
     self.mailboxes = mailboxes
     self.access = access

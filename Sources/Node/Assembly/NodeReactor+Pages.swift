@@ -65,6 +65,8 @@ extension NodeReactor: NodeServices {
 
   func warn(_ event: String, _ message: String, _ fields: KeyValuePairs<String, LogValue>) { plan.log.warning(event, message, fields) }
 
+  func webPoster(to url: String) -> any WebPoster { PostingThread(to: url, for: self) }
+
   func check(_ credentials: CredentialCheck, number: UInt32, for edge: EdgeReactorID) {
     let mailbox = loop.mailbox
     plan.access?.check(credentials) { mailbox.post(.credentialsChecked(number, $0)) }

@@ -9,6 +9,7 @@ internal import Sessions
 internal import Shard
 internal import SharedSubscriptions
 internal import Streams
+internal import Webhooks
 
 /// The state beside the messages. Each entry moves to its new shard, with offsets of the new logs.
 extension Restoration {
@@ -16,6 +17,10 @@ extension Restoration {
     var groups: [GroupName: [ShardID: GroupProgress]] = [:]
     for source in sources {
       for consumer in source.state.tables[ConsumerTable.self].all { copy(consumer) }
+      for var webhook in source.state.tables[WebhookTable.self].all {
+        webhook.progress.cursor = cursor(of: webhook.filters, after: webhook.progress.cursor)
+        _ = targets[Webhook.shard.index].add(webhook, to: WebhookTable.self)
+      }
       let sessions = source.state.tables[SessionTable.self]
       for index in 0..<sessions.count {
         var (client, session) = sessions.session(at: index)
@@ -85,12 +90,14 @@ extension Restoration {
 
   // MARK: Consumers, groups and streams
 
+  private func cursor(of filters: [Filter], after old: Cursor) -> Cursor {
+    let positions = keepsPositions ? old.positions.map { Position($0.shard, limited($0.offset, to: $0.shard)) } : positions(of: filters) { old[$0] }
+    return Cursor(cluster: cluster, positions: positions)
+  }
+
   private func copy(_ old: Consumer) {
     var consumer = old
-    let positions =
-      keepsPositions
-      ? old.cursor.positions.map { Position($0.shard, limited($0.offset, to: $0.shard)) } : positions(of: old.filters) { old.cursor[$0] }
-    consumer.cursor = Cursor(cluster: cluster, positions: positions)
+    consumer.cursor = cursor(of: old.filters, after: old.cursor)
     _ = targets[shard(storing: Bytes(old.name))].add(consumer, to: ConsumerTable.self)
   }
 

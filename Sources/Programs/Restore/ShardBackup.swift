@@ -7,6 +7,7 @@ internal import Sessions
 internal import Shard
 internal import SharedSubscriptions
 internal import Streams
+internal import Webhooks
 
 /// Why a backup cannot be restored, as a sentence for the operator.
 public struct RestoreError: Error, CustomStringConvertible {
@@ -93,7 +94,7 @@ extension FeatureTables {
   /// The tables that a restore can move to other shards and offsets. A backup with any other one is refused.
   static var restorable: FeatureTables {
     FeatureTables([
-      ConsumerTable.self, SessionTable.self, GroupTable.self, StreamTable.self,
+      ConsumerTable.self, SessionTable.self, GroupTable.self, StreamTable.self, WebhookTable.self,
       ListTable<StoredRevocation>.self, ListTable<Device>.self,
     ])
   }

@@ -15,7 +15,11 @@ final class FutexThread: MachineThread {
     bell.initialize(to: 0)
   }
 
-  deinit { bell.deallocate() }
+  deinit {
+    // The stack of a thread that nobody has joined would stay allocated.
+    thread.withLock { $0.take() }?.detach()
+    bell.deallocate()
+  }
 
   func start(_ begin: @escaping @Sendable () -> () -> Sleep) throws(SystemError) {
     let started = try POSIXThread.start(named: name) {

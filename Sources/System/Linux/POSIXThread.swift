@@ -28,6 +28,12 @@ public struct POSIXThread: Sendable {
     precondition(failure == 0, "pthread_join failed: \(SystemError.text(of: failure))")
   }
 
+  /// Lets the system release the thread when it ends. Call it instead of `join`.
+  public func detach() {
+    let failure = pthread_detach(handle)
+    precondition(failure == 0, "pthread_detach failed: \(SystemError.text(of: failure))")
+  }
+
   private final class Start: Sendable {
     let name: String
     let body: @Sendable () -> Void

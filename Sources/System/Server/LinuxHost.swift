@@ -44,7 +44,12 @@ public struct LinuxHost: Host {
   }
 
   public func webServer(at url: String) throws(UsageError) -> any WebServer {
-    do throws(TextParseError) { return RemoteServer(url: try ServerURL(reading: url), text: url) } catch { throw UsageError("\(error)") }
+    // A fragment stays in the address, which is then refused.
+    let address = url.contains("#") ? url : String(url.prefix { $0 != "?" })
+    do throws(TextParseError) {
+      let server = try ServerURL(reading: address)
+      return RemoteServer(url: server, target: server.target(of: address) + url.dropFirst(address.count))
+    } catch { throw UsageError("\(error)") }
   }
 }
 
@@ -64,10 +69,10 @@ private struct LinuxConnections: Connections {
 
 private struct RemoteServer: WebServer {
   let url: ServerURL
-  let text: String
+  let target: String
 
   func makeClient(timeout: TimeSpan, maximumResponse: Int) -> any WebClient {
-    RemoteClient(client: HTTPClient(server: url, timeout: timeout, maximumResponse: maximumResponse), target: url.target(of: text))
+    RemoteClient(client: HTTPClient(server: url, timeout: timeout, maximumResponse: maximumResponse), target: target)
   }
 }
 
@@ -75,16 +80,17 @@ private struct RemoteClient: WebClient {
   let client: HTTPClient
   let target: String
 
-  func request(json body: Bytes?) throws(WebError) -> WebResponse {
+  func request(json body: Bytes?, headers: [(name: String, value: String)]) throws(WebError) -> WebResponse {
     var request = ClientRequest(body == nil ? .get : .post, target)
     if let body {
       request.headers = [("Content-Type", "application/json"), ("Accept", "application/json")]
       request.body = body
     }
+    request.headers += headers
     request.isRepeatable = true
     do throws(ClientError) {
       let response = try client.perform(request)
-      return WebResponse(status: response.status, body: response.body, maximumAge: response.maximumAge)
+      return WebResponse(status: response.status, body: response.body, maximumAge: response.maximumAge, retryAfter: response.retryAfter)
     } catch {
       throw WebError(error == .disconnected ? "it closed the connection" : error.description)
     }

@@ -13,6 +13,9 @@ def before_call(context, case, arguments):
             parameters["wait"] = without_waiting(parameters["wait"])
     if isinstance(case.query, dict) and case.query.get("live") in ("long-poll", "sse"):
         del case.query["live"]
+    # No webhook may post to another machine.
+    if isinstance(case.body, dict) and str(case.body.get("url")).startswith(("http://", "https://")):
+        case.body["url"] = "http://127.0.0.1:9/"
 
 
 def without_waiting(wait):

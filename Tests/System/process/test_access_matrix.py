@@ -232,6 +232,13 @@ TABLE = [
     ("show a session", REQUESTS, "admin", request("GET", "/v1/sessions/none", allowed=404)),
     *((operation, (*EVENTS, WEBSOCKET, *MQTT), None, ONLY_HTTP) for operation in (
         "list clients", "show a client", "disconnect a client", "disconnect a user", "list sessions", "show a session")),
+    ("list webhooks", REQUESTS, "admin", request("GET", "/v1/webhooks")),
+    ("create a webhook", REQUESTS, "admin", request("POST", "/v1/webhooks/{name}", allowed=400)),
+    ("change a webhook", REQUESTS, "admin", request("PUT", "/v1/webhooks/{name}", allowed=400)),
+    ("show a webhook", REQUESTS, "admin", request("GET", "/v1/webhooks/{name}", allowed=404)),
+    ("delete a webhook", REQUESTS, "admin", request("DELETE", "/v1/webhooks/{name}", allowed=404)),
+    *((operation, (*EVENTS, WEBSOCKET, *MQTT), None, ONLY_HTTP) for operation in (
+        "list webhooks", "create a webhook", "change a webhook", "show a webhook", "delete a webhook")),
     # A node without a cluster cannot drain.
     ("drain a node", REQUESTS, "admin", request("POST", "/v1/cluster/nodes/{node}/drain", allowed=409)),
     *((operation, (*EVENTS, WEBSOCKET, *MQTT), None, ONLY_HTTP) for operation in (

@@ -105,7 +105,11 @@ extension SimulatedProcess: Host, LogOutput, Connections {
   func connections(for configuration: NodeConfiguration, secret: ClusterSecret) -> any Connections { self }
   func clientSockets(on loop: any LoopControl, counts: ClientCounts) -> any ClientSockets { SimulatedConnections(of: self, on: loop) }
   func linkNetwork(on loop: any LoopControl) -> any LinkNetwork { SimulatedConnections(of: self, on: loop) }
-  func webServer(at url: String) throws(UsageError) -> any WebServer { throw UsageError("the simulation has no web servers") }
+
+  func webServer(at url: String) throws(UsageError) -> any WebServer {
+    guard url == SimulatedReceiver.url else { throw UsageError("the simulation has no such web server") }
+    return SimulatedWebServer(process: self)
+  }
 
   func write(_ line: UnsafeRawBufferPointer, timeout: TimeSpan) -> Bool {
     guard isAlive else { return true }

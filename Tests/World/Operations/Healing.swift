@@ -23,6 +23,7 @@ extension SimulatedCluster {
     }
     for subscriber in subscribers { subscriber.stalledUntil = now }
     for client in clients { client.stalledUntil = now }
+    receiver?.awayUntil = now
     removeOneClient()
     removeOneMember()
     let start = now
@@ -55,6 +56,8 @@ extension SimulatedCluster {
     for machine in machines { try require(202, "POST", "/v1/cluster/nodes/\(machine.name)/resume") }
   }
 
+  private var deliveries: Int { report.mqttDeliveries + report.redisDeliveries + report.webhookDeliveries + ledger.checkedDeliveries }
+
   private func recover(_ occasion: String) throws {
     var deadline = now + recoveryTimeout
     while let problem = recoveryProblem() {
@@ -66,10 +69,10 @@ extension SimulatedCluster {
         }
         throw CheckError("the cluster did not recover within \(recoveryTimeout.milliseconds / 1000) s \(occasion): \(problem)")
       }
-      let given = report.mqttDeliveries + report.redisDeliveries + ledger.checkedDeliveries
+      let given = deliveries
       try wait(.milliseconds(200))
       // A subscriber that was disconnected for long receives many small pages. While messages are delivered, there is more time.
-      if report.mqttDeliveries + report.redisDeliveries + ledger.checkedDeliveries > given { deadline = max(deadline, now + .seconds(30)) }
+      if deliveries > given { deadline = max(deadline, now + .seconds(30)) }
     }
   }
 
@@ -105,7 +108,7 @@ extension SimulatedCluster {
       return "the message of publisher \(publisher.index) is not acknowledged"
     }
     for client in redisClients { if let problem = client.recoveryProblem(self) { return problem } }
-    return clientRecoveryProblem() ?? presenceRecoveryProblem() ?? streamRecoveryProblem()
+    return clientRecoveryProblem() ?? presenceRecoveryProblem() ?? streamRecoveryProblem() ?? receiver?.recoveryProblem(self)
   }
 
   /// Cuts the power of all brokers, and checks that all members still have everything that was ever committed.

@@ -7,6 +7,7 @@ struct SimulatedBackup {
   let subscriptions: [[SubscriptionProgress]]
   let consumers: [SimulatedConsumer.Progress]
   let streamWriters: [SimulatedStreamWriter.Progress]
+  let receiver: SimulatedReceiver.Progress?
 }
 
 extension SimulatedCluster {
@@ -16,7 +17,7 @@ extension SimulatedCluster {
     return SimulatedBackup(
       disks: brokers.map { $0.disk.copy() }, ledger: ledger,
       subscriptions: subscribers.map(\.subscriptions), consumers: consumers.map(\.progress),
-      streamWriters: streamWriters.map(\.progress))
+      streamWriters: streamWriters.map(\.progress), receiver: receiver?.progress)
   }
 
   /// Restores all data directories. Everything that was published since the backup is lost, so the clients return to their state at that
@@ -42,6 +43,7 @@ extension SimulatedCluster {
     }
     for (writer, progress) in zip(streamWriters, backup.streamWriters) { writer.restore(progress, self) }
     for reader in streamReaders { reader.startAnew(self) }
+    if let progress = backup.receiver { receiver?.progress = progress }
     report.restores += 1
   }
 }

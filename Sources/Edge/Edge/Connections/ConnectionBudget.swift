@@ -21,6 +21,9 @@ struct ConnectionBudget {
     return mayUseReserve && take(.reserve, upTo: Self.reserve) ? .reserve : nil
   }
 
+  /// Takes a regular connection, even if the node is full.
+  func acquireBeyondLimit() { _ = host.changeClientCount(Pool.regular.count, by: 1) }
+
   private func take(_ pool: Pool, upTo limit: Int) -> Bool {
     if host.changeClientCount(pool.count, by: 1) <= limit { return true }
     release(pool)

@@ -1,6 +1,8 @@
+internal import Access
 internal import Clocks
 internal import Core
 public import EdgeKit
+internal import Security
 
 extension EdgeReactor {
   // MARK: Accepting
@@ -30,6 +32,16 @@ extension EdgeReactor {
     connection.notify(.started)
     // Most clients send something immediately after connecting.
     read(connection)
+  }
+
+  public func startClient(speaking session: any ClientProtocol) -> Client {
+    precondition(session.profile.traits.contains(.isOfNode), "only a part of the node can be a client without a socket")
+    connectionBudget.acquireBeyondLimit()
+    let now = now
+    let key = connections.insert { Connection(self, key: $0, socket: .none, session: session, now: now) }
+    guard let connection = connections[key] else { preconditionFailure("a new connection is not in its slot") }
+    connection.setAccess(ClientAccess(.anonymous, .everything))
+    return connection
   }
 
   /// The node has reached its connection limit. The caller closes the socket.

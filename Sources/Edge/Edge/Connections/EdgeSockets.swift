@@ -77,5 +77,8 @@ final class EdgeSockets {
 }
 
 extension ClientSocket {
+  /// For a client without a socket. It behaves like a carried one that is closed.
+  static var none: ClientSocket { ClientSocket(.min) }
+
   var isCarried: Bool { rawValue < 0 }
 }

@@ -60,7 +60,8 @@ final class MemoryBudgets: EdgeService {
   // MARK: Filters
 
   private func excess(ofFilters weight: Int, _ connection: Connection) -> Int {
-    max(0, weight - (connection.socket.isCarried ? Self.streamFilterAllowance : Self.filterAllowance))
+    if connection.traits.contains(.isOfNode) { return 0 }
+    return max(0, weight - (connection.socket.isCarried ? Self.streamFilterAllowance : Self.filterAllowance))
   }
 
   /// Returns why a connection may not go from the `current` filters to the `wanted` ones, or nil.
@@ -112,7 +113,7 @@ final class MemoryBudgets: EdgeService {
   /// Counts what the node holds for a client. Call it when that may have grown, and cannot be sent at once.
   func count(_ connection: Connection) {
     let allowance = connection.socket.isCarried ? Self.streamOutputAllowance : Self.outputAllowance
-    let bytes = connection.isClosed ? 0 : connection.heldBytes - allowance
+    let bytes = connection.isClosed || connection.traits.contains(.isOfNode) ? 0 : connection.heldBytes - allowance
     if let old = outputCharges.removeValue(forKey: connection.key) { change(.output, of: old.user, by: -old.bytes) }
     guard bytes > 0 else { return }
     let charge = makeCharge(bytes, for: connection)

@@ -35,7 +35,7 @@ extension AccessService {
 
   func continueApplyingRules() {
     for slot in now < rulesSweepEnd ? rulesSweep.removeStep() : rulesSweep.removeAll() {
-      guard let connection = connections[slot: slot], !connection.isClosed else { continue }
+      guard let connection = connections[slot: slot], !connection.isClosed, !connection.traits.contains(.isOfNode) else { continue }
       if connection.access.identity.isSignedIn { applyRules(to: connection.access) } else { connection.setAccess(everybody) }
       let user = connection.access.identity.user
       if enforce(on: connection) { revokedByRules.add(user) }

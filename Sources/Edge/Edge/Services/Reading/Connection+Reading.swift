@@ -61,7 +61,12 @@ extension Connection {
 
   func positions(onlyKnown: Bool) -> [Position] {
     guard let reader else { return [] }
-    guard onlyKnown else { return reader.positions }
+    guard onlyKnown else {
+      guard reader.isParked, let audience = reader.audience else { return reader.positions }
+      // The cursor of a parked reader does not follow the messages of other topics.
+      let offsets = edge.reading.parkedOffsets(of: audience)
+      return reader.positions.map { Position($0.shard, max($0.offset, offsets[Int(audience.shardIndices[$0.shard.index])])) }
+    }
     var least: [ShardID: Offset] = [:]
     for known in reader.cursors.lazy.flatMap(\.shardCursors) where known.phase == .ready {
       least[known.shard] = min(least[known.shard] ?? known.offset, known.offset)

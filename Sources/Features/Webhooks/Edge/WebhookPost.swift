@@ -1,0 +1,69 @@
+internal import COpenSSL
+internal import Core
+internal import EdgeKit
+internal import Feeds
+internal import JSON
+internal import Reading
+
+/// One request to a receiver, as Standard Webhooks specifies it.
+struct WebhookPost {
+  /// The same for each attempt, on any node. It contains no full stop, because that separates the parts that are signed.
+  let id: String
+  let body: Bytes
+  /// When the message was published; nil for a gap.
+  let time: WallTime?
+  /// Where the webhook continues when the receiver has accepted this.
+  var cursor: Cursor
+
+  func headers(signedWith secret: Bytes, at time: WallTime) -> [(name: String, value: String)] {
+    let timestamp = String(time.milliseconds / 1000)
+    let signed = Bytes(joining: [Bytes("\(id).\(timestamp)."), body])
+    var code = [UInt8](repeating: 0, count: 32)
+    let isSigned = secret.withUnsafeBytes { key in
+      signed.withUnsafeBytes { text in
+        HMAC(EVP_sha256(), key.baseAddress, Int32(key.count), text.baseAddress?.assumingMemoryBound(to: UInt8.self), text.count, &code, nil) != nil
+      }
+    }
+    precondition(isSigned, "OpenSSL does not support HMAC-SHA256")
+    return [("webhook-id", id), ("webhook-timestamp", timestamp), ("webhook-signature", "v1," + Bytes(code).base64)]
+  }
+}
+
+extension WebhookPost {
+  /// A message that closes its topic is two events. Only the last one moves the cursor past it.
+  static func all(of record: RecordView, _ shard: ShardID, after cursor: Cursor, _ renderer: EventRenderer) -> [WebhookPost] {
+    var posts: [WebhookPost] = []
+    record.forEachEvent(isCurrent: false) { kind in
+      var body = ByteBuffer(capacity: record.length + 128)
+      body.append(UInt8(ascii: "{"))
+      renderer.appendEvent(kind, record, shard, into: &body)
+      body.append(UInt8(ascii: "}"))
+      let id = "\(kind == .closed ? "end" : "msg")_\(cursor.cluster)_\(shard.value)_\(record.offset.value)"
+      posts.append(WebhookPost(id: id, body: body.freeze(), time: record.time, cursor: cursor))
+    }
+    if !posts.isEmpty { posts[posts.count - 1].cursor[shard] = record.offset }
+    return posts
+  }
+
+  init(_ gap: SubscriptionGap, before cursor: Cursor) {
+    let range = gap.shardGap.map { "_\($0.shard.value)_\($0.gap.from.value)_\($0.gap.to.value)" } ?? ""
+    let body = Bytes.object { json in
+      json.member("type", "tidings.gap")
+      json.object("data") { $0.members(of: gap) }
+    }
+    self.init(id: "gap_\(cursor.cluster)\(range)", body: body, time: nil, cursor: cursor)
+  }
+}
+
+extension Webhook {
+  /// The secret as the libraries of Standard Webhooks take it.
+  public var secretText: String { "whsec_" + secret.base64 }
+}
+
+extension Bytes {
+  fileprivate var base64: String {
+    var text = ByteBuffer()
+    withUnsafeBytes { Base64.append(encoded: $0, into: &text) }
+    return text.freeze().text
+  }
+}

@@ -1,0 +1,64 @@
+internal import Core
+public import EdgeKit
+internal import Feeds
+
+public struct WebhookPlugin: Plugin {
+  public init() {}
+
+  public func install(in registry: Registry) {
+    let service = registry.add(WebhookService(registry))
+    registry.receive[.feature(.webhooks)] = service.receive
+    registry.everySecond.append(service.checkAssignment)
+    registry.reports.append(service.report)
+  }
+}
+
+/// Runs the webhooks that the leader on this event loop assigns to it, and stores their progress.
+final class WebhookService {
+  unowned(unsafe) let edge: EdgeContext
+  let transport: Transport
+  var counters = (accepted: 0, failed: 0, gaps: 0)
+  private var runners: [WebhookRunner] = []
+  private var assignedAt = Instant.zero
+
+  init(_ registry: Registry) {
+    edge = registry.edge
+    transport = registry.transport("webhook")
+  }
+
+  fileprivate func receive(_ reply: ShardReply) -> Bool {
+    // The answer to a save changes nothing: the next assignment shows what is stored, and the save is repeated if it has failed.
+    guard let assignment = reply.pushed(as: WebhookAssignment.self)?.value else { return FeatureAnswer<WebhookAnswer>(reply) != nil }
+    assignedAt = edge.now
+    // A node that drains hands the shard to another broker, and waits until it has no clients.
+    let webhooks = edge.isDraining ? [] : assignment.webhooks
+    var former = Dictionary(runners.map { ($0.webhook.name, $0) }) { first, _ in first }
+    let assigned = webhooks.map { webhook in
+      guard let runner = former[webhook.name], runner.webhook.revision == webhook.revision, runner.isRunning else {
+        return WebhookRunner(webhook, self)
+      }
+      former[webhook.name] = nil
+      return runner
+    }
+    for runner in exchange(&runners, with: assigned) where former[runner.webhook.name] != nil { runner.stop() }
+    for (runner, stored) in zip(runners, webhooks) {
+      guard let progress = runner.progress(toReplace: stored.progress) else { continue }
+      let save = WebhookOperation.save(name: stored.name, revision: stored.revision, term: assignment.term, progress)
+      edge.ask(Webhook.shard, Ticket(.feature(.webhooks), edge.requestNumbers.next()), .webhook(save))
+    }
+    return true
+  }
+
+  /// A replica that is closed or fails does not say that it no longer leads.
+  fileprivate func checkAssignment() {
+    guard !runners.isEmpty, edge.now - assignedAt > WebhookAssignment.lifetime else { return }
+    for runner in exchange(&runners, with: []) { runner.stop() }
+  }
+
+  fileprivate func report(into report: inout PluginReport) {
+    for (result, count) in [("accepted", counters.accepted), ("failed", counters.failed)] {
+      report.count("tidings_webhook_attempts_total", "Attempts to post a message to a webhook.", count, label: ("result", result))
+    }
+    report.count("tidings_webhook_gaps_total", "Times that retention deleted messages before a webhook had posted them.", counters.gaps)
+  }
+}

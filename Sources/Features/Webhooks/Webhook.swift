@@ -1,0 +1,168 @@
+public import Core
+public import Feeds
+
+/// A consumer whose far end is a URL.
+public struct Webhook: Sendable {
+  /// The shard that stores all webhooks. The node that leads it runs them.
+  public static let shard = ShardID(0)
+  /// The most webhooks in a cluster. Each needs a thread on the node that runs it.
+  public static let maximumCount = 100
+  public static let maximumNameLength = 128
+  public static let maximumURLLength = 2048
+  public static let maximumFilters = 32
+  public static let secretLength = 32
+
+  public var name: String
+  public var url: String
+  public var filters: [Filter]
+  /// The key of the signatures.
+  public var secret: Bytes
+  /// A random number that changes with each change by an administrator.
+  public var revision: UInt64
+  public var created = WallTime.blank
+  public var updated = WallTime.blank
+  public var progress: WebhookProgress
+
+  public init(name: String, url: String, filters: [Filter], secret: Bytes, revision: UInt64, progress: WebhookProgress) {
+    (self.name, self.url, self.filters, self.secret, self.revision, self.progress) = (name, url, filters, secret, revision, progress)
+  }
+}
+
+/// How far a webhook has come. The node that runs it stores this once a second.
+public struct WebhookProgress: Sendable, Equatable {
+  public struct Failure: Sendable, Equatable {
+    public let time: WallTime
+    public let reason: String
+  }
+
+  /// The receiver has accepted everything up to here. It has a position in each shard of the filters, and in no other.
+  public var cursor: Cursor
+  /// The name of the node that runs the webhook; empty until one does.
+  public internal(set) var node = ""
+  /// The time of the oldest message that the receiver has not accepted.
+  var waitingSince: WallTime?
+  public internal(set) var delivered: UInt64 = 0
+  /// Failed attempts in a row.
+  public internal(set) var failures: UInt64 = 0
+  public internal(set) var lastFailure: Failure?
+  public internal(set) var gaps: UInt64 = 0
+  public internal(set) var lastGap: WallTime?
+
+  public init(cursor: Cursor) { self.cursor = cursor }
+
+  /// The age of the oldest message that waits.
+  public func lagSeconds(at time: WallTime) -> Int { waitingSince.map { Int(max(0, time.milliseconds &- $0.milliseconds) / 1000) } ?? 0 }
+}
+
+/// A request of an edge. Those that change something are also the commands in the log.
+public enum WebhookOperation: Sendable {
+  case list
+  case show(name: String)
+  case create(Webhook)
+  /// Replaces the revision `of`. Unless it `moves`, the new cursor counts only in the shards that the webhook did not read before.
+  case change(Webhook, of: UInt64, moves: Bool)
+  case delete(name: String)
+  /// From the node that runs this revision for the leader of this term.
+  case save(name: String, revision: UInt64, term: UInt64, WebhookProgress)
+}
+
+/// All webhooks, or the one that a request was about.
+public struct WebhookAnswer: Sendable {
+  public let webhooks: [Webhook]
+}
+
+/// Tells the edge on the leader's node what to run.
+public struct WebhookAssignment: Sendable {
+  /// The leader repeats it after this time.
+  static let interval = TimeSpan.seconds(1)
+  /// An edge stops its webhooks if it gets none for this time.
+  static let lifetime = TimeSpan.seconds(5)
+
+  let term: UInt64
+  let webhooks: [Webhook]
+}
+
+extension FeatureTag {
+  public static let webhooks = FeatureTag(23)
+}
+
+extension ShardError {
+  public static let noSuchWebhook = feature(.webhooks, code: 1)
+  public static let webhookExists = feature(.webhooks, code: 2)
+  /// The webhook has another revision now, or another node runs it.
+  public static let webhookChanged = feature(.webhooks, code: 3)
+}
+
+extension ShardRequest.Operation {
+  public static func webhook(_ operation: WebhookOperation) -> Self { .feature(FeatureRequest(operation, .forClient)) }
+}
+
+// MARK: Coding
+
+extension Webhook: Coded {
+  public static let blanks = [Webhook(name: "", url: "", filters: [], secret: Bytes(), revision: 0, progress: .blank)]
+
+  public func coded(by c: Coder) -> Self {
+    var webhook = Self(
+      name: c.name(name), url: c.text(url, atMost: Self.maximumURLLength), filters: c.list(filters, atMost: Self.maximumFilters),
+      secret: c.bytes(secret, atMost: Self.secretLength), revision: c.number(revision), progress: c.value(progress))
+    (webhook.created, webhook.updated) = (c.value(created), c.value(updated))
+    return webhook
+  }
+}
+
+extension WebhookProgress: Coded {
+  public static let blanks = [WebhookProgress(cursor: .blank)]
+  private static let maximumTextLength = 1024
+
+  /// As much of a text as can always be stored.
+  static func shortened(_ text: String) -> String { String(String.UnicodeScalarView(text.unicodeScalars.prefix(maximumTextLength / 4))) }
+
+  public func coded(by c: Coder) -> Self {
+    var progress = Self(cursor: c.value(cursor))
+    (progress.node, progress.waitingSince) = (c.text(node, atMost: Self.maximumTextLength), c.optional(waitingSince))
+    (progress.delivered, progress.failures) = (c.number(delivered), c.number(failures))
+    progress.lastFailure = c.optional(lastFailure, blank: Failure(time: .blank, reason: "")) {
+      Failure(time: c.value($0.time), reason: c.text($0.reason, atMost: Self.maximumTextLength))
+    }
+    (progress.gaps, progress.lastGap) = (c.number(gaps), c.optional(lastGap))
+    return progress
+  }
+}
+
+extension WebhookOperation: FeatureValue {
+  public static let feature = FeatureTag.webhooks
+  public static let blanks: [Self] = [
+    .list, .show(name: ""), .create(.blank), .change(.blank, of: 0, moves: false), .delete(name: ""), .save(name: "", revision: 0, term: 0, .blank),
+  ]
+
+  public func coded(by c: Coder) -> Self {
+    switch self {
+    case .list: c.kind(0, .list)
+    case .show(let name): c.kind(1, .show(name: c.name(name)))
+    case .create(let webhook): c.kind(2, .create(c.value(webhook)))
+    case .change(let webhook, let revision, let moves): c.kind(3, .change(c.value(webhook), of: c.number(revision), moves: c.flag(moves)))
+    case .delete(let name): c.kind(4, .delete(name: c.name(name)))
+    case .save(let name, let revision, let term, let progress):
+      c.kind(5, .save(name: c.name(name), revision: c.number(revision), term: c.number(term), c.value(progress)))
+    }
+  }
+}
+
+extension WebhookAnswer: FeatureValue {
+  public static let feature = FeatureTag.webhooks
+  public static let blanks = [WebhookAnswer(webhooks: [])]
+
+  public func coded(by c: Coder) -> Self { Self(webhooks: c.list(webhooks, atMost: Webhook.maximumCount)) }
+}
+
+extension WebhookAssignment: FeatureValue {
+  public static let feature = FeatureTag.webhooks
+  public static let blanks = [WebhookAssignment(term: 0, webhooks: [])]
+
+  public func coded(by c: Coder) -> Self { Self(term: c.number(term), webhooks: c.list(webhooks, atMost: Webhook.maximumCount)) }
+}
+
+extension Coder {
+  fileprivate func name(_ name: String) -> String { text(name, atMost: Webhook.maximumNameLength) }
+}

@@ -1,0 +1,59 @@
+public import Core
+public import FeatureKit
+internal import Feeds
+
+/// Webhooks at the leader of their shard. It answers administrators, and tells the edge of its own node to run them.
+public final class WebhookFeature: ShardFeature {
+  public typealias Answer = WebhookAnswer
+  public typealias Push = WebhookAssignment
+
+  public static let requirement = ShardRequirement.upToDate
+  private static let stored = FeatureGauge("tidings_shard_webhooks", "On the leader of shard 0: the webhooks of the cluster.")
+  private static let failing = FeatureGauge("tidings_shard_webhooks_failing", "On the leader of shard 0: webhooks whose last attempt failed.")
+  private static let lag = FeatureGauge(
+    "tidings_shard_webhook_lag_seconds", "On the leader of shard 0: the age of the oldest message that waits for a webhook.")
+  public static let gauges = [stored, failing, lag]
+
+  /// When the edge was last told to run something; nil if it runs nothing.
+  private var assignedAt: Instant?
+
+  public init(shard: ShardID, settlingTime: TimeSpan) {}
+
+  public func handle(_ operation: WebhookOperation, from requester: Requester, _ shard: ShardContext<WebhookTable>) {
+    let reply: ShardContext<WebhookTable>.Completion = { shard.reply(to: requester, $0) }
+    let replyAndAssign: ShardContext<WebhookTable>.Completion = { [self] result in
+      reply(result)
+      if shard.meets(.leading) { assign(shard.table.all, shard) }
+    }
+    guard shard.id == Webhook.shard else { return reply(.failure(.invalid("this shard stores no webhooks"))) }
+    switch operation {
+    case .list: reply(.success(WebhookAnswer(webhooks: shard.table.all)))
+    case .show(let name): reply(shard.table.find(name))
+    case .create, .change: shard.propose(operation, then: replyAndAssign)
+    case .delete: shard.propose(operation, for: .removal, then: replyAndAssign)
+    case .save(_, _, let term, _): if term == shard.term { shard.propose(operation, then: reply) } else { reply(.failure(.webhookChanged)) }
+    }
+  }
+
+  public func handle(_ event: ShardEvent, _ shard: ShardContext<WebhookTable>) {
+    switch event {
+    case .leads: assign(shard.table.all, shard)
+    case .tick: if assignedAt.map({ shard.now - $0 >= WebhookAssignment.interval }) ?? true { assign(shard.table.all, shard) }
+    case .steppedDown: assign([], shard)
+    case .edgeLost, .applied, .turnEnded, .maintenance: break
+    }
+  }
+
+  private func assign(_ webhooks: [Webhook], _ shard: ShardContext<WebhookTable>) {
+    guard !webhooks.isEmpty || assignedAt != nil else { return }
+    assignedAt = webhooks.isEmpty ? nil : shard.now
+    shard.push(WebhookAssignment(term: shard.term, webhooks: webhooks), to: nil)
+  }
+
+  public func isIdle(_ shard: ShardContext<WebhookTable>) -> Bool { assignedAt == nil }
+
+  public func measure(_ shard: ShardContext<WebhookTable>) -> [FeatureGauge: Int] {
+    let all = shard.meets(.leading) ? shard.table.rows.values.map(\.progress) : []
+    return [Self.stored: all.count, Self.failing: all.count { $0.failures > 0 }, Self.lag: all.map { $0.lagSeconds(at: shard.time) }.max() ?? 0]
+  }
+}

@@ -1,0 +1,159 @@
+internal import API
+internal import Core
+public import EdgeKit
+internal import Feeds
+internal import HTTP
+internal import HTTPServer
+internal import JSON
+internal import Reading
+internal import Security
+internal import Webhooks
+
+/// `/v1/webhooks`.
+public struct WebhookAPIPlugin: Plugin {
+  public init() {}
+
+  public func install(in registry: Registry) {
+    let http: HTTPService = registry.service()
+    http.add([.get, .head], "/v1/webhooks", for: .admin, Self.list)
+    http.add([.get, .head], "/v1/webhooks/*", for: .admin) { request throws(Problem) in
+      request.send(.show(name: try request.webhookName())) { request.respond(.ok, $0, withSecret: false) }
+    }
+    http.add([.post], "/v1/webhooks/*", for: .admin, Self.create)
+    http.add([.put], "/v1/webhooks/*", for: .admin, Self.change)
+    http.add([.delete], "/v1/webhooks/*", for: .admin) { request throws(Problem) in
+      request.send(.delete(name: try request.webhookName())) { webhook in
+        request.client.recordCommand("delete webhook \(webhook.name)")
+        request.respond(.noContent)
+      }
+    }
+  }
+
+  private static func list(_ request: Request) throws(Problem) {
+    let query = try ListQuery(request)
+    request.ask(.list) { all in
+      let found = all.filter { query.after.precedes(Bytes($0.name)) && Bytes($0.name).withUnsafeBytes(query.search.occurs) }
+      request.respond(json: { json in
+        json.array("items") { json in
+          for webhook in found.prefix(query.limit) { json.object { $0.members(of: webhook, at: request.edge.wallTime) } }
+        }
+        json.endList(next: found.count > query.limit ? Bytes(found[query.limit - 1].name) : nil)
+      })
+    }
+  }
+
+  private static func create(_ request: Request) throws(Problem) {
+    let (name, body) = (try request.webhookName(), try WebhookBody(request))
+    guard let url = body.url, let filters = body.filters else { throw Problem(.badRequest, "A new webhook needs 'url' and 'topics'.") }
+    try request.findStart(of: body, filters) { progress in
+      let new = Webhook(
+        name: name, url: url, filters: filters, secret: request.newSecret(), revision: request.edge.randomNumber(), progress: progress)
+      request.send(.create(new)) { webhook in
+        request.client.recordCommand("create webhook \(name)")
+        request.respond(.created, webhook, withSecret: true)
+      }
+    }
+  }
+
+  private static func change(_ request: Request) throws(Problem) {
+    let (name, body) = (try request.webhookName(), try WebhookBody(request))
+    request.send(.show(name: name)) { old throws(Problem) in
+      let filters = body.filters ?? old.filters
+      try request.findStart(of: body, filters) { progress in
+        let new = Webhook(
+          name: name, url: body.url ?? old.url, filters: filters, secret: body.wantsNewSecret ? request.newSecret() : old.secret,
+          revision: request.edge.randomNumber(), progress: progress)
+        request.send(.change(new, of: old.revision, moves: body.hasStart)) { webhook in
+          request.client.recordCommand("change webhook \(name)")
+          request.respond(.ok, webhook, withSecret: body.wantsNewSecret)
+        }
+      }
+    }
+  }
+}
+
+extension Request {
+  fileprivate func webhookName() throws(Problem) -> String {
+    try parameters { name, _ in Problem(unknownParameter: name) }
+    let name = try nameAsText()
+    guard ReadParameters.isConsumerName(name) else {
+      throw Problem(
+        .badRequest, "The name of a webhook must have 1 to \(Webhook.maximumNameLength) characters: letters, digits, '.', '_', '-' and ':'.")
+    }
+    return name
+  }
+
+  fileprivate func newSecret() -> Bytes { Bytes((0..<Webhook.secretLength).map { _ in UInt8(truncatingIfNeeded: edge.randomNumber()) }) }
+
+  fileprivate func findStart(of body: WebhookBody, _ filters: [Filter], then: @escaping (WebhookProgress) -> Void) throws(Problem) {
+    let (query, settings) = (try body.query(filters, at: edge.wallTime), edge.settings)
+    guard case .cursor(let cursor) = query.start else {
+      let found = onSuccess { (start: Cursor) in then(WebhookProgress(cursor: start)) }
+      return client.findStart(of: query) { found($0.mapError { Problem($0) }) }
+    }
+    // It is stored as it is, so that the receiver is told if messages after it are gone.
+    guard cursor.cluster == settings.cluster else { throw Problem(.conflict, "This cursor belongs to another cluster. Nothing was changed.") }
+    let positions = ShardID.shards(of: filters, among: settings.shardCount).map { Position($0, cursor[$0]) }
+    then(WebhookProgress(cursor: Cursor(cluster: settings.cluster, positions: positions)))
+  }
+
+  fileprivate func ask(_ operation: WebhookOperation, then: @escaping ([Webhook]) throws(Problem) -> Void) {
+    let answered = onSuccess(then)
+    client.ask(Webhook.shard, .webhook(operation)) { (result: Result<WebhookAnswer, ShardError>) in
+      answered(result.map(\.webhooks).mapError(Problem.init(ofWebhook:)))
+    }
+  }
+
+  /// For an operation on one webhook.
+  fileprivate func send(_ operation: WebhookOperation, then: @escaping (Webhook) throws(Problem) -> Void) {
+    ask(operation) { webhooks throws(Problem) in
+      guard let webhook = webhooks.first else { throw Problem(.unknownOutcome) }
+      try then(webhook)
+    }
+  }
+
+  fileprivate func respond(_ status: HTTPStatus, _ webhook: Webhook, withSecret: Bool) {
+    let body = Bytes.object { json in
+      json.members(of: webhook, at: edge.wallTime)
+      if withSecret { json.member("secret", webhook.secretText) }
+    }
+    respond(status, body) { $0.appendNoStoreField() }
+  }
+}
+
+extension JSONBuilder {
+  fileprivate mutating func members(of webhook: Webhook, at time: WallTime) {
+    let progress = webhook.progress
+    member("name", webhook.name)
+    member("url", webhook.url)
+    array("topics") { json in for filter in webhook.filters { json.member(nil, filter.description) } }
+    member("cursor", progress.cursor.description)
+    member("created", webhook.created)
+    member("updated", webhook.updated)
+    member("state", progress.failures > 0 ? "failing" : "ok")
+    if !progress.node.isEmpty { member("node", progress.node) }
+    member("lagSeconds", progress.lagSeconds(at: time))
+    member("delivered", Int(clamping: progress.delivered))
+    member("failures", Int(clamping: progress.failures))
+    if let failure = progress.lastFailure {
+      object("lastError") { json in
+        json.member("time", failure.time)
+        json.member("reason", failure.reason)
+      }
+    }
+    member("gaps", Int(clamping: progress.gaps))
+    if let time = progress.lastGap { member("lastGap", time) }
+  }
+}
+
+extension Problem {
+  fileprivate init(ofWebhook error: ShardError) {
+    switch error {
+    case .noSuchWebhook: self.init(.notFound, "There is no webhook with this name.")
+    case .webhookExists: self.init(.conflict, "A webhook with this name exists. Change it with PUT, or use another name.")
+    case .webhookChanged: self.init(.conflict, "Somebody else has just changed this webhook. Nothing was changed. Look at it, and try again.")
+    case .quotaExceeded: self.init(.forbidden, "A cluster can have at most \(Webhook.maximumCount) webhooks. Delete one first.")
+    default: self.init(error)
+    }
+  }
+}

@@ -1,0 +1,65 @@
+internal import API
+internal import Core
+internal import EdgeKit
+internal import HTTPServer
+internal import JSON
+internal import Reading
+internal import Webhooks
+
+/// The body of a request that creates or changes a webhook. What it does not mention is nil.
+struct WebhookBody {
+  private(set) var url: String?
+  private(set) var wantsNewSecret = false
+  private(set) var hasStart = false
+  private var parameters = ReadParameters()
+
+  var filters: [Filter]? { parameters.filters.isEmpty ? nil : parameters.filters }
+
+  init(_ request: Request) throws(Problem) {
+    let json: JSONValue
+    let body = request.body
+    do throws(JSONError) { json = try JSONValue(parsing: body.bytes) } catch {
+      throw Problem(.badRequest, "The body is not JSON: \(error.description).")
+    }
+    guard let members = json.object?.members else { throw Problem(.badRequest, "The body must be a JSON object.") }
+    for member in members { try apply(member.name, member.value, request.edge) }
+  }
+
+  private mutating func apply(_ name: String, _ value: JSONValue, _ edge: EdgeContext) throws(Problem) {
+    switch name {
+    case "url":
+      guard let text = value.string, text.hasPrefix("http://") || text.hasPrefix("https://"), text.utf8.count <= Webhook.maximumURLLength,
+        text.utf8.allSatisfy({ $0 > 0x20 && $0 < 0x7f })
+      else {
+        throw Problem(
+          .badRequest, "'url' must begin with http:// or https://, and have at most \(Webhook.maximumURLLength) visible ASCII characters.")
+      }
+      if let reason = edge.node.webPoster(to: text).urlProblem { throw Problem(.badRequest, "url: \(reason).") }
+      url = text
+    case "topics":
+      let texts = value.array?.compactMap(\.string) ?? []
+      guard texts.count == value.array?.count, (1...Webhook.maximumFilters).contains(texts.count) else {
+        throw Problem(.badRequest, "'topics' must be an array of 1 to \(Webhook.maximumFilters) filters.")
+      }
+      for text in texts { if let problem = parameters.apply("topic", text) { throw problem } }
+    case "since", "cursor":
+      guard let text = value.string, !text.isEmpty, !exchange(&hasStart, with: true) else {
+        throw Problem(.badRequest, "Give either 'since' or 'cursor', as a string.")
+      }
+      if let problem = parameters.apply(name, text) { throw problem }
+    case "newSecret":
+      guard let flag = value.boolean else { throw Problem(.badRequest, "'newSecret' must be true or false.") }
+      wantsNewSecret = flag
+    default: throw Problem(.badRequest, "Unknown field '\(name.prefix(64))'. A webhook has url, topics, since, cursor and newSecret.")
+    }
+  }
+
+  /// Where a webhook with these filters starts.
+  func query(_ filters: [Filter], at time: WallTime) throws(Problem) -> ReadQuery {
+    var parameters = parameters
+    parameters.filters = filters
+    if let problem = parameters.resolveStart(lastEventID: nil, now: time) { throw problem }
+    if case .remainingValues = parameters.query.start { throw Problem(.badRequest, "A webhook cannot start among the current values.") }
+    return parameters.query
+  }
+}

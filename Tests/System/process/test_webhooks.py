@@ -1,0 +1,145 @@
+"""Webhooks post every message in order, signed, whatever their receivers and the nodes do."""
+
+import contextlib
+import http.server
+import json
+import os
+import random
+import subprocess
+import threading
+
+from harness import tools
+from harness.clients import running, website
+from harness.cluster import Cluster
+from harness.documents import blocks
+from harness.node import BINARY, ROOT, Node, free_port, until
+from harness.users import TestWithUsers, basic
+
+
+def call(node, method, name, status, headers=None, **fields):
+    code, _, body = node.request(method, f"/v1/webhooks/{name}", json.dumps(fields) if method in ("POST", "PUT") else None, headers)
+    assert code == status, body
+    return json.loads(body or "null")
+
+
+def wait_for(node, name, condition, headers=None):
+    return until(lambda: (shown := call(node, "GET", name, 200, headers)) and condition(shown) and shown, 20, f"the state of {name}")
+
+
+@contextlib.contextmanager
+def receiver(status=lambda: 204):
+    """Yields a URL, and the identifiers and events that were accepted there. It keeps connections open."""
+    accepted = []
+
+    class Handler(http.server.BaseHTTPRequestHandler):
+        protocol_version = "HTTP/1.1"
+
+        def do_POST(self):
+            event = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
+            if (code := status() if self.path == "/hook?key=1" else 404) == 204:
+                accepted.append((self.headers["webhook-id"], event))
+            with contextlib.suppress(ConnectionError):  # The node may have been killed.
+                self.send_response(code)
+                self.send_header("Content-Length", "0")
+                self.end_headers()
+
+        def log_message(self, *_):
+            pass
+    with running(http.server.ThreadingHTTPServer(("127.0.0.1", 0), Handler)) as server:
+        yield f"{server.url}/hook?key=1", accepted
+
+
+def data(accepted):
+    """What a receiver processes that ignores known identifiers."""
+    return [event["data"] for event in dict(accepted).values()]
+
+
+def test_another_node_takes_over():
+    """The receiver gets every message in order while it fails at random and the node that posts is killed"""
+    chance = random.Random(1)
+    with Cluster(edges=1, shards=2) as cluster, receiver(lambda: 500 if chance.random() < 0.1 else 204) as (url, accepted):
+        edge, sent = cluster.edges[0], [str(number) for number in range(60)]
+        call(edge, "POST", "orders", 201, url=url, topics=["orders/#"])
+        for text in sent[:40]:
+            edge.publish("orders/1", text)
+        until(lambda: len(accepted) >= 20, 20, "the first posts")
+        first = cluster.leader_of(0)
+        first.kill()
+        for text in sent[40:]:
+            until(lambda: edge.request("POST", "/v1/topics/orders/1", text, {"Idempotency-Key": text, "Content-Type": "text/plain"})[0] == 200, 20, "a publish")
+        until(lambda: len(data(accepted)) >= len(sent), 30, "all posts")
+        assert data(accepted) == sent
+        assert wait_for(edge, "orders", lambda shown: shown.get("node") not in (None, first.name))
+
+
+def test_the_receiver_of_the_guide(tmp_path):
+    """The library of Standard Webhooks accepts the signatures, and refuses those with another secret"""
+    python = tools.installed("standard-webhooks", "standardwebhooks==1.1.0") / "bin" / "python"
+    program, port = next(block for block in blocks(ROOT / "docs/guides/webhooks.md") if block.words == ["receiver.py"]), free_port()
+    output = tmp_path / "output"
+    with Node("--shards", "2") as node, open(output, "w") as sink:
+        secret = call(node, "POST", "orders", 201, url=f"http://127.0.0.1:{port}/events", topics=["orders/#"])["secret"]
+        command = [python, "-u", "-c", "\n".join(program.lines).replace("8000", str(port))]
+        with subprocess.Popen(command, env=os.environ | {"WEBHOOK_SECRET": secret}, stdout=sink) as process:
+            try:
+                node.publish("orders/1", '{"tea": "grün"}', {"Content-Type": "application/json"})
+                until(lambda: output.read_text() == "orders/1 {'tea': 'grün'}\n", 20, "the verified message")
+                assert call(node, "PUT", "orders", 200, newSecret=True)["secret"] != secret
+                node.publish("orders/1", "refused")
+                wait_for(node, "orders", lambda shown: "401" in shown.get("lastError", {}).get("reason", ""))
+            finally:
+                process.kill()
+
+
+def test_gaps_and_backups(tmp_path):
+    """A restored webhook continues where it was. Its receiver and its state tell of messages that retention has deleted"""
+    is_up = threading.Event()
+    with receiver(lambda: 204 if is_up.is_set() else 503) as (url, accepted):
+        with Node("--shards", "1", "--retention", "1h,2MiB") as node:
+            call(node, "POST", "bulk", 201, url=url, topics=["news"])
+            node.publish("news", "lost")
+            until(lambda: node.publish("filler", "x" * 900_000) and not node.json("/v1/history?topic=news")["events"], 60, "retention")
+            node.publish("news", "kept", {"Tidings-Close": "true"})
+            subprocess.run([BINARY, "backup", tmp_path / "backup", "--url", node.url], check=True)
+        subprocess.run([BINARY, "restore", "--data", tmp_path / "data", "--shards", "2", tmp_path / "backup"], check=True)
+        is_up.set()
+        with Node(data=str(tmp_path / "data")) as node:
+            shown = wait_for(node, "bulk", lambda shown: shown["delivered"] == 2)
+            assert (shown["gaps"], shown["state"], node.metric("tidings_webhook_gaps_total")) == (1, "ok", 1)
+            assert [event.get("type") for _, event in accepted] == ["tidings.gap", None, "tidings.closed"]
+            assert (accepted[0][1]["data"]["reason"], accepted[1][1]["data"], len(dict(accepted))) == ("expired", "kept", 3)
+
+
+class BadReceiverTests(TestWithUsers):
+    def test_only_their_own_webhooks_wait(self):
+        """Receivers that hang or redirect delay neither other webhooks nor signing in, and an administrator sees why and repairs them"""
+        node, admin, released = self.start("user ann admin, publish #\n"), basic("ann"), threading.Event()
+        self.addCleanup(released.set)
+        with (receiver() as (url, accepted), receiver(lambda: released.wait() and 500) as (hanging, _),
+              website(lambda _: (307, {"Location": url}, "")) as redirecting):
+            for name, target in [*((f"hangs-{number:02}", hanging) for number in range(20)), ("moved", redirecting.url), ("works", url)]:
+                call(node, "POST", name, 201, admin, url=target, topics=["news"])
+            call(node, "POST", "works", 409, admin, url=url, topics=["news"])
+            call(node, "POST", "events", 201, admin, url=url, topics=["$tidings/access"])
+            node.publish("news", "first", admin)
+            # Changed rules do not apply to webhooks, and are a system event.
+            self.replace("rules", "user ann admin, publish #\nuser bob publish news\n")
+            until(lambda: node.request("POST", "/v1/topics/news", "second", basic("bob") | {"Content-Type": "text/plain"})[0] == 200, 10, "the new rules")
+            until(lambda: {event["topic"] for _, event in accepted} == {"news", "$tidings/access"} and "second" in data(accepted), 10, "the posts")
+            call(node, "DELETE", "events", 204, admin)
+
+            moved = wait_for(node, "moved", lambda shown: shown["state"] == "failing" and shown["lagSeconds"] > 0, admin)
+            assert "307" in moved["lastError"]["reason"] and "secret" not in moved
+            assert 'tidings_shard_webhooks_failing{shard="0"} 1\n' in node.get("/metrics", admin)[2].decode()
+            page = node.json("/v1/webhooks?search=hangs&limit=19", admin)
+            assert [item["name"] for item in node.json(f"/v1/webhooks?search=hangs&after={page['next']}", admin)["items"]] == ["hangs-19"]
+
+            def news():
+                return [event["data"] for _, event in accepted if event["topic"] == "news"]
+            assert news() == ["first", "second"]
+            call(node, "PUT", "hangs-00", 200, admin, url=url)
+            until(lambda: news() == ["first", "second"] * 2, 10, "the posts to the new URL")
+            call(node, "PUT", "moved", 200, admin, url=url, since="latest")
+            node.publish("news", "third", admin)
+            until(lambda: news()[4:] == ["third"] * 3, 10, "the posts after the skipped ones")
+            assert node.terminate(10) == 0
