@@ -42,8 +42,9 @@ extension Command {
       Command(PubCommand.description, "TOPIC [MESSAGE | -]", "publish messages", alias: "publish", PubCommand.run),
       Command(SubCommand.description, "FILTER…", "subscribe and print messages", alias: "subscribe", SubCommand.run),
       Command(DeleteCommand.description, "FILTER…", "delete the messages and values of topics", DeleteCommand.run),
-      TopicsCommand.command, ConsumersCommand.consumers, ConsumersCommand.groups,
+      TopicsCommand.command, ConsumersCommand.consumers, ConsumersCommand.groups, WebhooksCommand.command,
     ]
+    let clients = [ClientsCommand.clients, ClientsCommand.disconnect, ClientsCommand.sessions, RefusalsCommand.refusals, RefusalsCommand.trace]
     let access: [Command] = [
       Command(CertificateCommand.description, "[HOST…]", "create a certificate for development", CertificateCommand.run),
       Command(PasswordCommand.description, "FILE NAME", "add, change or delete a user's password", PasswordCommand.run),
@@ -62,7 +63,7 @@ extension Command {
       Command(NodeCommand.leave, "NODE", "remove a node from the cluster permanently", NodeCommand.runLeave),
     ]
     return [
-      ("Run a node", node), ("Publish and subscribe", messages), ("Control access", access),
+      ("Run a node", node), ("Publish and subscribe", messages), ("Look after clients", clients), ("Control access", access),
       ("Operate a cluster", cluster), ("Set up your shell", [ContextCommand.command, CompletionCommand.command]),
     ]
   }

@@ -39,7 +39,7 @@ enum TopicsCommand {
           let response = try Publisher(client: NodeConnection.client(arguments)).publish(Bytes(), options)
           return Output.done("'\(topics[0])' was closed", arguments, json: response.body)
         },
-      ], notes: ["'tidings delete' deletes topics."],
+      ], notes: ["'tidings clients --topic TOPIC' lists the subscribers of a topic. 'tidings delete' deletes topics."],
       examples: ["tidings topics --sort rate -n 10", "tidings topics tree sensors", "tidings topics messages orders/42"])
   }
 

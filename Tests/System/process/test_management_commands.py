@@ -1,10 +1,12 @@
-"""The commands that manage credentials, topics and consumers. The routes behind them have their own tests."""
+"""The commands that manage clients, credentials, topics, consumers and webhooks. The routes behind them have their own tests."""
 
 import http.server
 import json
+import signal
 import subprocess
 import threading
 
+from harness import mqtt_packets as wire
 from harness.node import BINARY, free_port, until
 from harness.terminal import VARIABLES, on_terminal
 from harness.users import TestWithUsers
@@ -14,12 +16,12 @@ def test_incomplete_list():
     """If a node does not answer, a list has the rest, names the node, and fails"""
     class Answer(http.server.BaseHTTPRequestHandler):
         def do_GET(self):
-            self.wfile.write(b'HTTP/1.0 200 OK\r\n\r\n{"items":[{"name":"a"}],"missing":["edge-2"]}')
+            self.wfile.write(b'HTTP/1.0 200 OK\r\n\r\n{"items":[{"clientId":"a"}],"missing":["edge-2"]}')
 
     with http.server.HTTPServer(("127.0.0.1", free_port()), Answer) as server:
         threading.Thread(target=server.handle_request, daemon=True).start()
-        done = subprocess.run([BINARY, "topics", "--url", f"127.0.0.1:{server.server_port}"], capture_output=True, text=True, timeout=30)
-    assert (done.returncode, done.stdout) == (1, "NAME\na\n")
+        done = subprocess.run([BINARY, "clients", "--url", f"127.0.0.1:{server.server_port}"], capture_output=True, text=True, timeout=30)
+    assert (done.returncode, done.stdout) == (1, "CLIENT\na\n")
     assert "incomplete: no answer from edge-2" in done.stderr
 
 
@@ -36,6 +38,37 @@ class ManagementTests(TestWithUsers):
 
     def items(self, *words):
         return [json.loads(line) for line in self.tidings(*words, "--json").splitlines()]
+
+    def test_clients(self):
+        """An administrator finds a client, disconnects it, and sees what waits for it"""
+        device = wire.Client(self.node.mqtt, "sensor\u202e", user="ann", password="secret", clean=False, session_expiry=100)
+        self.addCleanup(device.socket.close)
+        device.subscribe(("a/#", 1))
+        self.assertRegex(self.tidings("clients", "--search", "sens", "--topic", "a/b"), r"^CLIENT +USER .*\nsensor\\u202e +ann +127\.0\.0\.1:\d+ +mqtt .* ago .* a/#\n$")
+        self.assertEqual(self.tidings("clients", "--of", "bob"), "no clients found\n")
+        [client] = self.items("clients", "--transport", "mqtt")
+        self.assertRegex(self.tidings("clients", "show", client["id"]), r"\nuser +ann\n")
+        self.tidings("disconnect", code=2)
+        self.assertEqual(self.tidings("disconnect", client["clientId"], "--of", "ann"), "1 client disconnected\n")
+        self.assertEqual(device.packet().kind, wire.DISCONNECT)
+        until(lambda: "user:ann" in self.tidings("sessions", "--absent"))
+        self.tidings("pub", "a/b", "waits")
+        session = [client["clientId"], "--owner", "user:ann"]
+        self.assertEqual(self.items("sessions", "show", *session)[0]["waiting"]["messages"], 1)
+        self.tidings("sessions", "delete", *session)
+        self.assertIn("does not exist", self.tidings("sessions", "delete", *session, code=1))
+
+    def test_refusals(self):
+        """A refusal is listed and traced, and an interrupted trace is deleted"""
+        with subprocess.Popen([BINARY, "trace", "--of", "ann"], stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, env=self.variables) as trace:
+            try:
+                self.assertIn("tracing until", trace.stdout.readline())
+                self.tidings("pub", "b", "no", code=1, TIDINGS_TOKEN=self.token("ann"))
+                self.assertRegex(trace.stdout.readline(), r"Z refused .*user=ann .*topic=b ")
+            finally:
+                trace.send_signal(signal.SIGINT)
+        self.assertEqual((trace.returncode, self.node.json("/v1/traces", self.bearer("root"))["items"]), (0, []))
+        self.assertRegex(self.tidings("refusals", "--reason", "forbidden"), r"Z +1 +forbidden +ann +127\.0\.0\.1:\d+ +http +b ")
 
     def test_credentials(self):
         """A device gets a secret, grants and a new secret, and is revoked"""
@@ -75,3 +108,14 @@ class ManagementTests(TestWithUsers):
         self.assertTrue(self.items("topics", "--search", "a/1")[0]["closed"])
         # A user who is no administrator is asked too.
         self.assertIn("Delete 2 topics with all their messages?", on_terminal("delete", "a/#", typed="n\n", **self.variables | {"TIDINGS_TOKEN": self.token("ann")})[1])
+
+    def test_webhooks(self):
+        """A webhook is created and changed, and the list shows why it fails"""
+        self.tidings("pub", "a/1", "x")
+        self.assertRegex(self.tidings("webhooks", "add", "w", f"http://127.0.0.1:{free_port()}/", "a/#", "--since", "earliest"), r"^'w' was created\nwhsec_\S+\n$")
+        until(lambda: "failing" in self.tidings("webhooks"))
+        self.assertRegex(self.tidings("webhooks"), r"LAST ERROR\nw +failing .* a/# +\S+ ago: \w")
+        [changed] = self.items("webhooks", "change", "w", "--topic", "b", "--topic", "c", "--to", "http://127.0.0.1:9/", "--new-secret")
+        self.assertEqual((changed["topics"], changed["url"], changed["secret"][:6]), (["b", "c"], "http://127.0.0.1:9/", "whsec_"))
+        self.tidings("webhooks", "delete", "w")
+        self.assertIn("404", self.tidings("webhooks", "show", "w", code=1))
