@@ -7,10 +7,191 @@ export const TRANSPORTS = { websocket: "WebSocket", sse: "SSE", ndjson: "NDJSON"
 
 const segment = encodeURIComponent;
 const lines = (text) => text.split("\n").map((line) => line.trim()).filter(Boolean);
+const same = (...values) => Object.fromEntries(values.map((value) => [value, value]));
 const only = (kind, ...labels) => ({ ...kind, columns: kind.columns.filter(([label]) => labels.includes(label)) });
 const found = (words) => words && link(words, "find", { search: words });
+const hostOf = (address) => address?.replace(/^\[(.*)\]:\d+$|^([^:]*):\d+$/, "$1$2");
+const transportOf = ({ transport }) => TRANSPORTS[transport] ?? transport;
+const someFilters = ({ filters, subscriptions }) => filters.join(", ") + (subscriptions > filters.length ? ` and ${count(subscriptions - filters.length)} more` : "");
+const allFilters = (filters) => filters.length > 0 && element("ul", "", filters.map((filter) => element("li", "", filter)));
 const remove = (what, explanation, path, parameters, then) =>
   ask(`Delete ${what}?`, explanation, { verb: "Delete", isDangerous: true, run: () => request("DELETE", path, parameters), done: `Deleted ${what}.`, then });
+
+// -- Clients and sessions
+
+const nameOf = (client) => client.clientId || client.user || client.address || client.id;
+
+function behindOf({ behind }) {
+  const parts = [behind.entries > 0 && `up to ${many(behind.entries, "message")}`, behind.bytes > 0 && bytes(behind.bytes)].filter(Boolean);
+  return parts.length > 0 ? badge(parts.join(", "), "wait") : "no";
+}
+
+const disconnect = (what, path, parameters, then) =>
+  ask(`Disconnect ${what}?`, "A client can connect again at once. To keep it out, revoke its user.", {
+    verb: "Disconnect", isDangerous: true, run: () => request("DELETE", path, parameters), done: `Disconnected ${what}.`, then,
+  });
+
+const CLIENTS = {
+  path: "/v1/clients", key: ({ id }) => id, empty: "No such client is connected.",
+  columns: [
+    ["Client", (client) => link(nameOf(client), "client", { id: client.id })],
+    ["User", ({ user }) => user],
+    ["Address", ({ address }) => address, "short"],
+    ["Transport", transportOf, "short"],
+    ["Node", ({ node }) => node],
+    ["Connected", ({ since }) => when(since), "short"],
+    ["Subscriptions", someFilters, "long"],
+    ["Behind", behindOf, "short"],
+    ["", (client) => actions(button("Disconnect", () => disconnect(nameOf(client), `/v1/clients/${client.id}`)))],
+  ],
+};
+
+const clients = (parameters) => [
+  title("Clients", "Who is connected now, on all nodes."),
+  list(CLIENTS, parameters, {
+    hint: "Search by client, user or address",
+    choices: {
+      transport: { "": "All transports", ...Object.fromEntries(["mqtt", "websocket", "sse", "ndjson", "redis"].map((name) => [name, TRANSPORTS[name]])) },
+      behind: { "": "Behind or not", true: "Only those behind" },
+    },
+  }),
+];
+
+async function client({ id }) {
+  const path = `/v1/clients/${segment(id)}`;
+  const first = await request("GET", path);
+  const { user, clientId } = first;
+  const search = clientId || user || hostOf(first.address);
+  const back = () => address("clients");
+  return [
+    title(nameOf(first), "A connected client.",
+      button("Trace", () => startTrace(clientId ? "client" : user ? "user" : "address", search)),
+      button("Disconnect", () => disconnect(nameOf(first), path, {}, back)),
+      user && button("Disconnect all of the user", () => disconnect(`all clients of ${user}`, "/v1/clients", { user }, back)),
+      user && button("Revoke the user", () => revoke(user))),
+    facts(async (signal) => {
+      const client = await request("GET", path, {}, { signal });
+      return {
+        User: found(client.user), Address: client.address, Transport: transportOf(client), Node: client.node, Connected: when(client.since),
+        Behind: behindOf(client), Subscriptions: allFilters(client.filters) || "none",
+      };
+    }),
+    list(REFUSALS, { search }, { heading: "Refusals", more: link("All", "refusals", { search }) }),
+  ];
+}
+
+const removeSession = ({ clientId, owner }, then) =>
+  remove(`the session of ${clientId}`, "The client loses its subscriptions, and does not get the messages that wait for it.", "/v1/owned", { kind: "sessions", owner, name: clientId }, then);
+const presenceOf = (session) => (session.connected ? badge("connected", "good") : badge("absent"));
+
+const SESSIONS = {
+  path: "/v1/sessions", key: ({ clientId, owner }) => [clientId, owner], empty: "There are no such sessions.",
+  columns: [
+    ["Client", ({ clientId, owner }) => link(clientId, "session", { clientId, owner })],
+    ["Owner", ({ owner }) => owner],
+    ["State", presenceOf],
+    ["Left", ({ disconnectedAt }) => when(disconnectedAt), "short"],
+    ["Expires", ({ expiresAt }) => when(expiresAt), "short"],
+    ["Subscriptions", someFilters, "long"],
+    ["", (session) => actions(button("Delete", () => removeSession(session)))],
+  ],
+};
+
+const sessions = (parameters) => [
+  title("Sessions", "Stored MQTT sessions. Open one to see what waits for its device."),
+  list(SESSIONS, parameters, { hint: "Search by client or owner", choices: { connected: { "": "Absent or connected", false: "Absent", true: "Connected" } } }),
+];
+
+const session = ({ clientId, owner }) => [
+  title(clientId, "A stored session.", button("Trace", () => startTrace("client", clientId)), button("Delete", () => removeSession({ clientId, owner }, () => address("sessions")))),
+  facts(async (signal) => {
+    const session = await request("GET", `/v1/sessions/${segment(clientId)}`, { owner }, { signal });
+    const { waiting } = session;
+    return {
+      Owner: session.owner, State: presenceOf(session), Left: when(session.disconnectedAt), Expires: when(session.expiresAt),
+      Waiting: waiting && `${waiting.more ? "over " : ""}${many(waiting.messages, "message")}, ${bytes(waiting.bytes)}`, Subscriptions: allFilters(session.filters) || "none",
+    };
+  }),
+  list(REFUSALS, { search: clientId }, { heading: "Refusals", more: link("All", "refusals", { search: clientId }) }),
+];
+
+// -- Refusals and traces
+
+const whoOf = ({ client, user, address }) => [found(client || user || hostOf(address)), client && user && user !== client && small("user ", user)];
+
+const REFUSALS = {
+  path: "/v1/refusals", key: ({ time, count, ...rest }) => rest, empty: "Nothing was refused.",
+  columns: [
+    ["Client", whoOf],
+    ["When", (refusal) => [when(refusal.time), refusal.count > 1 && small(`${count(refusal.count)} times`)], "short"],
+    ["Reason", ({ reason }) => badge(reason, "wait")],
+    ["Why", ({ detail }) => detail, "long"],
+    ["Topic", ({ topic }) => topic, "long"],
+    ["From", (refusal) => [refusal.address, small([transportOf(refusal), refusal.node].filter(Boolean).join(" at "))], "short"],
+  ],
+};
+
+const refusals = (parameters) => [
+  title("Refusals", "What the nodes have refused and why, newest first."),
+  list(REFUSALS, parameters, {
+    hint: "Search by client, user, address or topic",
+    choices: { reason: { "": "All reasons", ...same("tls", "credentials", "forbidden", "invalid", "too-large", "limit", "conflict", "storage", "unavailable") } },
+  }),
+];
+
+const TRACED = { client: "Client identifier", user: "User", address: "Address", topic: "Topic or filter" };
+const subjectOf = (trace) => Object.keys(TRACED).filter((name) => trace[name]).map((name) => `${name} ${trace[name]}`).join(", ");
+
+const startTrace = (what = "client", value = "") =>
+  ask("Start a trace", "All nodes record what happens, with the beginning of each payload.", {
+    fields: [
+      field("What", "what", { choices: TRACED, value: what }), field("Name", "value", { value, required: true }),
+      field("For", "length", { choices: { "5m": "5 minutes", "15m": "15 minutes", "1h": "1 hour" } }),
+    ],
+    verb: "Start", run: ({ what, value, length }) => request("POST", "/v1/traces", { [what]: value, for: length }),
+    done: "The trace has started.", then: ({ id }) => address("trace", { id }),
+  });
+
+const removeTrace = (id) => remove("the trace", "It stops, and its events are forgotten.", `/v1/traces/${segment(id)}`, {}, () => address("traces"));
+
+const traces = () => [
+  title("Traces", "Record everything about one client or topic for some minutes.", button("Start a trace", () => startTrace(), "")),
+  list({
+    path: "/v1/traces", key: ({ id }) => id, empty: "There are no traces.",
+    columns: [
+      ["Of", (trace) => link(subjectOf(trace), "trace", { id: trace.id })],
+      ["State", ({ running }) => (running ? badge("running", "good") : badge("ended"))],
+      ["Started", ({ started }) => when(started), "short"],
+      ["End", ({ until }) => when(until), "short"],
+      ["Events", ({ events }) => count(events), "number"],
+      ["", ({ id }) => actions(button("Delete", () => removeTrace(id)))],
+    ],
+  }, {}),
+];
+
+async function trace({ id, search }) {
+  const known = (await request("GET", "/v1/traces")).items.find((trace) => trace.id === id);
+  let number = 0; // Events have no identifier, and can be equal.
+  return [
+    title(known ? `Trace of ${subjectOf(known)}` : "Trace", "Its events, oldest first.", button("Delete", () => removeTrace(id))),
+    list({
+      path: `/v1/traces/${segment(id)}`, key: () => number++, empty: "Nothing has happened.",
+      summary: ({ running, dropped }) => {
+        number = 0;
+        return [running ? "The trace is running." : "The trace has ended.", dropped > 0 && ` It has dropped ${many(dropped, "older event")}.`];
+      },
+      columns: [
+        ["Time", ({ time }) => clock(time), "short"],
+        ["Event", ({ event }) => badge(event, event === "refused" ? "wait" : "")],
+        ["Client", whoOf],
+        ["Topic", ({ topic }) => topic, "long"],
+        ["Details", (event) => [event.detail ?? event.reason, payload(event.payload)], "long"],
+        ["Size", (event) => event.bytes !== undefined && bytes(event.bytes), "number"],
+        ["Node", ({ node }) => node],
+      ],
+    }, { search }, { hint: "Search the events", rows: 200 }),
+  ];
+}
 
 // -- Topics
 
@@ -92,12 +273,13 @@ function topic({ name, since }) {
     remove(name, `This deletes ${amount}, and cannot be undone.`, `/v1/streams/${segment(name)}`, {}, () => address("topics"));
   };
   return [
-    title(name, pathTo(name), button("Watch live", watch), button("Close", close), button("Delete", erase)),
+    title(name, pathTo(name), button("Watch live", watch), button("Trace", () => startTrace("topic", name)), button("Close", close), button("Delete", erase)),
     facts(async (signal) => {
       const topic = await load(signal);
       const figures = Object.fromEntries(FIGURES.map(([label, content]) => [label, content(topic)]));
       return { ...figures, State: topic.closed ? "closed" : "open", "Current value": topic.hasValue && (await valueOf(path, signal)) };
     }),
+    list({ ...CLIENTS, empty: "No connected client subscribes to it." }, { topic: name }, { heading: "Subscribers", rows: 5 }),
     list({
       load: (parameters, signal) => readMessages(name, parameters, signal),
       key: ({ position }) => position, empty: "No messages are stored.",
@@ -114,7 +296,7 @@ function topic({ name, since }) {
   ];
 }
 
-// -- Consumers and groups
+// -- Consumers, groups and webhooks
 
 const LATE = 60; // seconds of lag from which it is highlighted
 const delay = (seconds) => (seconds >= LATE ? badge(age(seconds), "wait") : age(seconds));
@@ -147,6 +329,44 @@ const byLag = (kind, parameters) => list(kind, { sort: "lag", ...parameters }, {
 
 const consumers = (parameters) => [title("Consumers", "Subscribers whose position the cluster stores. The lag is the age of the oldest message that waits."), byLag(CONSUMERS, parameters)];
 const groups = (parameters) => [title("Groups", "Worker groups and shared subscriptions of MQTT. The lag is the age of the oldest message that waits."), byLag(GROUPS, parameters)];
+
+async function editWebhook(name) {
+  // The row may be older than the last change.
+  const { url = "", topics = [] } = name ? await request("GET", `/v1/webhooks/${name}`) : {};
+  ask(name ? `Change the webhook ${name}` : "Create a webhook", "The cluster posts the messages of its filters to the URL: in order, signed, and at least once.", {
+    fields: [
+      !name && field("Name", "created", { required: true }), field("URL", "url", { value: url, type: "url", required: true }),
+      field("Filters, one on each line", "filters", { value: topics.join("\n"), rows: 2, required: true }),
+      field(name ? "Continue from" : "Start from", "since", { choices: name ? { "": "where it is", ...SINCE } : { ...SINCE, latest: "new messages" } }),
+      name && field("Secret", "secret", { choices: { "": "keep it", new: "create a new one" } }),
+    ],
+    verb: name ? "Save" : "Create", done: "Saved the webhook.",
+    run: ({ created, url, filters, since, secret }) =>
+      request(name ? "PUT" : "POST", `/v1/webhooks/${segment(name ?? created)}`, {}, { json: { url, topics: lines(filters), ...(since && { since }), ...(secret && { newSecret: true }) } }),
+  });
+}
+
+const retry = (name) => ask(`Retry ${name} now?`, "It does not wait for the end of its back-off.", {
+  verb: "Retry", run: () => request("PUT", `/v1/webhooks/${name}`, {}, { json: {} }), done: `Retrying ${name}.`,
+});
+
+const webhooks = (parameters) => [
+  title("Webhooks", "Consumers whose far end is a URL.", button("Create a webhook", () => editWebhook(), "")),
+  list({
+    path: "/v1/webhooks", key: ({ name }) => name, empty: "There are no webhooks.",
+    columns: [
+      ["Webhook", ({ name, url }) => [name, small(url)]],
+      ["Filters", ({ topics }) => topics.join(", "), "long"],
+      ["State", ({ state, node, gaps }) => [badge(state, state === "ok" ? "good" : "bad"), node && small("on ", node), gaps > 0 && small(`${many(gaps, "gap")} by retention`)], "short"],
+      ["Delivered", ({ delivered }) => count(delivered), "number"],
+      ["Lag", ({ lagSeconds }) => delay(lagSeconds), "number"],
+      ["Last error", ({ lastError, failures }) => lastError && [lastError.reason, small(when(lastError.time), failures > 1 && `, ${count(failures)} in a row`)], "long"],
+      ["", ({ name, state }) => actions(
+        state === "failing" && button("Retry", () => retry(name)), button("Change", () => editWebhook(name)),
+        button("Delete", () => remove(`the webhook ${name}`, "Messages that wait for it are not posted.", `/v1/webhooks/${name}`)))],
+    ],
+  }, parameters, { hint: "Search by name" }),
+];
 
 // -- Devices and revocations
 
@@ -223,18 +443,19 @@ const revocations = (parameters) => [
 
 const find = ({ search }) => [
   title(search, "Everything that has this in its name."),
-  Object.entries({ Topics: TOPICS, Devices: DEVICES, Revocations: REVOCATIONS, Consumers: CONSUMERS, Groups: GROUPS })
+  Object.entries({ Clients: CLIENTS, Refusals: REFUSALS, Sessions: SESSIONS, Topics: TOPICS, Devices: DEVICES, Revocations: REVOCATIONS, Consumers: CONSUMERS, Groups: GROUPS })
     .map(([heading, kind]) => list(kind, { search }, { heading, more: link("All", heading.toLowerCase(), { search }) })),
 ];
 
 const highlights = () => [
   list(only(TOPICS, "Topic", "Messages /s"), { sort: "rate" }, { heading: "Busiest topics", more: link("All topics", "topics") }),
   list(only(CONSUMERS, "Name", "Waiting", "Lag"), { sort: "lag" }, { heading: "Slowest consumers", more: link("All consumers", "consumers") }),
+  list(only(REFUSALS, "Client", "When", "Reason"), {}, { heading: "Latest refusals", more: link("All refusals", "refusals") }),
 ];
 
 // -- Navigation
 
-const PAGES = new Map(Object.entries({ topics, tree, topic, consumers, groups, devices, revocations, find }));
+const PAGES = new Map(Object.entries({ clients, client, sessions, session, refusals, traces, trace, topics, tree, topic, consumers, groups, webhooks, devices, revocations, find }));
 let isAdministrator = false;
 let visits = 0;
 
