@@ -25,7 +25,7 @@ struct PublishingServiceTests {
   ) {
     NewMessage.with(topic: Bytes(topic(in: shard)), key: Bytes(key), payload: payload) { message in
       change(&message)
-      service.enqueue(message, owner: owner, ticket)
+      service.enqueue(&message, owner: owner, ticket)
     }
   }
 
