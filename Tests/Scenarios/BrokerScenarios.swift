@@ -31,7 +31,8 @@ struct BrokerScenarios {
       cluster.start(broker)
       try cluster.waitUntilVoter(broker)
       try cluster.require(200, "GET", "/readyz/cluster")
-      #expect(try cluster.require(200, "GET", "/v1/cluster").text.split(separator: "\"name\":\"\(broker.name)\"").count == 2)
+      let status = try cluster.require(200, "GET", "/v1/cluster").text
+      #expect(status.split(separator: "\"name\":\"\(broker.name)\"").count == 2, "\(status)")
     }
   }
 
