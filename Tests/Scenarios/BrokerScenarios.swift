@@ -31,6 +31,8 @@ struct BrokerScenarios {
       cluster.start(broker)
       try cluster.waitUntilVoter(broker)
       try cluster.require(200, "GET", "/readyz/cluster")
+      // The report of the successor can reach an edge before gossip has told it of the new member.
+      try cluster.wait(.seconds(2))
       let status = try cluster.require(200, "GET", "/v1/cluster").text
       #expect(status.split(separator: "\"name\":\"\(broker.name)\"").count == 2, "\(status)")
     }

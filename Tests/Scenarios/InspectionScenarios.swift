@@ -48,6 +48,8 @@ struct InspectionScenarios {
       cluster.request("GET", work, to: cluster.machines[3])
       try cluster.wait(.seconds(2))
       cluster.restart(try cluster.requireLeader(of: cluster.shard(of: "h/job")))
+      // A request that is already on its way to the dead leader has an unknown outcome.
+      try cluster.wait(.milliseconds(200))
       let refusal = try cluster.ask(cluster.machines[4], "POST", reset)
       #expect(refusal.status == 409, "\(refusal)")
       #expect(try cluster.list("/v1/groups?name=g").first?["members"] == "1")

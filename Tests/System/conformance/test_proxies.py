@@ -111,7 +111,8 @@ class ProxyTests:
 
     def test_address(self):
         """The node sees the address of the client, not that of the proxy or one that the client claims"""
-        sent = {self.proxy.port: b"POST /v1/topics/$where HTTP/1.1\r\nHost: localhost\r\nX-Forwarded-For: 192.0.2.1\r\nContent-Length: 0\r\n\r\n"}
+        head = f"POST /v1/topics/$where HTTP/1.1\r\nHost: 127.0.0.1:{self.proxy.port}\r\nX-Forwarded-For: 192.0.2.1\r\nContent-Length: 0\r\n\r\n"
+        sent = {self.proxy.port: head.encode()}
         if self.proxy.has_mqtt_over_tcp:
             sent[self.proxy.mqtt] = mqtt.connect("where") + mqtt.publish("$where", qos=1, mid=1)
         for port, data in sent.items():
