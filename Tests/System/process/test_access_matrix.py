@@ -208,8 +208,8 @@ TABLE = [
 
     ("list all consumers", REQUESTS, "admin", request("GET", "/v1/consumers")),
     ("list all groups", REQUESTS, "admin", request("GET", "/v1/groups")),
-    ("list all topics", REQUESTS, "admin", request("GET", "/v1/cluster/topics")),
-    ("see the tree of topics", REQUESTS, "admin", request("GET", "/v1/cluster/tree")),
+    ("list all topics", REQUESTS, "admin", request("GET", "/v1/cluster/topics?limit=1")),
+    ("see the tree of topics", REQUESTS, "admin", request("GET", "/v1/cluster/tree?limit=1")),
     ("see the last hour", REQUESTS, "status", request("GET", "/v1/cluster/history")),
     *((operation, (*EVENTS, WEBSOCKET, *MQTT), None, ONLY_HTTP) for operation in (
         "list all groups", "list all topics", "see the tree of topics", "see the last hour")),
@@ -224,7 +224,7 @@ TABLE = [
         "list refusals", "list traces", "start a trace", "read a trace", "delete a trace")),
     ("list what clients own", REQUESTS, "admin", request("GET", "/v1/owned?kind=sessions")),
     ("remove what clients own", REQUESTS, "admin", request("DELETE", "/v1/owned?kind=keys&owner=user:nobody")),
-    ("list clients", REQUESTS, "admin", request("GET", "/v1/clients")),
+    ("list clients", REQUESTS, "admin", request("GET", "/v1/clients?limit=1")),
     ("show a client", REQUESTS, "admin", request("GET", "/v1/clients/none", allowed=404)),
     ("disconnect a client", REQUESTS, "admin", request("DELETE", "/v1/clients/none", allowed=404)),
     ("disconnect a user", REQUESTS, "admin", request("DELETE", "/v1/clients?user=nobody-at-all")),

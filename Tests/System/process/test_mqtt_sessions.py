@@ -201,12 +201,15 @@ class Sessions(ClusterTestCase):
         self.addCleanup(watcher.close)
         watcher.subscribe(("drained/#", 1))
         self.client(0, "stays", will=("drained/stays", "stays", 1))
-        self.client(0, "moves", will=("drained/moves", "moves", 1))
+        moving = self.client(0, "moves", will=("drained/moves", "moves", 1))
         edge = self.cluster.edges[0]
         began = time.monotonic()
         leaving = threading.Thread(target=edge.terminate)
         leaving.start()
         try:
+            # If it moved before the node drains, it would take over its own connection, whose will is then due.
+            packet = moving.packet()
+            self.assertEqual((packet.kind, packet.code), (wire.DISCONNECT, 0x8B))
             self.client(1, "moves")
             self.assertEqual(watcher.receive().payload, b"stays")
             self.assertGreater(time.monotonic() - began, 9)

@@ -1,7 +1,6 @@
 """An administrator learns from any node why clients were refused and where they are, also if TLS has failed or a proxy is in between."""
 
 import contextlib
-import json
 import pathlib
 import shutil
 import socket
@@ -67,7 +66,7 @@ class RefusalTests(unittest.TestCase):
         self.assertEqual([third[name] for name in ("reason", "client", "user", "address")], ["credentials", "lamp", "ann", "192.0.2.3:51234"])
         self.assertIn("password is wrong", third["detail"])
         self.assertEqual(self.edge.metric('tidings_refusals_total{reason="tls"}'), 2)
-        until(lambda: any(json.loads(line).get("reason") == "tls" for line in self.edge.log().splitlines() if '"refused"' in line), 5, "a line in the log")
+        until(lambda: any("A client was refused" in line and "reason=tls" in line for line in self.edge.log().splitlines()), 5, "a line in the log")
 
     def test_refused_by_the_shard(self):
         """A message that only its shard can refuse is recorded with its topic, although MQTT 3.1.1 acknowledges it"""
