@@ -24,7 +24,7 @@ from harness.mqtt import wire
 from harness.node import until
 from harness.users import HASH, basic
 
-RULES = "anyone status\nuser ann admin, publish #, subscribe #\nusers publish sensors/{user}/#, subscribe commands/{user}\n"
+RULES = "anyone status\nuser ann admin, publish #, subscribe #\nusers publish sensors/{user}/#, subscribe commands/{user}\nuser control-room subscribe plant/#\n"
 ANN = basic("ann")
 JSON = {"Content-Type": "application/json"}
 # Messages in each fifth of a second.
@@ -102,6 +102,18 @@ def traffic(node):
         thread.join()
 
 
+def watch_plant(port, secret):
+    """Subscribes, so that the pictures show deliveries. It ends with the cluster."""
+    client = wire.Client(port, "control-room", user="control-room", password=create_token(secret, "control-room", 7200), keep_alive=0, timeout=None)
+    client.subscribe(("plant/#", 0))
+
+    def read():
+        with contextlib.suppress(ConnectionError):
+            while client.socket.recv(1 << 16):
+                pass
+    threading.Thread(target=read, daemon=True).start()
+
+
 def cause_refusals(port, secret, name):
     def connect(name, lifetime):
         return wire.Client(port, name, user=name, password=create_token(secret, name, lifetime), timeout=30)
@@ -124,7 +136,7 @@ def do_tasks(browser, cluster, devices, pictures):
             return
         page.call("Emulation.setEmulatedMedia", features=[{"name": "prefers-color-scheme", "value": scheme}])
         page.call("Emulation.setDeviceMetricsOverride", width=size[0], height=size[1], deviceScaleFactor=1, mobile=size[0] < 600)
-        page.until("!document.querySelector('[aria-busy=true]')", 60)
+        page.until("!document.querySelector('[aria-busy=true], #done:not(:empty)')", 60)
         page.screenshot(pictures / f"{name}.png")
         page.call("Emulation.setDeviceMetricsOverride", width=SIZE[0], height=SIZE[1], deviceScaleFactor=1, mobile=False)
 
@@ -201,6 +213,7 @@ def main():
     with cluster:
         devices = connect_devices(ports, options.clients, secret)
         create_topics(cluster.edges[0], options.topics, options.clients)
+        watch_plant(ports[0], secret)
         with traffic(cluster.edges[0]), contextlib.ExitStack() as stack:
             time.sleep(options.seconds)
             cause_refusals(ports[0], secret, "boiler-7")

@@ -137,3 +137,5 @@ class AccessTests(BrowserTestCase):
         self.node.publish("orders/1", "two coffees", headers={"Authorization": f"Bearer {self.token('writer')}"})
         page.until("received.length === 2")
         self.assertEqual(sorted(page.evaluate("received")), ["socket two coffees", "two coffees"])
+        # The other tests share the browser, and must not be signed in.
+        page.run("await fetch('/v1/session', { method: 'DELETE' })")

@@ -3,6 +3,7 @@
 from harness.browser import BrowserTestCase
 from harness.dashboard import CONTRAST, Dashboard
 from harness.mqtt import wire
+from harness.node import free_port, until
 from harness.users import TestWithUsers, basic
 
 RULES = "user ann admin, subscribe #\nuser bob publish plant/#, subscribe plant/#\n"
@@ -50,3 +51,40 @@ class ManagementTests(BrowserTestCase, TestWithUsers):
         dashboard.click("Sign out")
         dashboard.wait_for("Sign in", "#login")
         self.assertEqual((page.evaluate("sessionStorage.length"), page.console), (0, []))
+
+    def test_every_page(self):
+        """The node answers the requests of every page. A trace is started and deleted, and a webhook is created and shows why it fails"""
+        node = self.start(RULES)
+        node.publish("plant/1", "x", basic("bob"))
+        page = self.browser.open(node.url + "/")
+        dashboard = Dashboard(page)
+        dashboard.sign_in("ann", "secret")
+
+        def submit(**values):
+            page.until("document.querySelector('dialog').open")
+            page.run(f"const form = document.querySelector('dialog form'); for (const [name, value] of Object.entries({values})) form.elements[name].value = value; form.requestSubmit()")
+
+        for tab in dashboard.texts("nav a")[1:]:
+            dashboard.click(tab)
+            dashboard.wait_for(tab, "#page h1")
+            page.until("document.querySelector('#page section').ariaBusy === 'false'")
+            self.assertEqual(dashboard.texts("#page .notice:not(:empty)"), [], tab)
+
+        dashboard.click("Traces")
+        dashboard.click("Start a trace")
+        submit(what="topic", value="plant/#")
+        dashboard.wait_for("The trace is running.")
+        dashboard.click("Traces")
+        dashboard.click("Delete", row="topic plant/#")
+        submit()
+        dashboard.wait_for("There are no traces.")
+
+        dashboard.click("Webhooks")
+        dashboard.click("Create a webhook")
+        submit(created="plant", url=f"http://127.0.0.1:{free_port()}/", filters="plant/#", since="earliest")
+        dashboard.wait_for("whsec_", "dialog")
+        dashboard.click("Close")
+        until(lambda: node.json("/v1/webhooks/plant", basic("ann"))["state"] == "failing")
+        page.run("document.dispatchEvent(new Event('visibilitychange'))")  # loads the list now
+        self.assertIn("failing", dashboard.wait_for("Connection refused", "#page tr"))
+        self.assertEqual(page.console, [])

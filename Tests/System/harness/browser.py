@@ -87,6 +87,7 @@ class Page:
         self.socket = WebSocket(port, f"/devtools/page/{target}", protocol=None, timeout=60)
         self.number = 0
         self.console = []
+        self.loads = 0
         for domain in ("Page", "Runtime", "Log"):
             self.call(f"{domain}.enable")
 
@@ -102,7 +103,9 @@ class Page:
             self.record(message)
 
     def record(self, message):
-        if message.get("method") == "Runtime.exceptionThrown":
+        if message.get("method") == "Page.frameNavigated":
+            self.loads += 1
+        elif message.get("method") == "Runtime.exceptionThrown":
             details = message["params"]["exceptionDetails"]
             self.console.append(details.get("exception", {}).get("description", details["text"]))
         elif message.get("method") == "Runtime.consoleAPICalled" and message["params"]["type"] in ("error", "warning"):
@@ -111,6 +114,11 @@ class Page:
     def navigate(self, url):
         self.call("Page.navigate", url=url)
         until(lambda: self.evaluate("document.readyState") == "complete" and self.evaluate("location.href") != "about:blank", 20, f"{url} to load")
+
+    def wait_for_load(self, number):
+        """Waits until this many documents have begun to load."""
+        while self.loads < number:
+            self.record(self.socket.message())
 
     def evaluate(self, script):
         """Returns the value of an expression. Awaits promises."""

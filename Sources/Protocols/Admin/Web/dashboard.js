@@ -356,7 +356,7 @@ function showRows(shards, nameOf) {
 function showTransports(nodes, totals) {
   const kinds = Object.keys(TRANSPORTS)
     .map((kind) => ({ kind, clients: nodes.reduce((sum, node) => sum + (node.connections?.[kind] ?? 0), 0), ...totals.latency?.[kind] }))
-    .filter(({ kind, clients }) => !["mqtt", "redis"].includes(kind) || clients > 0);
+    .filter(({ kind, clients }) => !["mqtt", "redis", "webhook"].includes(kind) || clients > 0);
   const make = () => {
     const row = element("tr");
     const head = element("th");

@@ -3,7 +3,7 @@
 import { NONE, age, byId, bytes, count, element, many, payload, rate, request, send } from "/common.js";
 import { actions, address, ask, badge, button, clock, facts, field, link, list, small, title, when } from "/widgets.js";
 
-export const TRANSPORTS = { websocket: "WebSocket", sse: "SSE", ndjson: "NDJSON", longpoll: "long-poll", mqtt: "MQTT", redis: "Redis", http: "HTTP" };
+export const TRANSPORTS = { websocket: "WebSocket", sse: "SSE", ndjson: "NDJSON", longpoll: "long-poll", mqtt: "MQTT", redis: "Redis", webhook: "webhook", http: "HTTP" };
 
 const segment = encodeURIComponent;
 const lines = (text) => text.split("\n").map((line) => line.trim()).filter(Boolean);
@@ -157,7 +157,8 @@ const removeTrace = (id) => remove("the trace", "It stops, and its events are fo
 const traces = () => [
   title("Traces", "Record everything about one client or topic for some minutes.", button("Start a trace", () => startTrace(), "")),
   list({
-    path: "/v1/traces", key: ({ id }) => id, empty: "There are no traces.",
+    load: (_, signal) => request("GET", "/v1/traces", {}, { signal }), // there are few, so this list has no pages
+    key: ({ id }) => id, empty: "There are no traces.",
     columns: [
       ["Of", (trace) => link(subjectOf(trace), "trace", { id: trace.id })],
       ["State", ({ running }) => (running ? badge("running", "good") : badge("ended"))],
