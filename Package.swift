@@ -95,7 +95,7 @@ let modules: [Module] = [
     imports: ["Core", "Clocks", "JSON", "Security", "Access", "Feeds", "EdgeKit", "Sessions", "MQTT", "HTTP", "HTTPServer", "API"]),
   Module(
     path: "Sources/Protocols/WebhookAPI", kind: .plugin,
-    imports: ["Core", "JSON", "Security", "Feeds", "Reading", "EdgeKit", "Webhooks", "HTTP", "HTTPServer", "API"]),
+    imports: ["Core", "JSON", "Security", "Access", "Feeds", "Reading", "EdgeKit", "Webhooks", "HTTP", "HTTPServer", "API"]),
   Module(path: "Sources/Broker/Replica", kind: .pure, imports: ["Core", "Clocks", "Journal", "Shard", "Feeds", "Raft", "FeatureKit", "Placement"]),
   Module(
     path: "Sources/Programs/Restore", kind: .pure,

@@ -33,6 +33,7 @@ extension NodeConfiguration {
   private func makePlugins(_ pluginValues: OptionValues) -> [any Plugin] {
     var httpSettings = HTTPSettings()
     (httpSettings.origins, httpSettings.hosts, httpSettings.forwardedHeader) = (origins, hostPolicy, forwardedHeader)
+    let clientAdmin = ClientAdminPlugin(pluginValues)
     return [
       ConsumerPlugin(),
       GroupPlugin(),
@@ -46,9 +47,9 @@ extension NodeConfiguration {
       DurableStreamsPlugin(),
       MQTTPlugin(pluginValues),
       RedisPlugin(),
-      ClientAdminPlugin(pluginValues),
+      clientAdmin,
       WebhookPlugin(),
-      WebhookAPIPlugin(),
+      WebhookAPIPlugin(storesClientEvents: clientAdmin.storesEvents),
       AdminPlugin(),
     ]
   }

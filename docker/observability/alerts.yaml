@@ -119,6 +119,22 @@ groups:
           summary: "A message has waited {{ $value | humanizeDuration }} for a group: find it at /v1/groups?sort=lag, and add workers or delete it"
           description: If the group has members and few messages wait, its workers may fail on one message again and again.
 
+      - alert: TidingsWebhookFails
+        expr: max by (job) (tidings_shard_webhooks_failing) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} webhooks keep failing: see the last error with `tidings webhooks`, and repair the receiver or change the URL"
+          description: A webhook tries again about once a minute. Its messages wait until they expire.
+
+      - alert: TidingsWebhookLags
+        expr: max by (job) (tidings_shard_webhook_lag_seconds) > 900
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A message has waited {{ $value | humanizeDuration }} for a webhook: find it with `tidings webhooks`, and speed up its receiver"
+          description: A webhook posts one message at a time. If the receiver cannot be faster, divide the topics among several webhooks.
+
       - alert: TidingsDiskLow
         expr: tidings_disk_free_bytes < 1e9 or tidings_disk_free_bytes < on (job, instance) 0.1 * sum by (job, instance) (tidings_journal_bytes)
         for: 5m

@@ -15,6 +15,8 @@ public struct ClientAdminPlugin: Plugin {
 
   public init(_ values: OptionValues) { mode = values.text(Self.events).flatMap(ClientEvents.Mode.init) ?? .live }
 
+  public var storesEvents: Bool { mode == .stored }
+
   public func install(in registry: Registry) {
     let directory = registry.add(ClientDirectory(registry))
     registry.add(ClientEvents(registry, mode, directory))

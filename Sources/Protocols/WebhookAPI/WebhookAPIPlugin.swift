@@ -1,4 +1,5 @@
 internal import API
+internal import Access
 internal import Core
 public import EdgeKit
 internal import Feeds
@@ -11,7 +12,9 @@ internal import Webhooks
 
 /// `/v1/webhooks`.
 public struct WebhookAPIPlugin: Plugin {
-  public init() {}
+  private let storesClientEvents: Bool
+
+  public init(storesClientEvents: Bool) { self.storesClientEvents = storesClientEvents }
 
   public func install(in registry: Registry) {
     let http: HTTPService = registry.service()
@@ -19,8 +22,8 @@ public struct WebhookAPIPlugin: Plugin {
     http.add([.get, .head], "/v1/webhooks/*", for: .admin) { request throws(Problem) in
       request.send(.show(name: try request.webhookName())) { request.respond(.ok, $0, withSecret: false) }
     }
-    http.add([.post], "/v1/webhooks/*", for: .admin, Self.create)
-    http.add([.put], "/v1/webhooks/*", for: .admin, Self.change)
+    http.add([.post], "/v1/webhooks/*", for: .admin, create)
+    http.add([.put], "/v1/webhooks/*", for: .admin, change)
     http.add([.delete], "/v1/webhooks/*", for: .admin) { request throws(Problem) in
       request.send(.delete(name: try request.webhookName())) { webhook in
         request.client.recordCommand("delete webhook \(webhook.name)")
@@ -42,8 +45,23 @@ public struct WebhookAPIPlugin: Plugin {
     }
   }
 
-  private static func create(_ request: Request) throws(Problem) {
-    let (name, body) = (try request.webhookName(), try WebhookBody(request))
+  /// Only stored messages are posted. A filter for others is refused, because its webhook would look healthy and post nothing.
+  private func parseBody(_ request: Request) throws(Problem) -> WebhookBody {
+    let body = try WebhookBody(request)
+    for filter in body.filters ?? [] {
+      let problem = { (reason: String) in Problem(.conflict, "A webhook posts only stored messages, but '\(filter)' \(reason)") }
+      if !storesClientEvents, Bytes(AccessEvent.clientsTopic).withUnsafeBytes(filter.matches) {
+        throw problem("asks for connects and disconnects, which this node does not store. Start all nodes with --client-events stored.")
+      }
+      if let unstored = request.edge.settings.unstoredTopics.first(where: { FilterCover.covers($0.description, filter.description) }) {
+        throw problem("has none, because this node runs with --unstored '\(unstored)'.")
+      }
+    }
+    return body
+  }
+
+  private func create(_ request: Request) throws(Problem) {
+    let (name, body) = (try request.webhookName(), try parseBody(request))
     guard let url = body.url, let filters = body.filters else { throw Problem(.badRequest, "A new webhook needs 'url' and 'topics'.") }
     try request.findStart(of: body, filters) { progress in
       let new = Webhook(
@@ -55,8 +73,8 @@ public struct WebhookAPIPlugin: Plugin {
     }
   }
 
-  private static func change(_ request: Request) throws(Problem) {
-    let (name, body) = (try request.webhookName(), try WebhookBody(request))
+  private func change(_ request: Request) throws(Problem) {
+    let (name, body) = (try request.webhookName(), try parseBody(request))
     request.send(.show(name: name)) { old throws(Problem) in
       let filters = body.filters ?? old.filters
       try request.findStart(of: body, filters) { progress in

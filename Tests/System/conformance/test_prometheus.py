@@ -54,6 +54,8 @@ ALERTS = {
         {f"tidings_readers_behind{{{NODE}}}": "20x20", f'tidings_connections{{{NODE},transport="sse"}}': "300x20"}),
     "TidingsConsumerLags": (7, {f"tidings_consumer_lag_seconds{{{SHARD}}}": "1000x9"}, {f"tidings_consumer_lag_seconds{{{SHARD}}}": "60x9"}),
     "TidingsGroupLags": (7, {f"tidings_group_lag_seconds{{{SHARD}}}": "1000x9"}, {f"tidings_group_lag_seconds{{{SHARD}}}": "60x9"}),
+    "TidingsWebhookFails": (7, {f"tidings_shard_webhooks_failing{{{SHARD}}}": "1x9"}, {f"tidings_shard_webhooks_failing{{{SHARD}}}": "1x3 0 1x9"}),
+    "TidingsWebhookLags": (7, {f"tidings_shard_webhook_lag_seconds{{{SHARD}}}": "1000x9"}, {f"tidings_shard_webhook_lag_seconds{{{SHARD}}}": "60x9"}),
     "TidingsDiskLow": (
         7, {f"tidings_disk_free_bytes{{{NODE}}}": "5000000000x9", f"tidings_journal_bytes{{{SHARD}}}": "90000000000x9"},
         {f"tidings_disk_free_bytes{{{NODE}}}": "5000000000x9", f"tidings_journal_bytes{{{SHARD}}}": "9000000000x9"}),

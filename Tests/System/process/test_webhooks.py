@@ -14,6 +14,7 @@ from harness.cluster import Cluster
 from harness.documents import blocks
 from harness.node import BINARY, ROOT, Node, free_port, until
 from harness.users import TestWithUsers, basic
+from harness.websocket import WebSocket
 
 
 def call(node, method, name, status, headers=None, **fields):
@@ -108,6 +109,19 @@ def test_gaps_and_backups(tmp_path):
             assert (shown["gaps"], shown["state"], node.metric("tidings_webhook_gaps_total")) == (1, "ok", 1)
             assert [event.get("type") for _, event in accepted] == ["tidings.gap", None, "tidings.closed"]
             assert (accepted[0][1]["data"]["reason"], accepted[1][1]["data"], len(dict(accepted))) == ("expired", "kept", 3)
+
+
+def test_only_stored_messages():
+    """A webhook posts connects if nodes store them. A filter whose messages are not stored is refused, with the option that causes it"""
+    with receiver() as (url, accepted):
+        with Node("--shards", "1", "--unstored", "cursors/#") as node:
+            call(node, "POST", "all", 201, url=url, topics=["#", "$tidings/access"])
+            assert "--client-events stored" in call(node, "POST", "clients", 409, url=url, topics=["$tidings/clients"])["detail"]
+            assert "--unstored" in call(node, "PUT", "all", 409, topics=["news", "cursors/+"])["detail"]
+        with Node("--shards", "1", "--client-events", "stored") as node:
+            call(node, "POST", "clients", 201, url=url, topics=["$tidings/#"])
+            with contextlib.closing(WebSocket(node.port)):
+                until(lambda: [event["event"] for event in data(accepted)] == ["connected"], 10, "the event")
 
 
 class BadReceiverTests(TestWithUsers):
