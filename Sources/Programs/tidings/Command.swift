@@ -81,7 +81,7 @@ extension Command {
       Console.show(problem: "\(error)".printable(keeping: ["\n"]), hint: error.hint ?? "")
       return ExitCode.failed
     } catch {
-      Console.show(problem: "\(error)", hint: "")
+      Console.show(problem: "\(error)", hint: (error as? NotFoundError)?.hint ?? "")
       return ExitCode.failed
     }
   }

@@ -76,6 +76,12 @@ enum ConsumersCommand {
   @discardableResult private static func send(
     _ method: HTTPMethod, _ path: String, _ arguments: Arguments, _ query: QueryParameters = [], json: Bytes? = nil
   ) throws -> ClientResponse {
-    try NodeConnection.client(arguments).send(method, path, query + arguments.query("owner"), json: json)
+    let client = try NodeConnection.client(arguments)
+    do throws(ClientError) {
+      return try client.send(method, path, query + arguments.query("owner"), json: json)
+    } catch {
+      guard case .rejected(let problem) = error, problem.status == 404, arguments.text("owner") == nil else { throw error }
+      throw NotFoundError("\(error)".printable(), hint: "if the list shows it with an owner, add --owner OWNER")
+    }
   }
 }

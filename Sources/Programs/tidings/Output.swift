@@ -57,6 +57,7 @@ enum Output {
 /// The cluster does not have what a command was to change.
 struct NotFoundError: Error, CustomStringConvertible {
   let description: String
+  let hint: String
 
-  init(_ description: String) { self.description = description }
+  init(_ description: String, hint: String = "") { (self.description, self.hint) = (description, hint) }
 }

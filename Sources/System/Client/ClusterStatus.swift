@@ -25,6 +25,8 @@ public enum ClusterStatus {
     var lines = [
       "cluster \(text(cluster, "id")) is \(palette.state(text(cluster, "state"))): \(counted(cluster, "shards")), \(counted(cluster, "replicas"))"
     ]
+    // Otherwise the reasons say where it is stopped.
+    if text(cluster, "state") == "degraded", text(cluster, "publishing") == "ok" { lines.append("  Publishing works.") }
     for reason in cluster["why"]?.array ?? [] { lines.append("  \(ValueText.plain(reason))") }
     if let totals {
       lines.append(
@@ -35,15 +37,24 @@ public enum ClusterStatus {
   }
 
   private static func nodeTable(_ nodes: [JSONValue]) -> TextTable {
-    var table = TextTable(["node", "role", "state", "http", "up", "clients", "leads", "follows", "in", "out"])
+    var table = TextTable(["node", "role", "state", "http", "up", "clients", "leads", "follows", "disk free", "in", "out"])
     for node in nodes {
       table.add([
         text(node, "name"), text(node, "role"), text(node, "state"), text(node, "http"), ValueText.duration(node["uptime"]?.integer),
         ValueText.plain(node["connections"]?["total"]), ValueText.plain(node["shards"]?["leader"]),
-        ValueText.plain(node["shards"]?["follower"]), ValueText.rate(node["rates"]?["published"]), ValueText.rate(node["rates"]?["delivered"]),
+        ValueText.plain(node["shards"]?["follower"]), disk(node["disk"]), ValueText.rate(node["rates"]?["published"]),
+        ValueText.rate(node["rates"]?["delivered"]),
       ])
     }
     return table
+  }
+
+  /// The time until a disk is full is shown below this number of seconds, as in the dashboard.
+  private static let diskWarning = 86_400
+
+  private static func disk(_ disk: JSONValue?) -> String {
+    let fullIn = disk?["fullIn"]?.integer ?? .max
+    return ValueText.size(disk?["free"]) + (fullIn < diskWarning ? ", full in \(ValueText.duration(fullIn))" : "")
   }
 
   private static func shardTable(_ shards: [JSONValue], _ names: [String: String]) -> TextTable {

@@ -1,5 +1,8 @@
 /// Formats a table for a terminal. Each column is as wide as its widest cell, and numbers are aligned to the right.
 public struct TextTable: Sendable {
+  /// A wider cell shifts only the rest of its own row, so that one long name does not make all rows unreadable.
+  private static let widestColumn = 80
+
   public var columns: [String]
   public private(set) var rows: [[String]] = []
 
@@ -15,7 +18,7 @@ public struct TextTable: Sendable {
   /// The table as lines of text. Without rows, only the headings.
   public func text(_ palette: Palette = .plain) -> String {
     let all = [columns.map { $0.uppercased() }] + rows
-    let widths = columns.indices.map { column in all.map { TextTable.width($0[column]) }.max() ?? 0 }
+    let widths = columns.indices.map { column in all.map { TextTable.width($0[column]) }.filter { $0 <= TextTable.widestColumn }.max() ?? 0 }
     let isNumeric = columns.indices.map { column in
       rows.contains { !$0[column].isEmpty } && rows.allSatisfy { TextTable.isNumber($0[column]) }
     }
@@ -23,7 +26,7 @@ public struct TextTable: Sendable {
     for (index, row) in all.enumerated() {
       var line = ""
       for (column, cell) in row.enumerated() {
-        let padding = String(repeating: " ", count: widths[column] - TextTable.width(cell))
+        let padding = String(repeating: " ", count: max(0, widths[column] - TextTable.width(cell)))
         let shown = index == 0 ? palette.heading(cell) : columns[column] == "state" ? palette.state(cell) : cell
         line += (isNumeric[column] ? padding + shown : shown + padding) + (column + 1 < row.count ? "  " : "")
       }

@@ -22,13 +22,14 @@ public struct TopicDeletion {
     return found.sorted()
   }
 
-  /// Returns an upper bound of what the topics store: it includes expired messages. Nil if the user is no administrator, or a shard does not answer.
+  /// Returns an upper bound of what the topics store: it includes expired messages.
+  /// Nil if the user is no administrator, there are more filters than a list can have, or a shard does not answer.
   public func size(of filters: [String]) throws(ClientError) -> (messages: Int, bytes: Int)? {
     let page: JSONValue
     do {
       page = try client.send(.get, "/v1/cluster/topics", filters.map { ("topic", $0) } + [("limit", "1")]).document()
     } catch {
-      guard case .rejected(let problem) = error, problem.status == 401 || problem.status == 403 else { throw error }
+      guard case .rejected(let problem) = error, [400, 401, 403].contains(problem.status) else { throw error }
       return nil
     }
     guard page.missing.isEmpty, let messages = page["total"]?["messages"]?.integer, let bytes = page["total"]?["bytes"]?.integer else { return nil }

@@ -103,11 +103,13 @@ class ManagementTests(TestWithUsers):
             self.tidings(kind, "reset", *name, "--since", "earliest", "--owner", "user:ann")
             until(lambda: self.items(kind, "--sort", "lag")[0]["lag"]["messages"] == 3)
             self.assertRegex(self.tidings(kind), r"LAG +OLDEST +UPDATED\n. +user:ann +a/# .* 3 ")
+            self.assertIn("add --owner", self.tidings(kind, "delete", *name, code=1))
             self.tidings(kind, "delete", *name, "--owner", "user:ann")
         self.tidings("topics", "close", "a/1")
         self.assertTrue(self.items("topics", "--search", "a/1")[0]["closed"])
         # A user who is no administrator is asked too.
         self.assertIn("Delete 2 topics with all their messages?", on_terminal("delete", "a/#", typed="n\n", **self.variables | {"TIDINGS_TOKEN": self.token("ann")})[1])
+        self.assertIn("Delete 2 topics with all", on_terminal("delete", *(f"a/{number}" for number in range(65)), typed="n\n", **self.variables)[1])
 
     def test_webhooks(self):
         """A webhook is created and changed, and the list shows why it fails"""

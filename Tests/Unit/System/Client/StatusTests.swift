@@ -10,12 +10,14 @@ struct StatusTests {
     ClientResponse(status: 200, contentType: "application/json", retryAfter: nil, body: Bytes(body))
   }
 
-  @Test("Columns are as wide as their widest cell, and numbers are aligned to the right")
+  @Test("Columns are as wide as their widest cell, unless it is huge, and numbers are aligned to the right")
   func table() {
     var table = TextTable(["name", "count", "note"])
     table.add(["a", "1", "x"])
     table.add(["longer é", "1000"])
-    #expect(table.text() == "NAME      COUNT  NOTE\na             1  x\nlonger é   1000\n")
+    let huge = String(repeating: "x", count: 81)
+    table.add([huge, "2"])
+    #expect(table.text() == "NAME      COUNT  NOTE\na             1  x\nlonger é   1000\n\(huge)      2\n")
     #expect(TextTable(["a"]).text() == "A\n")
   }
 
@@ -24,8 +26,9 @@ struct StatusTests {
     let text = try ClusterStatus.text(
       of: response(
         """
-        {"cluster":{"id":"0123456789ab","state":"degraded","shards":2,"replicas":3,"why":["broker-2 is suspect"]},
+        {"cluster":{"id":"0123456789ab","state":"degraded","shards":2,"replicas":3,"publishing":"ok","why":["broker-2 is suspect"]},
          "nodes":[{"id":"00000000000000aa","name":"broker-1","role":"all","state":"alive","http":"http://127.0.0.1:8080","uptime":93784,
+                   "disk":{"free":123456,"fullIn":7200},
                    "connections":{"sse":1,"total":3},"shards":{"leader":1,"follower":1},"rates":{"published":12.4,"delivered":0.25}}],
          "shards":[{"id":0,"leader":"00000000000000aa","term":4,"state":"ok","replicas":[{"node":"00000000000000aa","lag":0},{"node":"bb","lag":7}],
                     "first":1,"committed":1042,"bytes":123456}],
@@ -34,11 +37,12 @@ struct StatusTests {
     #expect(
       text == """
         cluster 0123456789ab is degraded: 2 shards, 3 replicas
+          Publishing works.
           broker-2 is suspect
         3 connections, 2 topics, 1042 published (12/s), 99 delivered (0/s)
 
-        NODE      ROLE  STATE  HTTP                      UP  CLIENTS  LEADS  FOLLOWS    IN    OUT
-        broker-1  all   alive  http://127.0.0.1:8080  1d 2h        3      1        1  12/s  0.3/s
+        NODE      ROLE  STATE  HTTP                      UP  CLIENTS  LEADS  FOLLOWS            DISK FREE    IN    OUT
+        broker-1  all   alive  http://127.0.0.1:8080  1d 2h        3      1        1  121 KiB, full in 2h  12/s  0.3/s
 
         SHARD  STATE  LEADER    TERM  FIRST  COMMITTED     SIZE  REPLICAS
             0  ok     broker-1     4      1       1042  121 KiB  broker-1, bb (-7)
