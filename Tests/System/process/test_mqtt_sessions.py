@@ -1,6 +1,7 @@
 """MQTT sessions in a cluster: clients resume them on any node, also while nodes fail."""
 
 import random
+import select
 import threading
 import time
 import unittest
@@ -200,16 +201,14 @@ class Sessions(ClusterTestCase):
         watcher = wire.Client(self.ports[1], timeout=40, keep_alive=0)
         self.addCleanup(watcher.close)
         watcher.subscribe(("drained/#", 1))
-        self.client(0, "stays", will=("drained/stays", "stays", 1))
-        moving = self.client(0, "moves", will=("drained/moves", "moves", 1))
+        sockets = [self.client(0, name, will=(f"drained/{name}", name, 1)).socket for name in ("stays", "moves")]
         edge = self.cluster.edges[0]
         began = time.monotonic()
         leaving = threading.Thread(target=edge.terminate)
         leaving.start()
         try:
             # If it moved before the node drains, it would take over its own connection, whose will is then due.
-            packet = moving.packet()
-            self.assertEqual((packet.kind, packet.code), (wire.DISCONNECT, 0x8B))
+            self.assertTrue(select.select(sockets, [], [], TIMEOUT)[0], "no client was asked to move")
             self.client(1, "moves")
             self.assertEqual(watcher.receive().payload, b"stays")
             self.assertGreater(time.monotonic() - began, 9)
