@@ -11,7 +11,7 @@ public final class ClientVisits {
 
   private struct Visit {
     var sweep: Sweep
-    let firstSlot: Int
+    var nextSlot: Int
     let body: (Client) -> Bool
     let then: () -> Void
   }
@@ -29,14 +29,15 @@ public final class ClientVisits {
   public func visit(from firstSlot: Int = 0, _ body: @escaping (Client) -> Bool, then: @escaping () -> Void) {
     guard waiting.count < Self.maximumWaiting else { return }
     if waiting.isEmpty { edge.schedule(timer, after: Sweep.pause) }
-    waiting.append(Visit(sweep: edge.makeSweep(), firstSlot: firstSlot, body: body, then: then))
+    waiting.append(Visit(sweep: edge.makeSweep(), nextSlot: firstSlot, body: body, then: then))
   }
 
   private func runStep() {
-    var slots = waiting[0].firstSlot..<waiting[0].firstSlot
+    var slots = waiting[0].nextSlot..<waiting[0].nextSlot
     while slots.count < Self.smallestStep, !waiting[0].sweep.isFinished {
       slots = slots.lowerBound..<max(slots.lowerBound, waiting[0].sweep.removeStep().upperBound)
     }
+    waiting[0].nextSlot = slots.upperBound
     let visit = waiting[0]
     let wantsMore = slots.allSatisfy { edge.client(inSlot: $0).map(visit.body) ?? true }
     let isFinished = !wantsMore || visit.sweep.isFinished
