@@ -16,24 +16,41 @@ public enum ForwardedHeader: String, Sendable {
     var client = proxy
     var rest = Array(header.utf8)[...]
     for _ in 0..<Self.maximumProxies where settings.isTrustedProxy(client) {
-      // From the end and regardless of quotes, so that a client cannot open a quotation that contains what the proxy has added.
-      let comma = rest.lastIndex(of: UInt8(ascii: ","))
-      guard let previous = address(in: rest[(comma.map { $0 + 1 } ?? rest.startIndex)...]) else { break }
-      (client, rest) = (previous, rest[..<(comma ?? rest.startIndex)])
+      guard let previous = address(in: rest.removeLastPart(after: ",")) else { break }
+      client = previous
     }
     return client
   }
 
   /// `192.0.2.7`, `192.0.2.7:51234`, `2001:db8::1` or `[2001:db8::1]:443`; in `Forwarded` as the parameter `for`.
   private func address(in element: ArraySlice<UInt8>) -> RemoteAddress? {
-    var text = String(decoding: element.filter { $0 > 0x20 && $0 != UInt8(ascii: "\"") }, as: UTF8.self).lowercased()[...]
-    if self == .forwarded { text = text.split(separator: ";").first { $0.hasPrefix("for=") }?.dropFirst(4) ?? "" }
+    var (rest, text) = (element, Substring())
+    while text.isEmpty, !rest.isEmpty {
+      let part = rest.removeLastPart(after: ";").filter { $0 > 0x20 && $0 != UInt8(ascii: "\"") }
+      text = String(decoding: part, as: UTF8.self).lowercased()[...]
+      if self == .forwarded { text = text.hasPrefix("for=") ? text.dropFirst(4) : "" }
+    }
     if let address = RemoteAddress(host: String(text)) { return address }
     let colon = text.hasSuffix("]") ? nil : text.lastIndex(of: ":")
     let host = text[..<(colon ?? text.endIndex)]
     // A proxy may hide the port behind a name.
     let port = colon.flatMap { UInt16(text[$0...].dropFirst()) } ?? 0
     return RemoteAddress(host: String(host.hasPrefix("[") && host.hasSuffix("]") ? host.dropFirst().dropLast() : host), port: port)
+  }
+}
+
+extension ArraySlice<UInt8> {
+  /// Removes what follows the last separator outside of quotes: a proxy quotes what the client has chosen, such as the host. The search begins at the
+  /// end, so that a client cannot open a quotation that contains what the proxy has added.
+  fileprivate mutating func removeLastPart(after separator: Unicode.Scalar) -> ArraySlice {
+    var (start, isQuoted) = (endIndex, false)
+    while start > startIndex, isQuoted || self[start - 1] != UInt8(ascii: separator) {
+      start -= 1
+      let isEscaped = isQuoted && self[..<start].last == UInt8(ascii: "\\")
+      if self[start] == UInt8(ascii: "\""), !isEscaped { isQuoted.toggle() }
+    }
+    defer { self = self[..<start].dropLast() }
+    return self[start...]
   }
 }
 
