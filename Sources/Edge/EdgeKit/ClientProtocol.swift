@@ -54,6 +54,8 @@ public struct ClientStatus {
   public let name: Bytes
   /// Whether the client signs in only to look at the state of the node. That is possible before the node has the revocations of its cluster.
   public var onlyInspects = false
+  /// For a client without subscriptions that gets messages in another way. Administrators see it as its subscription.
+  public var filter: Filter?
 
   public init(isIdle: Bool = false, heldBytes: Int = 0, mayContinue: Bool = true, name: Bytes = Bytes()) {
     (self.isIdle, self.heldBytes, self.mayContinue, self.name) = (isIdle, heldBytes, mayContinue, name)

@@ -36,8 +36,9 @@ enum ClientsCommand {
   }
 
   private static func behind(_ value: JSONValue?) -> String {
-    let (messages, bytes) = (value?["messages"]?.integer ?? 0, value?["bytes"]?.integer ?? 0)
-    return ((messages > 0 ? [ValueText.counted(messages, "message")] : []) + (bytes > 0 ? [ByteSize.rounded(bytes)] : [])).joined(separator: ", ")
+    let (entries, bytes) = (value?["entries"]?.integer ?? 0, value?["bytes"]?.integer ?? 0)
+    let parts = [entries > 0 ? "up to \(ValueText.counted(entries, "message"))" : nil, bytes > 0 ? ByteSize.rounded(bytes) : nil]
+    return parts.compactMap(\.self).joined(separator: ", ")
   }
 
   private static func showClient(_ arguments: Arguments, _ ids: [String]) throws -> Int32 {

@@ -181,7 +181,12 @@ private final class WorkerStream: ClientProtocol {
 
   func receive(_ input: UnsafeMutableRawBufferPointer, from client: Client) -> Int { input.count }
   func isInputPaused(_ client: Client) -> Bool { false }
-  func status(of client: Client) -> ClientStatus { ClientStatus(mayContinue: client.allows(.subscribe, worker.options.filter.bytes)) }
+
+  func status(of client: Client) -> ClientStatus {
+    var status = ClientStatus(mayContinue: client.allows(.subscribe, worker.options.filter.bytes))
+    status.filter = worker.options.filter
+    return status
+  }
 
   private func handle(_ event: GroupWorker.Event, _ client: Client) {
     switch event {

@@ -60,7 +60,7 @@ final class ClientDirectory {
     json.member("id", ClientID(loop: loop, key: client.key).description)
     if let user = client.access.identity.user { json.member("user", user) }
     let name = client.name
-    if !name.isEmpty { json.member("clientId", name.slice(0..<min(name.count, ShownLimits.nameBytes)).text) }
+    if !name.isEmpty { json.member("clientId", String(name, cutAt: ShownLimits.nameBytes)) }
     if let address = client.address.text { json.member("address", address) }
     json.member("transport", client.session.profile.transport.name)
     json.member("node", edge.settings.nodeName)

@@ -96,6 +96,11 @@ class ClientListTests(unittest.TestCase):
         self.assertIn(b"administrator", redis.rest())
         spared.expect_nothing()
 
+    def test_workers(self):
+        """A worker is found by the filter of its group"""
+        self.stream("fay", "/v1/events?topic=jobs/%2B&group=crew")
+        self.assertEqual([client["filters"] for client in until(lambda: self.listed("/v1/clients?topic=jobs/1"))], [["jobs/+"]])
+
     def test_events(self):
         """Connects and disconnects are events with their reasons, which only administrators can read and nobody can publish"""
         for method, path in (("GET", "/v1/events?topic=$tidings/clients"), ("POST", "/v1/topics/$tidings/clients")):

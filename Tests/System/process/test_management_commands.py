@@ -16,12 +16,12 @@ def test_incomplete_list():
     """If a node does not answer, a list has the rest, names the node, and fails"""
     class Answer(http.server.BaseHTTPRequestHandler):
         def do_GET(self):
-            self.wfile.write(b'HTTP/1.0 200 OK\r\n\r\n{"items":[{"clientId":"a"}],"missing":["edge-2"]}')
+            self.wfile.write(b'HTTP/1.0 200 OK\r\n\r\n{"items":[{"clientId":"a","behind":{"entries":2,"bytes":0}}],"missing":["edge-2"]}')
 
     with http.server.HTTPServer(("127.0.0.1", free_port()), Answer) as server:
         threading.Thread(target=server.handle_request, daemon=True).start()
         done = subprocess.run([BINARY, "clients", "--url", f"127.0.0.1:{server.server_port}"], capture_output=True, text=True, timeout=30)
-    assert (done.returncode, done.stdout) == (1, "CLIENT\na\n")
+    assert (done.returncode, done.stdout) == (1, "CLIENT  BEHIND\na       up to 2 messages\n")
     assert "incomplete: no answer from edge-2" in done.stderr
 
 

@@ -141,6 +141,9 @@ class BadReceiverTests(TestWithUsers):
             until(lambda: node.request("POST", "/v1/topics/news", "second", basic("bob") | {"Content-Type": "text/plain"})[0] == 200, 10, "the new rules")
             until(lambda: {event["topic"] for _, event in accepted} == {"news", "$tidings/access"} and "second" in data(accepted), 10, "the posts")
             call(node, "DELETE", "events", 204, admin)
+            # The node reads for a webhook like a client, but nobody can find or disconnect it, and its end is no disconnect.
+            assert node.json("/v1/clients", admin)["items"] == []
+            assert 'tidings_disconnects_total{reason="connection-closed"} 0\n' in node.get("/metrics", admin)[2].decode()
 
             moved = wait_for(node, "moved", lambda shown: shown["state"] == "failing" and shown["lagSeconds"] > 0, admin)
             assert "307" in moved["lastError"]["reason"] and "secret" not in moved

@@ -32,19 +32,21 @@ extension Connection {
     if acceptsProtocol { closeWhenSent() }
   }
 
+  private var filtersOfStream: [Filter] { audience?.filters ?? reader?.filters ?? status.filter.map { [$0] } ?? [] }
+
   func subscribedFilters(atMost limit: Int) -> (count: Int, filters: [Filter]) {
     // An own audience can have very many filters, which must not be copied.
     if let own = ownAudience?.own {
       let others = subscriber?.otherFilters ?? []
       return (own.all.count + others.count, Array((own.all.prefix(limit).sorted { $0.bytes.precedes($1.bytes) } + others).prefix(limit)))
     }
-    let filters = subscriptionSet?.filters.distinct ?? audience?.filters ?? reader?.filters ?? []
+    let filters = subscriptionSet?.filters.distinct ?? filtersOfStream
     return (filters.count, Array(filters.prefix(limit)))
   }
 
   func isSubscribed(to topic: Topic) -> Bool {
     topic.bytes.withUnsafeBytes { topic in
-      guard let subscriptionSet else { return (audience?.filters ?? reader?.filters ?? []).contains { $0.matches(topic) } }
+      guard let subscriptionSet else { return filtersOfStream.contains { $0.matches(topic) } }
       // A reader uses the index of a client with many subscriptions.
       return LogReader(cursors: subscriptionSet.cursors).interest(in: topic) != .nothing
         || subscriptionSet.subscriber.otherFilters.contains { $0.matches(topic) }
