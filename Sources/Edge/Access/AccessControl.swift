@@ -9,6 +9,29 @@ public enum Credentials: Sendable {
   case certificate(user: String, issuedAt: WallTime, expiresAt: WallTime)
 
   public var isDeviceSecret: Bool { if case .password(_, let password) = self { DeviceSecret.isSecret(password) } else { false } }
+
+  /// Whether the text may be a token or the secret of a device, or a large part of one.
+  public static func resembles(_ text: some Collection<UInt8>) -> Bool {
+    (text.starts(with: "eyJ".utf8) || text.starts(with: DeviceSecret.prefix.utf8)) && text.count > 16
+  }
+}
+
+/// Why a client cannot sign in.
+public struct SignInRefusal: Sendable {
+  /// What the client is told.
+  public let answer: String
+  /// The true reason, for administrators.
+  public let detail: String
+  /// Only a user that exists: people also type passwords into the field for the name.
+  public let user: String?
+
+  public init(_ answer: String, because detail: String? = nil, user: String? = nil) {
+    (self.answer, self.detail, self.user) = (answer, detail ?? answer, user)
+  }
+
+  public init(_ answer: String, _ revocation: Revocation, of identity: Identity) {
+    self.init(answer, because: "The credentials are revoked; \(AccessPolicy.Explanation.revoked(revocation))", user: identity.user)
+  }
 }
 
 /// Everything that decides who a client is and what it may do. After a change of the files, nodes use a new one.
@@ -17,7 +40,7 @@ public struct AccessControl: Sendable {
   public enum Finding: Sendable {
     case identity(Identity)
     case check(CredentialCheck)
-    case refused(String)
+    case refused(SignInRefusal)
     /// The keys for tokens are not there yet.
     case notReady
   }
@@ -59,35 +82,50 @@ public struct AccessControl: Sendable {
     switch credentials {
     case .token(let token): return examine(token, at: now)
     case .certificate(let user, let issuedAt, let expiresAt):
-      guard expiresAt > now else { return .refused("Your certificate has expired.") }
+      guard expiresAt > now else { return .refused(SignInRefusal("Your certificate has expired.", user: user)) }
       var identity = Identity(user: user)
       (identity.issuedAt, identity.expiresAt) = (issuedAt, expiresAt)
-      return policy.revocation(of: identity) == nil ? .identity(identity) : .refused("Your certificate was revoked.")
-    case .password(let user, let secret) where credentials.isDeviceSecret:
-      let key = DeviceSecret(of: secret).key
-      guard let identity = policy.stored.devices?[Bytes(user)]?.identity(proving: key) else { return .refused(PasswordCheck.wrong) }
-      if let end = identity.expiresAt, end <= now { return .refused("This secret has expired. Use the new one.") }
-      return policy.revocation(of: identity) == nil ? .identity(identity) : .refused("This device was revoked.")
+      return accept(identity, unlessRevoked: "Your certificate was revoked.")
+    case .password(let user, let secret) where credentials.isDeviceSecret: return examine(DeviceSecret(of: secret), of: user, at: now)
     case .password(let user, let password):
-      if let hash = passwords.hash(of: user) { return .check(.password(PasswordCheck(user: user, password: password, hash: hash))) }
+      if let hash = passwords.hash(of: user) { return .check(.password(PasswordCheck(user: user, isInFile: true, password: password, hash: hash))) }
       if asksApplication { return .check(.application(credentials)) }
-      guard let hash = passwords.firstHash else { return .refused("This node does not accept passwords. Sign in with a token.") }
-      return .check(.password(PasswordCheck(user: nil, password: password, hash: hash)))
+      let device = policy.stored.devices?[Bytes(user)] == nil ? nil : user
+      guard let hash = passwords.firstHash else {
+        let answer = "This node does not accept passwords. Sign in with a token, or with the secret of a device."
+        return .refused(SignInRefusal(answer, because: device == nil ? nil : DeviceSecret.wrongForm, user: device))
+      }
+      return .check(.password(PasswordCheck(user: device, isInFile: false, password: password, hash: hash)))
     }
+  }
+
+  private func accept(_ identity: Identity, unlessRevoked answer: String) -> Finding {
+    policy.revocation(of: identity).map { .refused(SignInRefusal(answer, $0, of: identity)) } ?? .identity(identity)
+  }
+
+  private func examine(_ secret: DeviceSecret, of name: String, at now: WallTime) -> Finding {
+    guard let device = policy.stored.devices?[Bytes(name)] else {
+      // The secret is in its own field, so the name is no password.
+      let isShown = Device.isName(name) && !Credentials.resembles(name.utf8)
+      return .refused(SignInRefusal(PasswordCheck.wrong, because: isShown ? "No device has the name '\(name)'." : "No device has this name."))
+    }
+    guard let identity = device.identity(proving: secret.key) else {
+      return .refused(SignInRefusal(PasswordCheck.wrong, because: "The secret of the device is wrong, or was replaced.", user: name))
+    }
+    if let end = identity.expiresAt, end <= now { return .refused(SignInRefusal("This secret has expired. Use the new one.", user: name)) }
+    return accept(identity, unlessRevoked: "This device was revoked.")
   }
 
   private func examine(_ token: Bytes, at now: WallTime) -> Finding {
     guard let tokens else {
       if asksApplication, !isWaitingForKeys { return .check(.application(.token(token))) }
-      return isWaitingForKeys ? .notReady : .refused("This node does not accept tokens. Sign in with a name and a password.")
+      return isWaitingForKeys ? .notReady : .refused(SignInRefusal("This node does not accept tokens. Sign in with a name and a password."))
     }
     do throws(TokenError) {
-      let identity = try tokens.identity(from: token, at: now)
-      if policy.revocation(of: identity) != nil { return .refused("The token was revoked.") }
-      return .identity(identity)
+      return accept(try tokens.identity(from: token, at: now), unlessRevoked: "The token was revoked.")
     } catch {
       if isWaitingForKeys { return .notReady }
-      return asksApplication ? .check(.application(.token(token))) : .refused("The token is refused: \(error).")
+      return asksApplication ? .check(.application(.token(token))) : .refused(SignInRefusal("The token is refused: \(error).", user: error.user))
     }
   }
 
@@ -106,19 +144,28 @@ public struct PasswordCheck: Sendable {
   /// What a client is told. It does not reveal whether the user exists.
   public static let wrong = "The name or the password is wrong."
 
-  /// nil if no user has the name. The check then takes as long as another one, so that the time does not reveal which users exist.
+  /// nil if neither a user nor a device has the name.
   public let user: String?
+  /// If the password file lacks the name, the check takes as long as another one, so that the time does not reveal which users exist.
+  private let isInFile: Bool
   private let password: Bytes
   let hash: PasswordHash
 
-  init(user: String?, password: Bytes, hash: PasswordHash) {
+  init(user: String?, isInFile: Bool, password: Bytes, hash: PasswordHash) {
     self.user = user
+    self.isInFile = isInFile
     self.password = password
     self.hash = hash
   }
 
   /// Never call this on an event loop.
-  public func run() -> Bool { hash.matches(password) && user != nil }
+  public func run() -> Bool { hash.matches(password) && isInFile }
+
+  /// For a check that has failed.
+  public var refusal: SignInRefusal {
+    let detail = isInFile ? "The password is wrong." : user == nil ? "No user has this name." : DeviceSecret.wrongForm
+    return SignInRefusal(Self.wrong, because: detail, user: user)
+  }
 }
 
 /// Identifies credentials that were accepted before, without storing them.

@@ -72,8 +72,9 @@ public struct Device: NamedRow, Coded {
 /// `PasswordGate`.
 public struct DeviceSecret: Hashable, Coded {
   public static let blanks = [DeviceSecret(high: 0, low: 0)]
-  private static let prefix = "tds_"
+  static let prefix = "tds_"
   private static let digits = 32
+  static let wrongForm = "The password of the device is not a secret, which is '\(prefix)' and \(digits) hexadecimal digits in lower case."
 
   private let high: UInt64
   private let low: UInt64

@@ -14,7 +14,7 @@ enum TokenClaims {
   }
 
   /// Many applications number their users.
-  fileprivate static func user(_ value: JSONValue?) throws(TokenError) -> String? {
+  static func user(_ value: JSONValue?) throws(TokenError) -> String? {
     guard let value else { return nil }
     guard let user = value.string ?? value.integer.map({ "\($0)" }) else { throw TokenError("'sub' is neither a text nor an integer") }
     return user

@@ -191,5 +191,8 @@ final class TokenKey: @unchecked Sendable {
 /// Why a token or a key is refused, as the end of a sentence.
 public struct TokenError: Error, Hashable, Sendable, CustomStringConvertible {
   public let description: String
+  /// Only if the signature is valid.
+  var user: String?
+
   init(_ description: String) { self.description = description }
 }

@@ -38,11 +38,18 @@ public struct TokenVerifier: Sendable {
       throw TokenError("the signature of the token is not valid")
     }
     guard let claims = TokenVerifier.object(parts[1]) else { throw TokenError("the token has no claims") }
-    if let issuer, claims["iss"]?.string?.hasSameBytes(as: issuer) != true { throw TokenError("the token is from another issuer") }
-    if let audience, !TokenClaims.texts(claims["aud"]).contains(where: { $0.hasSameBytes(as: audience) }) {
-      throw TokenError("the token is for another audience")
+    var identity: Identity
+    do throws(TokenError) {
+      if let issuer, claims["iss"]?.string?.hasSameBytes(as: issuer) != true { throw TokenError("the token is from another issuer") }
+      if let audience, !TokenClaims.texts(claims["aud"]).contains(where: { $0.hasSameBytes(as: audience) }) {
+        throw TokenError("the token is for another audience")
+      }
+      identity = try Identity(claims: claims, at: now)
+    } catch {
+      var error = error
+      error.user = try TokenClaims.user(claims["sub"])
+      throw error
     }
-    var identity = try Identity(claims: claims, at: now)
     identity.isFromToken = true
     // Without the signature: a client can derive a second valid one from an ECDSA signature.
     if identity.user == nil { identity.tokenDigest = Identity.digest(of: signed) }

@@ -71,7 +71,16 @@ public struct Refusal: Hashable, Sendable {
 
   public init(_ reason: RefusalReason, _ detail: String, topic: Bytes = Bytes(), client: ClientDescription) {
     (self.reason, self.client) = (reason, client)
-    (self.detail, self.topic) = (String(detail, cutAt: Self.detailBytes), String(topic, cutAt: Self.topicBytes))
+    (self.detail, self.topic) = (String(Self.hidingCredentials(in: detail), cutAt: Self.detailBytes), String(topic, cutAt: Self.topicBytes))
+  }
+
+  /// A detail can quote a token or a device's secret that a client has sent in the wrong place, for example as a command.
+  private static func hidingCredentials(in detail: String) -> String {
+    let quote = UInt8(ascii: "'")
+    guard detail.utf8.contains(quote) else { return detail }
+    return detail.utf8.split(separator: quote, omittingEmptySubsequences: false).map { part in
+      Credentials.resembles(part) ? "…" : String(decoding: part, as: UTF8.self)
+    }.joined(separator: "'")
   }
 
   /// Equal for all attempts of a client, each of which comes from another port.

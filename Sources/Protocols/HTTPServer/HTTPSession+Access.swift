@@ -22,7 +22,9 @@ extension HTTPSession {
         return
       }
       use(result, client)
-    case .failure(let problem): signInProblem = problem
+    case .failure(let problem):
+      signInProblem = problem
+      client.use(nil)
     }
   }
 

@@ -1,3 +1,4 @@
+import Access
 import Core
 import EdgeKit
 import HTTPServer
@@ -43,6 +44,53 @@ struct RefusalTests {
       "1 invalid websocket", "1 forbidden websocket other", "1 credentials websocket", "1 invalid redis cache", "1 forbidden redis cache other",
     ]
     #expect(Self.recorded(harness) == expected)
+  }
+
+  @Test("Administrators learn who could not sign in and why, while a guesser gets one answer for all names")
+  func signIns() throws {
+    let fixture = try AccessFixture()
+    let (harness, secrets) = (fixture.harness, [1, 2].map { (number: UInt64) in DeviceSecret.generate { number } })
+    var stored = StoredAccess.empty
+    stored.devices?.store(Device(name: Bytes("pump"), secret: DeviceSecret(of: Bytes(secrets[0])), grants: Bytes(), created: .blank))
+    stored.revocations?.store(StoredRevocation(name: Bytes("user:viewer"), issuedBefore: nil, reason: Bytes(), author: Bytes(), time: .blank))
+    harness.edge.setStoredAccess(stored, restricts: true)
+    let (revoked, isGuess, knows) = ("viewer: The credentials are revoked; an administrator has stored: revoke user viewer", true, false)
+    let cases: [(String, String, Bool, String)] = [
+      ("pump", secrets[1], isGuess, "pump: The secret of the device is wrong"), ("pmup", secrets[0], isGuess, ": No device has the name 'pmup'."),
+      (secrets[0], secrets[0], isGuess, ": No device has this name."), ("pump", "secret", isGuess, "pump: The password of the device is not a"),
+      ("reader", "guess", isGuess, "reader: The password is wrong."), ("viewer", "secret", isGuess, revoked),
+      ("", try fixture.token("viewer"), knows, revoked), ("", try fixture.token("root") + "A", knows, ": The token is refused"),
+      ("", try fixture.token("root", expiresIn: -1), knows, "root: The token is refused: the token expired"),
+    ]
+    for (name, password, isGuess, expected) in cases {
+      var encoded = ByteBuffer()
+      Bytes("\(name):\(password)").withUnsafeBytes { Base64.append(encoded: $0, into: &encoded) }
+      let client = try harness.connect(sending: request("/v1/cluster", "Authorization: Basic \(encoded.freeze().text)"))
+      harness.pages.checkPasswords()
+      harness.advance(by: .seconds(2))
+      let last = harness.edge.refusals.entries.max { $0.number < $1.number }.map { "\($0.refusal.client.user): \($0.refusal.detail)" } ?? ""
+      let answer = client.responses().first?.body ?? ""
+      #expect(last.hasPrefix(expected) && answer.contains(PasswordCheck.wrong) == isGuess, "\(last) \(answer)")
+    }
+    try harness.connect(speaking: .redis).send("\(secrets[0])\r\nHELLO 3 \(try fixture.token("root"))\r\n")
+    harness.settle()
+    #expect(harness.edge.refusals.entries.count { $0.refusal.detail.contains("'…'") } == 2)
+  }
+
+  @Test("A visit meets each client once, also in several steps", arguments: [0, 300])
+  func visits(firstSlot: Int) throws {
+    let harness = try EdgeHarness(shards: 1)
+    let clients = try (0..<700).map { _ in try harness.connect() }
+    var (slots, isFinished) = ([Int](), false)
+    ClientVisits(harness.edge.registry).visit(from: firstSlot) { client in
+      slots.append(Int(client.key.index))
+      return true
+    } then: {
+      isFinished = true
+    }
+    harness.advance(by: .milliseconds(100))
+    let isExact = slots == Array(firstSlot..<clients.count)
+    #expect(isFinished && isExact, "\(slots.count) clients")
   }
 
   @Test("A flood from one machine displaces no other client, is counted completely, and causes one line in ten seconds")
@@ -105,6 +153,7 @@ struct RefusalTests {
     let cases = [
       ("6.6.6.6, 192.0.2.7, 10.0.0.5", #"for="6.6.6.6, For=192.0.2.7;proto=https, by=x;for=10.0.0.5"#, "192.0.2.7"),
       ("[2001:db8::7]:443", #"for="[2001:db8::7]:443""#, "[2001:db8::7]:443"), ("2001:db8::8", #"for="[2001:db8::8]""#, "2001:db8::8"),
+      ("192.0.2.8", #"host="a;for=6.6.6.6";for=192.0.2.8;x="\",for=6.6.6.6;\\""#, "192.0.2.8"),
       ("6.6.6.6, unknown", "for=6.6.6.6, for=_hidden", "10.0.0.1:4000"),
     ]
     for (plain, standard, expected) in cases {

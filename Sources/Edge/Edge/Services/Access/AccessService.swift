@@ -87,9 +87,9 @@ final class AccessService: EdgeService {
     if let access = knownAccess(digest), !access.isExpired(at: host.wallTime) { return .accepted(access) }
     switch control.examine(credentials, at: host.wallTime) {
     case .identity(let identity): return .accepted(remember(makeAccess(identity, digest, by: control.policy), as: digest))
-    case .refused(let reason):
-      signInRefused(reason, connection.key)
-      return .refused(reason)
+    case .refused(let refusal):
+      signInRefused(refusal.detail, connection.key, user: refusal.user)
+      return .refused(refusal.answer)
     case .notReady: return unavailable("The keys for tokens are not available yet. Try again in a moment.", connection)
     case .check(let check):
       guard pendingChecks.add(check, digest, for: connection.key, password, at: now) else {
@@ -133,12 +133,15 @@ final class AccessService: EdgeService {
   func credentialsChecked(_ number: UInt32, _ result: CredentialResult) {
     guard let entry = pendingChecks.finish(number), let control else { return }
     defer { startChecks() }
+    var password: PasswordCheck?
+    if case .password(let check) = entry.check { password = check }
     switch result {
     case .accepted(let identity, let validFor):
-      var password: PasswordCheck?
-      if case .password(let check) = entry.check { password = check }
       // The files may have changed during the check.
-      guard password.map(control.accepts) ?? true, control.policy.revocation(of: identity) == nil else { return refuse(entry, PasswordCheck.wrong) }
+      if let password, !control.accepts(password) { return refuse(entry, password.refusal) }
+      if let revocation = control.policy.revocation(of: identity) {
+        return refuse(entry, SignInRefusal(PasswordCheck.wrong, revocation, of: identity))
+      }
       if let old = knownAccess(entry.digest), old.identity.user.map({ Bytes($0) }) != identity.user.map({ Bytes($0) }) {
         // The credentials belong to somebody else now.
         known[entry.digest] = nil
@@ -152,22 +155,18 @@ final class AccessService: EdgeService {
       }
       for password in entry.passwords { passwordWasRight(password) }
       for connection in waiting(entry) { connection.notify(.signedIn(.accepted(access))) }
-    case .refused(let reason): refuse(entry, reason)
+    case .refused(let reason): refuse(entry, password?.refusal ?? SignInRefusal(reason))
     case .unavailable(let reason):
       if let renewal = known[entry.digest]?.renewal { scheduleQuestion(about: renewal.credentials, entry.digest, after: Self.retryDelay) }
       for connection in waiting(entry) { connection.notify(.signedIn(unavailable(reason, connection))) }
     }
   }
 
-  private func refuse(_ entry: PendingChecks.Entry, _ reason: String) {
-    var user: String?
-    if case .password(let check) = entry.check { user = check.user }
-    var detail = reason
-    if case .password = entry.check { detail = user == nil ? "No user has this name." : "The password is wrong, or the user is revoked." }
+  private func refuse(_ entry: PendingChecks.Entry, _ refusal: SignInRefusal) {
     // The words of the application would reveal that the name is not in the password file.
-    let reason = entry.passwords.isEmpty ? reason : PasswordCheck.wrong
+    let reason = entry.passwords.isEmpty ? refusal.answer : PasswordCheck.wrong
     for password in entry.passwords { passwordWasWrong(password) }
-    for key in entry.connections { signInRefused(detail, key, user: user, from: entry.passwords.last?.attempt.source) }
+    for key in entry.connections { signInRefused(refusal.detail, key, user: refusal.user, from: entry.passwords.last?.attempt.source) }
     refusals += entry.connections.map { (entry.startedAt + Self.refusalDelay, $0, reason) }
     guard let access = known.removeValue(forKey: entry.digest) else { return }
     access.end()
