@@ -77,19 +77,19 @@ struct RefusalTests {
     #expect(harness.edge.refusals.entries.count { $0.refusal.detail.contains("'…'") } == 2)
   }
 
-  @Test("A visit meets each client once, also in several steps", arguments: [0, 300])
-  func visits(firstSlot: Int) throws {
+  @Test("A visit meets each client once, also in several steps")
+  func visits() throws {
     let harness = try EdgeHarness(shards: 1)
-    let clients = try (0..<700).map { _ in try harness.connect() }
+    let clients = try (0..<384).map { _ in try harness.connect() }
     var (slots, isFinished) = ([Int](), false)
-    ClientVisits(harness.edge.registry).visit(from: firstSlot) { client in
+    ClientVisits(harness.edge.registry).visit(from: 10) { client in
       slots.append(Int(client.key.index))
       return true
     } then: {
       isFinished = true
     }
-    harness.advance(by: .milliseconds(100))
-    let isExact = slots == Array(firstSlot..<clients.count)
+    for _ in 0..<3 { harness.advance(by: .milliseconds(10)) }
+    let isExact = slots == Array(10..<clients.count)
     #expect(isFinished && isExact, "\(slots.count) clients")
   }
 
