@@ -129,7 +129,7 @@ public protocol ReadingCommands: ClientState {
   func poll(_ request: PollRequest, then: @escaping (Result<PollResult, ShardError>) -> Void) -> Problem?
   /// Completes a poll that waits for its first message now.
   func finishPoll()
-  /// Finds out where a query starts, and reads nothing. The subscriptions must be paused.
+  /// Finds out where a query starts, and delivers nothing. Subscriptions continue meanwhile.
   func findStart(of query: ReadQuery, then: @escaping (Result<Cursor, ShardError>) -> Void)
   /// Returns why the budgets do not cover a subscription to these filters alone, or nil.
   func budgetProblem(of filters: [Filter]) -> Problem?

@@ -50,8 +50,7 @@ public protocol SubscriptionCommands {
   /// Removes the filters from all subscriptions.
   func unsubscribe(from filters: [Filter])
 
-  /// Delivers nothing until the next command.
-  func pause()
+  /// Continues in the format that the subscriber has now.
   func resume()
 }
 
@@ -76,7 +75,7 @@ public struct SubscriptionRequest {
 }
 
 public enum ReadingState {
-  /// The client has no subscriptions, or they are paused.
+  /// The client has no subscriptions.
   case nothing
   /// The edge reads for this client alone.
   case individual

@@ -27,7 +27,7 @@ extension LogReader {
     } else if let gap = page.gap {
       report(gap, aligned, client)
     }
-    if isProbe || onlyFindsStart {
+    if isProbe {
       cursors[cursorIndex].shardCursors[shardIndex].isAtEnd = true
       return client.continueReading()
     }
@@ -44,7 +44,7 @@ extension LogReader {
   /// Delivers about `limit` bytes from the start of a page, and removes them from it. The reader still waits for the rest. Returns false, and delivers
   /// nothing, if the page must be passed to `receive`: it is small enough, or cannot be divided for this client.
   public final func receivePart(of page: inout ReadReply.Page, limit: Int, forRead number: UInt32, _ client: any ReaderClient) -> Bool {
-    guard let (_, aligned, isProbe) = pendingReads.first(where: { $0.number == number }), !isProbe, !onlyFindsStart, cursors.count == 1,
+    guard let (_, aligned, isProbe) = pendingReads.first(where: { $0.number == number }), !isProbe, cursors.count == 1,
       !mergesShards,
       isResolved, page.gap == nil, !page.isCurrentValues, page.byteCount > limit
     else { return false }
@@ -67,8 +67,7 @@ extension LogReader {
 
   /// A page has arrived whose read had to find out the start.
   final func resolve(_ start: ReadStart, _ page: ReadReply.Page, _ cursorIndex: Int, _ shardIndex: Int) {
-    // The cursor stays before the records until they have been written.
-    let offset = page.isCurrentValues ? page.upTo : LogReader.firstOffset(page).map { Offset($0.value - 1) } ?? page.upTo
+    let offset = cursors[cursorIndex].shardCursors[shardIndex].startOffset(with: page)
     cursors[cursorIndex].shardCursors[shardIndex].phase = .ready
     cursors[cursorIndex].shardCursors[shardIndex].offset = offset
     // The last messages of each topic are not a contiguous range. Another subscription may want the messages in between.
@@ -91,10 +90,6 @@ extension LogReader {
       return true
     case .latest, .after, .current, .values, .topics, .state: return false
     }
-  }
-
-  private static func firstOffset(_ page: ReadReply.Page) -> Offset? {
-    page.pieces.first { $0.count > 0 }.map { piece in piece.withUnsafeBytes { RecordView(trusting: $0.baseAddress.unsafelyUnwrapped).offset } }
   }
 
   /// Delivers a page that was held back. The page belongs to one subscription alone; others at the same offset read on after it, and

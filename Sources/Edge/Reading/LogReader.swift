@@ -39,8 +39,6 @@ open class LogReader {
   public final var followsFeeds = false
   /// Whether every shard pushes all messages that the client wants. Set it before `advance`.
   public final var isFeedLive = false
-  /// Whether only the start is needed, and no messages.
-  public final var onlyFindsStart = false
   /// How many times it has read from the recently pushed messages.
   public final var cacheReads = 0
   /// Whether the response has reached its limit of messages or bytes. The client sets it.

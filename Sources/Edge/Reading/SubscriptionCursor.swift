@@ -130,6 +130,12 @@ extension LogReader {
       }
     }
 
+    /// The read that finds out the start, or checks that it exists.
+    public var firstRead: ReadStart { start ?? .after(offset) }
+
+    /// The offset after which the messages begin, according to the reply to `firstRead`.
+    public func startOffset(with page: ReadReply.Page) -> Offset { start == nil ? page.gap?.to ?? offset : page.startOffset }
+
     /// All messages of the page were delivered, or it had none.
     mutating func finishPage() {
       guard let page = heldPage else { return }
@@ -228,5 +234,13 @@ extension [LogReader.SubscriptionCursor] {
   /// Whether all subscriptions but the first start with new messages, and wait for their feeds. The first one continues as if it were alone.
   var areJoinedByNewOnes: Bool {
     count > 1 && self[0].isAnnounced && dropFirst().allSatisfy { cursor in cursor.shardCursors.allSatisfy { $0.phase == .awaitsLive } }
+  }
+}
+
+extension ReadReply.Page {
+  /// The offset before the first message, where a cursor stays until the messages have been written.
+  fileprivate var startOffset: Offset {
+    guard !isCurrentValues, let piece = pieces.first(where: { !$0.isEmpty }) else { return upTo }
+    return piece.withUnsafeBytes { Offset(RecordView(trusting: $0.baseAddress.unsafelyUnwrapped).offset.value - 1) }
   }
 }

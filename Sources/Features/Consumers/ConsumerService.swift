@@ -37,7 +37,7 @@ public final class ConsumerService {
     cursor.cluster == edge.settings.cluster && cursor.positions.allSatisfy { $0.shard.index < edge.settings.shardCount }
   }
 
-  /// Finds the client's own consumer with this name, or creates it from the query. The client's subscriptions must be paused.
+  /// Finds the client's own consumer with this name, or creates it from the query.
   public func open(_ name: String, _ query: ReadQuery, _ client: Client, then: @escaping (Opened) -> Void) {
     if let problem = refusal(client) { return then(.failure(problem)) }
     let name = client.owner.qualify(name)

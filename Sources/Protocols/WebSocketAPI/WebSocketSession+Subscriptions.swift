@@ -53,8 +53,7 @@ extension WebSocketSession: Subscriber {
     if let refusal = client.subscriptions.subscribe(to: parameters.query, as: id.text, advancing: nil) { send(refusal, id, client) }
   }
 
-  /// Subscribes as a durable consumer, from its cursor. The other subscriptions pause until the consumer has been
-  /// found.
+  /// Subscribes as a durable consumer, from its cursor. The other subscriptions continue while it is looked up.
   private func subscribe(as consumer: String, _ parameters: ReadParameters, _ id: Bytes, _ client: Client) {
     let subscriptions = client.subscriptions
     // No consumer is created for a subscription that is refused.
@@ -62,7 +61,6 @@ extension WebSocketSession: Subscriber {
     guard !subscriptions.cursors.contains(where: { $0.storedCursor?.name == client.owner.qualify(consumer) }) else {
       return sendError(client, OperationError(code: "id-in-use", detail: "This connection already reads as consumer '\(consumer)'."), id: id)
     }
-    subscriptions.pause()
     isOpeningConsumer = true
     service.consumers.open(consumer, parameters.query, client) { [self] result in
       isOpeningConsumer = false
@@ -73,7 +71,6 @@ extension WebSocketSession: Subscriber {
         guard let refusal = subscriptions.subscribe(to: consumer.query, as: id.text, advancing: (cursor, isNew)) else { return }
         send(refusal, id, client)
       }
-      subscriptions.resume()
       runDeferred(client)
     }
   }

@@ -65,6 +65,20 @@ struct UnstoredTests {
     #expect(packets.map { [$0[0], $0[$0.count - 1]] } == (1...6).map { [$0 == 3 ? 0x32 : 0x30, 0x30 + $0] })
   }
 
+  @Test("A WebSocket misses none while it opens a consumer", arguments: [false, true])
+  func openingConsumer(newest: Bool) throws {
+    let harness = try EdgeHarness()
+    let client = try subscribe(harness, overWebSocket: true, newest: newest)
+    client.sendFrame(#"{"op":"subscribe","id":2,"topic":"jobs/#","consumer":"new"}"#)
+    for number in 0..<20 {
+      harness.publish("a\(number)", "\(number) ", stored: false, settling: false)
+      harness.turn()
+    }
+    harness.settle()
+    harness.publish("jobs/1", "20 ")
+    #expect(words(client) == (0...20).map { "\($0)" })
+  }
+
   @Test("A subscriber that is behind gets all stored messages, and each unstored one is delivered or counted", arguments: [false, true])
   func behind(overWebSocket: Bool) throws {
     let harness = try EdgeHarness { $0.fanout.readerBuffer = 16 << 10 }

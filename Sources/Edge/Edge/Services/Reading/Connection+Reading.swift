@@ -34,7 +34,20 @@ extension Connection {
   func finishPoll() { edge.polls.finishWaiting(self) }
 
   func findStart(of query: ReadQuery, then: @escaping (Result<Cursor, ShardError>) -> Void) {
-    edge.reading.start(Reader(goal: .resolveStart(then), cursors: [edge.makeCursor(for: query)]), on: self, format: nil)
+    findStart(in: edge.makeCursor(for: query).shardCursors[...], after: [], then: then)
+  }
+
+  /// Asks one shard after the other, so that only one page is on its way.
+  private func findStart(in rest: ArraySlice<LogReader.ShardCursor>, after found: [Position], then: @escaping (Result<Cursor, ShardError>) -> Void) {
+    guard let next = rest.first else { return then(.success(Cursor(cluster: cluster, positions: found))) }
+    let request = ReadRequest(filters: next.filters, start: next.firstRead, maximumBytes: readingLimits.pageBytes)
+    ask(next.shard, .read(request), checksGrants: false) { [unowned self] result in
+      guard case .success(.read(let reply)) = result else { return then(.failure(.unknownOutcome)) }
+      switch reply.result {
+      case .success(let page): findStart(in: rest.dropFirst(), after: found + [Position(next.shard, next.startOffset(with: page))], then: then)
+      case .failure(let error): then(.failure(error))
+      }
+    }
   }
 
   func budgetProblem(of filters: [Filter]) -> Problem? {
@@ -156,7 +169,7 @@ extension Connection: ReaderClient {
   }
 
   func report(_ gap: SubscriptionGap) {
-    guard let reader, !reader.onlyFindsStart else { return }
+    guard let reader else { return }
     edge.counters.gaps += 1
     if let poll = reader.poll { return poll.add(gap) }
     sendNewest(reader)

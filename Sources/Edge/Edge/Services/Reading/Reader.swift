@@ -10,8 +10,6 @@ final class Reader: LogReader {
     case subscribe(EventFormat)
     /// Collect the messages for one response.
     case poll(Poll)
-    /// Only find out the start, as a cursor.
-    case resolveStart((Result<Cursor, ShardError>) -> Void)
   }
 
   let goal: Goal
@@ -39,7 +37,6 @@ final class Reader: LogReader {
   init(goal: Goal, cursors: [SubscriptionCursor]) {
     self.goal = goal
     super.init(cursors: cursors)
-    if case .resolveStart = goal { onlyFindsStart = true }
   }
 
   var format: EventFormat? { if case .subscribe(let format) = goal { format } else { nil } }

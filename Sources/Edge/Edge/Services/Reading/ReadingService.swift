@@ -121,14 +121,11 @@ extension ReadingService {
       if connection.wantsNewest, reader.poll == nil, !reader.isWaitingForPages, !connection.isReaderScheduled { connection.sendNewest(reader) }
     case .responseFull: if let poll = reader.poll { edge.polls.finish(poll, reader, connection) }
     case .caughtUp:
-      if connection.mayHaveWaiting, !reader.onlyFindsStart, !connection.deliverWaiting(reader) { return }
+      if connection.mayHaveWaiting, !connection.deliverWaiting(reader) { return }
       connection.dropsUnstored = false
       switch reader.goal {
       case .subscribe: if let subscriptions = connection.subscriptionSet { subscriptions.caughtUp(reader) } else { connection.caughtUp(reader) }
       case .poll(let poll): edge.polls.caughtUp(poll, reader, connection)
-      case .resolveStart(let then):
-        connection.reader = nil
-        then(.success(reader.cursor(of: 0, in: settings.cluster)))
       }
     }
   }
@@ -137,9 +134,6 @@ extension ReadingService {
     switch reader.goal {
     case .subscribe: connection.report(.failed(error))
     case .poll(let poll): edge.polls.finish(poll, reader, connection, error: error)
-    case .resolveStart(let then):
-      connection.reader = nil
-      then(.failure(error))
     }
   }
 }

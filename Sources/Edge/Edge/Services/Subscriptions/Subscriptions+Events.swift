@@ -44,8 +44,7 @@ extension Subscriptions {
   func continueWithAllowedTopics() -> Bool {
     let all = filters.distinct
     let lost = all.filter { !connection.allows(.subscribe, $0.bytes) }
-    let isPaused = reader == nil && connection.audience == nil && !resting.isEmpty
-    guard lost.count < all.count, !isPaused, cursors.canContinue(without: lost) else { return false }
+    guard lost.count < all.count, cursors.canContinue(without: lost) else { return false }
     unsubscribe(from: lost)
     // The topics that remain of a subscription may all be closed.
     if let own = connection.ownAudience?.own, own.countsRepetitions { own.possiblyClosed = Set(own.all) }

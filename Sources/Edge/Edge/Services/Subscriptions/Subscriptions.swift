@@ -31,8 +31,7 @@ struct Subscriptions: SubscriptionCommands {
 
   var edge: EdgeReactor { connection.edge }
 
-  /// A client can also have a reader that finds the start of a new stored cursor.
-  var reader: Reader? { connection.reader?.format == nil ? nil : connection.reader }
+  var reader: Reader? { connection.reader }
 
   /// The cursors while there is no reader.
   var resting: Cursors {
@@ -86,11 +85,6 @@ struct Subscriptions: SubscriptionCommands {
   func refusal(of filters: [Filter], as name: String, hasStoredCursor: Bool) -> SubscriptionRefusal? {
     if let problem = connection.refusal(of: filters) { return .forbidden(problem) }
     if cursors.contains(subscription: name) { return .nameInUse }
-    // The other subscriptions would pause while the cursor is looked up, and miss unstored messages.
-    if hasStoredCursor, connection.wantsNewest {
-      return tooMany(
-        Problem(.badRequest, "This connection has a subscription with 'newest'. Subscribe as a consumer first, or on another one."), filters.first)
-    }
     if hasStoredCursor, cursors.count(where: { $0.storedCursor != nil }) >= Self.maximumStoredCursors {
       return tooMany(Problem(.badRequest, "A connection can advance at most \(Self.maximumStoredCursors) stored cursors."), filters.first)
     }
@@ -162,8 +156,6 @@ struct Subscriptions: SubscriptionCommands {
   }
 
   // MARK: Changing
-
-  func pause() { resting = stopReading() }
 
   func resume() { change { _ in } }
 
