@@ -1,4 +1,5 @@
 import Core
+import Replica
 import Testing
 
 @testable import World
@@ -86,6 +87,39 @@ struct ClientScenarios {
       try cluster.wait(.seconds(5))
     }
     #expect(report.unstoredDeliveries > 0)
+  }
+
+  @Test("The unstored messages of a Redis client keep their order across shards, and those that a transfer of leadership loses are counted")
+  func unstoredRedis() {
+    scenario(with: { ($0.hasTicker, $0.shards, $0.network.delayMicroseconds) = (true, 4, 600) }) { cluster in
+      try cluster.wait(until: "the listeners receive") { cluster.ticker?.redis.listeners.allSatisfy { !$0.received.isEmpty } == true }
+      let ticker = try #require(cluster.ticker).redis
+      (ticker.isNetworkEven, ticker.isStopped) = (true, true)
+      ticker.publish(to: (0..<120).map { $0 % SimulatedRedisTicker.channels.count }, cluster)
+      try cluster.wait(until: "the last message arrives") { ticker.listeners.allSatisfy { $0.received.last == ticker.sent.count - 1 } }
+
+      let (first, shard) = (ticker.sent.count, ticker.sent[ticker.sent.count - 1].shard)
+      var discarded: Int { cluster.replicas(of: shard).reduce(0) { $0 + Int($1.status.counters.unstoredDiscarded) } }
+      let before = discarded
+      // The messages are at risk if the publisher's edge finds the new leader before that of a listener does.
+      for edge in [3, 4, 3, 4] {
+        ticker.connect(to: cluster.machines[edge], cluster)
+        let leader = try cluster.requireLeader(of: shard)
+        cluster.request("POST", "/v1/cluster/nodes/\(leader.name)/drain", to: cluster.machines[3])
+        try cluster.wait(until: "another broker leads") {
+          ticker.publish(to: [SimulatedRedisTicker.channels.count - 1], cluster)
+          return cluster.leader(of: shard).map { $0.machine !== leader } == true
+        }
+        for _ in 0..<100 {
+          ticker.publish(to: [SimulatedRedisTicker.channels.count - 1], cluster)
+          try cluster.wait(.milliseconds(3))
+        }
+        try cluster.require(202, "POST", "/v1/cluster/nodes/\(leader.name)/resume")
+        try cluster.wait(.milliseconds(1500))
+      }
+      let lost = ticker.listeners.map { ticker.sent.count - first - $0.received.count { $0 >= first } }
+      #expect(lost == [discarded - before, discarded - before] && lost[0] < 20)
+    }
   }
 
   @Test("MQTT sessions, wills, presence and durable streams survive the death of every edge")

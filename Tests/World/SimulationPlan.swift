@@ -259,7 +259,7 @@ public struct SimulationPlan: Sendable {
       """
     text += hasAccessRules ? " --access \(Self.rulesPath) --jwt-secret-file \(Self.tokenSecretPath)" : " --auth none"
     if managesClients { text += " --client-events stored" }
-    if hasTicker { text += " --unstored n/rule" }
+    if hasTicker { text += " --unstored n/rule,n/redis/+" }
     if isClustered {
       text += """
          --role \(!machine.isBroker ? "edge" : brokersServeClients ? "all" : "broker") --cluster \(machine.address(.cluster))

@@ -63,6 +63,8 @@ public struct FeatureRequest: Sendable {
     case forClient
     /// The edge repeats the request until it succeeds.
     case repeated
+    /// Like `repeated`, and it does not overtake the unstored messages of its own turn or of earlier ones.
+    case afterUnstored
     /// Like `repeated`, and the leader that accepts it remembers the edge. When that leader is lost, the edge receives `ended`.
     case attaching
   }

@@ -13,7 +13,8 @@ public enum ShardReply: Sendable {
   case push(FeedPush)
   /// Unstored messages. They follow the stored ones up to `upTo`, and move no feed.
   case unstored(FeedPush)
-  /// Why the broker discards unstored messages; nil if it leads the shard and has pushed all earlier ones.
+  /// Why the broker wants no unstored messages; nil if it leads the shard and has pushed all earlier ones. With `electing`, it leads, but edges may
+  /// still be opening their feeds.
   indirect case unstoredAnswer(ShardID, ShardError?)
   /// The feed and all its filters have ended. The edge must open it again, at the leader that the error names.
   indirect case feedEnded(ShardID, ShardError)

@@ -14,6 +14,11 @@ struct FeedTable {
     var runEnd = 0
   }
 
+  /// How long edges need to open their feeds at a new leader. One that was refused during the election waits up to 40 ms, and then for its next tick.
+  static let openingTime = TimeSpan.milliseconds(200)
+
+  /// Until then, feeds can be missing. An edge reads the stored messages of that time later, but unstored ones would be lost.
+  var completeAt = Instant.zero
   private var trie = FilterTrie()
   /// An entry without filters is free.
   private var feeds: [Feed] = []

@@ -48,6 +48,8 @@ public struct ReplicaCounters: Sendable, Equatable {
   public var committed: UInt64 = 0
   public var pushes: UInt64 = 0
   public var pushedBytes: UInt64 = 0
+  /// Unstored messages that arrived when the replica no longer led.
+  public var unstoredDiscarded: UInt64 = 0
   public var reads: UInt64 = 0
   public var histories: UInt64 = 0
   public var diskReads: UInt64 = 0

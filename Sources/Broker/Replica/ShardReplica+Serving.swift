@@ -39,6 +39,7 @@ extension ShardReplica {
     admission.gate.reset()
     admission.stamp(group.lastTime)
     leaseWatch = LeaseWatch()
+    if !isOnlyReplica { feeds.completeAt = clock + FeedTable.openingTime }
     featureHost.announce(.leads)
     output.facts.append(.becameLeader(term: group.term))
   }

@@ -188,7 +188,10 @@ public final class ShardReplica {
   private func push(unstored records: Bytes, from edge: EdgeReactorID, into output: inout ReplicaOutput) {
     let refusal = isServing || isOnlyReplica ? nil : readRefusal
     if refusal == nil, !records.isEmpty { return feeds.push(unstored: records, settings.shard, after: committed, into: &output) }
-    output.replies.append(AddressedReply(edge: edge, reply: .unstoredAnswer(settings.shard, refusal)))
+    let discarded = records.withUnsafeBytes { RecordSequence(trusting: $0).count { _ in true } }
+    counters.unstoredDiscarded += UInt64(discarded)
+    let answer = refusal ?? (clock < feeds.completeAt ? .electing : nil)
+    output.replies.append(AddressedReply(edge: edge, reply: .unstoredAnswer(settings.shard, answer)))
   }
 
   private func changeInterest(_ change: InterestChange, for requester: Requester, into output: inout ReplicaOutput) {

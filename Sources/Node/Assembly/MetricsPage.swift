@@ -155,6 +155,9 @@ struct MetricsPage {
     each(.counter("tidings_journal_disk_reads_total", "Disk reads.")) { Int($0.counters.diskReads) }
     each(.counter("tidings_journal_joined_reads_total", "Reads that shared a disk read in progress.")) { Int($0.counters.joinedReads) }
     each(.counter("tidings_publish_duplicates_total", "Publishes whose key had already been used.")) { Int($0.counters.duplicates) }
+    each(.counter("tidings_unstored_discarded_total", "Unstored messages that reached this broker when it no longer led the shard.")) {
+      Int($0.counters.unstoredDiscarded)
+    }
     each(.counter("tidings_journal_erased_bytes_total", "Disk space that deleted messages have used, and that was released.")) {
       Int($0.counters.erasedBytes)
     }

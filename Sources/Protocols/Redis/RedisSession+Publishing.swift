@@ -10,20 +10,25 @@ struct RedisPublishes {
     let isSilent: Bool
     /// The size of the record until the shard has acknowledged or refused it, and then 0.
     var bytes = 0
+    /// Nil until the shard's leader has counted them.
     var subscribers: Int?
     var error: RedisError?
 
-    var isComplete: Bool { bytes == 0 && (isSilent || subscribers != nil || error != nil) }
+    var isComplete: Bool { bytes == 0 && (subscribers != nil || error != nil) }
   }
 
   var entries = Queue<Entry>()
   /// The sum of the entries' `bytes`.
   var bytes = 0
-  /// Where the messages that are not acknowledged yet are stored.
-  var shard: ShardID?
+  /// The way of the messages that can be overtaken.
+  var shard = ShardID(0)
   var areStored = true
 
   var isEmpty: Bool { entries.isEmpty }
+
+  /// Whether the leader may not have pushed all messages to the subscribers yet. The acknowledgement of an unstored message only says that it was
+  /// sent to the leader. Its count follows it there.
+  var canBeOvertaken: Bool { areStored ? bytes > 0 : !isEmpty }
 
   /// Whether they have used a part of their limits.
   func exceedsLimits(dividedBy divisor: Int = 1) -> Bool {
@@ -46,12 +51,12 @@ extension RedisSession: CountReceiver {
   }
 
   @inline(__always) private func publish(_ payload: UnsafeRawBufferPointer, to topic: UnsafeRawBufferPointer, _ client: Client) -> Bool {
-    // A shard keeps the order of its messages. Another shard could store the next one sooner, or while the first one elects a leader.
+    // A shard keeps the order of its messages. Another shard could push the next one sooner, or while the first one elects a leader.
     let shard = Topic.shard(of: topic, among: redis.shardCount)
     // An unstored message does not wait for the log, so it too could overtake.
     let isStored = !(redis.hasUnstoredTopics && redis.edge.settings.isUnstored(topic))
-    if let busy = publishes.shard, busy != shard || publishes.areStored != isStored {
-      pause = .acknowledgements
+    if publishes.shard != shard || publishes.areStored != isStored, publishes.canBeOvertaken {
+      pause = .order
       return false
     }
     let number = redis.edge.requestNumbers.next()
@@ -59,9 +64,10 @@ extension RedisSession: CountReceiver {
     (message.number, message.draft.flags) = (number, RecordFlags(payload: payload.bytes, isJSON: false))
     if !isStored { message.draft.flags.insert(.unstored) }
     if let problem = client.publish(&message) { return refusePublish(RedisError(problem), client) }
-    if !isSilent { redis.counts.countReceivers(ofPublished: topic, isStored: isStored, number: number, for: self, client) }
+    let isCounted = !isSilent || !isStored
+    if isCounted { redis.counts.countReceivers(ofPublished: topic, isStored: isStored, number: number, for: self, client) }
     let bytes = RecordLayout.headerSize + topic.count + payload.count
-    publishes.entries.append(RedisPublishes.Entry(number: number, isSilent: isSilent, bytes: bytes))
+    publishes.entries.append(RedisPublishes.Entry(number: number, isSilent: isSilent, bytes: bytes, subscribers: isCounted ? nil : 0))
     publishes.bytes += bytes
     (publishes.shard, publishes.areStored) = (shard, isStored)
     if publishes.exceedsLimits() { pause = .room }
@@ -87,7 +93,6 @@ extension RedisSession: CountReceiver {
   func publishFinished(_ number: UInt32, _ shard: ShardID, _ outcome: PublishResult.Outcome, _ client: Client) {
     guard let index = publishes.entries.index(ofRequest: number, { $0.number }) else { return }
     publishes.bytes -= exchange(&publishes.entries[index].bytes, with: 0)
-    if publishes.bytes == 0 { publishes.shard = nil }
     if case .refused(let error) = outcome {
       publishes.entries[index].error =
         error.outcome == .refused ? RedisError(Problem(error)) : RedisError("A broker failed or is too slow. The message may have been published.")
@@ -116,7 +121,7 @@ extension RedisSession: CountReceiver {
     guard !isEnding else { return publishes.isEmpty ? client.closeWhenSent() : () }
     switch pause {
     case .replies: if publishes.isEmpty { resume(client) }
-    case .acknowledgements: if publishes.shard == nil { resume(client) }
+    case .order: if !publishes.canBeOvertaken { resume(client) }
     case .room: if !publishes.exceedsLimits(dividedBy: 2) { resume(client) }
     case .nothing, .answer, .timer: break
     }

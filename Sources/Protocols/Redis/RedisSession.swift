@@ -13,8 +13,8 @@ final class RedisSession: ClientProtocol {
     case nothing
     /// All publishes have their replies.
     case replies
-    /// All publishes are stored or refused.
-    case acknowledgements
+    /// No publish can be overtaken any more.
+    case order
     /// The publishes without a reply have used only half of their limits.
     case room
     /// The answer of the shards or of the check of a password.

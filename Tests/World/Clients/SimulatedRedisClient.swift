@@ -109,7 +109,7 @@ final class SimulatedRedisClient: SimulatedClient {
   }
 
   /// Returns the strings and numbers in the next value; nil if it is incomplete. Numbers and errors keep their type byte.
-  private static func removeValue(from input: inout ArraySlice<UInt8>) -> [String]? {
+  static func removeValue(from input: inout ArraySlice<UInt8>) -> [String]? {
     guard let end = input.firstIndex(of: UInt8(ascii: "\n")) else { return nil }
     let line = String(decoding: input[..<end].dropLast(), as: UTF8.self)
     input = input[(end + 1)...]

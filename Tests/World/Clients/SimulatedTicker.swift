@@ -10,6 +10,7 @@ final class SimulatedTicker {
   /// `SimulationPlan.options` lists `n/rule` in `--unstored`.
   static let topics = ["n/stored", "n/kept", "n/flag", "n/rule", "n/mixed"]
 
+  let redis = SimulatedRedisTicker()
   private let watchers = (0..<4).map { SimulatedWatcher(index: $0) }
   private var lastNumber = 0
   /// The number of the last message that was sent to each topic.
@@ -18,6 +19,7 @@ final class SimulatedTicker {
   func begin(_ cluster: SimulatedCluster) {
     for watcher in watchers { watcher.performNextAction(cluster) }
     tick(cluster)
+    redis.performNextAction(cluster)
   }
 
   private func tick(_ cluster: SimulatedCluster) {

@@ -16,7 +16,8 @@ extension ShardRouter {
       schedule(shard.index)
     case .unstoredAnswer(let shard, let refusal?):
       routes[shard.index].unstored.distrust(broker)
-      redirect(shard.index, refusal, from: broker, at: now, into: &output)
+      // A new leader that waits for the feeds accepts everything else. The next tick asks it again.
+      if refusal != .electing { redirect(shard.index, refusal, from: broker, at: now, into: &output) }
     case .newLeader(let leader, let shard):
       if leader == broker { setLeader(leader, of: shard, at: now, into: &output) }
     case .feedEnded(let shard, let refusal):

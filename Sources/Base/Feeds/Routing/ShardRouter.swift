@@ -164,6 +164,7 @@ public struct ShardRouter: ~Copyable {
       output.sends.append(RoutedSend(to: leader, shard: shard, request: request))
     }
     for position in routes[index].requests.indices where routes[index].requests[position].sentTo == nil {
+      if routes[index].unstored.isWaiting, routes[index].unstored.delays(routes[index].requests[position]) { continue }
       routes[index].requests[position].sentTo = leader
       routes[index].requests[position].sentAt = now
       routes[index].requests[position].openAttempts += 1

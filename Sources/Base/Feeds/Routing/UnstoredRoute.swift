@@ -18,6 +18,12 @@ struct UnstoredRoute {
 
   var isWaiting: Bool { !waiting.isEmpty }
 
+  /// Whether the request must wait for messages. Later messages do not delay it.
+  func delays(_ routed: RoutedRequest) -> Bool {
+    guard let first = waiting.first, case .feature(let request) = routed.request.operation else { return false }
+    return request.routing == .afterUnstored && first.since <= routed.requestedAt
+  }
+
   mutating func append(_ batch: PublishBatch, of request: ShardRequest, at now: Instant) {
     waiting.append((request, batch, now))
     waitingBytes += batch.records.count
@@ -55,7 +61,7 @@ struct UnstoredRoute {
     return true
   }
 
-  /// The broker has refused messages, or its link was lost.
+  /// The broker has refused messages or does not confirm yet, or its link was lost.
   mutating func distrust(_ broker: NodeID) {
     if leader == broker { leader = nil }
     if question?.broker == broker { question = nil }

@@ -273,7 +273,7 @@ public final class SubscriberCountService {
     shard.unanswered.append((number, askers))
     shard.questions.removeAll()
     shard.questionCount = 0
-    edge.ask(shard.id, Ticket(Self.ticketOwner, number), .feature(FeatureRequest(CountOperation.count(questions), .repeated)))
+    edge.ask(shard.id, Ticket(Self.ticketOwner, number), .feature(FeatureRequest(CountOperation.count(questions), .afterUnstored)))
   }
 
   fileprivate func receive(_ message: ShardReply) -> Bool {

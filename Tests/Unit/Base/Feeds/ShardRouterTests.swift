@@ -29,6 +29,22 @@ import Testing
     #expect(outcomes == [accepted, accepted, accepted, accepted, .refused(.noQuorum)])
   }
 
+  @Test("While a new leader waits for the feeds, only unstored messages wait, and the requests that must follow them")
+  func afterUnstored() {
+    var fixture = RouterFixture(leader: Self.a, [Self.a])
+    var tickets: [[UInt64]] = []
+    fixture.publishUnstored(1)
+    fixture.submit(ShardRequest(edge: EdgeReactorID(0), ticket: Ticket(7), .feature(FeatureRequest(Ping(), .afterUnstored))))
+    for answer in [ShardError.electing, nil] {
+      fixture.flush()
+      fixture.receive(Self.a, .unstoredAnswer(ShardID(0), answer))
+      fixture.submit(ShardRequest(edge: EdgeReactorID(0), ticket: Ticket(answer == nil ? 9 : 8), .feature(FeatureRequest(Ping(), .repeated))))
+      fixture.flush()
+      tickets.append(fixture.removeSends().map(\.request.ticket).filter { $0 != .none }.map(\.value))
+    }
+    #expect(tickets == [[8], [7, 9]])
+  }
+
   @Test("A publish goes to the leader, and its result is reported once")
   func publishes() {
     var fixture = RouterFixture()
