@@ -31,7 +31,12 @@ extension ShardReplica {
   /// Closes the topics whose producers have disappeared.
   func tickLeases(wall: WallTime, into output: inout ReplicaOutput) {
     guard isServing, leaseWatch.isDue(at: clock), appendRefusal == nil, space.refusal(from: .low) == nil else { return }
-    guard let reachable = leaseWatch.beginCheck(at: clock), state.hasLeases else { return }
+    guard let reachable = leaseWatch.beginCheck(at: clock), store.state.hasLeases else { return }
+    closeExpiredTopics(reachable: reachable, wall: wall, into: &output)
+  }
+
+  /// The compiler copies the whole state for this, which a shard without leases must not pay for.
+  @inline(never) private func closeExpiredTopics(reachable: TimeSpan, wall: WallTime, into output: inout ReplicaOutput) {
     let expired = state.expiredLeases(at: wall, reachable: reachable, limit: LeaseWatch.topicsPerCheck)
     guard !expired.isEmpty else { return }
     let batch = PublishBatch()

@@ -59,7 +59,7 @@ public struct PlacementController: Sendable {
 
   /// Returns the leaving brokers that have held no replica for a while, according to the leaders of all shards.
   public mutating func brokersWithoutReplicas(among leaving: [NodeID], reports: [ReplicaView], shards: Int, at now: Instant) -> [NodeID] {
-    let shardStatuses = newestLeaders(reports).values.compactMap(\.leaderStatus)
+    let shardStatuses = leaving.isEmpty ? [] : newestLeaders(reports).values.compactMap(\.leaderStatus)
     var empty: [NodeID: Instant] = [:]
     if shardStatuses.count == shards, !shardStatuses.contains(where: \.isChanging) {
       var holders = Set(reports.map(\.node))
