@@ -13,6 +13,8 @@ final class ClosingProtocol: ClientProtocol {
   func handle(_ event: ClientEvent, _ client: Client) {
     switch event {
     case .drain: break
+    // A client that has only closed its sending side still reads the last response.
+    case .inputEnded where !client.output.isEmpty: break
     case .timer:
       let connection = client.connection
       if connection.edge.isMakingProgress(connection) { client.setTimer(after: .seconds(1)) } else { client.close() }
