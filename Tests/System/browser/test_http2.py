@@ -49,5 +49,7 @@ class HTTP2Tests(BrowserTestCase):
         page.evaluate("for (let number = 0; number < 20; number++) fetch(`/v1/topics/page/${number}`, { method: 'POST', body: `${number}` })")
         page.until("received.length === 21")
         self.assertEqual(sorted(page.evaluate("received")), sorted([*map(str, range(20)), "socket 0"]))
+        # The browser lists a request only after its response has ended, which can be later than the event.
+        page.until("performance.getEntriesByType('resource').length > 0")
         protocols = page.evaluate("[...new Set(performance.getEntriesByType('resource').map((entry) => entry.nextHopProtocol))]")
         self.assertEqual(protocols, ["h2"])

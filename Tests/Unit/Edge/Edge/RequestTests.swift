@@ -229,6 +229,20 @@ struct RequestTests {
     #expect(harness.edge.connectionCount == 0)
   }
 
+  @Test("A client that closes its sending side before the last response is written still receives it")
+  func halfCloseBeforeLastResponse() throws {
+    let harness = try EdgeHarness()
+    let client = try harness.connect()
+    client.send("GET /healthz HTTP/1.0\r\n\r\n")
+    func readWithoutWriting() { _ = harness.loop.events(ready: { harness.edge.socketReady(of: $0.slot, $1) }, expired: { _ in }) }
+    readWithoutWriting()
+    client.finishSending()
+    readWithoutWriting()
+    harness.settle()
+    #expect(client.responses().map(\.status) == [200])
+    #expect(harness.edge.connectionCount == 0)
+  }
+
   @Test("A client that disconnects right after its request leaves nothing behind")
   func closeAfterSend() throws {
     let harness = try EdgeHarness()
