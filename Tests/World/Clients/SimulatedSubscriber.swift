@@ -204,6 +204,13 @@ final class SimulatedSubscriber: SimulatedClient {
     default: throw CheckError("subscriber \(index) received the unexpected status \(status)")
     }
     body.removeAll()
+    if transport != .poll, transport != .longPoll, let id = cluster.id {
+      // With HTTP/2, the connection outlives its stream. The next request is a new subscription, whose start can be another one.
+      cluster.log("the stream of subscriber \(index) ends")
+      try applyLastEventID(cluster)
+      events = EventStreamInput()
+      subscriptions[0].begin(in: id)
+    }
     pollsAt = cluster.now + .milliseconds(status == 503 ? 1000 : cluster.clientRandom.below(300))
     cluster.at(pollsAt!) { cluster.pollAgain(self) }
   }
