@@ -5,7 +5,7 @@ public import Core
 ///
 /// Only the proposer decides: when all members have confirmed, and at most `decisionTimeout` after the proposal. A
 /// promise is stored on disk. It is binding until the cluster starts or the proposal is withdrawn, or until the
-/// proposer was not seen for `promiseTimeout`, which is much longer than `decisionTimeout`.
+/// proposer was not seen for `promiseTimeout`, which is much longer than `decisionTimeout`, and there are enough brokers without it.
 ///
 /// One risk remains. If a proposer decides and its process is paused at that moment for longer than `promiseTimeout`,
 /// the other brokers may form a second cluster. The first one never gets a majority unless as many new brokers join it.
@@ -233,7 +233,9 @@ public struct ClusterFormation: Sendable {
     // A member that has data of this cluster proves that the cluster was formed.
     if candidates.contains(where: { $0.cluster == certificate.cluster }) { return completeFormation(certificate, into: &output) }
     if candidates.contains(where: { $0.id == proposer }) { proposerSeenAt = now }
-    if now - proposerSeenAt >= Self.promiseTimeout { return save(.none, into: &output) }
+    // The proposer may have decided before it disappeared. Its cluster would never get a majority if its members had forgotten it.
+    let hasAlternative = existingCluster != nil || matchingBrokers.count >= settings.expectedBrokers
+    if hasAlternative, now - proposerSeenAt >= Self.promiseTimeout { return save(.none, into: &output) }
     if now >= nextRetryAt { output.messages.append((proposer, .confirm(certificate.cluster))) }
   }
 }

@@ -125,6 +125,8 @@ final class JoinService {
       do throws(DataDirectoryError) {
         try plan.store?.directory.write(.formation, FormationRecordText.text(of: record))
       } catch {
+        // The node runs for a few more turns. It must not tell anybody of a decision that it will have forgotten.
+        formation = nil
         return plan.sharedState.failed("The node stops, because it cannot save the new cluster in its data directory: \(error)")
       }
     }

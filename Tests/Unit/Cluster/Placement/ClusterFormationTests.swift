@@ -236,6 +236,19 @@ struct ClusterFormationTests {
     #expect(sim.hosts[1].clustersFormed.first?.members == [1, 2, 3].map(SimulatedClusterFormation.id))
   }
 
+  @Test("A proposer that has decided finds its members bound, however long it was away")
+  func returningProposer() {
+    var sim = SimulatedClusterFormation(seed: 6)
+    let decided = ClusterDefinition(
+      cluster: ClusterID(7), settings: SimulatedClusterFormation.settings, members: [0, 1, 2].map(SimulatedClusterFormation.id))
+    for record in [ClusterFormationRecord.formed(decided), .promised(decided), .promised(decided)] { sim.add(record: record) }
+    sim.hosts[0].isUp = false
+    sim.run(for: .seconds(120))
+    sim.restart(0)
+    sim.run(for: .seconds(2))
+    #expect(sim.hosts.allSatisfy { $0.disk == .formed(decided) })
+  }
+
   @Test("Each message and record decodes to what was encoded, and a truncated one is rejected")
   func codec() throws {
     let certificate = ClusterDefinition(cluster: ClusterID(9), settings: SimulatedClusterFormation.settings, members: [1, 2, 3].map { NodeID($0) })
