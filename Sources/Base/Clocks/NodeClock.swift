@@ -91,9 +91,12 @@ public struct NodeClock: Sendable {
     let own = NodeClock.offset(of: system, at: now)
     addSuspendedTime(slept)
     if isSettled {
-      // Brokers that were all restarted do not wait for a jump. An edge that stayed ahead of them would take their new messages for expired.
-      if !isBroker, let used = majority(of: peers.map { $0.time ?? $0.clock }, among: brokers), used < offset - NodeClock.tolerance { offset = used }
-      adjust(toward: majority(of: peers.map(\.clock) + (isBroker ? [own] : []), among: brokers), at: now)
+      let middle = majority(of: peers.map(\.clock) + (isBroker ? [own] : []), among: brokers)
+      // A broker that was restarted after a jump back does not wait for it. A node that stayed ahead of it would take its new messages for expired.
+      if let middle, middle < offset - NodeClock.tolerance, peers.contains(where: { abs(($0.time ?? $0.clock) - middle) <= NodeClock.tolerance }) {
+        offset = middle
+      }
+      adjust(toward: middle, at: now)
     } else {
       settle(own, peers, among: brokers, isBroker, at: now)
       let known = peers.count + (isBroker ? 1 : 0)
@@ -121,9 +124,12 @@ public struct NodeClock: Sendable {
       isSettled = true
       return adjust(toward: own, at: now)
     }
-    let clocks = peers.map { $0.time ?? $0.clock } + (isBroker ? [own] : [])
+    // A time that is ahead of all known clocks is about to be given up. Other brokers may already have written entries with the earlier one.
+    let latest = (peers.map(\.clock) + (isBroker ? [own] : [])).max() ?? own
+    let times = peers.map { peer in peer.time.flatMap { $0 <= latest + NodeClock.tolerance ? $0 : nil } }
+    let clocks = zip(times, peers).map { $0 ?? $1.clock } + (isBroker ? [own] : [])
     guard let earliest = clocks.min() else { return }
-    let settled = peers.compactMap(\.time).sorted()
+    let settled = times.compactMap(\.self).sorted()
     if let middle = settled.isEmpty ? majority(of: clocks, among: brokers) : settled[(settled.count - 1) / 2] {
       offset = middle
       isSettled = true

@@ -129,6 +129,8 @@ extension ShardReplica {
     // Another replica may still have them and become the leader.
     for waiting in store.truncate(from: cut, into: &output.disk) { answers.refuse(waiting, .unknownOutcome) }
     answers.flush(into: &output)
+    // The times of the removed entries must not live on in those that this replica writes later.
+    shardClock = ShardClock(at: clock)
     // An append of which only the first part was committed is now complete.
     commit(upTo: group.committed, into: &output)
   }

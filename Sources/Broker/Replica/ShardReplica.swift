@@ -174,7 +174,10 @@ public final class ShardReplica {
   /// entries.
   func shardTime(of wall: WallTime) -> WallTime {
     shardClock.observe(max(state.time, group.lastTime), at: clock)
-    features.time = shardClock.read(at: clock, nodeTime: isTimeUsable || isOnlyReplica ? wall : nil)
+    // Only a leader makes the node's time the shard's. That of a follower can go back, and no entry has ever had it.
+    var advanced = shardClock
+    features.time = advanced.read(at: clock, nodeTime: isTimeUsable || isOnlyReplica ? wall : nil)
+    if isServing { shardClock = advanced }
     return features.time
   }
 

@@ -4,8 +4,8 @@ public import Wire
 
 /// The owner of a `LinkPort`. It receives links and messages, and may call the port from these methods.
 public protocol LinkHost: AnyObject {
-  /// The current time, which is sent to other nodes when a link opens.
-  var clock: WallTime { get }
+  /// The current times, which are sent to other nodes when a link opens.
+  var clock: (system: WallTime, agreed: WallTime?) { get }
   /// A link is open. If `dialled` is true, this node can `send` to the other one. Otherwise it can only `answer` on
   /// this connection.
   func linked(_ hello: NodeHello, dialled: Bool, connection: ConnectionID)

@@ -140,7 +140,7 @@ extension LinkPort {
 
   var currentHello: NodeHello {
     var hello = own
-    hello.clock = host.clock
+    (hello.clock, hello.agreedTime) = (host.clock.system, host.clock.agreed)
     return hello
   }
 

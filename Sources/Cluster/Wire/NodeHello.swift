@@ -18,8 +18,10 @@ public struct NodeHello: Hashable, Sendable {
   public var replicas: UInt8
   /// The display name.
   public var name: String
-  /// The time on the node's clock, if the node reports it.
+  /// The node's system clock, if the node reports it.
   public var clock: WallTime?
+  /// The time of the cluster, if the node knows it.
+  public var agreedTime: WallTime?
 
   /// The versions that this release supports.
   public static let supportedVersions: ClosedRange<UInt16> = 3...3
@@ -29,7 +31,7 @@ public struct NodeHello: Hashable, Sendable {
   public init(
     versions: ClosedRange<UInt16> = NodeHello.supportedVersions, cluster: ClusterID?, node: NodeID, incarnation: UInt64, roles: NodeRoles,
     knowsItIsRemoved: Bool = false, shards: UInt16 = 0, replicas: UInt8 = 0, name: String,
-    clock: WallTime? = nil
+    clock: WallTime? = nil, agreedTime: WallTime? = nil
   ) {
     self.versions = versions
     self.cluster = cluster
@@ -41,6 +43,7 @@ public struct NodeHello: Hashable, Sendable {
     self.replicas = replicas
     self.name = name
     self.clock = clock
+    self.agreedTime = agreedTime
   }
 }
 
@@ -110,7 +113,7 @@ extension NodeHello: Coded {
     let hello = Self(
       versions: lowest...max(lowest, highest), cluster: c.optional(cluster), node: c.value(node), incarnation: c.number(incarnation),
       roles: NodeRoles(rawValue: c.number(roles.rawValue)), knowsItIsRemoved: c.flag(knowsItIsRemoved), shards: c.number(shards),
-      replicas: c.number(replicas), name: c.text(name, atMost: WireLimits.nodeName), clock: c.optional(clock))
+      replicas: c.number(replicas), name: c.text(name, atMost: WireLimits.nodeName), clock: c.optional(clock), agreedTime: c.optional(agreedTime))
     c.require(NodeRoles.all.isSuperset(of: hello.roles), .unknownKind(hello.roles.rawValue))
     c.require(hello.shards <= WireLimits.shards && hello.replicas <= WireLimits.replicas, .outOfBounds)
     return hello

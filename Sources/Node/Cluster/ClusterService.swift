@@ -42,7 +42,7 @@ final class ClusterService: LinkHost, GossipHost {
   }
 
   var port: ClusterPort? { peers.port }
-  var clock: WallTime { timekeeper.time }
+  var clock: (system: WallTime, agreed: WallTime?) { (plan.machine.systemTime(), timekeeper.agreedTime) }
   private var members: [Member] { peers.members }
 
   // MARK: Start and stop

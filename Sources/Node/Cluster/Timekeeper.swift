@@ -18,6 +18,7 @@ final class Timekeeper {
   private var last: (offset: Int64, isUsable: Bool)?
   /// The clocks of linked nodes at the time when each link opened.
   private var initialClocks: [NodeID: NodeClock.Peer] = [:]
+  private var linkedAt: [NodeID: Instant] = [:]
   private var savedBrokerCount: Int
 
   init(_ peers: Peers, _ membership: MembershipService) {
@@ -30,24 +31,25 @@ final class Timekeeper {
   private var plan: NodePlan { peers.plan }
   private var now: Instant { peers.now }
 
-  /// The time that this node sends to others: the agreed time, or the system clock while there is no agreed time.
-  var time: WallTime { agreedTime ?? plan.machine.systemTime() }
-
   var agreedTime: WallTime? { clock.isSettled ? clock.time(at: now) : nil }
 
   func linked(_ hello: NodeHello) {
     guard hello.roles.contains(.broker), let clock = hello.clock else { return }
-    initialClocks[hello.node] = NodeClock.Peer(name: hello.name, clock: NodeClock.offset(of: clock, at: now))
+    linkedAt[hello.node] = now
+    initialClocks[hello.node] = NodeClock.Peer(
+      name: hello.name, clock: NodeClock.offset(of: clock, at: now), time: hello.agreedTime.map { NodeClock.offset(of: $0, at: now) })
     compare()
   }
 
-  func unlinked(_ node: NodeID) { initialClocks[node] = nil }
+  func unlinked(_ node: NodeID) { (initialClocks[node], linkedAt[node]) = (nil, nil) }
 
   /// Compares the clocks in the latest reports. Runs once a second, and when a link to a broker opens.
   func compare() {
     var others = initialClocks
     let clocks = peers.reports.clocks(at: now)
     for member in brokers {
+      // An older report can be from before a restart.
+      guard linkedAt[member.id].map({ $0 <= peers.reports.lastHeard(from: member.id) ?? .zero }) ?? true else { continue }
       if let clock = clocks[member.id] { others[member.id] = NodeClock.Peer(name: member.profile.name, clock: clock.system, time: clock.time) }
     }
     let count = brokerCount

@@ -244,6 +244,23 @@ private struct ClockScenario {
     #expect(world.error == 0)
   }
 
+  @Test("After the clocks were set back, a restarted broker does not take over the old time, and the others give it up at once")
+  func restartDuringJumpBack() {
+    var restarted = ClockScenario(0, 0, brokers: 3)
+    restarted.settled = [hour]
+    restarted.compare()
+    #expect(restarted.error == 0)
+
+    var running = ClockScenario(hour, hour, hour)
+    running.run(2)
+    (running.own, running.others, running.settled) = (0, [0, 0], [hour, hour])
+    running.run(5)
+    #expect(running.error == hour)
+    running.settled = [hour, nil]
+    running.compare()
+    #expect(running.error == 0)
+  }
+
   @Test("Invalid system times do no harm")
   func invalidTimes() {
     var clock = NodeClock(system: WallTime(milliseconds: .min), at: begin)

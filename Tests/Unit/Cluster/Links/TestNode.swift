@@ -27,7 +27,7 @@ final class TestNode: LinkHost, GossipHost {
 
   let id: NodeID
   let loop: TestLoop
-  let clock = WallTime(milliseconds: 1_760_000_000_000)
+  let clock: (system: WallTime, agreed: WallTime?) = (WallTime(milliseconds: 1_760_000_000_000), WallTime(milliseconds: 1_750_000_000_000))
   private(set) var port: LinkPort!
   private(set) var gossip: GossipPort?
   var listener: TCPListener?
