@@ -73,10 +73,14 @@ public enum Base64 {
     return true
   }
 
+  /// The digit for the lowest six bits.
+  static func urlSafeDigit(_ number: UInt64) -> UInt8 { urlSafeAlphabet.utf8Start[Int(number & 63)] }
+
+  private static var urlSafeAlphabet: StaticString { "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_" }
   private static var standardAlphabet: StaticString { "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/" }
   private static var padding: UInt8 { UInt8(ascii: "=") }
 
-  @inline(__always) private static func value(of character: UInt8, _ variant: Variant) -> UInt32? {
+  @inline(__always) static func value(of character: UInt8, _ variant: Variant) -> UInt32? {
     switch character {
     case UInt8(ascii: "A")...UInt8(ascii: "Z"): return UInt32(character - UInt8(ascii: "A"))
     case UInt8(ascii: "a")...UInt8(ascii: "z"): return UInt32(character - UInt8(ascii: "a")) + 26

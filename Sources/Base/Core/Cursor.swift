@@ -2,11 +2,18 @@
 ///
 /// The text form is `v1~CLUSTER~SHARD.OFFSET~SHARD.OFFSET…` on every transport. A shard that is not listed is at
 /// offset 0: nothing of it has been seen.
+///
+/// Many positions are packed into one part, `~FIRST-WIDTH` and then a number for each shard from FIRST on. It has WIDTH digits of base64url, and is the
+/// offset plus one, or 0 if the shard is not listed. Positions after this part replace its own, so a client can advance a cursor without unpacking it.
 public struct Cursor: Hashable, Sendable, CustomStringConvertible {
   /// The largest number of shards in a cluster, and therefore of positions in a cursor.
   public static let maximumPositions = 1024
   /// The length in bytes of the longest possible cursor: every position with the largest numbers.
-  public static let maximumLength = 16 + maximumPositions * 27
+  public static let maximumLength = 32 + maximumPositions * (27 + widestPacked)
+  /// Fewer positions stay readable.
+  private static let fewestPacked = 5
+  /// The width is one decimal digit.
+  private static let widestPacked = 9
 
   public var cluster: ClusterID
   /// The positions in ascending order of shard, at most one for each shard.
@@ -45,7 +52,41 @@ public struct Cursor: Hashable, Sendable, CustomStringConvertible {
 
   public func write(into buffer: inout ByteBuffer) {
     Cursor.writePrefix(cluster, into: &buffer)
-    for position in positions { Cursor.write(position.shard, position.offset, into: &buffer) }
+    Cursor.write(positions, into: &buffer)
+  }
+
+  /// Writes what follows the prefix, in the shorter form. The shards must ascend.
+  public static func write(_ positions: [Position], into buffer: inout ByteBuffer) {
+    guard let width = packedWidth(of: positions), let first = positions.first?.shard.index, let last = positions.last?.shard.index else {
+      for position in positions { write(position.shard, position.offset, into: &buffer) }
+      return
+    }
+    buffer.append(UInt8(ascii: "~"))
+    buffer.append(decimal: UInt64(first))
+    buffer.append(UInt8(ascii: "-"))
+    buffer.append(decimal: UInt64(width))
+    let length = (last - first + 1) * width
+    let digits = buffer.reserve(length).initializeMemory(as: UInt8.self, repeating: Base64.urlSafeDigit(0), count: length)
+    for position in positions {
+      precondition((first...last).contains(position.shard.index), "the shards of a cursor do not ascend")
+      let end = (position.shard.index - first + 1) * width
+      for place in 0..<width { digits[end - 1 - place] = Base64.urlSafeDigit((position.offset.value + 1) >> UInt64(6 * place)) }
+    }
+    buffer.advance(length)
+  }
+
+  /// The digits for each shard, or nil if packing does not pay.
+  private static func packedWidth(of positions: [Position]) -> Int? {
+    guard positions.count >= fewestPacked else { return nil }
+    var (widest, plainLength) = (0, 0)
+    for position in positions {
+      let bits = UInt64.bitWidth - position.offset.next.value.leadingZeroBitCount
+      widest = max(widest, (bits + 5) / 6)
+      // At least the length of `~SHARD.OFFSET`, so that the plain form is never the longer one.
+      plainLength += 4 + (bits + UInt16.bitWidth - position.shard.value.leadingZeroBitCount) * 31 / 100
+    }
+    let shards = positions[positions.count - 1].shard.index - positions[0].shard.index + 1
+    return widest <= widestPacked && shards * widest < plainLength ? widest : nil
   }
 
   /// Writes `v1~CLUSTER`, for callers that write a cursor piece by piece.
@@ -67,9 +108,20 @@ public struct CursorError: Error, Equatable, Sendable, CustomStringConvertible {
   public let description: String
 }
 
+private let hint = "a cursor looks like v1~0123456789ab~3.1042; send it back exactly as you received it"
+
+extension Position {
+  public init(parsing text: Substring) throws(CursorError) {
+    let numbers = text.split(separator: ".", omittingEmptySubsequences: false)
+    guard numbers.count == 2, let shard: UInt16 = Cursor.decimal(numbers[0]), let offset: UInt64 = Cursor.decimal(numbers[1]) else {
+      throw CursorError(description: "'\(text.prefix(40))' in the cursor is not SHARD.OFFSET; \(hint)")
+    }
+    self.init(ShardID(shard), Offset(offset))
+  }
+}
+
 extension Cursor {
   public init(parsing text: String) throws(CursorError) {
-    let hint = "a cursor looks like v1~0123456789ab~3.1042; send it back exactly as you received it"
     guard text.utf8.count <= Cursor.maximumLength else { throw CursorError(description: "the cursor is too long; \(hint)") }
     let parts = text.split(separator: "~", omittingEmptySubsequences: false)
     guard parts.count >= 2, parts[0] == "v1" else {
@@ -78,23 +130,37 @@ extension Cursor {
     guard let cluster = ClusterID(parts[1]) else {
       throw CursorError(description: "the cluster in the cursor must have twelve hexadecimal digits; \(hint)")
     }
-    guard parts.count - 2 <= Cursor.maximumPositions else { throw CursorError(description: "the cursor lists too many shards; \(hint)") }
-    var positions: [Position] = []
-    for part in parts.dropFirst(2) {
-      let numbers = part.split(separator: ".", omittingEmptySubsequences: false)
-      guard numbers.count == 2, let shard: UInt16 = Cursor.decimal(numbers[0]), let offset: UInt64 = Cursor.decimal(numbers[1]) else {
-        throw CursorError(description: "'\(part)' in the cursor is not SHARD.OFFSET; \(hint)")
-      }
-      if let last = positions.last, last.shard.value >= shard {
-        throw CursorError(description: "the cursor must list each shard once, in ascending order; \(hint)")
-      }
-      positions.append(Position(ShardID(shard), Offset(offset)))
+    var offsets: [ShardID: Offset] = [:]
+    var rest = parts.dropFirst(2)
+    if let packed = rest.first.flatMap(Cursor.unpack) { (offsets, rest) = (packed, rest.dropFirst()) }
+    var listed: Set<ShardID> = []
+    for part in rest {
+      let position = try Position(parsing: part)
+      guard listed.insert(position.shard).inserted else { throw CursorError(description: "the cursor must list each shard once; \(hint)") }
+      offsets[position.shard] = position.offset
     }
-    self.cluster = cluster
-    self.positions = positions
+    guard offsets.count <= Cursor.maximumPositions else { throw CursorError(description: "the cursor lists too many shards; \(hint)") }
+    self.init(cluster: cluster, positions: offsets.map { Position($0.key, $0.value) })
   }
 
-  private static func decimal<T: FixedWidthInteger>(_ text: Substring) -> T? {
+  private static func unpack(_ part: Substring) -> [ShardID: Offset]? {
+    let halves = part.split(separator: "-", maxSplits: 1, omittingEmptySubsequences: false)
+    guard halves.count == 2, let first: UInt16 = decimal(halves[0]), let width: Int = decimal(halves[1].prefix(1)), width > 0 else { return nil }
+    let digits = Array(halves[1].utf8.dropFirst())
+    guard !digits.isEmpty, digits.count.isMultiple(of: width), Int(first) + digits.count / width - 1 <= UInt16.max else { return nil }
+    var offsets: [ShardID: Offset] = [:]
+    for index in 0..<digits.count / width {
+      var number: UInt64 = 0
+      for digit in digits[index * width..<(index + 1) * width] {
+        guard let value = Base64.value(of: digit, .urlSafe) else { return nil }
+        number = number << 6 | UInt64(value)
+      }
+      if number > 0 { offsets[ShardID(Int(first) + index)] = Offset(number - 1) }
+    }
+    return offsets
+  }
+
+  fileprivate static func decimal<T: FixedWidthInteger>(_ text: Substring) -> T? {
     guard !text.isEmpty, text.utf8.allSatisfy(\.isDigit) else { return nil }
     return T(text)
   }

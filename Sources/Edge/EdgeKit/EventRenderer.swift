@@ -9,6 +9,7 @@ public final class EventRenderer {
   /// The prefix `v1~CLUSTER` of every cursor.
   private let cursorPrefix: Bytes
   private var cursorText = ByteBuffer()
+  private var cursorPositions: [Position] = []
   /// The messages of a batch have the same time, which is formatted once.
   private var lastTime: WallTime?
   private var lastTimestamp = ByteBuffer()
@@ -27,7 +28,7 @@ public final class EventRenderer {
   public func text(of positions: [Position], namingAll: Bool = false) -> Bytes {
     var buffer = ByteBuffer(capacity: 64)
     buffer.append(cursorPrefix)
-    for position in positions where namingAll || position.offset > .zero { Cursor.write(position.shard, position.offset, into: &buffer) }
+    Cursor.write(namingAll ? positions : positions.filter { $0.offset > .zero }, into: &buffer)
     return buffer.freeze()
   }
 
@@ -35,9 +36,13 @@ public final class EventRenderer {
   @inline(__always) public func cursor(shards count: Int, _ position: (Int) -> Position) -> UnsafeRawBufferPointer {
     cursorText.removeAll()
     cursorText.append(cursorPrefix)
-    for index in 0..<count {
-      let position = position(index)
+    if count == 1 {
+      let position = position(0)
       if position.offset > .zero { Cursor.write(position.shard, position.offset, into: &cursorText) }
+    } else {
+      cursorPositions.clear()
+      for index in 0..<count { if case let position = position(index), position.offset > .zero { cursorPositions.append(position) } }
+      Cursor.write(cursorPositions, into: &cursorText)
     }
     return UnsafeRawBufferPointer(start: cursorText.readPointer, count: cursorText.count)
   }

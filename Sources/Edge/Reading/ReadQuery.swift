@@ -28,7 +28,7 @@ public struct ReadQuery {
         self = .cursor(try Cursor(parsing: text))
         return
       }
-      let last = try Cursor(parsing: "\(parts[0])~\(parts[1])~\(parts[parts.count - 1])").positions[0]
+      let last = try Position(parsing: parts[parts.count - 1])
       self = .remainingValues(try Cursor(parsing: parts.dropLast(2).joined(separator: "~")), after: last)
     }
   }

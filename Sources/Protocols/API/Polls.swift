@@ -10,6 +10,9 @@ internal import Reading
 
 /// Polls and long-polls: one response with the available messages. A long-poll waits for the first one.
 final class Polls {
+  /// A head can have the cursor twice, and nginx refuses a response whose head exceeds 4 KiB. A longer cursor is only in the body.
+  private static let longestCursorInHead = 1500
+
   private let consumers: ConsumerService
   private let presence: PresenceService
   fileprivate let transport: Transport
@@ -53,13 +56,14 @@ final class Polls {
     let edge = request.edge
     let (cursor, body) = result.rendered ?? render(result, edge.renderer)
     result.rendered = (cursor, body)
-    let isEmpty = result.count == 0 && result.gap == nil && !result.hasEnded
+    let isInHead = cursor.count <= longestCursorInHead
+    let isEmpty = isInHead && result.count == 0 && result.gap == nil && !result.hasEnded
     let isUnchanged = !waits && result.gap == nil && request.knows(tag: cursor.text)
     let status: HTTPStatus = isUnchanged ? .notModified : waits && isEmpty ? .noContent : .ok
     func fields(_ buffer: inout ByteBuffer) {
-      HTTPFieldEncoder.field("Tidings-Cursor", bytes: cursor.bytes, into: &buffer)
+      if isInHead { HTTPFieldEncoder.field("Tidings-Cursor", bytes: cursor.bytes, into: &buffer) }
       buffer.appendBehindField(if: result.isBehind)
-      if waits {
+      if waits || !isInHead {
         buffer.appendNoStoreField()
       } else {
         HTTPFieldEncoder.field("ETag", text: "\"\(cursor.text)\"", into: &buffer)

@@ -136,6 +136,7 @@ def _decode(response: httpx.Response) -> _Page:
     page: Any = {"events": [], "cursor": response.headers["Tidings-Cursor"]} if response.status_code == 204 else response.json()
     cursor = page["cursor"]
     version, cluster, *positions = cursor.split("~")
+    # A packed part stays the first one. The positions that are added after it replace its own.
     by_shard = {position.split(".")[0]: position for position in positions}
     events = page["events"]
     items: list[Message | Gap] = []

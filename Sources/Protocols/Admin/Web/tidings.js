@@ -91,12 +91,37 @@ export class Cursor {
     const [version, cluster, ...places] = text.split("~");
     if (version !== "v1" || !cluster) throw new TypeError(`not a valid cursor: ${text}`);
     this.cluster = cluster;
-    this.places = new Map(places.map((place) => place.split(".")).map(([shard, offset]) => [Number(shard), BigInt(offset)]));
+    const pairs = places.flatMap((place) => (place.includes(".") ? [place.split(".")] : Cursor.#unpack(place)));
+    this.places = new Map(pairs.map(([shard, offset]) => [Number(shard), BigInt(offset)]));
   }
 
   toString() {
-    const places = [...this.places].sort(([a], [b]) => a - b).map(([shard, offset]) => `~${shard}.${offset}`);
-    return `v1~${this.cluster}${places.join("")}`;
+    const places = [...this.places].sort(([a], [b]) => a - b);
+    const plain = places.map(([shard, offset]) => `~${shard}.${offset}`).join("");
+    const packed = places.length >= 5 ? this.#pack(places[0][0], places.at(-1)[0]) : plain;
+    return `v1~${this.cluster}${packed.length < plain.length ? packed : plain}`;
+  }
+
+  // Many offsets are one part: `FIRST-WIDTH`, then WIDTH digits for each shard. They are its offset plus one, or 0 if it is missing.
+  static #digits = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
+
+  static #unpack(part) {
+    const [, first, width, digits] = /^(\d+)-([1-9])([\w-]+)$/.exec(part) ?? [];
+    if (!digits || digits.length % width) throw new TypeError(`not a valid part of a cursor: ${part}`);
+    return digits.match(new RegExp(`.{${width}}`, "g"))
+      .map((number, index) => [Number(first) + index, [...number].reduce((sum, digit) => sum * 64n + BigInt(Cursor.#digits.indexOf(digit)), 0n) - 1n])
+      .filter(([, offset]) => offset >= 0n);
+  }
+
+  #pack(first, last) {
+    const numbers = [];
+    for (let shard = first; shard <= last; shard++) {
+      let text = "";
+      for (let rest = (this.places.get(shard) ?? -1n) + 1n; rest > 0n; rest /= 64n) text = Cursor.#digits[rest % 64n] + text;
+      numbers.push(text);
+    }
+    const width = Math.max(...numbers.map((number) => number.length));
+    return `~${first}-${width}${numbers.map((number) => number.padStart(width, "A")).join("")}`;
   }
 
   /** Returns whether everything in the shard up to `offset` has been received. A missing shard contains no matching topics. */

@@ -76,7 +76,7 @@ public actor Subscription: AsyncSequence {
       var poll = query
       (poll.format, poll.limit) = (nil, 1)
       try await transport.send(Transport.Request(path: "v1/events", body: JSONEncoder().encode(poll))) { reply in
-        guard case .response(let response, _) = reply.first, response.value(forHTTPHeaderField: "Tidings-Cursor") != nil else {
+        guard case .response(let response, _) = reply.first, response.mimeType == "application/json" else {
           throw TidingsError.notANode(reply.node)
         }
       }
