@@ -69,7 +69,7 @@ final class NodeBootstrap {
     }
     let isAlone = !configuration.isClustered
     let newIdentity = NodeIdentity(
-      node: NodeID(machine.randomNumber()), cluster: isAlone ? ClusterID(machine.randomNumber()) : nil, shards: isAlone ? configuration.shards : 0)
+      node: NodeID(machine.randomNumber()), cluster: isAlone ? ClusterID(machine.randomNumber()) : nil, shards: configuration.shardMap)
     guard configuration.role != .edge else {
       store = nil
       identity = newIdentity
@@ -78,7 +78,8 @@ final class NodeBootstrap {
     let store = try NodeBootstrap.open(configuration, newIdentity, host, log)
     self.store = store
     identity = store.directory.identity
-    logDirectoryState()
+    if let replay = store.directory.replayResult { logReplay(replay) }
+    if identity.cluster != nil { try compareOptions(with: identity.shards, of: "data directory") }
     if isAlone, identity.cluster == nil {
       throw NodeStartError(
         event: "data-directory",
@@ -107,12 +108,28 @@ final class NodeBootstrap {
     } catch { throw NodeStartError(threadFailure: error) }
   }
 
-  private func logDirectoryState() {
-    if let replay = store?.directory.replayResult { logReplay(replay) }
-    if identity.cluster != nil, identity.shards != configuration.shards, configuration.areShardsExplicit {
+  /// A broker without the rule of a pool would delete messages that the others keep, and a new rule would silently do nothing.
+  private func compareOptions(with actual: ShardMap, of place: String) throws(NodeStartError) {
+    let options = configuration.shardOptions
+    func list(_ filters: [Filter]) -> String { filters.isEmpty ? "none" : filters.map(\.description).joined(separator: ",") }
+    let (stored, given) = (actual.pools.map(\.filter), options.rules?.map(\.filter) ?? [])
+    guard stored == given else {
+      throw NodeStartError(
+        event: "shards",
+        message: "The \(place) has these filters of --topic-retention: \(list(stored)). This node has: \(list(given)). Nothing was changed."
+          + " Give the same filters in the same order; their limits can change. For other filters, see docs/operate/retention.md.",
+        isConfiguration: true)
+    }
+    if let count = options.count, count != actual.generalCount {
       log.warning(
-        "shards", "The data directory has \(identity.shards) shards, and this number cannot change. --shards \(configuration.shards) is ignored.",
-        ["born-with": LogValue(identity.shards), "asked-for": LogValue(configuration.shards)])
+        "shards", "The \(place) has \(actual.generalCount) shards, and this number cannot change. --shards \(count) is ignored.",
+        ["born-with": LogValue(actual.generalCount), "asked-for": LogValue(count)])
+    }
+    if let prefixes = options.prefixes, Set(prefixes) != Set(actual.prefixes) {
+      log.warning("shards", "The \(place) has --shard-by \(list(actual.prefixes)), and only a restore can change that. \(list(prefixes)) is ignored.")
+    }
+    for (rule, pool) in zip(options.rules ?? [], actual.pools) where rule.shardCount ?? pool.shardCount != pool.shardCount {
+      log.warning("shards", "The \(place) has \(pool.shardCount) shards for \(pool.filter), and only a restore can change that.")
     }
   }
 
@@ -145,6 +162,7 @@ final class NodeBootstrap {
 
   /// Makes the node a member of a cluster. Later plans use this cluster.
   func join(_ cluster: ClusterDescription) throws(NodeStartError) {
+    if store != nil { try compareOptions(with: cluster.shards, of: "cluster") }
     identity.cluster = cluster.cluster
     identity.shards = cluster.shards
     replicas = cluster.replicas
@@ -180,17 +198,20 @@ final class NodeBootstrap {
     let clusterPlan = ClusterPlan(
       role: configuration.role, port: configuration.isClustered ? try bindClusterPort() : nil, awaitsBrokers: try awaitsBrokers(),
       formationSettings: ClusterFormationSettings(
-        expectedBrokers: configuration.expectedBrokers, shards: configuration.shards, replicas: configuration.replicas), formationRecord: record,
+        expectedBrokers: configuration.expectedBrokers, shards: configuration.shardMap, replicas: configuration.replicas), formationRecord: record,
       earlierBrokerCount: try earlierBrokerCount())
     var broker = NodeBootstrap.brokerSettings(configuration)
     if configuration.isClustered, case .formed(let certificate) = record { replicas = certificate.settings.replicas }
     let heldShards = cluster == nil ? nil : try prepareShards(record, &broker)
-    let shards = cluster == nil ? configuration.shards : identity.shards
+    let shards = cluster == nil ? configuration.shardMap : identity.shards
+    broker.poolLimits = (0..<shards.count).map {
+      shards.pool(of: ShardID($0)).flatMap { configuration.shardOptions.rules?.dropFirst($0).first }?.limits(or: broker.retention)
+    }
     var edge = edgeSettings(cluster ?? ClusterID(0), shards: shards)
     edge.isForming = cluster == nil
     let httpAddress = addresses.first?.endpoint.reachable(at: clusterPlan.port?.advertisedAddress.host ?? configuration.hostName).description ?? ""
     return NodePlan(
-      configuration: configuration, node: identity.node, cluster: cluster ?? ClusterID(0), shardCount: shards, seed: machine.randomNumber(),
+      configuration: configuration, node: identity.node, cluster: cluster ?? ClusterID(0), seed: machine.randomNumber(),
       store: store,
       broker: broker, edge: edge, listeners: listeners, log: log, httpAddress: httpAddress, started: started,
       host: host, connections: connections, mailboxes: mailboxes, access: access,
@@ -251,7 +272,7 @@ final class NodeBootstrap {
         broker.firstVoters = { placement.brokers(of: $0) }
       }
       if configuration.isClustered {
-        return try store.openHeldShards(initial: (0..<identity.shards).map { ShardID($0) }.filter { broker.firstVoters($0).contains(node) })
+        return try store.openHeldShards(initial: (0..<identity.shards.count).map { ShardID($0) }.filter { broker.firstVoters($0).contains(node) })
       }
       let hasJoined = try store.directory.read(.heldShards) != nil || made == DataDirectory.ShardOrigin.cluster.rawValue
       if wasStandalone || !hasJoined { return nil }
@@ -363,7 +384,7 @@ final class NodeBootstrap {
     let forever = Int64(100 * 365 * 24 * 3600) * 1000
     settings.retention = Retention(
       ageMilliseconds: configuration.retention.age.map { Int64($0.milliseconds) } ?? forever, bytes: configuration.retention.bytes ?? Int.max)
-    settings.topicRetention = configuration.topicRetention
+    settings.topicTimeToLive = configuration.topicTimeToLive
     settings.features = shardFeatures
     settings.maximumRetainedBytes = configuration.maximumRetainedBytes
     settings.journal.claimsDurability = configuration.durability == .fsync
@@ -372,8 +393,8 @@ final class NodeBootstrap {
     return settings
   }
 
-  private func edgeSettings(_ cluster: ClusterID, shards: Int) -> EdgeSettings {
-    var settings = EdgeSettings(cluster: cluster, node: identity.node, nodeName: configuration.name, version: TidingsNode.version, shardCount: shards)
+  private func edgeSettings(_ cluster: ClusterID, shards: ShardMap) -> EdgeSettings {
+    var settings = EdgeSettings(cluster: cluster, node: identity.node, nodeName: configuration.name, version: TidingsNode.version, shardMap: shards)
     settings.unstoredTopics = configuration.unstoredTopics
     settings.trustedProxies = configuration.trustedProxies
     settings.userMemory = configuration.userMemoryBytes

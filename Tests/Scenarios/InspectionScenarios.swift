@@ -76,5 +76,5 @@ struct InspectionScenarios {
 }
 
 extension SimulatedCluster {
-  fileprivate func shard(of topic: String) -> Int { Bytes(topic).withUnsafeBytes { Topic.shard(of: $0, among: plan.shards).index } }
+  fileprivate func shard(of topic: String) -> Int { plan.shardMap.shard(of: Bytes(topic)).index }
 }

@@ -21,7 +21,11 @@ public struct SimulationPlan: Sendable {
   /// Otherwise there is one standalone node.
   var isClustered = true
   var brokersServeClients = false
-  var shards = 2
+  var shardMap = ShardMap(2)
+  var shards: Int {
+    get { shardMap.count }
+    set { shardMap = ShardMap(newValue) }
+  }
   /// After this time, the others copy the shards of a broker that is down.
   var replaceAfterSeconds = 600
   var diskBytes = 1 << 30
@@ -234,7 +238,7 @@ public struct SimulationPlan: Sendable {
   /// Whether retention deletes messages that subscribers have not read yet.
   var hasShortRetention: Bool { retentionAge != nil || sizes.logBytes != nil }
 
-  func shard(ofTopic topic: Int) -> Int { Bytes("t\(topic)").withUnsafeBytes { Topic.shard(of: $0, among: shards) }.index }
+  func shard(ofTopic topic: Int) -> Int { shardMap.shard(of: Bytes("t\(topic)")).index }
 
   /// The filter for all numbered topics. Those of durable streams and of scripts have several levels, so `+` does not select them.
   var wildcard: String { duration == .zero || streamWriters > 0 || hasHostileClient || hasPipeliningProducer || hasTicker ? "+" : "#" }

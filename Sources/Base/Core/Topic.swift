@@ -56,21 +56,6 @@ public struct Topic: Hashable, Sendable, CustomStringConvertible {
   ///
   /// Clients cannot publish to it, and a wildcard at the first level does not match it.
   public static func isSystem(_ bytes: UnsafeRawBufferPointer) -> Bool { bytes.first == UInt8(ascii: "$") }
-
-  /// Returns the shard of a topic.
-  ///
-  /// If the name contains a `{tag}`, only the tag determines the shard, so that related topics share one order.
-  public static func shard(of bytes: UnsafeRawBufferPointer, among count: Int) -> ShardID {
-    let (hash, count) = (StableHash.of(hashedPart(of: bytes)), UInt64(count))
-    return ShardID(Int(count & (count - 1) == 0 ? hash & (count - 1) : hash % count))
-  }
-
-  static func hashedPart(of bytes: UnsafeRawBufferPointer) -> UnsafeRawBufferPointer {
-    guard let open = bytes.firstIndex(of: UInt8(ascii: "{")) else { return bytes }
-    let after = open + 1
-    guard let close = bytes[after...].firstIndex(of: UInt8(ascii: "}")), close > after else { return bytes }
-    return UnsafeRawBufferPointer(rebasing: bytes[after..<close])
-  }
 }
 
 /// A subscription filter: a topic name in which `+` matches one level, and `#` at the end matches all remaining levels.
@@ -148,10 +133,5 @@ public struct Filter: Hashable, Sendable, CustomStringConvertible {
     }
     // The filter ends with '/', so its last level is empty. The topic must end here, too.
     return t == topic.count
-  }
-
-  /// Returns the only shard that can contain matching topics, or nil if any shard can.
-  public func shard(among count: Int) -> ShardID? {
-    hasWildcard ? nil : bytes.withUnsafeBytes { Topic.shard(of: $0, among: count) }
   }
 }

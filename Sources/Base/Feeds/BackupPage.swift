@@ -3,14 +3,14 @@ public import Core
 /// A part of one shard's state or messages, as `GET /v1/backup` returns it.
 ///
 /// ```
-/// u64 cluster, u16 shards, u16 length and the node's release, u64 start, u64 end, u8 has more, content
+/// u64 cluster, the shard map and the node's release, each after its u16 length, u64 start, u64 end, u8 has more, content
 /// ```
 public struct BackupPage: Sendable {
   /// About the size of the content, unless it is one larger record. A broker needs about a millisecond for a page.
   public static let contentBytes = 256 << 10
 
   public var cluster: ClusterID
-  public var shardCount: Int
+  public var shardMap: ShardMap
   public var release: String
   /// Retention has deleted the messages up to this offset. 0 if the page does not say.
   public var start: Offset
@@ -21,9 +21,9 @@ public struct BackupPage: Sendable {
   /// A part of a snapshot, or complete records.
   public var content: Bytes
 
-  public init(cluster: ClusterID, shardCount: Int, release: String, start: Offset, end: Offset, hasMore: Bool, content: Bytes) {
+  public init(cluster: ClusterID, shardMap: ShardMap, release: String, start: Offset, end: Offset, hasMore: Bool, content: Bytes) {
     self.cluster = cluster
-    self.shardCount = shardCount
+    self.shardMap = shardMap
     self.release = release
     self.start = start
     self.end = end
@@ -33,7 +33,7 @@ public struct BackupPage: Sendable {
 
   public func encode(into buffer: inout ByteBuffer) {
     buffer.append(littleEndian: cluster.value)
-    buffer.append(littleEndian: UInt16(shardCount))
+    buffer.append(counted: Bytes(shardMap.text))
     buffer.append(counted: Bytes(release))
     buffer.append(littleEndian: start.value)
     buffer.append(littleEndian: end.value)
@@ -44,16 +44,15 @@ public struct BackupPage: Sendable {
   /// Returns nil if the bytes are not a page.
   public init?(decoding bytes: Bytes) {
     var reader = FieldReader<TruncatedPage>(bytes.bytes)
-    do throws(TruncatedPage) {
+    do {
       cluster = ClusterID(try reader.u64())
-      shardCount = Int(try reader.u16())
+      shardMap = try ShardMap(text: reader.counted().text)
       release = try reader.counted().text
       start = Offset(try reader.u64())
       end = Offset(try reader.u64())
       hasMore = try reader.u8() != 0
     } catch { return nil }
     content = bytes.slice(reader.byteOffset..<bytes.count)
-    guard (1...Cursor.maximumPositions).contains(shardCount) else { return nil }
   }
 }
 

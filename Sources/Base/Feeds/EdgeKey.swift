@@ -8,7 +8,7 @@ public import Core
 ///
 /// It is also the idempotency key with which the edge can send the record again without creating a duplicate.
 ///
-/// The key of a current value begins with its `Owner`, as every key of a publisher does. `RecordView.messageKey` removes it again.
+/// The key of a current value, or of a message in a pool, begins with its `Owner`, as every key of a publisher does. `RecordView.messageKey` removes it again.
 public struct EdgeKey: Sendable {
   @inlinable static var mark: UInt8 { 0 }
   @inlinable public static var length: Int { 17 }
@@ -46,13 +46,13 @@ public struct EdgeKey: Sendable {
 }
 
 extension RecordView {
-  /// Whose quota the record uses as a current value. Empty for the implicit owner.
+  /// Whose quota the record uses, as a current value or in a pool. Empty for the implicit owner.
   public var owner: UnsafeRawBufferPointer { Owner.split(key).owner }
 
   /// The key that identifies the message: a publisher's key with its owner, or an `EdgeKey` without one.
   @inlinable @inline(__always) public var messageKey: UnsafeRawBufferPointer {
     let key = key
-    guard flags.contains(.retain) else { return key }
+    guard key.count > EdgeKey.length else { return key }
     let name = Owner.split(key).name
     return key.first != EdgeKey.mark && EdgeKey.isEdgeKey(name) ? name : key
   }

@@ -2,13 +2,15 @@ public import Core
 
 /// The feeds of all shards on one event loop.
 public final class FeedClients {
+  public let shardMap: ShardMap
   /// Change their filters through `changeFilters`.
   public var feeds: [FeedClient]
   /// Whether no feed has anything to send until its filters change. It saves looking at all of them in every turn.
   private var areSettled = false
 
-  public init(shardCount: Int, cacheBytes: Int) {
-    feeds = (0..<shardCount).map { FeedClient(shard: ShardID($0), cacheBytes: cacheBytes) }
+  public init(shardMap: ShardMap, cacheBytes: Int) {
+    self.shardMap = shardMap
+    feeds = (0..<shardMap.count).map { FeedClient(shard: ShardID($0), cacheBytes: cacheBytes) }
   }
 
   public subscript(shard: ShardID) -> FeedClient {

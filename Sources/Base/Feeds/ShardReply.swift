@@ -70,6 +70,8 @@ public enum ShardError: Error, Sendable, Equatable {
   case diskFull
   /// The current values of the shard, or those of the publisher's owner, have reached their maximum size. Nothing was written.
   case retainedFull
+  /// The publisher's owner has as many bytes in the log as its retention rule allows. Nothing was written.
+  case ownerFull
   /// The shard can no longer write. The text gives the cause.
   case journalFailed(String)
   /// The requested data is in a damaged part of the log. The text says where.

@@ -40,11 +40,6 @@ public struct ShardRequest: Sendable {
   }
 }
 
-extension ShardID {
-  /// The shard that stores what a client has created under this stored name, whatever topics it reads.
-  public init(storing name: UnsafeRawBufferPointer, among count: Int) { self.init(Int(StableHash.of(name) % UInt64(count))) }
-}
-
 /// The way from an edge to the shards: a direct call, the mailbox of another event loop, or a link to another node.
 public protocol ShardTransport: AnyObject {
   func send(_ request: ShardRequest, to shard: ShardID)

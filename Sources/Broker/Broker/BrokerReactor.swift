@@ -108,8 +108,10 @@ public final class BrokerReactor {
     var disk = JournalDisk(directory: directory, durability: store.durability)
     var replicaSettings = ReplicaSettings(shard: id, node: store.directory.identity.node)
     replicaSettings.waitsForDisk = store.durability == .fsync
-    replicaSettings.retention = settings.retention
-    replicaSettings.topicRetention = settings.topicRetention
+    let pool = id.index < settings.poolLimits.count ? settings.poolLimits[id.index] : nil
+    replicaSettings.retention = pool?.retention ?? settings.retention
+    replicaSettings.bytesPerOwner = pool?.bytesPerOwner
+    replicaSettings.topicTimeToLive = settings.topicTimeToLive
     replicaSettings.maximumRetainedBytes = settings.maximumRetainedBytes
     replicaSettings.members = Membership(voters: isNewHere ? [] : settings.firstVoters(id))
     replicaSettings.isClustered = settings.isClustered

@@ -9,7 +9,9 @@ public import Replica
 /// The settings for all shards of a node.
 public struct BrokerSettings: Sendable {
   public var retention = Retention(ageMilliseconds: 24 * 3600 * 1000, bytes: 1 << 30)
-  public var topicRetention: [TopicRetention] = []
+  /// By the number of the shard: what applies instead of `retention` if it belongs to a pool.
+  public var poolLimits: [(retention: Retention, bytesPerOwner: Int?)?] = []
+  public var topicTimeToLive: [TopicTimeToLive] = []
   public var maximumRetainedBytes = ReplicaSettings.largestRetainedBytes
   public var features: [any ShardFeature.Type] = []
   public var durability = Durability.fsync

@@ -8,13 +8,13 @@ internal import Shard
 struct PublishAdmission {
   var gate: PublishGate
   var order = BatchOrder()
-  private let retention: [TopicRetention]
+  private let timesToLive: [TopicTimeToLive]
   /// The newest time stamp. Later ones are never lower.
   private var newestStamp: WallTime
 
   init(_ settings: ReplicaSettings, time: WallTime) {
-    gate = PublishGate(maximumRetainedBytes: settings.maximumRetainedBytes)
-    retention = settings.topicRetention
+    gate = PublishGate(maximumRetainedBytes: settings.maximumRetainedBytes, bytesPerOwner: settings.bytesPerOwner)
+    timesToLive = settings.topicTimeToLive
     newestStamp = time
   }
 
@@ -49,12 +49,12 @@ struct PublishAdmission {
         }
         let last = Offset(offset.value + UInt64(parts))
         let outcome: PublishResult.Outcome
-        switch gate.admit(record, parts: parts, expectedHead: entry.expectedHead, at: last, time: stamped, over: &store.state) {
+        switch gate.admit(record, parts: parts, partBytes: partBytes, expectedHead: entry.expectedHead, at: last, time: stamped, over: &store.state) {
         case .accept(var previous):
           let length = partBytes + entry.length
           (target + to).copyMemory(from: base + from - length, byteCount: length)
           while offset <= last {
-            if !retention.isEmpty { retention.limitTimeToLive(ofRecordAt: target + to) }
+            if !timesToLive.isEmpty { timesToLive.limitTimeToLive(ofRecordAt: target + to) }
             RecordStamp(offset: offset, previous: previous, time: stamped, term: term).stamp(target + to)
             to += RecordView(trusting: target + to).length
             (previous, offset) = (offset, offset.next)
@@ -72,6 +72,9 @@ struct PublishAdmission {
         case .retainedFull:
           store.counters.refused += 1
           outcome = .refused(.retainedFull)
+        case .ownerFull:
+          store.counters.refused += 1
+          outcome = .refused(.ownerFull)
         case .closed(let newest):
           store.counters.refused += 1
           outcome = .refused(.topicClosed(newest))

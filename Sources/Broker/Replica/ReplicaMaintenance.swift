@@ -90,7 +90,7 @@ final class ReplicaMaintenance {
     if !store.state.isForgetting {
       // If retention has deleted only maintenance entries since the newest message, another pass would find nothing, and its entry would cause the
       // next pass.
-      let wasTrimmed = store.queue.isEmpty && store.log.first > max(sweptBefore, Offset(1)) && sweptBefore <= store.newestMessage
+      let wasTrimmed = store.log.first > max(sweptBefore, Offset(1)) && sweptBefore <= store.newestMessage
       if wasTrimmed {
         sweptBefore = store.log.first
       } else {

@@ -125,6 +125,7 @@ private struct LogReplay {
   /// What was applied, if the settings ask for it.
   private(set) var commits: [Bytes] = []
   private let reportsCommits: Bool
+  private let countsOwners: Bool
   private let node: NodeID
   private let committed: Offset
   private var outcomes: [CommandOutcome] = []
@@ -132,6 +133,7 @@ private struct LogReplay {
   init(_ settings: ReplicaSettings, _ opening: borrowing OpenedJournal) throws(ReplicaOpenError) {
     state = ShardState(tables: settings.emptyTables)
     node = settings.node
+    countsOwners = settings.bytesPerOwner != nil
     reportsCommits = settings.reportsCommits
     committed = opening.committed
     tail = RecentTail(limit: settings.recentTailBytes)
@@ -193,7 +195,7 @@ private struct LogReplay {
     let problem: ShardStateError? = appended.bytes.withUnsafeBytes { memory in
       for entry in RecordSequence(trusting: memory) where entry.offset > state.applied {
         do throws(ShardStateError) {
-          try state.apply(entry, outcomes: &outcomes)
+          try state.apply(entry, countsOwner: countsOwners, outcomes: &outcomes)
         } catch { return error }
       }
       return nil

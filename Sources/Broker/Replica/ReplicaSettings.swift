@@ -15,7 +15,9 @@ public struct ReplicaSettings: Sendable {
   /// If false, a publish counts as stored at the end of its turn, and is written to the disk afterwards.
   public var waitsForDisk = true
   public var retention = Retention(ageMilliseconds: 24 * 3600 * 1000, bytes: 1 << 30)
-  public var topicRetention: [TopicRetention] = []
+  /// How much of the log one owner may have published.
+  public var bytesPerOwner: Int?
+  public var topicTimeToLive: [TopicTimeToLive] = []
   /// The maximum size of the shard's current values, as records.
   public var maximumRetainedBytes = ReplicaSettings.largestRetainedBytes
   /// Current values are part of every snapshot, so this must be well below `maximumSnapshotBytes`.

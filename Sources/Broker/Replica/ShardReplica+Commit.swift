@@ -55,7 +55,7 @@ extension ShardReplica {
           continue
         }
         do throws(ShardStateError) {
-          try store.state.apply(entry, outcomes: &answers.outcomes)
+          try store.state.apply(entry, countsOwner: settings.bytesPerOwner != nil, outcomes: &answers.outcomes)
         } catch { return error }
         let end = at + entry.length
         if entry.kind == .record { store.newestMessage = entry.offset }

@@ -57,10 +57,10 @@ extension ShardReplica {
   /// How many topics are examined at a time, to find those that have expired.
   private static var examinedTopics: Int { 10_000 }
 
-  /// Deletes the topics that were not used for as long as their `TopicRetention`, so that their disk space is released.
+  /// Deletes the topics that were not used for as long as their `TopicTimeToLive`, so that their disk space is released.
   private func deleteExpiredTopics(wall: WallTime) {
-    guard !settings.topicRetention.isEmpty else { return }
-    let expired = state.expiredTopics(examining: Self.examinedTopics) { [rules = settings.topicRetention, gate = admission.gate] topic, time in
+    guard !settings.topicTimeToLive.isEmpty else { return }
+    let expired = state.expiredTopics(examining: Self.examinedTopics) { [rules = settings.topicTimeToLive, gate = admission.gate] topic, time in
       rules.isExpired(topic, lastUsed: time, at: wall) && !gate.hasRecords(of: topic)
     }
     var change = ByteBuffer()

@@ -19,6 +19,8 @@ public struct PublishGate {
     case headMoved(Offset)
     /// The current values of the shard, or those of the record's owner, would become too large.
     case retainedFull
+    /// The record's owner would have too many bytes in the log.
+    case ownerFull
     /// The topic is closed. Its last record has this offset.
     case closed(Offset)
     /// The record's `TopicChange` is not allowed.
@@ -34,6 +36,7 @@ public struct PublishGate {
     var rows = ByteKeyTable<Any>()
     var last = Offset.zero
     var values = PendingValues()
+    var bytesByOwner = ByteKeyTable<Int>()
 
     mutating func removeAll() {
       heads.removeAll()
@@ -42,6 +45,7 @@ public struct PublishGate {
       rows.removeAll()
       last = .zero
       values.removeAll()
+      if !bytesByOwner.isEmpty { bytesByOwner.removeAll() }
     }
   }
 
@@ -51,8 +55,11 @@ public struct PublishGate {
   private var keyName: [UInt8] = []
 
   private let maximumRetainedBytes: Int
+  private let bytesPerOwner: Int?
 
-  public init(maximumRetainedBytes: Int = .max) { self.maximumRetainedBytes = maximumRetainedBytes }
+  public init(maximumRetainedBytes: Int = .max, bytesPerOwner: Int? = nil) {
+    (self.maximumRetainedBytes, self.bytesPerOwner) = (maximumRetainedBytes, bytesPerOwner)
+  }
 
   /// Decides on `record`. An accepted record counts as appended at `offset`.
   ///
@@ -61,11 +68,12 @@ public struct PublishGate {
   ///
   /// The decision also applies to the `parts` records before this one, which belong to the same request.
   public mutating func admit(
-    _ record: RecordView, parts: Int = 0, expectedHead: Offset?, at offset: Offset, time: WallTime, over state: inout ShardState
+    _ record: RecordView, parts: Int = 0, partBytes: Int = 0, expectedHead: Offset?, at offset: Offset, time: WallTime, over state: inout ShardState
   ) -> Decision {
     let key = record.messageKey
     if let use = earlierUse(of: key, on: record.topic, at: time, over: &state) { return .duplicate(use) }
     if let key = EdgeKey.parts(of: key), state.keys.edges.isForgotten(key) { return .retryTooLate }
+    if let bytesPerOwner, exceeds(bytesPerOwner - partBytes, record, over: &state) { return .ownerFull }
     let topic = record.topic
     var growth = PendingValues.Growth()
     if record.flags.contains(.retain) {
@@ -102,6 +110,7 @@ public struct PublishGate {
       _ = consultTable(record, at: offset, time, TopicHead(newest: previous, isClosed: false), over: &state)
     }
     newer.heads[at: index] = offset
+    if bytesPerOwner != nil { newer.bytesByOwner.add(partBytes + record.length, to: record.owner) }
     if record.flags.contains(.clear) {
       newer.values.clear(topic)
     } else if record.flags.contains(.retain) {
@@ -153,6 +162,14 @@ public struct PublishGate {
     guard growth.own > 0, !owner.isEmpty else { return true }
     let pending = (older.values.growthByOwner[owner] ?? 0) + (newer.values.growthByOwner[owner] ?? 0)
     return (state.topics.retainedBytesByOwner[owner] ?? 0) + pending + growth.own <= Quota.share(of: maximumRetainedBytes, total: total)
+  }
+
+  /// An owner at its limit can still close and delete topics.
+  @inline(never) private mutating func exceeds(_ limit: Int, _ record: RecordView, over state: inout ShardState) -> Bool {
+    let owner = record.owner
+    guard !owner.isEmpty, !record.flags.contains(.noMessage) else { return false }
+    let pending = (older.bytesByOwner[owner] ?? 0) + (newer.bytesByOwner[owner] ?? 0)
+    return (state.topics.ownedBytes.totals[owner] ?? 0) + pending + record.length > limit
   }
 
   /// The offset of the topic's newest record, which may not be committed yet.
@@ -211,7 +228,7 @@ public struct PublishGate {
   }
 
   /// Removes everything, because the log was truncated to what is applied.
-  public mutating func reset() { self = PublishGate(maximumRetainedBytes: maximumRetainedBytes) }
+  public mutating func reset() { self = PublishGate(maximumRetainedBytes: maximumRetainedBytes, bytesPerOwner: bytesPerOwner) }
 }
 
 extension ByteKeyTable {

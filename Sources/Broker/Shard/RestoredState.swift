@@ -16,8 +16,9 @@ package struct RestoredState {
     _ = state.topics.restore(topic, TopicHeads.Head(newest: newest, time: old.time, count: 0, bytes: 0), retained: value)
   }
 
-  package mutating func add(_ message: RecordView, isCurrentValue: Bool) {
+  package mutating func add(_ message: RecordView, isCurrentValue: Bool, countsOwner: Bool) {
     state.topics.apply(message)
+    if countsOwner { state.topics.ownedBytes.add(message, bytes: message.length) }
     // The value that has replaced it may be missing, because its time to live has passed.
     if message.flags.contains(.retain), !isCurrentValue { state.topics.dropValue(of: message.topic) }
     state.keys.apply(message, name: &keyName)

@@ -36,14 +36,15 @@ public struct ShardState {
 
   /// Applies one committed entry, and appends the results of its commands to `outcomes`.
   ///
-  /// After an error the state is unchanged, and no further entry may be applied to it.
-  public mutating func apply(_ entry: RecordView, outcomes: inout [CommandOutcome]) throws(ShardStateError) {
+  /// After an error the state is unchanged, and no further entry may be applied to it. With `countsOwner`, a message counts in
+  /// `OwnedBytes`. Only the leader's `PublishGate` reads these, so replicas need not agree on that.
+  public mutating func apply(_ entry: RecordView, countsOwner: Bool = false, outcomes: inout [CommandOutcome]) throws(ShardStateError) {
     let offset = entry.offset
     guard offset == applied.next else { throw .outOfOrder(expected: applied.next, found: offset) }
     if visibility.endsWithinRequest { abandonRequest(unlessContinuedBy: entry) }
     switch entry.kind {
     case .record:
-      applyRecord(entry, offset)
+      applyRecord(entry, offset, countsOwner: countsOwner)
     case .command:
       var commands = try ShardCommand.decode(entry.body)
       for index in commands.indices { commands[index] = try commands[index].decoded(for: tables) }
@@ -59,11 +60,11 @@ public struct ShardState {
     time = entry.time
   }
 
-  @inline(__always) private mutating func applyRecord(_ record: RecordView, _ offset: Offset) {
+  @inline(__always) private mutating func applyRecord(_ record: RecordView, _ offset: Offset, countsOwner: Bool) {
     if TopicChange.isIn(record) {
       if let change = TopicChange(record) {
         guard change.effect != .part else { return visibility.requests.add(record) }
-        apply(change.effect, of: record)
+        apply(change.effect, of: record, countsOwner: countsOwner)
       }
     } else if tables.topicCount > 0, !record.isSilent {
       tables.ofTopics?.apply(record, newest: topics.newest(record.topic))
@@ -72,13 +73,14 @@ public struct ShardState {
       nonMessages.append(offset)
     } else {
       topics.apply(record)
+      if countsOwner { topics.ownedBytes.add(record, bytes: record.length) }
       messages += 1
     }
     leases.apply(record)
     keys.apply(record, name: &keyName)
   }
 
-  private mutating func apply(_ effect: TopicChange.Effect, of record: RecordView) {
+  private mutating func apply(_ effect: TopicChange.Effect, of record: RecordView, countsOwner: Bool) {
     let (offset, head, parts) = (record.offset, topics.head(record.topic), visibility.requests.complete())
     tables.ofTopics?.apply(record, newest: head?.newest ?? .zero)
     let beginning = effect == .begin && (head?.newest ?? .zero) == .zero ? Offset((parts?.offsets.lowerBound ?? offset).value - 1) : .zero
@@ -89,6 +91,7 @@ public struct ShardState {
       leases.remove(record.topic)
     } else if let parts {
       topics.add(parts, before: record)
+      if countsOwner { topics.ownedBytes.add(record, bytes: Int(clamping: parts.bytes)) }
       messages += parts.count
     }
   }

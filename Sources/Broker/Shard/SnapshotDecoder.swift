@@ -92,6 +92,13 @@ public struct SnapshotDecoder: ~Copyable {
     case .closed:
       let topic = try reader.copiedField()
       guard topic.withUnsafeBytes({ state.topics.restoreClosed($0) }) else { throw ShardStateError.malformedSnapshot("invalid closed topic") }
+    case .owned:
+      let topic = try reader.copiedField()
+      let run = OwnedBytes.Run(owner: try reader.copiedField(), last: Offset(try reader.u64()), bytes: Int(clamping: try reader.u64()))
+      guard run.bytes < Int.max / 2 - (run.owner.withUnsafeBytes { state.topics.ownedBytes.totals[$0] } ?? 0) else {
+        throw ShardStateError.malformedSnapshot("invalid bytes of an owner")
+      }
+      topic.withUnsafeBytes { state.topics.ownedBytes.restore(run, of: $0) }
     case .start:
       let (topic, start) = (try reader.copiedField(), Offset(try reader.u64()))
       guard start > .zero, topic.withUnsafeBytes({ state.visibility.raiseStart(of: $0, to: start) }) == .zero else {

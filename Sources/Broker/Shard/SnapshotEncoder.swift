@@ -149,6 +149,14 @@ public struct SnapshotEncoder {
       buffer.append(littleEndian: head.time.milliseconds)
       if let retained = state.topics.retainedValue(at: index) { buffer.append(retained) }
     }
+    for run in state.topics.ownedBytes.runs.isEmpty ? [] : state.topics.withTopic(at: index, { state.topics.ownedBytes.runs[$0] }) ?? [] {
+      SnapshotEncoder.writeItem(.owned, into: &buffer) { buffer in
+        state.topics.withTopic(at: index) { buffer.append(field: $0) }
+        run.owner.withUnsafeBytes { buffer.append(field: $0) }
+        buffer.append(littleEndian: run.last.value)
+        buffer.append(littleEndian: UInt64(run.bytes))
+      }
+    }
     guard head.isClosed else { return }
     SnapshotEncoder.writeItem(.closed, into: &buffer) { buffer in state.topics.withTopic(at: index) { buffer.append(field: $0) } }
   }

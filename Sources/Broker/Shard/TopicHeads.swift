@@ -75,6 +75,8 @@ public struct TopicHeads {
   public private(set) var retainedBytes = 0
   /// The same for each owner but the implicit one. It follows from the records, so a snapshot need not store it.
   private(set) var retainedBytesByOwner = ByteKeyTable<Int>()
+  /// Empty unless the shard limits the bytes of owners.
+  var ownedBytes = OwnedBytes()
   /// The number of current values with a time to live, and the index in `retained` that was examined last for an expired one.
   private var expiringCount = 0
   private var expiryIndex = 0
@@ -161,6 +163,7 @@ public struct TopicHeads {
   private mutating func remove(_ topic: UnsafeRawBufferPointer, at index: Int) {
     if table[at: index].isClosed { closedCount -= 1 }
     nameBytes -= topic.count
+    ownedBytes.release(topic, before: Offset(.max))
     table.remove(topic)
     signatures.swapAt(index, signatures.count - 1)
     signatures.removeLast()
@@ -245,6 +248,7 @@ public struct TopicHeads {
       if expiringCount > 0, number > 0, retained[number - 1].recordView.isExpired(at: now) { dropRetained(at: index) }
       let head = table[at: index]
       guard head.newest < first, head.retained == 0 else {
+        if !ownedBytes.runs.isEmpty { table.withKey(at: index) { ownedBytes.release($0, before: first) } }
         index += 1
         continue
       }

@@ -3,10 +3,10 @@ public import Core
 /// The settings that brokers must agree on before they form a cluster.
 public struct ClusterFormationSettings: Sendable, Hashable {
   public var expectedBrokers: Int
-  public var shards: Int
+  public var shards: ShardMap
   public var replicas: Int
 
-  public init(expectedBrokers: Int, shards: Int, replicas: Int) {
+  public init(expectedBrokers: Int, shards: ShardMap, replicas: Int) {
     self.expectedBrokers = expectedBrokers
     self.shards = shards
     self.replicas = replicas
@@ -54,7 +54,7 @@ public enum ClusterFormationRefusalReason: UInt8, Sendable, Hashable, CaseIterab
     switch self {
     case .alreadyInCluster: "it is already in a cluster"
     case .clusterExists: "it knows a cluster that exists"
-    case .settingsDiffer: "its --shards or --replicas differ"
+    case .settingsDiffer: "its --shards, --shard-by, --topic-retention or --replicas differ"
     case .promisedToAnother: "it has agreed to the proposal of another broker"
     case .lowerBrokerExists: "the broker with the lowest ID forms the cluster"
     case .malformed: "it could not read the proposal; both brokers must have the same version"
@@ -66,7 +66,7 @@ public enum ClusterFormationRefusalReason: UInt8, Sendable, Hashable, CaseIterab
 
 extension ClusterFormationMessage {
   public static let version: UInt8 = 1
-  public static let maximumLength = 4096
+  public static let maximumLength = 4096 + ShardMap.maximumTextLength
 
   private enum Kind: UInt8 {
     case propose = 1
@@ -118,7 +118,8 @@ extension ClusterDefinition {
   public func encode(into buffer: inout ByteBuffer) {
     buffer.append(littleEndian: cluster.value)
     buffer.append(littleEndian: UInt16(settings.expectedBrokers))
-    buffer.append(littleEndian: UInt16(settings.shards))
+    buffer.append(littleEndian: UInt16(settings.shards.text.utf8.count))
+    buffer.append(text: settings.shards.text)
     buffer.append(littleEndian: UInt16(settings.replicas))
     buffer.append(members)
   }
@@ -140,7 +141,7 @@ extension FieldReader<PlacementDecodingError> {
   @_lifetime(self: copy self)
   mutating func clusterDefinition() throws(PlacementDecodingError) -> ClusterDefinition {
     let cluster = try cluster()
-    let terms = ClusterFormationSettings(expectedBrokers: Int(try u16()), shards: Int(try u16()), replicas: Int(try u16()))
+    let terms = ClusterFormationSettings(expectedBrokers: Int(try u16()), shards: try shardMap(), replicas: Int(try u16()))
     let members = try nodes(atMost: ClusterDefinition.maximumMembers)
     for (a, b) in zip(members, members.dropFirst()) where a >= b { throw .malformed }
     guard members.count == terms.expectedBrokers, !members.isEmpty else { throw .malformed }

@@ -93,7 +93,8 @@ public enum ClusterFormationStatus: Sendable, Hashable, CustomStringConvertible 
         + (otherwise > 0 ? "; \(otherwise) more found with a different --bootstrap-expect, which must be the same on all brokers" : "")
     case .waitingForProposal(let id): "waiting for \(name(id)) to form the cluster"
     case .proposing(let missing, nil): "forming the cluster; brokers that have not agreed yet: \(missing)"
-    case .proposing(_, .settingsDiffer?): "another broker has a different --shards or --replicas; they must be the same on all brokers"
+    case .proposing(_, .settingsDiffer?):
+      "another broker has a different --shards, --shard-by, --topic-retention or --replicas; they must be the same on all brokers"
     case .proposing(_, let refusal?): "forming the cluster; another broker refused the last proposal because \(refusal.explanation)"
     case .promised(let id): "agreed to form a cluster with \(name(id)); waiting for it to start"
     }

@@ -11,6 +11,13 @@ extension FieldReader<PlacementDecodingError> {
   }
 
   @_lifetime(self: copy self)
+  mutating func shardMap() throws(PlacementDecodingError) -> ShardMap {
+    let length = Int(try u16())
+    let range = try skip(length)
+    do throws(TopicError) { return try ShardMap(text: text(range) ?? "") } catch { throw .malformed }
+  }
+
+  @_lifetime(self: copy self)
   mutating func nodes(atMost limit: Int) throws(PlacementDecodingError) -> [NodeID] {
     let count = Int(try u16())
     guard count <= limit else { throw .malformed }

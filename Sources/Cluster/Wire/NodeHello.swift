@@ -12,8 +12,8 @@ public struct NodeHello: Hashable, Sendable {
   public var roles: NodeRoles
   /// The node knows that it was permanently removed.
   public var knowsItIsRemoved: Bool
-  /// The number of shards in the cluster, or 0 if the node does not know it.
-  public var shards: UInt16
+  /// The shards of the cluster, if the node knows them.
+  public var shards: ShardMap?
   /// The number of replicas of each shard, or 0 if the node does not know it.
   public var replicas: UInt8
   /// The display name.
@@ -30,7 +30,7 @@ public struct NodeHello: Hashable, Sendable {
 
   public init(
     versions: ClosedRange<UInt16> = NodeHello.supportedVersions, cluster: ClusterID?, node: NodeID, incarnation: UInt64, roles: NodeRoles,
-    knowsItIsRemoved: Bool = false, shards: UInt16 = 0, replicas: UInt8 = 0, name: String,
+    knowsItIsRemoved: Bool = false, shards: ShardMap? = nil, replicas: UInt8 = 0, name: String,
     clock: WallTime? = nil, agreedTime: WallTime? = nil
   ) {
     self.versions = versions
@@ -112,10 +112,10 @@ extension NodeHello: Coded {
     c.require(lowest <= highest, .invalid("the range of versions is empty"))
     let hello = Self(
       versions: lowest...max(lowest, highest), cluster: c.optional(cluster), node: c.value(node), incarnation: c.number(incarnation),
-      roles: NodeRoles(rawValue: c.number(roles.rawValue)), knowsItIsRemoved: c.flag(knowsItIsRemoved), shards: c.number(shards),
+      roles: NodeRoles(rawValue: c.number(roles.rawValue)), knowsItIsRemoved: c.flag(knowsItIsRemoved), shards: c.optional(shards),
       replicas: c.number(replicas), name: c.text(name, atMost: WireLimits.nodeName), clock: c.optional(clock), agreedTime: c.optional(agreedTime))
     c.require(NodeRoles.all.isSuperset(of: hello.roles), .unknownKind(hello.roles.rawValue))
-    c.require(hello.shards <= WireLimits.shards && hello.replicas <= WireLimits.replicas, .outOfBounds)
+    c.require(hello.replicas <= WireLimits.replicas, .outOfBounds)
     return hello
   }
 }

@@ -4,7 +4,7 @@ public import Feeds
 extension ShardError: Coded {
   public static let blanks: [Self] = [
     .headMoved(.zero), .topicClosed(.zero), .incomplete, .diskFull, .retainedFull, .journalFailed(""), .damaged(""), .invalid(""),
-    .overloaded, .notLeader(nil), .electing, .noQuorum, .unknownOutcome, .feature(.blank, code: 0), .quotaExceeded, .retryTooLate,
+    .overloaded, .notLeader(nil), .electing, .noQuorum, .unknownOutcome, .feature(.blank, code: 0), .quotaExceeded, .retryTooLate, .ownerFull,
   ]
 
   public func coded(by c: Coder) -> Self {
@@ -25,6 +25,7 @@ extension ShardError: Coded {
     case .feature(let tag, let code, let number): c.kind(13, .feature(c.value(tag), code: c.number(code), number: c.number(number)))
     case .quotaExceeded: c.kind(14, self)
     case .retryTooLate: c.kind(15, self)
+    case .ownerFull: c.kind(16, self)
     }
   }
 }

@@ -79,8 +79,8 @@ public final class EdgeReactor: EdgeState {
     self.shards = shards
     examinesPublishes = !settings.unstoredTopics.isEmpty
     self.nodeServices = nodeServices
-    fanout = Fanout(host: host, sockets: sockets, cluster: settings.cluster, shardCount: settings.shardCount, limits: settings.fanout)
-    publishing = PublishingService(shardCount: settings.shardCount, key: EdgeKey(edge: host.randomNumber()))
+    fanout = Fanout(host: host, sockets: sockets, cluster: settings.cluster, shardMap: settings.shardMap, limits: settings.fanout)
+    publishing = PublishingService(shardMap: settings.shardMap, key: EdgeKey(edge: host.randomNumber()))
     super.init(id: edge, settings: settings, node: nodeServices)
     memory = MemoryBudgets(self)
     access = AccessService(self)

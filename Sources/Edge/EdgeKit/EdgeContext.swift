@@ -92,10 +92,10 @@ extension EdgeCommands {
 
   /// The cursor of a new subscription, with the start in each of its shards.
   public func makeCursor(for query: ReadQuery, subscription: String = "") -> SubscriptionCursor {
-    SubscriptionCursor(query, subscriptionID: subscription, in: settings.cluster, shardCount: settings.shardCount)
+    SubscriptionCursor(query, subscriptionID: subscription, in: settings.cluster, shardMap: settings.shardMap)
   }
 
-  public func shard(of topic: Bytes) -> ShardID { topic.withUnsafeBytes { Topic.shard(of: $0, among: settings.shardCount) } }
+  public func shard(of topic: Bytes) -> ShardID { settings.shardMap.shard(of: topic) }
 }
 
 /// What one edge reactor has counted since it started.

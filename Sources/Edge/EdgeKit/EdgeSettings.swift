@@ -8,7 +8,7 @@ public struct EdgeSettings: Sendable {
   public var node: NodeID
   public var nodeName: String
   public var version: String
-  public var shardCount: Int
+  public var shardMap: ShardMap
   public var fanout = FanoutLimits()
   public var reading = ReadingLimits()
   /// nil: everybody may do everything.
@@ -40,13 +40,15 @@ public struct EdgeSettings: Sendable {
   /// The same limit for a connection that is already closing.
   public var closeTimeout = TimeSpan.seconds(10)
 
-  public init(cluster: ClusterID, node: NodeID, nodeName: String, version: String, shardCount: Int) {
+  public init(cluster: ClusterID, node: NodeID, nodeName: String, version: String, shardMap: ShardMap) {
     self.cluster = cluster
     self.node = node
     self.nodeName = nodeName
     self.version = version
-    self.shardCount = shardCount
+    self.shardMap = shardMap
   }
+
+  public var shardCount: Int { shardMap.count }
 
   public func isTrustedProxy(_ address: RemoteAddress) -> Bool { trustedProxies.contains { $0.contains(address) } }
   public func isUnstored(_ topic: UnsafeRawBufferPointer) -> Bool { unstoredTopics.contains { $0.matches(topic) } }

@@ -55,6 +55,9 @@ extension Problem {
         .insufficientStorage,
         "The current values of this shard have reached --max-retained, or yours have reached your share of it. Nothing was stored. Clear some of them."
       )
+    case .ownerFull:
+      self.init(
+        .insufficientStorage, "Your stored messages have reached their limit. Nothing was stored. Delete topics, or wait until messages expire.")
     case .journalFailed:
       self.init(.unavailable, "This shard can no longer write to its disk. See the node's log, fix the disk, and restart the node.")
       retryAfterSeconds = nil
@@ -102,7 +105,7 @@ extension ShardError {
     switch self {
     case .headMoved, .topicClosed, .incomplete, .diskFull, .overloaded, .notLeader, .electing, .noQuorum, .feature, .quotaExceeded:
       .refused
-    case .invalid, .retainedFull: .refused
+    case .invalid, .retainedFull, .ownerFull: .refused
     // A failed write may have reached the disk.
     case .unknownOutcome, .retryTooLate, .journalFailed, .damaged: .unknown
     }

@@ -18,7 +18,7 @@ extension LogReader {
     guard cursors.count > 1 || cursors.first?.index == nil, isFeedLive, pendingReads.isEmpty, isResolved else { return }
     let least = leastOffsets
     var rest = exchange(&cursors, with: [])
-    var common = rest.first?.index == nil ? SubscriptionCursor(SubscriptionIndex(shardCount: feeds.feeds.count)) : rest.removeFirst()
+    var common = rest.first?.index == nil ? SubscriptionCursor(SubscriptionIndex(feeds.shardMap)) : rest.removeFirst()
     rest.removeAll { cursor in
       guard common.canInclude(cursor, least, feeds) else { return false }
       common.include(cursor, keepingName: keepingNames, feeds)

@@ -39,23 +39,3 @@ public struct ReadQuery {
     self.wantsNewest = wantsNewest
   }
 }
-
-extension ShardID {
-  /// The shards that can have messages for these filters.
-  public static func shards(of filters: [Filter], among count: Int) -> [ShardID] {
-    if filters.contains(where: \.hasWildcard) { return (0..<count).map { ShardID($0) } }
-    return Set(filters.compactMap { $0.shard(among: count) }).sorted()
-  }
-}
-
-extension Filter {
-  /// The numbers of the shards in which it can match.
-  public func shardNumbers(among count: Int) -> Range<Int> { shard(among: count).map { $0.index..<$0.index + 1 } ?? 0..<count }
-}
-
-extension [Filter] {
-  /// The filters that can match in `shard`. The shard's feed holds no others, so only these may be requested from it.
-  public func matching(_ shard: ShardID, among count: Int) -> [Filter] {
-    filter { $0.shard(among: count).map { $0 == shard } ?? true }
-  }
-}

@@ -47,8 +47,8 @@ extension LogReader {
     }
 
     /// A new subscription, with the start in each of its shards.
-    public init(_ query: ReadQuery, subscriptionID: String = "", in cluster: ClusterID, shardCount: Int) {
-      let shardCursors = ShardID.shards(of: query.filters, among: shardCount).map { shard in
+    public init(_ query: ReadQuery, subscriptionID: String = "", in cluster: ClusterID, shardMap: ShardMap) {
+      let shardCursors = shardMap.shards(of: query.filters).map { shard in
         var offset = Offset.zero
         let phase: Phase
         switch query.start {
@@ -63,7 +63,7 @@ extension LogReader {
         case .cursor: phase = .start(.earliest)
         case .remainingValues: phase = .start(.current)
         }
-        return ShardCursor(shard: shard, filters: query.filters.matching(shard, among: shardCount), offset: offset, phase: phase)
+        return ShardCursor(shard: shard, filters: shardMap.filters(query.filters, in: shard), offset: offset, phase: phase)
       }
       self.init(filters: query.filters, subscriptionID: subscriptionID, shardCursors: shardCursors)
       wantsNewest = query.wantsNewest

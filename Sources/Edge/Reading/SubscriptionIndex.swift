@@ -19,6 +19,7 @@ public final class SubscriptionIndex {
     var coverage: (offset: Offset, reopenings: Int)?
   }
 
+  private let shardMap: ShardMap
   private var entries: [Entry?] = []
   private var vacant: [UInt32] = []
   private var byName: [CompactBytes: UInt32] = [:]
@@ -28,7 +29,7 @@ public final class SubscriptionIndex {
   /// The distinct filters of each shard. Only a client that is behind the feeds needs them. A change removes them.
   private var lists: [[Filter]]?
 
-  init(shardCount: Int) { shards = [Shard](repeating: Shard(), count: shardCount) }
+  init(_ shardMap: ShardMap) { (self.shardMap, shards) = (shardMap, [Shard](repeating: Shard(), count: shardMap.count)) }
 
   // MARK: Looking up
 
@@ -44,7 +45,7 @@ public final class SubscriptionIndex {
   func subscriptions(in shard: ShardID) -> [(name: String, shards: [ShardID])] {
     entries.compactMap { entry in
       guard let entry, let name = entry.name else { return nil }
-      let own = ShardID.shards(of: Array(entry.filters), among: shards.count)
+      let own = shardMap.shards(of: Array(entry.filters))
       return own.contains(shard) ? (name.bytes.text, own) : nil
     }
   }
@@ -56,7 +57,7 @@ public final class SubscriptionIndex {
   func filters(in shard: ShardID) -> [Filter] {
     if let lists { return lists[shard.index] }
     var made = [[Filter]](repeating: [], count: shards.count)
-    for filter in filters.distinct { for index in filter.shardNumbers(among: shards.count) { made[index].append(filter) } }
+    for filter in filters.distinct { for shard in shardMap.shards(of: filter) { made[shard.index].append(filter) } }
     lists = made
     return made[shard.index]
   }
@@ -135,7 +136,7 @@ public final class SubscriptionIndex {
 
   private func count(_ filter: Filter, _ change: Int) {
     lists = nil
-    for index in filter.shardNumbers(among: shards.count) { shards[index].count += change }
+    for shard in shardMap.shards(of: filter) { shards[shard.index].count += change }
   }
 }
 

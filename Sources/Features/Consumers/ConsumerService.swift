@@ -23,7 +23,7 @@ public final class ConsumerService {
   init(_ edge: EdgeContext) { self.edge = edge }
 
   /// A consumer is stored in the shard that its name selects, whatever topics it reads.
-  fileprivate func shard(of name: String) -> ShardID { Bytes(name).withUnsafeBytes { ShardID(storing: $0, among: edge.settings.shardCount) } }
+  fileprivate func shard(of name: String) -> ShardID { edge.settings.shardMap.shard(storing: Bytes(name)) }
 
   /// Sends a request about the consumer with this stored name. The caller has checked that the client may use it.
   public func request(_ operation: ConsumerOperation, named name: String, _ client: Client, then: @escaping (Result<Consumer, Problem>) -> Void) {

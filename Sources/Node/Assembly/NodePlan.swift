@@ -17,7 +17,7 @@ final class NodePlan: Sendable {
   let mailboxes: [Mailbox<ReactorMessage>]
   let node: NodeID
   let cluster: ClusterID
-  let shardCount: Int
+  var shardCount: Int { edge.shardCount }
   let reactors: Int
   let seed: UInt64
   /// nil on a node that stores no shards.
@@ -43,7 +43,7 @@ final class NodePlan: Sendable {
   private let holdings: HeldShards?
 
   init(
-    configuration: NodeConfiguration, node: NodeID, cluster: ClusterID, shardCount: Int, seed: UInt64, store: BrokerStore?,
+    configuration: NodeConfiguration, node: NodeID, cluster: ClusterID, seed: UInt64, store: BrokerStore?,
     broker: BrokerSettings, edge: EdgeSettings, listeners: [[ClientListener]], log: Log, httpAddress: String, started: Instant,
     host: any Host, connections: any Connections, mailboxes: [Mailbox<ReactorMessage>], access: AccessStore?, clusterPlan: ClusterPlan,
     hasCluster: Bool, replicas: Int, holdings: HeldShards?
@@ -60,7 +60,6 @@ final class NodePlan: Sendable {
     self.configuration = configuration
     self.node = node
     self.cluster = cluster
-    self.shardCount = shardCount
     reactors = configuration.reactors
     self.seed = seed
     self.store = store

@@ -56,9 +56,9 @@ struct InitialPlacement: Sendable {
 /// The cluster that a node has found or formed while running.
 struct ClusterDescription: Sendable {
   let cluster: ClusterID
-  let shards: Int
+  let shards: ShardMap
   let replicas: Int
 
   /// Whether a broker could have been started with these numbers.
-  var isPossible: Bool { ServeOption.Bounds.shards.contains(shards) && ServeOption.Bounds.replicas.contains(replicas) }
+  var isPossible: Bool { ServeOption.Bounds.replicas.contains(replicas) }
 }

@@ -34,8 +34,8 @@ final class JoinService {
 
   /// This node, which has no cluster, has opened a link to a broker.
   func linked(to hello: NodeHello) {
-    guard let found = hello.cluster, hello.shards > 0 else { return }
-    let existing = ClusterDescription(cluster: found, shards: Int(hello.shards), replicas: Int(hello.replicas))
+    guard let found = hello.cluster, let shards = hello.shards else { return }
+    let existing = ClusterDescription(cluster: found, shards: shards, replicas: Int(hello.replicas))
     guard existing.isPossible else {
       return plan.log.warning("join", "\(hello.name) describes a cluster that cannot exist, so this node does not join it. Check its release.")
     }
@@ -92,7 +92,7 @@ final class JoinService {
     case .wait: reportWaiting("This broker will replace \(name). It first checks that no shard needs the old data of \(name).")
     case .needsOldData(let shards):
       reportWaiting(
-        "This broker has an empty data directory, and \(shards) of \(existing.shards) shards have no majority without the old data of \(name)."
+        "This broker has an empty data directory, and \(shards) of \(existing.shards.count) shards have no majority without the old data of \(name)."
           + " Start it with the old directory, or start the other brokers that are down. Until then, it does not join and changes nothing.",
         isProblem: true)
     }
@@ -104,7 +104,7 @@ final class JoinService {
     let nodes = peers.members.filter { SocketAddress($0.address) != cluster.port?.advertisedAddress }.map { member in
       NodeView(id: member.id, name: member.profile.name, isBroker: member.profile.role.ownsShards, state: member.status.isLive ? .alive : .dead)
     }
-    return ClusterHealth(shards: existing.shards, replicas: existing.replicas, nodes: nodes, reports: freshReports.flatMap(\.replicas))
+    return ClusterHealth(shards: existing.shards.count, replicas: existing.replicas, nodes: nodes, reports: freshReports.flatMap(\.replicas))
   }
 
   func received(_ message: ClusterFormationMessage, from node: NodeID) {

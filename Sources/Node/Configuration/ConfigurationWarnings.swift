@@ -117,11 +117,13 @@ struct ConfigurationWarnings {
           hint: "add a size for each shard: --retention 24h,1GiB"))
       return found
     }
-    let whole = Int(clamping: Int64(min(9e18, (Double(bytes) + ConfigurationWarnings.shardOverhead) * Double(configuration.shards))))
+    let (shards, rules) = (configuration.shardMap, configuration.shardOptions.rules ?? [])
+    let sizes = (0..<shards.count).map { shards.pool(of: ShardID($0)).flatMap { rules[$0].retention.bytes } ?? bytes }
+    let whole = Int(min(9e18, sizes.reduce(0) { $0 + Double($1) + ConfigurationWarnings.shardOverhead }))
     if let free = machine.freeBytes, whole > free {
       found.append(
         UsageError(
-          "\(configuration.shards) shards can use up to \(ByteSize.rounded(whole)), but the disk of \(folder)"
+          "\(shards.count) shards can use up to \(ByteSize.rounded(whole)), but the disk of \(folder)"
             + " has only \(ByteSize.rounded(free)) free",
           hint: "reduce --retention, or use a larger disk"))
     }
@@ -169,7 +171,10 @@ struct ConfigurationWarnings {
     if configuration.role == .edge {
       found.append(
         unused(
-          ["data", "shards", "retention", "topic-retention", "durability", "replicas", "replace-after", "bootstrap-expect", "rack"],
+          [
+            "data", "shards", "shard-by", "retention", "topic-retention", "topic-ttl", "durability", "replicas", "replace-after", "bootstrap-expect",
+            "rack",
+          ],
           "an edge stores no data"))
     }
     return found.compactMap { $0 }

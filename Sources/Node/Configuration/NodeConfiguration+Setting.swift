@@ -40,9 +40,11 @@ extension NodeConfiguration {
     case "data":
       guard !text.isEmpty else { throw UsageError("\(location) is empty", hint: "give the name of a directory") }
       dataDirectory = text
-    case "shards": (shards, areShardsExplicit) = (try OptionValue.number(text, in: ServeOption.Bounds.shards, of: location), true)
-    case "retention": retention = try NodeConfiguration.retention(text, at: location)
-    case "topic-retention": topicRetention = try NodeConfiguration.topicRetention(text, at: location)
+    case "shards", "shard-by", "topic-retention":
+      try shardOptions.set(option.name, to: text, at: location)
+      shardMap = try shardOptions.map(replacing: ShardOptions.defaultMap)
+    case "retention": retention = try Self.retention(Self.splitList(text), as: text, at: location, hint: "write an age, a size, or both: 24h,1GiB")
+    case "topic-ttl": topicTimeToLive = try NodeConfiguration.topicTimeToLive(text, at: location)
     case "unstored": unstoredTopics = try NodeConfiguration.unstoredTopics(text, at: location)
     case "max-retained": maximumRetainedBytes = try OptionValue.size(text, in: ServeOption.Bounds.retainedBytes, of: location)
     case "reactors": reactors = try OptionValue.number(text, in: ServeOption.Bounds.reactors, of: location)
@@ -148,9 +150,7 @@ extension NodeConfiguration {
   static let minimumRetentionAge = TimeSpan.seconds(1)
   static let minimumRetentionBytes = 1 << 20
 
-  private static func retention(_ text: String, at location: String) throws(UsageError) -> Retention {
-    let hint = "write an age, a size, or both: 24h,1GiB"
-    let parts = splitList(text)
+  static func retention(_ parts: [String], as text: String, at location: String, hint: String) throws(UsageError) -> Retention {
     var retention = Retention(age: nil, bytes: nil)
     guard !parts.isEmpty, parts.count <= 2 else { throw UsageError("\(location) cannot be '\(text)'", hint: hint) }
     for part in parts {
@@ -166,27 +166,22 @@ extension NodeConfiguration {
     return retention
   }
 
-  /// The limits of `--topic-retention`. Each publish compares its topic with all filters. Messages store their time to live as 32 bits.
-  static let maximumTopicRetentions = 64
-  static let longestTopicRetention = TimeSpan.seconds(49 * 86_400)
+  /// The limits of `--topic-ttl`. Each publish compares its topic with all filters. Messages store their time to live as 32 bits.
+  static let maximumTopicTimesToLive = 64
+  static let longestTopicTimeToLive = TimeSpan.seconds(49 * 86_400)
 
-  private static func topicRetention(_ text: String, at location: String) throws(UsageError) -> [TopicRetention] {
+  private static func topicTimeToLive(_ text: String, at location: String) throws(UsageError) -> [TopicTimeToLive] {
     let hint = "write a topic filter and an age: runs/#=1h"
     let parts = splitList(text)
-    guard !parts.isEmpty, parts.count <= maximumTopicRetentions else {
-      throw UsageError("\(location) cannot be '\(text)'", hint: "write 1 to \(maximumTopicRetentions) topic filters with an age: runs/#=1h,chat/#=7d")
+    guard !parts.isEmpty, parts.count <= maximumTopicTimesToLive else {
+      throw UsageError(
+        "\(location) cannot be '\(text)'", hint: "write 1 to \(maximumTopicTimesToLive) topic filters with an age: runs/#=1h,chat/#=7d")
     }
-    var rules: [TopicRetention] = []
+    var rules: [TopicTimeToLive] = []
     for part in parts {
-      guard let equals = part.lastIndex(of: "=") else {
-        throw UsageError("\(location): '\(part)' has no age", hint: hint)
-      }
-      let filter: Filter
-      do throws(TopicError) { filter = try Filter(String(part[..<equals])) } catch {
-        throw UsageError("\(location): '\(part[..<equals])' is not a topic filter: \(error)", hint: hint)
-      }
-      let age = try OptionValue.duration(String(part[part.index(after: equals)...]), in: minimumRetentionAge...longestTopicRetention, of: location)
-      rules.append(TopicRetention(filter, milliseconds: UInt32(age.milliseconds)))
+      let (filter, value) = try OptionValue.rule(part, of: location, hint: hint)
+      let age = try OptionValue.duration(value, in: minimumRetentionAge...longestTopicTimeToLive, of: location)
+      rules.append(TopicTimeToLive(filter, milliseconds: UInt32(age.milliseconds)))
     }
     return rules
   }
@@ -200,9 +195,7 @@ extension NodeConfiguration {
     guard !parts.isEmpty, parts.count <= maximumUnstoredFilters else { throw UsageError("\(location) cannot be '\(text)'", hint: hint) }
     return try parts.map { part throws(UsageError) in
       guard part.utf8.first != UInt8(ascii: "$") else { throw UsageError("\(location): '\(part)' is reserved for the system", hint: hint) }
-      do throws(TopicError) { return try Filter(part) } catch {
-        throw UsageError("\(location): '\(part)' is not a topic filter: \(error)", hint: hint)
-      }
+      return try OptionValue.filter(part, of: location, hint: hint)
     }
   }
 
@@ -214,7 +207,7 @@ extension NodeConfiguration {
     }
   }
 
-  private static func splitList(_ text: String) -> [String] {
+  static func splitList(_ text: String) -> [String] {
     text.split(separator: ",").map { part in
       var word = part[...]
       while word.first == " " { word.removeFirst() }

@@ -65,10 +65,11 @@ public struct NodeConfiguration: Sendable {
   public var clusterAuthorityFile: String?
   public var advertise: Endpoint?
   public var dataDirectory = "./tidings-data"
-  public var shards = 16
-  public var areShardsExplicit = false
+  var shardOptions = ShardOptions()
+  /// The shards of a new cluster.
+  var shardMap = ShardOptions.defaultMap
   public var retention = Retention(age: .seconds(24 * 3600), bytes: 1 << 30)
-  var topicRetention: [TopicRetention] = []
+  var topicTimeToLive: [TopicTimeToLive] = []
   var unstoredTopics: [Filter] = []
   var maximumRetainedBytes = ReplicaSettings.largestRetainedBytes
   public var reactors: Int

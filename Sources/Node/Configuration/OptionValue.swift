@@ -61,4 +61,18 @@ enum OptionValue {
       throw UsageError("\(name): \(error)")
     }
   }
+
+  static func filter(_ text: String, of name: String, hint: String) throws(UsageError) -> Filter {
+    do throws(TopicError) {
+      return try Filter(text)
+    } catch {
+      throw UsageError("\(name): '\(text)' is not a topic filter: \(error)", hint: hint)
+    }
+  }
+
+  /// Parses `FILTER=VALUE`.
+  static func rule(_ text: String, of name: String, hint: String) throws(UsageError) -> (filter: Filter, value: String) {
+    guard let equals = text.lastIndex(of: "="), text.last != "=" else { throw UsageError("\(name): '\(text)' has no age", hint: hint) }
+    return (try filter(String(text[..<equals]), of: name, hint: hint), String(text[text.index(after: equals)...]))
+  }
 }

@@ -89,9 +89,15 @@ public enum ServeOption {
       "shards", "COUNT", .number(Bounds.shards), default: "16",
       "number of shards; fixed when the data directory or the cluster is created"),
     Option(
+      "shard-by", "PREFIX,…", .list, default: "none",
+      "leading levels that choose the shard: with users/+, all of users/ann/# has one shard and one order; fixed like --shards"),
+    Option(
       "retention", "AGE,SIZE", .list, default: "24h,1GiB", "maximum age and size of the messages in each shard; you can leave out either"),
     Option(
-      "topic-retention", "FILTER=AGE,…", .list, default: "none",
+      "topic-retention", "FILTER=LIMITS,…", .list, default: "none",
+      "topics with shards and limits of their own: chat/#=365d:10GiB:100MiB/user; the same on all brokers; the filters are fixed like --shards"),
+    Option(
+      "topic-ttl", "FILTER=AGE,…", .list, default: "none",
       "deliver messages on these topics only for this time; the first filter that matches decides; the same on all brokers"),
     Option(
       "unstored", "FILTER,…", .list, default: "none",

@@ -42,14 +42,14 @@ extension Restoration {
       let streams = source.state.tables[StreamTable.self].snapshot()
       for index in 0..<streams.count { copy(streams.item(index), from: source) }
       source.state.forEachStart { topic, start in
-        let target = Topic.shard(of: topic, among: targets.count)
+        let target = newShards.shard(of: topic)
         let moved = keepsPositions ? start : offset(after: start, of: source, in: target)
         targets[target.index].add(start: moved, of: topic)
       }
     }
   }
 
-  private func shard(storing name: Bytes) -> Int { name.withUnsafeBytes { ShardID(storing: $0, among: targets.count).index } }
+  private func shard(storing name: Bytes) -> Int { newShards.shard(storing: name).index }
 
   private func copyList<Element: ListedRow>(of type: Element.Type) {
     let shard = ListLimits.shard.index
@@ -69,17 +69,18 @@ extension Restoration {
     old < source.start ? base : map.offset(after: Position(source.id, old), in: target)
   }
 
-  /// With another number of shards: the latest positions after which the filters find every message that followed the `old` offsets.
+  /// With other shards: the latest positions after which the filters find every message that followed the `old` offsets.
   private func positions(of filters: [Filter], after old: (ShardID) -> Offset?) -> [Position] {
     var (divisor, rest) = (sources.count, targets.count)
     while rest > 0 { (divisor, rest) = (rest, divisor % rest) }
+    if oldShards.prefixes != newShards.prefixes || !oldShards.pools.isEmpty || !newShards.pools.isEmpty { divisor = 1 }
     var offsets: [ShardID: Offset] = [:]
     for filter in filters {
-      let shards = filter.shard(among: targets.count).map { [$0] } ?? targets.indices.map { ShardID($0) }
+      let shards = newShards.shards(of: filter)
       for shard in shards where offsets[shard] == nil { offsets[shard] = ends[shard.index] }
-      for source in filter.shard(among: sources.count).map({ [sources[$0.index]] }) ?? sources {
+      for source in oldShards.shards(of: filter).map({ sources[$0.index] }) {
         guard let cursor = old(source.id), source.hasMessages(matching: filter, after: cursor) else { continue }
-        // A shard is the remainder of a hash, so topics move only between shards that agree modulo the common divisor of both counts.
+        // Where a shard is the remainder of the same hash, topics move only between shards that agree modulo the common divisor of both counts.
         for shard in shards where shard.index % divisor == source.id.index % divisor {
           offsets[shard] = min(offsets[shard] ?? ends[shard.index], offset(after: cursor, of: source, in: shard))
         }
@@ -116,7 +117,7 @@ extension Restoration {
 
   private func copy(_ old: StoredStream, from source: ShardBackup) {
     var item = old
-    let target = old.topic.withUnsafeBytes { Topic.shard(of: $0, among: targets.count) }
+    let target = newShards.shard(of: old.topic)
     if !keepsPositions {
       if let newest = old.stream.newestBeforeClose, newest > .zero {
         item.stream.newestBeforeClose = map.position(of: Position(source.id, newest))?.offset ?? starts[target.index]

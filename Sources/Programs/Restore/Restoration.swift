@@ -12,6 +12,9 @@ public final class Restoration {
   private static let bufferBytes = (all: 64 << 20, each: 4 << 20)
 
   let sources: [ShardBackup]
+  let oldShards: ShardMap
+  let newShards: ShardMap
+  let keepsPositions: Bool
   let cluster: ClusterID
   var targets: [RestoredState]
   /// The last offset that each new shard has used.
@@ -19,23 +22,22 @@ public final class Restoration {
   /// Each new log begins after this offset.
   private(set) var starts: [Offset] = []
   var map = OffsetMap()
-  /// With another number of shards: an offset above all old ones, and before everything new. A cursor there gets a gap.
+  /// With other shards: an offset above all old ones, and before everything new. A cursor there gets a gap.
   let base: Offset
 
   /// `sources` are all shards of the backup, in order.
-  public init(_ sources: [ShardBackup], shardCount: Int, cluster: ClusterID) {
+  public init(_ sources: [ShardBackup], from oldShards: ShardMap, to newShards: ShardMap, cluster: ClusterID) {
+    (self.oldShards, self.newShards, keepsPositions) = (oldShards, newShards, oldShards == newShards)
     self.sources = sources
     self.cluster = cluster
     base = (sources.map(\.state.applied).max() ?? .zero).next
     var empty = RestoredState(tables: .restorable)
     // Lower numbers are in the keys of published wills.
     _ = empty.add(.newestWill(sources.map { $0.state.tables[SessionTable.self].newestWill }.max() ?? 0), to: SessionTable.self)
-    targets = Array(repeating: empty, count: shardCount)
+    targets = Array(repeating: empty, count: newShards.count)
     // The inherited messages of a fork are counted from its start, and must not reach into the log if that start has expired.
-    ends = shardCount == sources.count ? sources.map(\.start) : Array(repeating: base.advanced(by: TopicChange.maximumRecords), count: shardCount)
+    ends = keepsPositions ? sources.map(\.start) : Array(repeating: base.advanced(by: TopicChange.maximumRecords), count: newShards.count)
   }
-
-  var keepsPositions: Bool { targets.count == sources.count }
 
   /// Writes the shards to empty disks, one for each, and returns the number of messages.
   public func write<Storage: Disk>(to disks: [Storage], of node: NodeID) throws -> UInt64 {
@@ -67,7 +69,7 @@ public final class Restoration {
   }
 
   private func shard(of topic: UnsafeRawBufferPointer, in source: ShardBackup) -> Int {
-    keepsPositions ? source.id.index : Topic.shard(of: topic, among: targets.count).index
+    keepsPositions ? source.id.index : newShards.shard(of: topic).index
   }
 
   private func forEachTopic(_ body: (UnsafeRawBufferPointer, Int, ShardBackup) -> Void) {
@@ -135,7 +137,7 @@ public final class Restoration {
       copy.append(old.encoded)
       copy.withUnsafeMutableBytes { stamp.stamp($0.baseAddress.unsafelyUnwrapped) }
       let new = RecordView(trusting: copy.readPointer)
-      targets[target].add(new, isCurrentValue: source.isCurrentValue(old))
+      targets[target].add(new, isCurrentValue: source.isCurrentValue(old), countsOwner: target >= newShards.generalCount)
       try logs[target].add(new)
       if let record = try source.next() { queue.add(NextMessage(record: record, source: next.source)) }
     }

@@ -78,15 +78,15 @@ enum PresenceQuery {
     var parameters = PresenceParameters()
     try request.parameters { parameters.apply($0, $1) }
     if let problem = parameters.problem { throw problem }
-    let (client, shardCount) = (request.client, request.edge.settings.shardCount)
+    let (client, shardMap) = (request.client, request.edge.settings.shardMap)
     for filter in parameters.filters where !client.allows(.subscribe, filter.bytes) {
       throw client.accessProblem("You may not subscribe to '\(filter)' or see its members.", topic: filter.bytes)
     }
-    let shards = ShardID.shards(of: parameters.filters, among: shardCount)
+    let shards = shardMap.shards(of: parameters.filters)
     var (all, remaining) = (PresenceList(topics: [], count: 0), shards.count)
     for shard in shards {
       let query = PresenceListRequest(
-        filters: parameters.filters.matching(shard, among: shardCount), limit: parameters.limit, after: parameters.after,
+        filters: shardMap.filters(parameters.filters, in: shard), limit: parameters.limit, after: parameters.after,
         wantsCountOnly: parameters.wantsCountOnly)
       client.ask(shard, .presence(.query(query))) { (result: Result<PresenceReply.Answer, ShardError>) in
         switch result {

@@ -97,14 +97,14 @@ final class TopicReads {
     if let problem = parameters.resolveStart(lastEventID: nil, now: request.edge.wallTime) ?? request.client.refusal(of: parameters.filters) {
       throw problem
     }
-    let (cluster, shardCount) = (request.edge.settings.cluster, request.edge.settings.shardCount)
-    let shards = ShardID.shards(of: parameters.filters, among: shardCount)
+    let (cluster, shardMap) = (request.edge.settings.cluster, request.edge.settings.shardMap)
+    let shards = shardMap.shards(of: parameters.filters)
     var start = shards.first.map { Position($0, .zero) }
     if case .cursor(let cursor) = parameters.start { start = cursor.cluster == cluster ? cursor.positions.first : nil }
     guard let start, let index = shards.firstIndex(of: start.shard) else {
       throw Problem(.badRequest, "Add topic=FILTER, and as the cursor only the one from the previous response for these filters.")
     }
-    read(parameters.filters.matching(start.shard, among: shardCount), .topics(after: start.offset), from: start.shard, request) { page in
+    read(shardMap.filters(parameters.filters, in: start.shard), .topics(after: start.offset), from: start.shard, request) { page in
       let next = page.upTo < page.committed ? Position(start.shard, page.upTo) : shards.dropFirst(index + 1).first.map { Position($0, .zero) }
       request.respond(json: { json in
         json.array("topics") { json in
@@ -123,9 +123,10 @@ final class TopicReads {
     var parameters = ReadParameters()
     try request.parameters { parameters.apply($0, $1) }
     guard parameters.presence.isEmpty else { throw Problem(.badRequest, ReadParameters.presenceElsewhere) }
-    guard parameters.filters.count == 1, let filter = parameters.filters.first, let shard = filter.shard(among: edge.settings.shardCount),
+    guard parameters.filters.count == 1, let filter = parameters.filters.first,
       !filter.hasWildcard
     else { throw Problem(.badRequest, "History requires exactly one topic=TOPIC without wildcards.") }
+    let shard = edge.shard(of: filter.bytes)
     if let before = parameters.before, before.cluster != edge.settings.cluster {
       throw Problem(.badRequest, "before is a cursor of another cluster. Omit it to start at the newest message.")
     }

@@ -35,7 +35,7 @@ enum Backup {
         var content = Bytes(joining: read.pieces)
         if position != nil { content = content.slice(min(RecordLayout.headerSize, content.count)..<content.count) }
         let page = BackupPage(
-          cluster: settings.cluster, shardCount: settings.shardCount, release: settings.version,
+          cluster: settings.cluster, shardMap: settings.shardMap, release: settings.version,
           start: read.gap?.reason == .expired ? read.gap?.to ?? .zero : .zero, end: read.upTo, hasMore: read.hasMoreValues, content: content)
         var body = ByteBuffer()
         page.encode(into: &body)

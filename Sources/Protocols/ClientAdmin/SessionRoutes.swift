@@ -76,7 +76,7 @@ enum SessionRoutes {
     let name = owner.qualify(try request.name())
     let notFound = Problem(.notFound, "No session is stored under this client identifier and 'owner'. /v1/sessions lists them.")
     guard name.count <= SessionChange.maximumClientLength else { throw notFound }
-    let shard = name.withUnsafeBytes { ShardID(storing: $0, among: request.edge.settings.shardCount) }
+    let shard = request.edge.settings.shardMap.shard(storing: name)
     request.client.ask(shard, .sessionQuery(.find(name))) { (result: Result<SessionAnswer, ShardError>) in
       if case .failure(let error) = result { return request.respond(Problem(error)) }
       guard case .success(.found(let sessions, _)) = result, let session = sessions.first else { return request.respond(notFound) }

@@ -92,7 +92,7 @@ extension MQTTSession {
     while let record = pending.backlog.next {
       let isSent = record.withUnsafeBytes { bytes in
         let view = RecordView(trusting: bytes.baseAddress.unsafelyUnwrapped)
-        return deliverNow(view, Topic.shard(of: view.topic, among: edge.settings.shardCount), isCurrent: true, client)
+        return deliverNow(view, edge.settings.shardMap.shard(of: view.topic), isCurrent: true, client)
       }
       guard isSent, client.isMQTT else { return false }
       pending.backlog.removeFirst()

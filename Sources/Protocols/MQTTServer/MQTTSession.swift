@@ -196,11 +196,11 @@ struct MQTTBacklog {
   var next: Bytes? { isEmpty ? nil : records[first] }
 
   /// The tokens that identify the values in the stored session.
-  func tokens(among shards: Int) -> [UInt64] {
+  func tokens(among shards: ShardMap) -> [UInt64] {
     records[first...].map { record in
       record.withUnsafeBytes { bytes in
         let view = RecordView(trusting: bytes.baseAddress.unsafelyUnwrapped)
-        return MQTTDeliveryToken.make(Topic.shard(of: view.topic, among: shards), view.offset, isCurrent: true)
+        return MQTTDeliveryToken.make(shards.shard(of: view.topic), view.offset, isCurrent: true)
       }
     }
   }

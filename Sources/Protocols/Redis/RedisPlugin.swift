@@ -70,7 +70,7 @@ final class RedisService {
   let transport: Transport
   let clientIDs: RedisClientIDs
   let maximumMessage: Int
-  let shardCount: Int
+  let shardMap: ShardMap
   let hasUnstoredTopics: Bool
   var matching = MatchingSteps()
   private let streams: [(encoder: RedisMessageEncoder, format: EventFormat)]
@@ -80,7 +80,7 @@ final class RedisService {
     edge = registry.edge
     counts = registry.service()
     (self.transport, self.clientIDs) = (transport, clientIDs)
-    (maximumMessage, shardCount) = (registry.edge.settings.maximumMessage, registry.edge.settings.shardCount)
+    (maximumMessage, shardMap) = (registry.edge.settings.maximumMessage, registry.edge.settings.shardMap)
     hasUnstoredTopics = !registry.edge.settings.unstoredTopics.isEmpty
     streams = [RedisMessageEncoder(.two), RedisMessageEncoder(.three)].map { ($0, registry.addFormat($0, of: transport)) }
   }

@@ -52,7 +52,7 @@ extension RedisSession: CountReceiver {
 
   @inline(__always) private func publish(_ payload: UnsafeRawBufferPointer, to topic: UnsafeRawBufferPointer, _ client: Client) -> Bool {
     // A shard keeps the order of its messages. Another shard could push the next one sooner, or while the first one elects a leader.
-    let shard = Topic.shard(of: topic, among: redis.shardCount)
+    let shard = redis.shardMap.shard(of: topic)
     // An unstored message does not wait for the log, so it too could overtake.
     let isStored = !(redis.hasUnstoredTopics && redis.edge.settings.isUnstored(topic))
     if publishes.shard != shard || publishes.areStored != isStored, publishes.canBeOvertaken {

@@ -161,6 +161,7 @@ extension ShardError {
     case .topicClosed: "topic-closed"
     case .diskFull: "disk-full"
     case .retainedFull: "retained-full"
+    case .ownerFull: "user-full"
     case .journalFailed, .notLeader, .electing, .noQuorum, .unknownOutcome, .retryTooLate: "unavailable"
     case .damaged: "damaged"
     case .invalid: "bad-request"

@@ -111,7 +111,7 @@ extension Request {
     }
     // It is stored as it is, so that the receiver is told if messages after it are gone.
     guard cursor.cluster == settings.cluster else { throw Problem(.conflict, "This cursor belongs to another cluster. Nothing was changed.") }
-    let positions = ShardID.shards(of: filters, among: settings.shardCount).map { Position($0, cursor[$0]) }
+    let positions = settings.shardMap.shards(of: filters).map { Position($0, cursor[$0]) }
     then(WebhookProgress(cursor: Cursor(cluster: settings.cluster, positions: positions)))
   }
 

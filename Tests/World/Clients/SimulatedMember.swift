@@ -89,7 +89,7 @@ extension SimulatedCluster {
   }
 
   func presenceRecoveryProblem() -> String? {
-    guard !isStoppedByDamage(Bytes(SimulatedMember.topic).withUnsafeBytes { Topic.shard(of: $0, among: plan.shards) }.index) else { return nil }
+    guard !isStoppedByDamage(plan.shardMap.shard(of: Bytes(SimulatedMember.topic)).index) else { return nil }
     let expected = Set(members.filter { !$0.isRemoved }.map(\.name))
     for member in members where !member.isRemoved && member.present != expected {
       return "member \(member.index) knows that \(member.present?.sorted() ?? []) are present instead of \(expected.sorted())"

@@ -153,7 +153,7 @@ public final class Inspector {
 
   fileprivate func measure(_ consumer: Consumer, then: @escaping (Lag?) -> Void) {
     lag(of: consumer.filters, after: consumer.cursor) { [self] lag in
-      let shard = Bytes(consumer.name).withUnsafeBytes { ShardID(storing: $0, among: edge.settings.shardCount) }
+      let shard = edge.settings.shardMap.shard(storing: Bytes(consumer.name))
       // If the report is lost, the next round repeats it.
       if let lag { ask(shard, .report(consumer: consumer.name, lag)) { _ in } }
       then(lag)
@@ -192,7 +192,7 @@ public final class Inspector {
 
   private var allShards: [ShardID] { (0..<edge.settings.shardCount).map { ShardID($0) } }
 
-  private func shards(of filters: [Filter]) -> [ShardID] { ShardID.shards(of: filters, among: edge.settings.shardCount) }
+  private func shards(of filters: [Filter]) -> [ShardID] { edge.settings.shardMap.shards(of: filters) }
 
   /// The answer is nil if the shard has refused the request, or has not answered in time.
   private func ask(_ shard: ShardID, _ request: InspectionRequest, then: @escaping (InspectionAnswer?) -> Void) {

@@ -64,15 +64,18 @@ final class PresenceRegistry {
   /// Connections that must receive a full list.
   var connectionsToUpdate: [SlotKey] = []
 
-  init(shards: Int, source: UInt64) {
+  private let shardMap: ShardMap
+
+  init(shards: ShardMap, source: UInt64) {
+    shardMap = shards
     self.source = source
-    shardStates = [ShardPresence?](repeating: nil, count: shards)
+    shardStates = [ShardPresence?](repeating: nil, count: shards.count)
   }
 
   var hasRequests: Bool { !shardsToUpdate.isEmpty }
   var isActive: Bool { !lingeringUntil.isEmpty || !connectionsToUpdate.isEmpty || shardStates.contains { $0?.announcer.isActive == true } }
 
-  private func shard(of topic: Topic) -> Int { topic.bytes.withUnsafeBytes { Topic.shard(of: $0, among: shardStates.count) }.index }
+  private func shard(of topic: Topic) -> Int { shardMap.shard(of: topic.bytes).index }
 
   /// Updates the presence of a topic's shard, which is created if necessary.
   @discardableResult func update<Result>(_ topic: Topic, _ body: (inout ShardPresence) -> Result) -> Result {

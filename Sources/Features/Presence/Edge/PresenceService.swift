@@ -33,7 +33,7 @@ public final class PresenceService: ClientAttachment {
   init(_ edge: EdgeContext) {
     self.edge = edge
     // No other event loop of any edge has this source, or has had it.
-    registry = PresenceRegistry(shards: edge.settings.shardCount, source: edge.randomNumber())
+    registry = PresenceRegistry(shards: edge.settings.shardMap, source: edge.randomNumber())
   }
 
   /// Sends the changes of this turn to the shards.

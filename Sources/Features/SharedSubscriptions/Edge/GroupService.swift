@@ -93,7 +93,7 @@ public final class GroupService {
     scheduled.append(group)
   }
 
-  func shards(of name: GroupName) -> [ShardID] { ShardID.shards(of: [name.filter], among: edge.settings.shardCount) }
+  func shards(of name: GroupName) -> [ShardID] { edge.settings.shardMap.shards(of: [name.filter]) }
 
   private func group(_ name: GroupName) -> SharedGroup {
     if let group = byName[name] { return group }

@@ -161,7 +161,7 @@ public final class SubscriberCountService {
   private func ask(
     _ topic: UnsafeRawBufferPointer, withPatterns: Bool, awaitsCommit: Bool = false, number: UInt32, _ receiver: any CountReceiver, _ client: SlotKey
   ) {
-    let shard = state(of: Topic.shard(of: topic, among: edge.settings.shardCount))
+    let shard = state(of: edge.settings.shardMap.shard(of: topic))
     let last = shard.lastQuestion
     let isRepeated =
       shard.questionCount > 0 && last.withPatterns == withPatterns

@@ -53,7 +53,7 @@ private final class BackupWriter {
   private let client: HTTPClient
   private let store: any BackupStore
   private let timeout: TimeSpan
-  private var cluster: (id: ClusterID, shardCount: Int, release: String)?
+  private var cluster: (id: ClusterID, shardMap: ShardMap, release: String)?
   private var pending: [Bytes] = []
   private var pendingBytes = 0
   private var written: [String] = []
@@ -68,13 +68,13 @@ private final class BackupWriter {
     var manifest = BackupManifest(release: "", time: WallTime(milliseconds: Int64(Glibc.time(nil)) * 1000).timestamp)
     var ends: [Offset] = []
     // All states come first, so that they are close in time. Each decides where the messages of its shard end.
-    while manifest.shards.count < cluster?.shardCount ?? 1 {
+    while manifest.shards.count < cluster?.shardMap.count ?? 1 {
       let (shard, end) = try retrying(for: timeout) { try copyState(of: manifest.shards.count) }
       manifest.shards.append(shard)
       ends.append(end)
     }
     for index in ends.indices { try copyMessages(of: index, upTo: ends[index], &manifest.shards[index]) }
-    manifest.release = cluster?.release ?? ""
+    if let cluster { (manifest.release, manifest.shardMap) = (cluster.release, cluster.shardMap) }
     let encoded = manifest.encoded
     // If the answer is lost, the manifest may exist. It is then removed first, so that it never names a missing part.
     written.append(BackupManifest.name)
@@ -130,7 +130,7 @@ private final class BackupWriter {
     guard response.contentType == "application/octet-stream", let page = BackupPage(decoding: response.body), !page.release.isEmpty,
       !page.release.contains(where: \.isWhitespace)
     else { throw ClientError.malformedResponse("it is not a page of a backup") }
-    if cluster == nil { cluster = (page.cluster, page.shardCount, page.release) }
+    if cluster == nil { cluster = (page.cluster, page.shardMap, page.release) }
     guard cluster?.id == page.cluster else { throw BackupError("nodes of two clusters answer at \(client.server)") }
     return page
   }
@@ -138,7 +138,7 @@ private final class BackupWriter {
   private func add(_ content: Bytes, isLast: Bool, to parts: inout [BackupManifest.Part], _ kind: String) throws(BackupError) {
     pending.append(content)
     pendingBytes += content.count
-    let limit = min(BackupWriter.partBytes.each, BackupWriter.partBytes.ofAllShards / (cluster?.shardCount ?? 1))
+    let limit = min(BackupWriter.partBytes.each, BackupWriter.partBytes.ofAllShards / (cluster?.shardMap.count ?? 1))
     guard isLast || pendingBytes >= limit else { return }
     let joined = Bytes(joining: pending)
     (pending, pendingBytes) = ([], 0)

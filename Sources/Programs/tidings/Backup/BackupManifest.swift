@@ -14,6 +14,7 @@ struct BackupError: Error, CustomStringConvertible {
 /// tidings backup 1
 /// release 0.2.0
 /// time 2026-01-31T12:00:00.000Z
+/// shards 16                the `ShardMap`
 /// shard START              one for each shard, in order; retention had deleted the messages up to START
 /// state NAME SHA-256       the parts of its snapshot
 /// messages NAME SHA-256    the parts of its records
@@ -37,6 +38,7 @@ struct BackupManifest {
   /// The release of the node from which the backup was taken.
   var release: String
   var time: String
+  var shardMap = ShardMap.blank
   var shards: [Shard] = []
 
   static func checksum(of bytes: Bytes) -> String {
@@ -47,7 +49,7 @@ struct BackupManifest {
   }
 
   var encoded: Bytes {
-    var text = "tidings backup \(BackupManifest.format)\nrelease \(release)\ntime \(time)\n"
+    var text = "tidings backup \(BackupManifest.format)\nrelease \(release)\ntime \(time)\nshards \(shardMap.text)\n"
     for shard in shards {
       text += "shard \(shard.start)\n"
       for part in shard.state { text += "state \(part.name) \(part.checksum)\n" }
@@ -61,14 +63,15 @@ extension BackupManifest {
   /// Refuses the backup of a release after `ownRelease`, whose messages and state can mean more than this one knows.
   init(decoding bytes: Bytes, ownRelease: String) throws(BackupError) {
     let damaged = BackupError("the file '\(BackupManifest.name)' is damaged; use another backup")
-    let lines = bytes.text.split(separator: "\n").map { $0.split(separator: " ").map(String.init) }
+    let lines = bytes.text.split(separator: "\n").map { $0.split(separator: " ", omittingEmptySubsequences: false).map(String.init) }
     guard lines.count > 4, lines[0].count == 3, lines[1].count == 2, lines[2].count == 2, let format = Int(lines[0][2]) else { throw damaged }
     self.init(release: lines[1][1], time: lines[2][1])
     func numbers(_ release: String) -> [Int] { release.split(separator: ".").map { Int($0.prefix(while: \.isNumber)) ?? 0 } }
     guard format <= BackupManifest.format, !numbers(ownRelease).lexicographicallyPrecedes(numbers(release)) else {
       throw BackupError("the backup is from a newer release, \(release.prefix(40)), and this is \(ownRelease); restore it with that release")
     }
-    for words in lines[3..<lines.count - 1] {
+    do throws(TopicError) { shardMap = try ShardMap(text: lines[3].dropFirst().joined(separator: " ")) } catch { throw damaged }
+    for words in lines[4..<lines.count - 1] {
       if words.count == 2, words[0] == "shard", let start = UInt64(words[1]) {
         shards.append(Shard(start: Offset(start)))
         continue
@@ -79,6 +82,6 @@ extension BackupManifest {
       if words[0] == "state" { shards[shards.count - 1].state.append(part) } else { shards[shards.count - 1].messages.append(part) }
     }
     // This compares the checksum, and everything that was not read.
-    guard (1...Cursor.maximumPositions).contains(shards.count), encoded == bytes else { throw damaged }
+    guard shards.count == shardMap.count, encoded == bytes else { throw damaged }
   }
 }

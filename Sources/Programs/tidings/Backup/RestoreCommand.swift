@@ -19,6 +19,9 @@ enum RestoreCommand {
     options: [
       OptionDescription("data", "DIR", "the data directory to create; it must be empty or new"),
       OptionDescription("shards", "COUNT", default: "as in the backup", "the number of shards of the new cluster"),
+      OptionDescription("shard-by", "PREFIX,…", default: "as in the backup", "as for 'tidings serve', or 'none'"),
+      OptionDescription(
+        "topic-retention", "FILTER=LIMITS,…", default: "as in the backup", "as for 'tidings serve', or 'none'; start the brokers with the same"),
       Output.option,
     ] + BackupOptions.options, operands: 0...1,
     notes: [
@@ -29,10 +32,10 @@ enum RestoreCommand {
 
   static func run(_ arguments: Arguments) throws -> Int32 {
     guard let path = arguments.text("data"), !path.isEmpty else { throw UsageError("--data is missing", hint: "add --data DIR") }
-    let shardCount = try arguments.number("shards", in: 1...Cursor.maximumPositions)
+    let options = try ShardOptions(arguments)
     let store = try BackupOptions.store(arguments)
     do {
-      let (messages, shards, time) = try restore(from: store, named: arguments.operands[0], to: path, shardCount: shardCount)
+      let (messages, shards, time) = try restore(from: store, named: arguments.operands[0], to: path, options)
       return Output.result("\(path): \(messages) messages in \(shards) shards as of \(time)\n", arguments) {
         $0.member("messages", Int(clamping: messages))
         $0.member("shards", shards)
@@ -44,7 +47,7 @@ enum RestoreCommand {
     }
   }
 
-  private static func restore(from store: any BackupStore, named place: String, to path: String, shardCount: Int?) throws -> (
+  private static func restore(from store: any BackupStore, named place: String, to path: String, _ options: ShardOptions) throws -> (
     messages: UInt64, shards: Int, time: String
   ) {
     let content = try Folder.list(path)
@@ -56,8 +59,9 @@ enum RestoreCommand {
       throw BackupError("\(place) has no file '\(BackupManifest.name)', so it is no backup, or one that was not completed")
     }
     let manifest = try BackupManifest(decoding: encoded, ownRelease: Command.version)
+    let shardMap = try options.map(replacing: manifest.shardMap)
     let identity = NodeIdentity(
-      node: NodeID(UInt64.random(in: 1...UInt64.max)), cluster: ClusterID(UInt64.random(in: 1..<1 << 48)), shards: shardCount ?? manifest.shards.count
+      node: NodeID(UInt64.random(in: 1...UInt64.max)), cluster: ClusterID(UInt64.random(in: 1..<1 << 48)), shards: shardMap
     )
 
     let unfinished = "\(path)/\(unfinishedName)"
@@ -65,7 +69,9 @@ enum RestoreCommand {
     guard mkdir(unfinished, 0o700) == 0 else { throw Folder.failure(unfinished, "created") }
     let messages: UInt64
     do {
-      messages = try build(identity, in: unfinished, from: try shards(of: manifest, in: store))
+      let restoration = Restoration(
+        try shards(of: manifest, in: store), from: manifest.shardMap, to: shardMap, cluster: identity.cluster ?? ClusterID(0))
+      messages = try build(identity, in: unfinished, with: restoration)
     } catch {
       try Folder.remove(unfinished)
       if content == nil { rmdir(path) }
@@ -76,7 +82,7 @@ enum RestoreCommand {
       try Folder.sync(path)
     }
     try Folder.remove(unfinished)
-    return (messages, identity.shards, manifest.time)
+    return (messages, shardMap.count, manifest.time)
   }
 
   private static func shards(of manifest: BackupManifest, in store: any BackupStore) throws -> [ShardBackup] {
@@ -94,11 +100,10 @@ enum RestoreCommand {
   }
 
   /// Creates the directory of a standalone node, which can also be the first broker of a cluster. Returns the number of messages.
-  private static func build(_ identity: NodeIdentity, in path: String, from shards: [ShardBackup]) throws -> UInt64 {
+  private static func build(_ identity: NodeIdentity, in path: String, with restoration: Restoration) throws -> UInt64 {
     _ = try SystemResources.raiseDescriptorLimit()
     let directory = try DataDirectory(path: path, in: LinuxFiles(), fresh: identity, holder: "tidings restore")
-    let disks = try (0..<identity.shards).map { JournalDisk(directory: try directory.shard(ShardID($0))) }
-    let restoration = Restoration(shards, shardCount: identity.shards, cluster: identity.cluster ?? ClusterID(0))
+    let disks = try (0..<identity.shards.count).map { JournalDisk(directory: try directory.shard(ShardID($0))) }
     let messages = try restoration.write(to: disks, of: identity.node)
     try directory.write(.shardsCreated, DataDirectory.ShardOrigin.standalone.rawValue)
     return messages

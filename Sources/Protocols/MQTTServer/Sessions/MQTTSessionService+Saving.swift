@@ -184,7 +184,7 @@ extension MQTTSessionService {
 extension ShardError {
   fileprivate var isRefusedByTopic: Bool {
     switch self {
-    case .topicClosed, .retainedFull: true
+    case .topicClosed, .retainedFull, .ownerFull: true
     default: false
     }
   }
@@ -234,7 +234,7 @@ extension MQTTSessionService {
   func fill(_ session: MQTTSession, _ save: inout SessionSave, _ client: Client, _ persistence: MQTTSessionPersistence) {
     persistence.fill(
       &save, of: session.channel, subscriptions: { session.savedSubscriptions },
-      backlog: session.pending.backlog.tokens(among: edge.settings.shardCount)
+      backlog: session.pending.backlog.tokens(among: edge.settings.shardMap)
     ) {
       persistence.savedCursors(client.subscriptions.currentCursors, of: session)
     }

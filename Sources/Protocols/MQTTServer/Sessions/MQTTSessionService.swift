@@ -30,10 +30,6 @@ final class MQTTSessionService {
 
   // MARK: Opening
 
-  func shard(ofClient identifier: UnsafeRawBufferPointer) -> ShardID {
-    ShardID(storing: identifier, among: edge.settings.shardCount)
-  }
-
   /// Handles the shard's reply to opening a session.
   func handleOpenResult(_ key: SlotKey, _ shard: ShardID, _ opening: SessionOpening, _ result: Result<SessionReply.Answer, ShardError>) {
     guard let client = edge.client(key), let session = client.mqttSession, let persistence = session.persistence,
@@ -143,7 +139,7 @@ extension MQTTSessionService {
       return acceptConnect(session, acceptance, client)
     }
     let persistence = MQTTSessionPersistence(
-      client: name, shard: stored.withUnsafeBytes(shard(ofClient:)), nonce: edge.randomNumber())
+      client: name, shard: edge.settings.shardMap.shard(storing: stored), nonce: edge.randomNumber())
     persistence.hasAssignedIdentifier = isAssigned
     session.persistence = persistence
     let opening = SessionOpening(

@@ -88,7 +88,7 @@ final class FuzzedNode: EdgeHost, SocketHost, NodeServices, ShardTransport {
         shard.replica = try ReplicaOpener.open(settings, journal: journal, disk: &shard.disk, seed: 1, at: instant, into: &shard.output)
       } catch { insist(false, "shard \(number) cannot be opened: \(error)") }
     }
-    var settings = EdgeSettings(cluster: Self.cluster, node: NodeID(1), nodeName: "node", version: "0", shardCount: shards.count)
+    var settings = EdgeSettings(cluster: Self.cluster, node: NodeID(1), nodeName: "node", version: "0", shardMap: ShardMap(shards.count))
     settings.access = access
     settings.reading.pageBytes = 8 << 10
     let plugins: [any Plugin] = [

@@ -22,13 +22,13 @@ public func test(_ start: UnsafePointer<UInt8>?, _ count: Int) -> CInt {
     filters.append(filter)
   }
   lines[1].withUnsafeBytes { topic in
-    _ = Topic.shard(of: topic, among: 16)
+    _ = ShardMap(16).shard(of: topic)
     var found: [UInt32] = []
     trie.match(topic, into: &found)
     for (number, filter) in filters.enumerated() {
       let matches = filter.matches(topic)
       insist(found.contains(UInt32(number)) == matches, "the trie and the filter \(filter) disagree")
-      if let shard = filter.shard(among: 16), matches { insist(shard == Topic.shard(of: topic, among: 16), "different shards") }
+      if let shard = filter.shard(among: 16), matches { insist(shard == ShardMap(16).shard(of: topic), "different shards") }
     }
   }
   for (number, filter) in filters.enumerated() { insist(trie.remove(filter, UInt32(number)), "an inserted filter is missing") }

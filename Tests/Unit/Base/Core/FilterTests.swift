@@ -51,6 +51,6 @@ struct FilterTests {
   func shards() throws {
     #expect(try Filter("a/+").shard(among: 16) == nil)
     #expect(try Filter("#").shard(among: 16) == nil)
-    #expect(try Filter("orders/42").shard(among: 16) == "orders/42".utf8Bytes { Topic.shard(of: $0, among: 16) })
+    #expect(try Filter("orders/42").shard(among: 16) == "orders/42".utf8Bytes { ShardMap(16).shard(of: $0) })
   }
 }

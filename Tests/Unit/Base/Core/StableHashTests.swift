@@ -25,7 +25,7 @@ struct StableHashTests {
     "Known topics are in the same shard of sixteen in all versions",
     arguments: [("a", 3), ("orders/42", 2), ("room/{42}/chat", 6), ("room/{42}/typing", 6), ("sensors/kitchen/temperature", 2), ("ü/東京", 3)])
   func shards(topic: String, shard: Int) {
-    #expect(topic.utf8Bytes { Topic.shard(of: $0, among: 16) } == ShardID(shard))
+    #expect(topic.utf8Bytes { ShardMap(16).shard(of: $0) } == ShardID(shard))
   }
 
   @Test("Empty input has the same hash with and without an address")

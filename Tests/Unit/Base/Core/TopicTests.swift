@@ -48,13 +48,13 @@ struct TopicTests {
 
   @Test("A tag in braces alone determines the shard, so that related topics share one order")
   func tags() {
-    func shard(_ text: String) -> ShardID { text.utf8Bytes { Topic.shard(of: $0, among: 16) } }
+    func shard(_ text: String) -> ShardID { text.utf8Bytes { ShardMap(16).shard(of: $0) } }
     #expect(shard("room/{42}/chat") == shard("room/{42}/typing"))
     #expect(shard("room/{42}/chat") == shard("42"))
     #expect(shard("{42}") == shard("{42}/anything/{43}"))
     // An empty tag, or one without a closing brace, is not a tag.
     let shards = 1024
-    func wide(_ text: String) -> ShardID { text.utf8Bytes { Topic.shard(of: $0, among: shards) } }
+    func wide(_ text: String) -> ShardID { text.utf8Bytes { ShardMap(shards).shard(of: $0) } }
     #expect(Set((0..<50).map { wide("a/{}/\($0)") }).count > 10)
     #expect(Set((0..<50).map { wide("a/{/\($0)") }).count > 10)
   }
@@ -64,7 +64,7 @@ struct TopicTests {
     var counts = [Int](repeating: 0, count: shards)
     let topics = 1000 * shards
     for number in 0..<topics {
-      counts["sensors/\(number)/temperature".utf8Bytes { Topic.shard(of: $0, among: shards) }.index] += 1
+      counts["sensors/\(number)/temperature".utf8Bytes { ShardMap(shards).shard(of: $0) }.index] += 1
     }
     // Six standard deviations of a fair distribution. A random failure happens once in half a billion times.
     let spread = 6 * (1000.0 * (1 - 1 / Double(shards))).squareRoot()

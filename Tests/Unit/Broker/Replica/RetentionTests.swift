@@ -68,10 +68,10 @@ import Testing
   }
 
   @Test("Messages on some topics are delivered for a shorter time. Current values stay")
-  func topicRetention() throws {
+  func topicTimeToLive() throws {
     let harness = try Harness {
-      $0.topicRetention = [
-        TopicRetention(try! Filter("a/kept"), milliseconds: 3_600_000), TopicRetention(try! Filter("a/#"), milliseconds: 10_000),
+      $0.topicTimeToLive = [
+        TopicTimeToLive(try! Filter("a/kept"), milliseconds: 3_600_000), TopicTimeToLive(try! Filter("a/#"), milliseconds: 10_000),
       ]
     }
     harness.publish([

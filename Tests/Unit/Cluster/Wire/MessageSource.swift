@@ -41,7 +41,7 @@ struct MessageSource {
     for reply in replies() { messages.append(.reply(edge: edge(), reply)) }
     let members = (1...3).map { NodeID(UInt64($0 * 10 + random.below(10))) }
     let certificate = ClusterDefinition(
-      cluster: cluster(), settings: ClusterFormationSettings(expectedBrokers: 3, shards: 16, replicas: 3), members: members)
+      cluster: cluster(), settings: ClusterFormationSettings(expectedBrokers: 3, shards: ShardMap(16), replicas: 3), members: members)
     messages += [
       .formation(.propose(certificate)), .formation(.confirm(cluster())), .formation(.refuse(cluster(), .settingsDiffer)),
       .formation(.withdraw(cluster())), .formation(.start(certificate)), .formation(.started(cluster())),

@@ -57,7 +57,7 @@ final class EdgeHarness: ShardTransport {
     SystemCalls.ignoreBrokenPipe()
     loop = try FakeLoop()
     shards = (0..<count).map { ModelShard(ShardID($0)) }
-    var settings = Settings(edge: EdgeSettings(cluster: Self.cluster, node: Self.node, nodeName: "test", version: "0.0.0", shardCount: count))
+    var settings = Settings(edge: EdgeSettings(cluster: Self.cluster, node: Self.node, nodeName: "test", version: "0.0.0", shardMap: ShardMap(count)))
     change(&settings)
     let plugins: [any Plugin] = [
       ConsumerPlugin(), GroupPlugin(), InspectionPlugin(), PresencePlugin(), SubscriberCountPlugin(), HTTPPlugin(settings.http), APIPlugin(),
@@ -175,7 +175,7 @@ final class EdgeHarness: ShardTransport {
   // MARK: Publishing directly to a shard, like clients of other nodes
 
   func shard(of topic: String) -> ModelShard {
-    shards[Bytes(topic).withUnsafeBytes { Topic.shard(of: $0, among: shards.count) }.index]
+    shards[ShardMap(shards.count).shard(of: Bytes(topic)).index]
   }
 
   @discardableResult

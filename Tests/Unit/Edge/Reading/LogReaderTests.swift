@@ -10,7 +10,7 @@ struct LogReaderTests {
     let filters = try filters.map { try Filter($0) }
     world.subscribe(filters)
     let reader = LogReader(
-      cursors: [LogReader.SubscriptionCursor(ReadQuery(filters: filters, start: start), in: world.cluster, shardCount: shards)])
+      cursors: [LogReader.SubscriptionCursor(ReadQuery(filters: filters, start: start), in: world.cluster, shardMap: ShardMap(shards))])
     reader.followsFeeds = true
     return reader
   }
@@ -64,7 +64,7 @@ struct LogReaderTests {
     let cursors = starts.enumerated().map { number, offsets in
       let cursor = Cursor(cluster: world.cluster, positions: offsets.enumerated().map { Position(ShardID($0), Offset($1)) })
       return LogReader.SubscriptionCursor(
-        ReadQuery(filters: filters, start: .cursor(cursor)), subscriptionID: "\(number)", in: world.cluster, shardCount: starts.count)
+        ReadQuery(filters: filters, start: .cursor(cursor)), subscriptionID: "\(number)", in: world.cluster, shardMap: ShardMap(starts.count))
     }
     let reader = LogReader(cursors: cursors)
     reader.followsFeeds = true

@@ -29,7 +29,7 @@ final class ReadingWorld: ReaderClient {
   }
 
   init(shards: Int, cacheBytes: Int = 1 << 20) {
-    feeds = FeedClients(shardCount: shards, cacheBytes: cacheBytes)
+    feeds = FeedClients(shardMap: ShardMap(shards), cacheBytes: cacheBytes)
     logs = [[Bytes]](repeating: [], count: shards)
     expired = [Int](repeating: 0, count: shards)
   }

@@ -41,7 +41,7 @@ extension Fanout {
       own.load.add(filter)
       guard before == 0 else { continue }
       register(filter, for: audience)
-      for index in filter.shardNumbers(among: shardCount) { own.shardCounts[index] += 1 }
+      for shard in shardMap.shards(of: filter) { own.shardCounts[shard.index] += 1 }
     }
     if own.countsRepetitions, let first = filters.first { own.possiblyClosed.insert(first) }
   }
@@ -57,7 +57,7 @@ extension Fanout {
       guard left == 0 else { continue }
       own.possiblyClosed.remove(filter)
       unregister(filter, for: audience)
-      for index in filter.shardNumbers(among: shardCount) { own.shardCounts[index] -= 1 }
+      for shard in shardMap.shards(of: filter) { own.shardCounts[shard.index] -= 1 }
     }
   }
 

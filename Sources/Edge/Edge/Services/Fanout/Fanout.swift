@@ -17,7 +17,7 @@ internal import Reading
 final class Fanout {
   let host: any EdgeHost
   let sockets: EdgeSockets
-  let shardCount: Int
+  let shardMap: ShardMap
   let limits: FanoutLimits
   let renderer: EventRenderer
   let feedClients: FeedClients
@@ -51,14 +51,14 @@ final class Fanout {
   private var audiencesWithReaders: [Int] = []
   var counters = FanoutCounters()
 
-  init(host: any EdgeHost, sockets: EdgeSockets, cluster: ClusterID, shardCount: Int, limits: FanoutLimits) {
+  init(host: any EdgeHost, sockets: EdgeSockets, cluster: ClusterID, shardMap: ShardMap, limits: FanoutLimits) {
     (self.host, self.sockets) = (host, sockets)
-    self.shardCount = shardCount
+    self.shardMap = shardMap
     self.limits = limits
     renderer = EventRenderer(cluster: cluster)
-    feedClients = FeedClients(shardCount: shardCount, cacheBytes: limits.recentCacheBytes)
-    clocks = (0..<shardCount).map { _ in ShardClock(at: .zero) }
-    singleShards = (0..<shardCount).map { Audience.ShardList([ShardID($0)], among: shardCount) }
+    feedClients = FeedClients(shardMap: shardMap, cacheBytes: limits.recentCacheBytes)
+    clocks = (0..<shardMap.count).map { _ in ShardClock(at: .zero) }
+    singleShards = (0..<shardMap.count).map { Audience.ShardList([ShardID($0)], among: shardMap.count) }
   }
 
   /// The formats must be added in the order of the registry.
@@ -81,8 +81,8 @@ final class Fanout {
   /// Returns the audience for filters that are sorted and distinct. If it does not exist, it is created and its filters are registered.
   func audience(_ format: EventFormat, _ filters: [Filter], now: Instant) -> Audience {
     let index = vacantAudiences.last ?? audiences.count
-    let shards = ShardID.shards(of: filters, among: shardCount)
-    let list = shards.count == 1 ? singleShards[shards[0].index] : Audience.ShardList(shards, among: shardCount)
+    let shards = shardMap.shards(of: filters)
+    let list = shards.count == 1 ? singleShards[shards[0].index] : Audience.ShardList(shards, among: shardMap.count)
     let (isNew, audience) = distinctAudiences.insert(Audience(format, filters, index: index, shards: list, now: now))
     guard isNew else { return audience }
     insert(audience)
@@ -93,7 +93,7 @@ final class Fanout {
   /// Returns a new audience for one client, without filters.
   func makeOwnAudience(countsRepetitions: Bool, now: Instant) -> Audience {
     let audience = Audience(.individual, [], index: vacantAudiences.last ?? audiences.count, shards: singleShards[0], now: now)
-    audience.own = OwnFilters(countsRepetitions: countsRepetitions, shardCount: shardCount)
+    audience.own = OwnFilters(countsRepetitions: countsRepetitions, shardCount: shardMap.count)
     insert(audience)
     return audience
   }
@@ -105,19 +105,19 @@ final class Fanout {
 
   func setShards(of audience: Audience, to shards: [ShardID]) {
     audiencesOfSeveralShards += (shards.count > 1 ? 1 : 0) - (audience.shards.count > 1 ? 1 : 0)
-    audience.shardList = Audience.ShardList(shards, among: shardCount)
+    audience.shardList = Audience.ShardList(shards, among: shardMap.count)
   }
 
   func register(_ filter: Filter, for audience: Audience) {
     counters.filterChanges += 1
     trie.insert(filter, UInt32(audience.index))
-    for index in filter.shardNumbers(among: shardCount) { feedClients.changeFilters(of: ShardID(index)) { $0.hold(filter) } }
+    for shard in shardMap.shards(of: filter) { feedClients.changeFilters(of: shard) { $0.hold(filter) } }
   }
 
   func unregister(_ filter: Filter, for audience: Audience) {
     counters.filterChanges += 1
     trie.remove(filter, UInt32(audience.index))
-    for index in filter.shardNumbers(among: shardCount) { feedClients.changeFilters(of: ShardID(index)) { $0.release(filter) } }
+    for shard in shardMap.shards(of: filter) { feedClients.changeFilters(of: shard) { $0.release(filter) } }
   }
 
   func hasAudience(_ format: EventFormat, _ filters: [Filter]) -> Bool {
@@ -282,7 +282,7 @@ final class Fanout {
 
   /// Whether nothing can follow in a subscription, because its filters name only topics that are closed.
   func areClosed(_ filters: [Filter]) -> Bool {
-    filters.allSatisfy { filter in filter.shard(among: shardCount).map { feeds[$0.index].isClosed(filter) } ?? false }
+    filters.allSatisfy { !$0.hasWildcard && feeds[shardMap.shard(of: $0.bytes).index].isClosed($0) }
   }
 
   func markDirty(_ audience: Audience) {

@@ -9,6 +9,7 @@ final class PublishingService {
   /// With this many bytes of records, the event loop reads no more input until they are sent. Records can be much larger than their input.
   static let bytesPerTurn = 2 * PublishBatch.maximumBytes
 
+  private let shardMap: ShardMap
   /// Creates the keys of messages that have none.
   private var edgeKey: EdgeKey
   /// For each shard, the batch that is being filled.
@@ -34,10 +35,11 @@ final class PublishingService {
   private var hasReceivedMessage = false
   private(set) var returning = ReturningPublishers()
 
-  init(shardCount: Int, key: EdgeKey) {
+  init(shardMap: ShardMap, key: EdgeKey) {
+    self.shardMap = shardMap
     edgeKey = key
-    unstored = UnstoredBatches(shardCount: shardCount, key: key)
-    batches = Array(repeating: nil, count: shardCount)
+    unstored = UnstoredBatches(shardMap: shardMap, key: key)
+    batches = Array(repeating: nil, count: shardMap.count)
     sentSizes = batches.map { _ in (0, 0) }
   }
 
@@ -62,10 +64,10 @@ final class PublishingService {
     }
   }
 
-  /// Encodes the message into its shard's batch. It is not encoded again later. Only a key and a current value need the `owner`.
+  /// Encodes the message into its shard's batch. It is not encoded again later. Only a key, a current value and a pool need the `owner`.
   @inline(__always) func enqueue(_ message: inout NewMessage, owner: @autoclosure () -> Owner, _ ticket: Ticket) {
-    let shard = Topic.shard(of: message.topic, among: batches.count)
-    let isOwned = !message.key.isEmpty || message.draft.flags.contains(.retain)
+    let shard = shardMap.shard(of: message.topic)
+    let isOwned = !message.key.isEmpty || message.draft.flags.contains(.retain) || shard.index >= shardMap.generalCount
     if !message.key.isEmpty {
       (message.owner ?? owner()).qualify(message.key, into: &ownedKey)
     } else if isOwned {
@@ -100,7 +102,7 @@ final class PublishingService {
 
   /// Adds a record that is already encoded.
   func enqueue(encoded record: UnsafeRawBufferPointer, _ ticket: Ticket) {
-    let shard = Topic.shard(of: RecordView(trusting: record.baseAddress.unsafelyUnwrapped).topic, among: batches.count)
+    let shard = shardMap.shard(of: RecordView(trusting: record.baseAddress.unsafelyUnwrapped).topic)
     let entry = PublishEntry(ticket: ticket, length: record.count)
     let batch = batch(for: shard, adding: record.count, entry)
     batch.records.append(record)

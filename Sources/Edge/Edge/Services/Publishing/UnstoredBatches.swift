@@ -6,6 +6,7 @@ internal import Feeds
 struct UnstoredBatches {
   private static let reservation = 256
 
+  private let shardMap: ShardMap
   /// Numbers the messages, so that subscribers of several shards get those of one turn in order.
   private var key: EdgeKey
   private var batches: [(shard: ShardID, batch: PublishBatch)] = []
@@ -13,15 +14,16 @@ struct UnstoredBatches {
   private var filling: [Int?]
   private(set) var byteCount = 0
 
-  init(shardCount: Int, key: EdgeKey) {
+  init(shardMap: ShardMap, key: EdgeKey) {
+    self.shardMap = shardMap
     self.key = key
-    filling = Array(repeating: nil, count: shardCount)
+    filling = Array(repeating: nil, count: shardMap.count)
   }
 
   mutating func append(_ message: NewMessage, _ ticket: Ticket, at time: WallTime) {
     let parts = message.topic.count + message.type.count + message.contentType.count + message.properties.count + message.payload.count
     let length = RecordLayout.headerSize + parts + EdgeKey.length + message.draft.addedLength
-    let batch = batch(for: Topic.shard(of: message.topic, among: filling.count), adding: length)
+    let batch = batch(for: shardMap.shard(of: message.topic), adding: length)
     let start = batch.records.count
     key.withNext { message.encode(key: $0, into: &batch.records) }
     batch.records.store(littleEndian: time.milliseconds, at: start + RecordLayout.time)

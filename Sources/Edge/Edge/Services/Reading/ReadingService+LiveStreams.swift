@@ -99,11 +99,11 @@ extension ReadingService {
     var cursors: [SubscriptionCursor]
     if let subscriptions = connection.subscriptionSet {
       (cursors, subscriptions.resting) = (subscriptions.resting, [])
-      for index in cursors.indices { cursors[index].move(to: cursor, of: audience) }
+      for index in cursors.indices { cursors[index].move(to: cursor, of: audience, settings.shardMap) }
     } else {
       let shardCursors = audience.shards.indices.map { index in
         let shard = audience.shards[index]
-        return Reader.ShardCursor(shard: shard, filters: audience.filters.matching(shard, among: settings.shardCount), offset: cursor[index])
+        return Reader.ShardCursor(shard: shard, filters: settings.shardMap.filters(audience.filters, in: shard), offset: cursor[index])
       }
       cursors = [SubscriptionCursor(filters: audience.filters, subscriptionID: "", shardCursors: shardCursors)]
       cursors[0].wantsNewest = connection.wantsNewest
@@ -127,7 +127,7 @@ extension ReadingService {
     guard let audience = connection.audience else { return cursors }
     let offsets = offsets(ofMember: connection, in: audience)
     var cursors = cursors
-    for index in cursors.indices where cursors[index].isAnnounced { cursors[index].move(to: offsets, of: audience) }
+    for index in cursors.indices where cursors[index].isAnnounced { cursors[index].move(to: offsets, of: audience, settings.shardMap) }
     return cursors
   }
 
@@ -173,10 +173,9 @@ extension SubscriptionCursor {
   }
 
   /// Moves the cursor to the offsets of the audience.
-  mutating func move(to offsets: [Offset], of audience: Audience) {
-    let count = audience.shardIndices.count
-    shardCursors = (index == nil ? ShardID.shards(of: filters, among: count) : shardCursors.map(\.shard)).map { shard in
-      LogReader.ShardCursor(shard: shard, filters: filters.matching(shard, among: count), offset: offsets[Int(audience.shardIndices[shard.index])])
+  mutating func move(to offsets: [Offset], of audience: Audience, _ shardMap: ShardMap) {
+    shardCursors = (index == nil ? shardMap.shards(of: filters) : shardCursors.map(\.shard)).map { shard in
+      LogReader.ShardCursor(shard: shard, filters: shardMap.filters(filters, in: shard), offset: offsets[Int(audience.shardIndices[shard.index])])
     }
   }
 }

@@ -17,7 +17,7 @@ final class FanoutTests {
 
   init() throws {
     let loop = try FakeLoop()
-    fanout = Fanout(host: loop, sockets: EdgeSockets(loop), cluster: ClusterID(1), shardCount: 2, limits: FanoutLimits())
+    fanout = Fanout(host: loop, sockets: EdgeSockets(loop), cluster: ClusterID(1), shardMap: ShardMap(2), limits: FanoutLimits())
     fanout.addFormat(ServerSentEventEncoder(fanout.renderer, isJSON: false, isChunked: false), of: Transport("sse", index: 0))
     fanout.addFormat(JSONLineEncoder(fanout.renderer, isChunked: false), of: Transport("ndjson", index: 1))
   }
@@ -45,7 +45,7 @@ final class FanoutTests {
     draft.encode(topic: topic, payload: Array(payload.utf8), into: &record)
     offset = offset.next
     record.withUnsafeMutableBytes { RecordStamp(offset: offset, previous: .zero, time: time, term: 1).stamp($0.baseAddress!) }
-    let shard = Bytes(topic).withUnsafeBytes { Topic.shard(of: $0, among: 2) }
+    let shard = ShardMap(2).shard(of: Bytes(topic))
     fanout.deliver(FeedPush(shard: shard, pieces: [record.freeze()], upTo: offset), now: .zero, wallTime: time)
   }
 

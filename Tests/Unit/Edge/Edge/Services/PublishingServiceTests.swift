@@ -7,10 +7,10 @@ import Testing
 
 @Suite("Publishing, without an edge")
 struct PublishingServiceTests {
-  private let service = PublishingService(shardCount: 4, key: EdgeKey(edge: 7))
+  private let service = PublishingService(shardMap: ShardMap(4), key: EdgeKey(edge: 7))
 
   private func topic(in shard: Int) -> String {
-    (0...).lazy.map { "t\($0)" }.first { Bytes($0).withUnsafeBytes { Topic.shard(of: $0, among: 4) }.index == shard }!
+    (0...).lazy.map { "t\($0)" }.first { ShardMap(4).shard(of: Bytes($0)).index == shard }!
   }
 
   private func ticket(_ number: UInt32) -> Ticket { Ticket(.connection(0), number) }

@@ -2,7 +2,7 @@ public import Core
 internal import Feeds
 
 /// How long messages on some topics are delivered.
-public struct TopicRetention: Hashable, Sendable {
+public struct TopicTimeToLive: Hashable, Sendable {
   public var filter: Filter
   public var milliseconds: UInt32
 
@@ -12,8 +12,8 @@ public struct TopicRetention: Hashable, Sendable {
   }
 }
 
-extension [TopicRetention] {
-  /// Whether a topic whose newest record is from `time` has reached the end of its retention.
+extension [TopicTimeToLive] {
+  /// Whether a topic whose newest record is from `time` has reached the end of its time to live.
   func isExpired(_ topic: UnsafeRawBufferPointer, lastUsed time: WallTime, at now: WallTime) -> Bool {
     first { $0.filter.matches(topic) }.map { now.milliseconds - time.milliseconds >= $0.milliseconds } ?? false
   }

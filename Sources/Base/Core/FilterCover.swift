@@ -33,6 +33,28 @@ public enum FilterCover {
     }
   }
 
+  /// Whether some topic can match both filters.
+  static func overlap(_ one: UnsafeRawBufferPointer, _ other: UnsafeRawBufferPointer) -> Bool {
+    guard Topic.isSystem(one) == Topic.isSystem(other) else { return false }
+    var (ones, others) = (Levels(one), Levels(other))
+    while true {
+      let (a, b) = (ones.next(), others.next())
+      if a?.isHash == true || b?.isHash == true { return true }
+      guard let a, let b else { return a == nil && b == nil }
+      guard a.isPlus || b.isPlus || a.elementsEqual(b) else { return false }
+    }
+  }
+
+  /// The length of the leading levels of `topic` that `prefix` matches, or nil. The prefix has no `#`.
+  static func length(of prefix: UnsafeRawBufferPointer, in topic: UnsafeRawBufferPointer) -> Int? {
+    var (wanted, levels, length) = (Levels(prefix), Levels(topic), -1)
+    while let want = wanted.next() {
+      guard let level = levels.next(), want.isPlus || want.elementsEqual(level) else { return nil }
+      length += level.count + 1
+    }
+    return length
+  }
+
   public static func covers(_ allowed: String, _ wanted: String) -> Bool {
     var (allowed, wanted) = (allowed, wanted)
     return allowed.withUTF8 { allowed in

@@ -1,0 +1,51 @@
+internal import Core
+internal import Feeds
+
+/// How many bytes of the log each owner has published, so that a leader can limit them.
+///
+/// The log is not read again when retention deletes a part of it. Instead, the messages of one owner on one topic are counted in a few runs, and a
+/// run counts until its last message is gone. Each run is small beside the owner's total, which is therefore only a little too high.
+struct OwnedBytes {
+  struct Run {
+    let owner: Bytes
+    var last: Offset
+    var bytes: Int
+  }
+
+  /// A run ends when it has this size, and this part of the owner's total.
+  private static let (smallestRun, runsPerOwner) = (1024, 16)
+
+  /// By topic, sorted by owner and then by offset.
+  private(set) var runs = ByteKeyTable<[Run]>()
+  private(set) var totals = ByteKeyTable<Int>()
+
+  mutating func add(_ record: RecordView, bytes: Int) {
+    let owner = record.owner
+    guard !owner.isEmpty else { return }
+    totals.add(bytes, to: owner)
+    let topic = runs.insert(record.topic, default: []).index
+    let end = runs[at: topic].lowerBound { $0.owner.withUnsafeBytes { !owner.lexicographicallyPrecedes($0) } }
+    let full = max(Self.smallestRun, (totals[owner] ?? 0) / Self.runsPerOwner)
+    if end > 0, runs[at: topic][end - 1].bytes < full, runs[at: topic][end - 1].owner.withUnsafeBytes({ $0.isEqual(to: owner) }) {
+      runs[at: topic][end - 1].last = record.offset
+      runs[at: topic][end - 1].bytes += bytes
+    } else {
+      runs[at: topic].insert(Run(owner: Bytes(copying: owner), last: record.offset, bytes: bytes), at: end)
+    }
+  }
+
+  /// Adds the next run of a snapshot.
+  mutating func restore(_ run: Run, of topic: UnsafeRawBufferPointer) {
+    let index = runs.insert(topic, default: []).index
+    runs[at: index].append(run)
+    run.owner.withUnsafeBytes { totals.add(run.bytes, to: $0) }
+  }
+
+  /// The messages of the topic before this offset are gone.
+  mutating func release(_ topic: UnsafeRawBufferPointer, before first: Offset) {
+    guard !runs.isEmpty, let index = runs.index(of: topic) else { return }
+    for run in runs[at: index] where run.last < first { run.owner.withUnsafeBytes { totals.add(-run.bytes, to: $0) } }
+    runs[at: index].removeAll { $0.last < first }
+    if runs[at: index].isEmpty { runs.remove(topic) }
+  }
+}
