@@ -25,6 +25,7 @@ extension EdgeReactor {
   }
 
   private func runMaintenance() {
+    access.noticeChangeOfTime()
     beginSweep()
     reading.runMaintenance()
     closeStalled()
@@ -35,7 +36,7 @@ extension EdgeReactor {
     scheduleMaintenance()
   }
 
-  // MARK: Visiting all clients
+  // MARK: Visiting the clients that are due
 
   /// The slots of connections and audiences have the same numbers, so that one sweep visits both.
   var allSlots: Range<Int> { 0..<max(connections.slotCount, fanout.audiences.count) }
@@ -45,7 +46,8 @@ extension EdgeReactor {
     // If the turns are so long that the last sweep is not finished, heartbeats must not wait any longer. Its timer then serves the new sweep.
     let isLate = !sweep.isFinished
     if isLate { visit(sweep.removeAll()) }
-    sweep = Sweep(allSlots, used: usedSlotCount)
+    dueSlots = visits.removeDue(at: now)
+    sweep = Sweep(dueSlots.indices, used: dueSlots.count)
     if !isLate { continueSweep() }
   }
 
@@ -54,10 +56,12 @@ extension EdgeReactor {
     if !sweep.isFinished { schedule(maintenance: Self.nextSweepStep, after: Sweep.pause) }
   }
 
-  private func visit(_ slots: Range<Int>) {
-    access.checkExpiry(in: slots)
-    reading.maintainAudiences(in: slots)
-    measure(slots, into: &sweptGauges)
-    if sweep.isFinished { show(exchange(&sweptGauges, with: ClientGauges(registry))) }
+  private func visit(_ step: Range<Int>) {
+    for slot in dueSlots[step] {
+      if slot < connections.slotCount, let connection = connections[slot: slot] { access.checkExpiry(of: connection) }
+      if measure(slot, into: &sweptGauges) { visits.request(slot) }
+      if slot < fanout.audiences.count, let audience = fanout.audiences[slot] { reading.maintain(audience) }
+    }
+    if sweep.isFinished { (lastGauges, dueSlots) = (exchange(&sweptGauges, with: ClientGauges()), []) }
   }
 }

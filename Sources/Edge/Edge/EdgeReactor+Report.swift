@@ -31,22 +31,15 @@ public struct TransportReport: Sendable {
   public let latency: LatencyHistogram
 }
 
-/// The values for which all connections or audiences must be visited.
-public struct ClientGauges: Sendable {
+/// What waits for the clients that do not keep up.
+public struct ClientGauges: Equatable, Sendable {
   /// With more clients, a report does not visit them. It contains the result of the last `Sweep`, which is up to two seconds old.
   static let maximumClientsPerReport = 1024
 
-  /// In the order of the registry.
-  fileprivate var connections: [Int] = []
-  fileprivate var sums: [Int] = []
   /// Readers that are catching up.
   public var behind = 0
   public var queuedBytes = 0
   public var streamBytes = 0
-
-  init() {}
-
-  init(_ registry: Registry) { (connections, sums) = (registry.transports.map { _ in 0 }, registry.gauges.map { _ in 0 }) }
 }
 
 extension EdgeReactor {
@@ -58,13 +51,11 @@ extension EdgeReactor {
 
   public func report() -> EdgeReport {
     if usedSlotCount <= ClientGauges.maximumClientsPerReport {
-      var gauges = ClientGauges(registry)
-      measure(allSlots, into: &gauges)
-      show(gauges)
+      lastGauges = allSlots.reduce(into: ClientGauges()) { _ = measure($1, into: &$0) }
     }
-    let transports = zip(registry.transports, lastGauges.connections).map { transport, connections in
+    let transports = registry.transports.map { transport in
       TransportReport(
-        name: transport.name, hasSubscribers: registry.formats.contains { $0.transport === transport }, connections: connections,
+        name: transport.name, hasSubscribers: registry.formats.contains { $0.transport === transport }, connections: transport.connections,
         delivered: transport.deliveries, latency: transport.latency)
     }
     var report = EdgeReport(clients: lastGauges, transports: transports)
@@ -85,23 +76,18 @@ extension EdgeReactor {
     return report
   }
 
-  func show(_ gauges: ClientGauges) {
-    lastGauges = gauges
-    for (gauge, sum) in zip(registry.gauges, gauges.sums) { gauge.value = sum }
-  }
-
-  func measure(_ slots: Range<Int>, into gauges: inout ClientGauges) {
-    for slot in slots.clamped(to: 0..<connections.slotCount) {
-      guard let connection = connections[slot: slot] else { continue }
-      gauges.connections[connection.transportIndex] += 1
+  /// Returns whether anything waits in this slot.
+  func measure(_ slot: Int, into gauges: inout ClientGauges) -> Bool {
+    let before = gauges
+    if slot < connections.slotCount, let connection = connections[slot: slot] {
       if let reader = connection.reader, !reader.isParked {
         gauges.behind += 1
         gauges.queuedBytes += reader.heldBytes
       }
       gauges.queuedBytes += connection.output.pendingBytes
-      for (index, gauge) in registry.gauges.enumerated() { gauges.sums[index] += gauge.measure(connection) }
     }
-    for slot in slots.clamped(to: fanout.audiences.indices) { gauges.streamBytes += fanout.audiences[slot]?.stream.byteCount ?? 0 }
+    if slot < fanout.audiences.count { gauges.streamBytes += fanout.audiences[slot]?.stream.byteCount ?? 0 }
+    return gauges != before
   }
 
   public var connectionCount: Int { connections.count }

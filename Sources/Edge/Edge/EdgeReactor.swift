@@ -58,6 +58,9 @@ public final class EdgeReactor: EdgeState {
   var hasLateRequests = false
   /// The last time that was passed to `requestTurn`.
   private var requestedTurn = Instant.zero
+  var visits = VisitSchedule()
+  /// The slots that are visited in this second, and the indices of those that remain.
+  var dueSlots: [Int] = []
   var sweep = Sweep()
   /// What the sweep has found so far, and the last complete result.
   var sweptGauges = ClientGauges()
@@ -93,7 +96,6 @@ public final class EdgeReactor: EdgeState {
     for (encoder, transport) in registry.formats { fanout.addFormat(encoder, of: transport) }
     transports = registry.transports
     closingProtocols = transports.map(ClosingProtocol.init)
-    (sweptGauges, lastGauges) = (ClientGauges(registry), ClientGauges(registry))
     scheduleMaintenance()
   }
 

@@ -61,7 +61,6 @@ public final class Registry {
 
   package private(set) var transports: [Transport] = []
   package private(set) var formats: [(encoder: any EventEncoder, transport: Transport)] = []
-  package private(set) var gauges: [Gauge] = []
   package private(set) var timers: [() -> Void] = []
   /// By the tag of a `ClusterQuestion`. The reply is nil if the question or its answer is not valid.
   package var questions: [UInt8: (Bytes, _ reply: @escaping (Bytes?) -> Void) -> Void] = [:]
@@ -100,10 +99,6 @@ public final class Registry {
     return TimerKey(PollToken(kind: Self.timerKind, SlotKey(index: UInt32(timers.count - 1), generation: 0)).rawValue)
   }
 
-  public func addGauge(_ measure: @escaping (Client) -> Int) -> Gauge {
-    gauges.append(Gauge(measure))
-    return gauges[gauges.count - 1]
-  }
 }
 
 /// A protocol that clients speak from their first byte on. Each has its own addresses.
@@ -138,6 +133,7 @@ public struct ListenerProtocol: Hashable, Sendable {
 public final class Transport {
   public let name: String
   package let index: Int
+  package var connections = 0
   /// Messages, and the bytes of their payloads.
   public package(set) var deliveries = 0
   public package(set) var payloadBytes = 0
@@ -147,14 +143,6 @@ public final class Transport {
   package var latency = LatencyHistogram()
 
   package init(_ name: String, index: Int) { (self.name, self.index) = (name, index) }
-}
-
-/// A sum over all clients of an event loop. With many clients, it is up to two seconds old.
-public final class Gauge {
-  package let measure: (Client) -> Int
-  public package(set) var value = 0
-
-  init(_ measure: @escaping (Client) -> Int) { self.measure = measure }
 }
 
 /// A feature that keeps something for clients, for topics that they need a grant for.

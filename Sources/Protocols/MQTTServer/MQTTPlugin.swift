@@ -82,7 +82,8 @@ final class MQTTService {
   let transport: Transport
   /// PUBLISH packets with QoS 0 and nothing that is specific to a subscriber: 3.1.1 and 5.0, and both in WebSocket messages.
   private let formats: [EventFormat]
-  private let subscriptions: Gauge
+  /// The subscriptions of all connected clients.
+  var subscriptionCount = 0
   let sessions: MQTTSessionService
   let groups: SharedSubscriptionService
   let systemTopics: SystemTopicService
@@ -106,7 +107,6 @@ final class MQTTService {
     formats = [false, true].flatMap { isFramed in
       [MQTTVersion.v311, .v5].map { registry.addFormat(MQTTEventEncoder($0, isFramed: isFramed), of: transport) }
     }
-    subscriptions = registry.addGauge { $0.mqttSession?.subscriptions.totals.count ?? 0 }
     sessions = MQTTSessionService(edge)
     groups = SharedSubscriptionService(registry.service())
     systemTopics = SystemTopicService(at: edge.now)
@@ -143,7 +143,7 @@ final class MQTTService {
   fileprivate func report(_ report: inout PluginReport) {
     let counters = output.counters
     edge.counters.protocolErrors += counters.violations - exchange(&reportedViolations, with: counters.violations)
-    report.values.append(MQTTReport(subscriptions: subscriptions.value, traffic: totals, load: systemTopics.publisher.load))
+    report.values.append(MQTTReport(subscriptions: subscriptionCount, traffic: totals, load: systemTopics.publisher.load))
     if edge.id == EdgeReactorID(0) { report.totals[MQTTReport.clientsName] = clients.current }
     for reason in MQTTReasonCode.allCases where reason.isFailure {
       report.count(

@@ -71,6 +71,7 @@ extension MQTTSession: ClientProtocol {
     for action in last { perform(action, client) }
     mqtt.sessions.endSession(self, client)
     mqtt.groups.leaveAllGroups(self, client)
+    mqtt.subscriptionCount -= subscriptions.totals.count
   }
 
   func timerFired(_ client: Client) {

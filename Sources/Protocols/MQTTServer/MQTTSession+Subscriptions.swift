@@ -72,7 +72,7 @@ extension MQTTSession: Subscriber {
       codes.append(refusal ?? MQTTReasonCode(granted: subscription.qos))
       guard refusal == nil else { continue }
       // It replaces the one with the same filter ([MQTT-3.8.4-3]).
-      if known != nil { subscriptions[filter] = nil }
+      if known != nil { subscriptions[filter] = nil } else { mqtt.subscriptionCount += 1 }
       subscriptions[filter] = MQTTSession.Subscription(
         filter: filter, options: subscription, identifier: request.identifier, wantsPositions: wantsPositions,
         isConfirmed: known?.isConfirmed ?? false)
@@ -120,7 +120,7 @@ extension MQTTSession: Subscriber {
         codes.append(.noSubscriptionExisted)
         continue
       }
-      subscriptions[filter] = nil
+      if subscriptions[filter].take() != nil { mqtt.subscriptionCount -= 1 }
       removed.append(filter)
       codes.append(.success)
     }

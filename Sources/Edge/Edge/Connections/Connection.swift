@@ -52,6 +52,16 @@ final class Connection: ClientState {
     let profile = session.profile
     (traits, transportNumber) = (profile.traits, UInt8(profile.transport.index))
     super.init(key: key, session: session, access: edge.access.everybody, now: now)
+    transport.connections += 1
+  }
+
+  /// The edge looks at this client within a second, see `VisitSchedule`.
+  func requestVisit() { edge.visits.request(Int(key.index)) }
+
+  /// The credentials or the protocol have changed.
+  func watchExpiry() {
+    isExpiryAnnounced = false
+    if access.identity.expiresAt != nil { requestVisit() }
   }
 
   var acceptsInput: Bool { !isClosed && !traits.contains(.discardsInput) }
@@ -89,8 +99,13 @@ extension Connection: ClientCommands {
   }
 
   func speak(_ session: any ClientProtocol) {
-    (self.session, isExpiryAnnounced) = (session, false)
+    self.session = session
+    watchExpiry()
     let profile = session.profile
+    if !isClosed {
+      transport.connections -= 1
+      profile.transport.connections += 1
+    }
     (traits, transportNumber) = (profile.traits, UInt8(profile.transport.index))
     if !acceptsInput, undecodedBytes > 0 { changeExtras { $0.input.removeAll(keepingCapacity: false) } }
   }

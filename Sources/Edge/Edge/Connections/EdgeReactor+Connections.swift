@@ -22,6 +22,7 @@ extension EdgeReactor {
     (connection.isFromReserve, connection.address) = (pool == .reserve, address)
     guard sockets.watch(socket, for: PollToken(kind: Self.connectionKind, key)) else {
       connectionBudget.release(pool)
+      connection.transport.connections -= 1
       connections.remove(key)
       return sockets.close(socket, discardsOutput: false)
     }
@@ -283,6 +284,7 @@ extension EdgeReactor {
   func close(_ connection: Connection) {
     guard !connection.isClosed else { return }
     connection.isClosed = true
+    connection.transport.connections -= 1
     if let failure = sockets.handshakeFailure(of: connection.socket) { connection.recordRefusal(.tls, failure) }
     memory.recount(connection)
     detach(connection)

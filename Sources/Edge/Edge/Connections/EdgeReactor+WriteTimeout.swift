@@ -9,6 +9,7 @@ extension EdgeReactor {
   /// The socket is full. The poller reports when it is writable again.
   func markBlocked(_ connection: Connection) {
     connection.isBlocked = true
+    connection.requestVisit()
     if connection.progress == nil { blockedConnections.append(connection.key) }
     connection.progress = (now, connection.progress?.unacknowledgedBytes ?? 0)
     memory.count(connection)
@@ -36,6 +37,8 @@ extension EdgeReactor {
         continue
       }
       blockedConnections.append(key)
+      // The stream grows while this member stalls.
+      reading.requestVisit(of: connection.audience)
     }
   }
 

@@ -178,6 +178,7 @@ extension MQTTSessionService {
       if mqtt.groups.joinGroup(session, held.subscription, identifier, client) != nil { continue }
       // The operator may have changed the rules since the client was connected.
       guard let filter = mqtt.filter(held.subscription.filter), client.allows(.subscribe, filter.bytes) else { continue }
+      mqtt.subscriptionCount += 1
       session.subscriptions[filter] = MQTTSession.Subscription(filter: filter, options: held.subscription, identifier: identifier)
     }
     session.confirm(saved.map(\.subscription.filter))

@@ -80,8 +80,9 @@ extension AccessService {
   /// The application says something new about a client that is connected.
   func replaceIdentity(of access: ClientAccess, with identity: Identity) {
     guard let control else { return }
-    if identity.expiresAt != access.identity.expiresAt { for key in access.connections { connections[key]?.isExpiryAnnounced = false } }
+    let hasOtherExpiry = identity.expiresAt != access.identity.expiresAt
     access.update(identity, by: control.policy)
+    if hasOtherExpiry { for key in access.connections { connections[key]?.watchExpiry() } }
     enforce(on: access.connections)
   }
 
@@ -110,21 +111,25 @@ extension AccessService {
     record(.accessRevoked, count: revocations.count, user: revocations.user, "Connections have lost topics that they may no longer receive.")
   }
 
-  /// Runs once a second for each slot; see `Sweep`.
-  func checkExpiry(in slots: Range<Int>) {
-    guard isEnforced else { return }
-    let time = host.wallTime
-    for slot in slots.clamped(to: 0..<connections.slotCount) {
-      guard let connection = connections[slot: slot], let end = connection.access.identity.expiresAt else { continue }
-      if end <= time {
-        // The client's will still needs the permission that it had.
-        connection.endAccess(.expired)
-        connection.setAccess(everybody)
-      } else if !connection.isExpiryAnnounced, end.milliseconds - time.milliseconds <= Int64(Self.warningTime.milliseconds) {
-        connection.isExpiryAnnounced = true
-        connection.notify(.accessExpires(at: end))
-      }
+  /// Warns the client or ends its access, and requests a visit for the time at which the next of these is due.
+  func checkExpiry(of connection: Connection) {
+    guard isEnforced, let end = connection.access.identity.expiresAt else { return }
+    guard end > host.wallTime else {
+      // The client's will still needs the permission that it had.
+      connection.endAccess(.expired)
+      return connection.setAccess(everybody)
     }
+    let (remaining, warning) = (Int(min(end.milliseconds - host.wallTime.milliseconds, Int64(Int32.max))), Self.warningTime.milliseconds)
+    if remaining <= warning, !exchange(&connection.isExpiryAnnounced, with: true) { connection.notify(.accessExpires(at: end)) }
+    edge.visits.request(Int(connection.key.index), at: now + .milliseconds(remaining > warning ? remaining - warning : remaining))
+  }
+
+  /// Visits are planned in monotonic time, so they would be late after the date has moved ahead.
+  func noticeChangeOfTime() {
+    let offset = host.wallTime.milliseconds - now.nanoseconds / 1_000_000
+    guard isEnforced, abs(offset - timeOffset) > 500 else { return }
+    timeOffset = offset
+    edge.visits.requestAll()
   }
 }
 

@@ -23,6 +23,8 @@ final class AccessService: EdgeService {
   /// The connections to which the last change was not applied yet.
   var rulesSweep = Sweep()
   var rulesSweepEnd = Instant.zero
+  /// By how many milliseconds the date was ahead of monotonic time when the visits were planned.
+  var timeOffset: Int64 = 0
   var revokedByRules = Revocations()
   private let digestKey: Bytes
   private var pendingChecks = PendingChecks()

@@ -31,7 +31,7 @@ extension Connection {
     old.usage?.update { $0.disconnect() }
     if old.digest != nil { old.connections.remove(key) }
     if new.digest != nil { new.connections.insert(key) }
-    if new.identity.expiresAt != old.identity.expiresAt { isExpiryAnnounced = false }
+    if new.identity.expiresAt != old.identity.expiresAt { watchExpiry() }
   }
 
   /// Whether the client may still receive everything that it has subscribed to.

@@ -92,6 +92,7 @@ final class PollService: EdgeService {
     guard let reader = connection.waitingPoll else { return nil }
     connection.waitingPoll = nil
     reader.audience?.remove(waiter: connection.key)
+    edge.reading.requestVisit(of: reader.audience)
     return reader
   }
 
@@ -112,6 +113,7 @@ final class PollService: EdgeService {
       let (end, transport) = (audience.stream.end, fanout[audience.format].transport)
       let due = audience.waiters.filter { $0.position < end }
       audience.waiters.removeAll { $0.position < end }
+      edge.reading.requestVisit(of: audience)
       if let oldest = audience.stream.oldestUnsent { transport.latency.record(from: oldest, to: host.wallTime, times: due.count) }
       var shared: (position: UInt64, result: PollResult)?
       for waiter in due {

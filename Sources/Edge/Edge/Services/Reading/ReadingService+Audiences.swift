@@ -44,6 +44,7 @@ extension ReadingService {
     connection.ownAudience = nil
     edge.memory.release(audience)
     fanout.abandon(audience)
+    requestVisit(of: audience)
   }
 
   func remove(_ audience: Audience) {

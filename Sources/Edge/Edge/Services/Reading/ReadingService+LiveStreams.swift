@@ -13,6 +13,7 @@ extension ReadingService {
     audience.remove(reader: connection.key)
     connection.reader = nil
     connection.audience = audience
+    requestVisit(of: audience)
     if audience.members.isEmpty, fanout[audience.format].carriesCursor { fanout.recordAnnouncedCursor(of: audience, now: now) }
     let isHeld = !connection.output.isEmpty
     connection.memberIndex = audience.join(connection.key, socket: connection.socket, stalled: isHeld)
@@ -29,6 +30,7 @@ extension ReadingService {
       counters.unstoredDropped += audience.stream.unstoredMessages(from: audience.members[connection.memberIndex].position)
     }
     connection.audience = nil
+    requestVisit(of: audience)
     audience.leave(at: connection.memberIndex) { key, index in connections[key]?.memberIndex = index }
     if audience.stream.byteCount > 0 { fanout.markDirty(audience) }
     if connection.subscriber != nil { connection.report(.leftStream) }
@@ -133,25 +135,24 @@ extension ReadingService {
 
   // MARK: Maintenance
 
-  /// Runs once a second for each audience. It sends heartbeats to idle audiences, and removes audiences without subscribers.
-  func maintainAudiences(in slots: Range<Int>) {
-    let (fanout, now) = (fanout, now)
-    for slot in slots.clamped(to: fanout.audiences.indices) {
-      guard let audience = fanout.audiences[slot] else { continue }
-      if audience.isEmpty {
-        if let since = audience.emptySince {
-          let isOver = now - since >= settings.audienceLinger || audience.filters.count > settings.fanout.sharedFilters
-          if isOver || edge.memory.isCharged(audience) || fanout.areClosed(audience.filters) { remove(audience) }
-        } else {
-          audience.emptySince = now
-        }
-        continue
+  /// Call this when a member has joined, or any subscriber has left.
+  func requestVisit(of audience: Audience?) { if let audience { edge.visits.request(audience.index) } }
+
+  /// Sends a heartbeat if the audience is idle, removes it if it has no subscribers, and requests its next visit.
+  func maintain(_ audience: Audience) {
+    if audience.isEmpty {
+      if let since = audience.emptySince {
+        let isOver = now - since >= settings.audienceLinger || audience.filters.count > settings.fanout.sharedFilters
+        if isOver || edge.memory.isCharged(audience) || fanout.areClosed(audience.filters) { return remove(audience) }
+      } else {
+        audience.emptySince = now
       }
-      if audience.emptySince != nil { audience.emptySince = nil }
-      if !audience.members.isEmpty, now - audience.lastSent >= settings.heartbeat, fanout[audience.format].encoder.hasHeartbeats {
-        fanout.appendHeartbeat(to: audience, now: now)
-      }
+      return requestVisit(of: audience)
     }
+    if audience.emptySince != nil { audience.emptySince = nil }
+    guard !audience.members.isEmpty, fanout[audience.format].encoder.hasHeartbeats else { return }
+    if now - audience.lastSent >= settings.heartbeat { fanout.appendHeartbeat(to: audience, now: now) }
+    edge.visits.request(audience.index, at: audience.lastSent + settings.heartbeat)
   }
 
   /// Runs once a second.

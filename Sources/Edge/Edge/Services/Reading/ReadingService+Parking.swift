@@ -34,6 +34,7 @@ extension ReadingService {
     for key in audience.parkedReaders {
       guard let reader = connections[key]?.reader, reader.isParked else { continue }
       unpark(reader)
+      edge.visits.request(Int(key.index))
       readersToAdvance.append(key)
     }
     audience.parkedOffsets = nil

@@ -50,13 +50,14 @@ extension ReadingService {
   /// Without a format, it keeps no filters alive.
   func start(_ reader: Reader, on connection: Connection, format: EventFormat?) {
     (connection.reader, reader.wantedFormat) = (reader, format)
+    connection.requestVisit()
     scheduleReader(of: connection)
   }
 
   func release(_ reader: Reader, of connection: Connection) {
     reader.audience?.remove(reader: connection.key)
     reader.audience?.remove(parked: connection.key)
-    reader.audience = nil
+    requestVisit(of: reader.audience.take())
   }
 
   func scheduleReader(of connection: Connection) {
