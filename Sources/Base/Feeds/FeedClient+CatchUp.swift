@@ -34,7 +34,7 @@ extension FeedClient {
   }
 
   mutating func beginCatchUp(_ filters: [Filter], liveFrom: Offset) {
-    var catching = catchUp ?? FeedCatchUp(target: liveFrom)
+    var catching = catchUp.take() ?? FeedCatchUp(target: liveFrom)
     catching.target = max(catching.target, liveFrom)
     for filter in filters where filterStates[filter] != nil { catching.pendingFilters.append((filter, liveFrom)) }
     self.catchUp = catching
@@ -59,7 +59,8 @@ extension FeedClient {
   /// The next read to send to the shard, if one is needed.
   public mutating func nextCatchUpRead(for edge: EdgeReactorID, maximumBytes: Int) -> ShardRequest? {
     guard needsCatchUpRead else { return nil }
-    var filters = filterStates.filter { $0.value.resumesFrom != nil }.map(\.key).sorted { $0.description < $1.description }
+    var filters = Array(filterStates.lazy.filter { $0.value.resumesFrom != nil }.map(\.key).prefix(FeedCatchUp.maximumFilters + 1))
+    filters.sort { $0.bytes.precedes($1.bytes) }
     if filters.count > FeedCatchUp.maximumFilters || filters.isEmpty { filters = [FeedClient.allTopics] }
     let ticket = nextTicket()
     catchUp?.pendingRead = ticket

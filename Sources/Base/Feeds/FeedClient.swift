@@ -50,6 +50,8 @@ public struct FeedClient {
   private var deletions: [Bytes: Offset] = [:]
   /// Changes that the shard has not answered, with the filters that they add.
   var pendingChanges: [(ticket: Ticket, filters: [Filter])] = []
+  /// For each of these filters, the last change that adds it.
+  private var lastAdditions: [Filter: Ticket] = [:]
   private var lastRequest: UInt32 = 0
   var catchUp: FeedCatchUp?
   /// Whether some filters may wait to continue after an interruption.
@@ -118,6 +120,7 @@ public struct FeedClient {
       edge: edge, ticket: nextTicket(), .interest(InterestChange(add: added, remove: removed, restarts: restarts, seen: upTo)))
     restarts = false
     if !added.isEmpty { pendingChanges.append((change.ticket, added)) }
+    for filter in added { lastAdditions[filter] = change.ticket }
     if !closedTopics.isEmpty { closedTopics.subtract(removed) }
     return change
   }
@@ -131,6 +134,9 @@ public struct FeedClient {
   public mutating func handle(_ reply: InterestReply) -> Bool {
     guard let index = pendingChanges.firstIndex(where: { $0.ticket == reply.ticket }) else { return false }
     let filters = pendingChanges.remove(at: index).filters
+    for filter in filters where lastAdditions[filter] == reply.ticket { lastAdditions[filter] = nil }
+    // Frees the memory.
+    if pendingChanges.isEmpty { lastAdditions = [:] }
     closedTopics.subtract(filters)
     closedTopics.formUnion(reply.closed)
     if catchUp != nil || canResume(at: reply.liveFrom) {
@@ -146,9 +152,8 @@ public struct FeedClient {
       for filter in filterStates.keys { filterStates[filter]!.abandonResuming() }
     }
     // A filter that was released and held again in the meantime waits for the reply to its own, later change.
-    let later = Set(pendingChanges.lazy.flatMap(\.filters))
     for filter in filters where filterStates[filter] != nil && filterStates[filter]!.liveFrom == nil {
-      if !later.contains(filter), !additions.contains(filter) { makeLive(filter, from: reply.liveFrom) }
+      if lastAdditions[filter] == nil, !additions.contains(filter) { makeLive(filter, from: reply.liveFrom) }
     }
     if upTo < reply.liveFrom { upTo = reply.liveFrom }
     return true
@@ -218,14 +223,14 @@ public struct FeedClient {
 
   /// Starts the feed again after its broker or the link was lost. All held filters are requested again.
   public mutating func reopen() {
-    pendingChanges.removeAll()
+    (pendingChanges, lastAdditions) = ([], [:])
     (additions, removals) = (FilterQueue(), FilterQueue())
     restarts = true
     reopenings += 1
     wasInterrupted = true
     liveFilterCount = 0
     catchUp = nil
-    let held = filterStates.keys.sorted { $0.description < $1.description }
+    let held = filterStates.keys.sorted { $0.bytes.precedes($1.bytes) }
     for filter in held { filterStates[filter]!.interrupt() }
     for filter in held { additions.append(filter, ()) }
   }
