@@ -52,7 +52,7 @@ public final class SimulatedCluster {
   private var events = PriorityQueue<Event>()
   private var eventCount = 0
   private var lastDescriptor: Int32 = 0
-  private var lastAddress: UInt8 = 0
+  private var lastAddress: UInt16 = 0
   private var failure: CheckError?
   private let listener: ((String) -> Void)?
 
@@ -112,7 +112,7 @@ public final class SimulatedCluster {
 
   func nextAddress() -> SocketAddress {
     lastAddress &+= 1
-    return .v4(10, 0, 0, lastAddress, port: 0)
+    return .v4(10, 0, UInt8(lastAddress >> 8), UInt8(lastAddress & 0xff), port: 0)
   }
 
   func nextDescriptor() -> Int32 {
@@ -130,7 +130,7 @@ public final class SimulatedCluster {
   }
 
   /// Starts the nodes and the clients, runs `script`, and checks that the cluster recovers after it.
-  func run(_ script: () throws -> Void) throws(Violation) {
+  func run(checkingRecovery: Bool = true, _ script: () throws -> Void) throws(Violation) {
     defer {
       for machine in machines { machine.process.take()?.end() }
       events = PriorityQueue()
@@ -141,7 +141,7 @@ public final class SimulatedCluster {
     startClients()
     do {
       try script()
-      try heal()
+      if checkingRecovery { try heal() }
     } catch {
       throw Violation(text: (error as? CheckError)?.text ?? "\(error)", at: now)
     }

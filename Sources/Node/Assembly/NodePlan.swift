@@ -255,7 +255,7 @@ final class NodeSharedState: Sendable {
   var joinedCluster: ClusterDescription? { state.withLock { $0.joinedCluster } }
 
   /// The name of a node, or its identifier if the name is unknown.
-  func name(of node: NodeID) -> String { peers.members.first { $0.node == node }?.name ?? "node \(node)" }
+  func name(of node: NodeID) -> String { peers.member(node)?.name ?? "node \(node)" }
 
   func setPeers(_ peers: PeerView) { state.withLock { $0.peers = peers } }
   var peers: PeerView { state.withLock { $0.peers } }

@@ -51,7 +51,8 @@ struct StatusPage {
 
   /// Members that send no reports.
   private var membersWithoutReport: [PeerView.Member] {
-    peers.members.filter { member in !reports.contains { $0.node == member.node } }
+    let reporting = Set(reports.map(\.node))
+    return peers.members.filter { !reporting.contains($0.node) }
   }
 
   /// For each shard the report of its leader, or else of the replica that has the most data.
@@ -74,7 +75,7 @@ struct StatusPage {
   var health: ClusterHealth {
     guard plan.hasCluster else { return ClusterHealth(forming: plan.sharedState.formationStatus) }
     let views = reports.map { report in
-      let member = peers.members.first { $0.node == report.node }
+      let member = peers.member(report.node)
       // This node is not in the list of its own peers, and it is alive.
       return NodeView(
         id: report.node, name: member?.name ?? plan.configuration.name, isBroker: member.map(\.isBroker) ?? (plan.store != nil),
@@ -111,7 +112,7 @@ struct StatusPage {
   /// If gossip shows that the node no longer responds, that is newer than the node's own last report.
   private func writeNode(_ report: NodeReport, _ json: inout JSONWriter, _ buffer: inout ByteBuffer) {
     guard report.node != own.node, let status = peers.status(of: report.node), status != .alive,
-      let member = peers.members.first(where: { $0.node == report.node })
+      let member = peers.member(report.node)
     else { return json.raw(report.json.bytes, into: &buffer) }
     writeMemberWithoutReport(member, &json, &buffer)
   }
@@ -175,8 +176,15 @@ struct PeerView: Sendable {
     var isBroker: Bool { role != "edge" }
   }
 
-  var reports: [NodeReport] = []
-  var members: [Member] = []
+  let reports: [NodeReport]
+  let members: [Member]
+  private let indices: [NodeID: Int]
 
-  func status(of node: NodeID) -> Status? { members.first { $0.node == node }?.status }
+  init(reports: [NodeReport] = [], members: [Member] = []) {
+    (self.reports, self.members) = (reports, members)
+    indices = Dictionary(zip(members.map(\.node), members.indices)) { first, _ in first }
+  }
+
+  func member(_ node: NodeID) -> Member? { indices[node].map { members[$0] } }
+  func status(of node: NodeID) -> Status? { member(node)?.status }
 }

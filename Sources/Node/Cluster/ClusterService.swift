@@ -121,7 +121,7 @@ final class ClusterService: LinkHost, GossipHost {
       for reactor in reactors { peers.post(.brokerReplies([decoded(reply, from: peer.node)], from: peer.node), reactor) }
     case .formation(let message): joining.received(message, from: peer.node)
     case .statusRequest(let ticket, _):
-      for page in peers.reports.pages(at: peers.now) { port?.links.offer(.statusReply(ticket: ticket, page), bytes: page.count, on: peer.connection) }
+      for page in peers.pages(for: ticket) { port?.links.offer(.statusReply(ticket: ticket, page), bytes: page.count, on: peer.connection) }
     case .statusReply(_, let bytes): if peers.reports.store(bytes, at: peers.now) { plan.sharedState.statusChanged() }
     case .order(let shard, let order):
       guard isValid(shard), plan.hasShards, peer.roles.contains(.broker) else { return }

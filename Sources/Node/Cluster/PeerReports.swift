@@ -1,12 +1,15 @@
 internal import Clocks
 internal import Core
+internal import Gossip
 internal import Placement
 
 /// The latest reports of all nodes, for the status. Each node sends a report once a second.
 struct PeerReports {
   /// Older reports are ignored.
   static let maximumAge = TimeSpan.seconds(5)
-  static let maximumCount = 1024
+  static let maximumCount = GossipLimits.members
+  /// An edge gets the reports of about this many other edges in a second. If all got all, the traffic would grow with the square of their number.
+  static let edgesPerRequest = 16
   /// The next report begins a new page if a page would get larger than this.
   static let pageBytes = 1 << 20
   /// Nodes report every second, and edges receive the reports up to a second later.
@@ -20,10 +23,20 @@ struct PeerReports {
   }
 
   private var entries: [NodeID: Entry] = [:]
+  /// On an edge: the other live edges, whose reports arrive in turns.
+  var otherEdges: Set<NodeID> = []
+
+  /// How many requests it takes to get the reports of all other edges.
+  var turns: Int { max(1, (otherEdges.count + Self.edgesPerRequest - 1) / Self.edgesPerRequest) }
+
+  /// A report that arrives in turns can miss one of them.
+  private func isFresh(_ entry: Entry, at now: Instant) -> Bool {
+    now.before(.seconds(otherEdges.contains(entry.report.node) ? 2 * (turns - 1) : 0)) - entry.receivedAt < Self.maximumAge
+  }
 
   /// The reports that are fresh enough to use, sorted by node identifier.
   func fresh(at now: Instant) -> [NodeReport] {
-    entries.values.filter { now - $0.receivedAt < PeerReports.maximumAge }.map(\.report).sorted { $0.node < $1.node }
+    entries.values.filter { isFresh($0, at: now) }.map(\.report).sorted { $0.node < $1.node }
   }
 
   /// Whether there is a recent report of the node, received directly or through another node.
@@ -70,16 +83,17 @@ struct PeerReports {
   /// Returns whether a report of `node` can be stored. Nodes that no longer report must not keep out new ones.
   private mutating func makeRoom(for node: NodeID, at now: Instant) -> Bool {
     guard entries[node] == nil, entries.count >= PeerReports.maximumCount else { return true }
-    entries = entries.filter { now - $0.value.receivedAt < PeerReports.maximumAge }
+    entries = entries.filter { isFresh($0.value, at: now) }
     return entries.count < PeerReports.maximumCount
   }
 
-  /// Encodes all fresh reports for another node. Each page has whole reports, and is one message.
-  func pages(at now: Instant) -> [Bytes] {
+  /// Encodes the fresh reports of these nodes for another node. Each page has whole reports, and is one message.
+  func pages(at now: Instant, of isWanted: (NodeID) -> Bool = { _ in true }) -> [Bytes] {
     var pages: [Bytes] = []
     var buffer = ByteBuffer()
     var ends: [Int] = []
-    for heard in entries.values.sorted(by: { $0.report.node < $1.report.node }) where now - heard.receivedAt < PeerReports.maximumAge {
+    let wanted = entries.keys.filter(isWanted).sorted().compactMap { entries[$0] }
+    for heard in wanted where isFresh(heard, at: now) {
       heard.report.encode(age: now - heard.receivedAt, into: &buffer)
       ends.append(buffer.count)
     }

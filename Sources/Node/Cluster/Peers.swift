@@ -44,20 +44,30 @@ final class Peers {
 
   func postToAll(_ message: ReactorMessage) { for reactor in 0..<plan.reactors { post(message, reactor) } }
 
-  /// Once a second, every node sends its report to the brokers that it is linked to. Edges also request the reports of all nodes from one broker
+  /// Once a second, every node sends its report to the brokers that it is linked to. Edges also request the reports of the others from one broker
   /// after the other, because no node connects to an edge.
   func share(_ report: NodeReport) {
     reports.store(report, at: now)
     var buffer = ByteBuffer()
     report.encode(age: .zero, into: &buffer)
     let own = buffer.freeze()
+    let members = members
     let brokers = members.filter { $0.profile.role.ownsShards && isLinked(to: $0.id) }
     for broker in brokers { send(.statusReply(ticket: 0, own), to: broker.id) }
     if !cluster.isBroker, !brokers.isEmpty {
       // A broker that is cut off from the others knows of no leader, so an edge must not depend on a single one.
       statusRequests += 1
-      send(.statusRequest(ticket: 1, Bytes()), to: brokers[statusRequests % brokers.count].id)
+      reports.otherEdges = Set(members.lazy.filter { !$0.profile.role.ownsShards && $0.status.isLive }.map(\.id))
+      // The two halves of the ticket are the number of turns, and the one that is wanted.
+      let ticket = UInt64(reports.turns) << 32 | UInt64(statusRequests % reports.turns)
+      send(.statusRequest(ticket: ticket, Bytes()), to: brokers[statusRequests % brokers.count].id)
     }
+  }
+
+  /// The answer to such a request: the reports of all brokers, and of the edges whose turn it is.
+  func pages(for ticket: UInt64) -> [Bytes] {
+    let (turns, turn) = (max(1, ticket >> 32), ticket & 0xffff_ffff)
+    return reports.pages(at: now) { $0.value % turns == turn || port?.gossip?.node.member($0)?.profile.role.ownsShards != false }
   }
 
   /// What the status shows. An operator has removed the nodes in `removed`.
@@ -68,9 +78,9 @@ final class Peers {
   /// Whether the status lists the member. An edge that has ended never returns, because it has a new identity after each start. It stays only long
   /// enough for an operator to notice.
   private func isListed(_ member: Member) -> Bool {
-    guard !isReplaced(member) else { return false }
-    guard !member.profile.role.ownsShards, !status(of: member).isLive else { return true }
-    return now - member.statusChangedAt < (member.status == .left ? Self.stoppedEdgeListing : Self.deadEdgeListing)
+    let isOld = now - member.statusChangedAt >= (member.status == .left ? Self.stoppedEdgeListing : Self.deadEdgeListing)
+    // Gossip remembers the edges of a whole day, and `isReplaced` searches all members.
+    return (member.profile.role.ownsShards || status(of: member).isLive || !isOld) && !isReplaced(member)
   }
 
   /// It is longer than a report counts, which would otherwise bring the edge back.

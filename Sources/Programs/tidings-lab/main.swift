@@ -9,6 +9,7 @@ let help = """
 
     tidings-lab bench SCENARIO  measure performance: fanout, publish, idle, storm
     tidings-lab sim --seed N    test simulated clusters with injected failures
+    tidings-lab scale           measure a large simulated cluster
 
   'tidings-lab COMMAND --help' shows the options of a command.
 
@@ -19,6 +20,7 @@ do {
   switch CommandLine.arguments.dropFirst().first {
   case "bench": exit(try BenchCommand.run(words))
   case "sim": exit(try SimCommand.run(words))
+  case "scale": exit(try ScaleCommand.run(words))
   case "--help", "-h", "help": Console.print(help)
   case let other:
     throw UsageError(other.map { "unknown command '\($0)'" } ?? "no command given", hint: "run 'tidings-lab --help' to see all commands")

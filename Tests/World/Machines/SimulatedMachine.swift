@@ -29,6 +29,8 @@ final class SimulatedMachine {
   /// How long disk operations take, in tenths of the normal time.
   var diskTimeTenths = 10
   var diskStalledUntil = Instant.zero
+  /// What it has sent to other nodes.
+  var sent = Traffic()
 
   init(index: Int, name: String, isBroker: Bool, loops: Int, address: SocketAddress, disk: SimulatedDisk) {
     self.index = index

@@ -109,6 +109,7 @@ final class SimulatedDatagramSocket: DatagramSocket, Watchable, @unchecked Senda
     let cluster = process.cluster
     guard process.isAlive, let machine = cluster.machine(at: target) else { return }
     let bytes = Bytes(copying: UnsafeRawBufferPointer(start: start, count: count))
+    process.computer.sent.gossipBytes += count
     let conditions = cluster.network.conditions
     let copies = cluster.random.below(10_000) < conditions.loss ? 0 : cluster.random.below(10_000) < conditions.duplication ? 2 : 1
     for _ in 0..<copies {

@@ -92,6 +92,7 @@ final class SimulatedSocket: Watchable {
     let length = min(bytes.count, peer.capacity - peer.unreadBytes)
     if length < bytes.count { peer.isPeerBlocked = true }
     peer.unreadBytes += length
+    if peer.machine != nil { machine?.sent.linkBytes += length }
     if length > 0 { transmit(.bytes(Bytes(copying: UnsafeRawBufferPointer(rebasing: bytes[..<length])))) }
     return length
   }
