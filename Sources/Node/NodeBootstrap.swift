@@ -78,7 +78,7 @@ final class NodeBootstrap {
     let store = try NodeBootstrap.open(configuration, newIdentity, host, log)
     self.store = store
     identity = store.directory.identity
-    if let replay = store.directory.replayResult { logReplay(replay) }
+    logReplay(store.directory.replayResult)
     if identity.cluster != nil { try compareOptions(with: identity.shards, of: "data directory") }
     if isAlone, identity.cluster == nil {
       throw NodeStartError(

@@ -81,6 +81,23 @@ struct BrokerScenarios {
     }
   }
 
+  @Test("A cluster forms although the disk of its proposer fails while it saves the decision")
+  func unsavedDecision() throws {
+    var plan = SimulationPlan(scenario: 1)
+    (plan.brokers, plan.edges, plan.publishers, plan.subscribers) = (5, 1, 1, 1)
+    let cluster = SimulatedCluster(plan)
+    func hasPromised(_ broker: SimulatedMachine) -> Bool { broker.disk.folder(at: SimulationPlan.dataPath)?.entries["birth"] != nil }
+    cluster.network.conditions.delayMicroseconds = 3000
+    try cluster.run {
+      try cluster.wait(until: "a broker proposes") { cluster.brokers.contains(where: hasPromised) }
+      let proposer = try #require(cluster.brokers.first(where: hasPromised))
+      proposer.disk.failsSync = true
+      try cluster.wait(until: "it has stopped") { !proposer.isUp }
+      #expect(!cluster.brokers.contains { $0.process?.checker.hasStarted == true })
+      try cluster.waitForAcknowledgements()
+    }
+  }
+
   @Test("An edge that reaches no broker is not ready, until one is back")
   func noBroker() {
     scenario(with: { ($0.brokers, $0.replicas, $0.edges) = (1, 1, 1) }) { cluster in

@@ -73,6 +73,9 @@ public struct SimulationPlan: Sendable {
 
   var sizes = NodeSizes()
   var retentionAge: String?
+  /// The limits of each pool. Only `retentionAge` makes a pool with these delete anything.
+  var poolLimits = SimulationPlan.amplePoolLimits
+  static let amplePoolLimits = "1GiB:512MiB/user"
   var network = NetworkConditions()
   /// The event loops of each node; nil if each has its own random number.
   var eventLoops: Int?
@@ -135,6 +138,7 @@ public struct SimulationPlan: Sendable {
     edges = isClustered ? draw(0, 1, 2, 2, 3) : 0
     brokersServeClients = edges == 0 || draw.one(in: 2)
     shards = draw(1, 2, 3, 4)
+    divide(by: draw([], [], ["+"]), pools: draw([], [], [], ["t1/#"], ["t2", "n/#"]))
     if draw.one(in: 4) { sizes.logBytes = draw(64 << 10, 256 << 10) }
     sizes.append = draw(400, 2 << 10, 16 << 10)
     sizes.tail = draw(1 << 10, 8 << 10, 64 << 10)
@@ -150,6 +154,15 @@ public struct SimulationPlan: Sendable {
       loss: draw(0, 0, 10, 100, 1000), duplication: draw(0, 0, 50, 500), stragglers: draw(0, 0, 20, 200), delayMicroseconds: draw(100, 500, 5000),
       jitterMicroseconds: draw(100, 1000, 20_000))
     lateThreadsPerThousand = draw(0, 2, 50)
+  }
+
+  /// Adds `--shard-by` and `--topic-retention`. The pools have two shards in all.
+  mutating func divide(by prefixes: [String] = [], pools: [String] = []) {
+    do {
+      shardMap = try ShardMap(
+        generalCount: shardMap.generalCount, prefixes: prefixes.map { try Filter($0) },
+        pools: pools.map { ShardMap.Pool(try Filter($0), shardCount: 2 / pools.count) })
+    } catch { preconditionFailure("\(error)") }
   }
 
   private mutating func drawClients(_ draw: inout Draw) {
@@ -244,7 +257,7 @@ public struct SimulationPlan: Sendable {
   var wildcard: String { duration == .zero || streamWriters > 0 || hasHostileClient || hasPipeliningProducer || hasTicker ? "+" : "#" }
 
   /// A topic filter as it is written in an address.
-  static func encode(_ filter: String) -> String { filter == "#" ? "%23" : filter == "+" ? "%2B" : filter }
+  static func encode(_ filter: String) -> String { filter.map { $0 == "#" ? "%23" : $0 == "+" ? "%2B" : "\($0)" }.joined() }
 
   // MARK: The configuration of a node
 
@@ -257,11 +270,16 @@ public struct SimulationPlan: Sendable {
   /// The options of `tidings serve`.
   func options(of machine: SimulatedMachine) -> [String] {
     var text = """
-      --node \(machine.name) --http \(machine.address(.http)) --mqtt \(machine.address(.mqtt)) --data \(Self.dataPath) --shards \(shards)
+      --node \(machine.name) --http \(machine.address(.http)) --mqtt \(machine.address(.mqtt)) --data \(Self.dataPath) --shards \(shardMap.generalCount)
       --retention \(retentionAge ?? "365d"),1GiB --drain-window 3s --write-timeout 20s
       --mqtt-max-session-expiry 1h --mqtt-max-inflight 12 --mqtt-receive-maximum 32 --redis \(machine.address(.redis))
       """
     text += hasAccessRules ? " --access \(Self.rulesPath) --jwt-secret-file \(Self.tokenSecretPath)" : " --auth none"
+    // Edges learn these from the brokers.
+    if machine.isBroker, !shardMap.prefixes.isEmpty { text += " --shard-by " + shardMap.prefixes.map(\.description).joined(separator: ",") }
+    if machine.isBroker, !shardMap.pools.isEmpty {
+      text += " --topic-retention " + shardMap.pools.map { "\($0.filter)=\(poolLimits):\($0.shardCount)shards" }.joined(separator: ",")
+    }
     if managesClients { text += " --client-events stored" }
     if hasTicker { text += " --unstored n/rule,n/redis/+" }
     if isClustered {

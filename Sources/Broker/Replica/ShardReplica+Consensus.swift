@@ -1,3 +1,4 @@
+internal import Clocks
 public import Core
 internal import Feeds
 internal import Journal

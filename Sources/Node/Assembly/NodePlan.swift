@@ -17,7 +17,8 @@ final class NodePlan: Sendable {
   let mailboxes: [Mailbox<ReactorMessage>]
   let node: NodeID
   let cluster: ClusterID
-  var shardCount: Int { edge.shardCount }
+  var shardMap: ShardMap { edge.shardMap }
+  var shardCount: Int { shardMap.count }
   let reactors: Int
   let seed: UInt64
   /// nil on a node that stores no shards.

@@ -161,7 +161,7 @@ struct NodeReportBuilder {
     var json = JSONWriter()
     json.beginObject(into: &buffer)
     json.member("id", Int(status.shard.value), into: &buffer)
-    if let pool = plan.edge.shardMap.pool(of: status.shard) { json.member("rule", plan.edge.shardMap.pools[pool].filter.description, into: &buffer) }
+    if let pool = plan.shardMap.pool(of: status.shard) { json.member("rule", plan.shardMap.pools[pool].filter.description, into: &buffer) }
     json.name("leader", into: &buffer)
     if let leader = status.isServing ? plan.node : status.raft.leader {
       json.string(leader.description, into: &buffer)

@@ -46,7 +46,7 @@ final class ClusterPort {
     network = node.connections.linkNetwork(on: loop)
     let hello = NodeHello(
       cluster: node.hasCluster ? node.cluster : nil, node: node.node, incarnation: plan.incarnation, roles: node.clusterPlan.roles,
-      shards: node.hasCluster ? node.edge.shardMap : nil, replicas: node.hasCluster ? UInt8(node.replicas) : 0,
+      shards: node.hasCluster ? node.shardMap : nil, replicas: node.hasCluster ? UInt8(node.replicas) : 0,
       name: node.configuration.name)
     links = LinkPort(settings: LinkSettings(), network: network, own: hello, loop: loop, host: host, seed: node.seed ^ 0x11235)
   }

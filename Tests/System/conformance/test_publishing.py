@@ -7,7 +7,7 @@ import time
 
 from harness.node_test import NodeTest
 
-CURSOR = re.compile(r"v1~[0-9a-f]{12}(~\d+\.\d+)*")
+CURSOR = re.compile(r"v1~[0-9a-f]{12}(~\d+-[1-9][\w-]+)?(~\d+\.\d+)*")
 POSITION = re.compile(r"\d+\.\d+")
 TIME = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d+)?Z")
 JSON = {"Content-Type": "application/json"}

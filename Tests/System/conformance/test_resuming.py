@@ -5,7 +5,7 @@ import time
 
 from harness.node import until
 from harness.node_test import NodeTest
-from harness.sse import LINES, SSEStream, HTTPStream, merge_cursors
+from harness.sse import LINES, SSEStream, HTTPStream, merge_cursors, offsets_of
 from harness.wire import fetch
 from test_publishing import CURSOR, JSON
 
@@ -89,7 +89,7 @@ class Resuming(NodeTest):
         cursor = self.fetch("GET", f"/v1/consumers/{name}").json()["cursor"]
         total = self.events(f"topic={topic}&since=earliest")["events"]
         shard = total[0]["position"].split(".")[0]
-        offset = next((int(part.split(".")[1]) for part in cursor.split("~")[2:] if part.split(".")[0] == shard), 0)
+        offset = offsets_of(cursor).get(int(shard), 0)
         return sum(1 for event in total if int(event["position"].split(".")[1]) <= offset)
 
     def test_consumer_streams(self):

@@ -1,5 +1,6 @@
 """Strict parsers for streams of events: Server-Sent Events as in the HTML standard, and newline-delimited JSON."""
 
+import string
 import urllib.parse
 
 from .wire import ConnectionEnded, Malformed, Wire, request
@@ -8,13 +9,28 @@ SSE = {"Accept": "text/event-stream"}
 LINES = {"Accept": "application/x-ndjson"}
 
 
+def offsets_of(cursor):
+    """Returns the offset of each shard that the cursor lists."""
+    digits = string.ascii_uppercase + string.ascii_lowercase + string.digits + "-_"
+    offsets = {}
+    for part in cursor.split("~")[2:]:
+        if "." in part:
+            offsets.update([map(int, part.split("."))])
+            continue
+        first, packed = part.split("-", 1)
+        width = int(packed[0])
+        for shard, start in enumerate(range(1, len(packed), width), int(first)):
+            if number := sum(digits.index(digit) << 6 * place for place, digit in enumerate(reversed(packed[start:start + width]))):
+                offsets[shard] = number - 1
+    return offsets
+
+
 def merge_cursors(cursor, *others):
     """Returns a cursor with the highest offset of each shard."""
     places = {}
     for each in (cursor, *others):
-        version, cluster, *rest = each.split("~")
-        for place in rest:
-            shard, offset = map(int, place.split("."))
+        version, cluster, *_ = each.split("~")
+        for shard, offset in offsets_of(each).items():
             places[shard] = max(places.get(shard, 0), offset)
     return "~".join([version, cluster, *(f"{shard}.{places[shard]}" for shard in sorted(places))])
 

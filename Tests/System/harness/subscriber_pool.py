@@ -18,6 +18,8 @@ import threading
 import time
 import urllib.parse
 
+from .sse import offsets_of
+
 RETRY_WITHIN = 0.05  # longest delay before the next attempt, in seconds
 RETRY_REFUSED_WITHIN = 0.5  # the same if the only edge refuses connections
 READ_TIMEOUT = 10.0  # seconds without data after which a connection counts as dead; longer than the nodes' heartbeat
@@ -47,7 +49,8 @@ class SubscriberPool:
 
     def start(self):
         self.process = subprocess.Popen(
-            [sys.executable, "-B", __file__, json.dumps(self.plan)], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
+            [sys.executable, "-B", "-m", __name__, json.dumps(self.plan)], cwd=os.path.dirname(os.path.dirname(__file__)),
+            stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
         self.lock = threading.Lock()
         deadline = time.monotonic() + 60
         while self.query("state")["started"] < self.size:
@@ -277,9 +280,10 @@ class PoolProcess:
         elif frame.startswith(b'{"op":"error"'):
             raise ValueError(frame)
         elif b'"cursor":"' in frame and (frame.startswith(b'{"op":"cursor"') or subscriber.offsets is None):
-            version, cluster, *entries = CURSOR.search(frame)[1].decode().split("~")
+            cursor = CURSOR.search(frame)[1].decode()
+            version, cluster, *_ = cursor.split("~")
             subscriber.version = f"{version}~{cluster}~"
-            subscriber.offsets = {int(entry.split(".")[0]): int(entry.split(".")[1]) for entry in entries}
+            subscriber.offsets = offsets_of(cursor)
         if subscriber.offsets is not None:
             subscriber.cursor = subscriber.version + "~".join(f"{shard}.{offset}" for shard, offset in sorted(subscriber.offsets.items()))
 

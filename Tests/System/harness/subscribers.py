@@ -11,7 +11,7 @@ import websockets
 import websockets.exceptions
 
 from .node import BINARY
-from .sse import SSEStream
+from .sse import SSEStream, offsets_of
 
 PAUSE = 0.02  # seconds between connection attempts; short, so that some reach the node while it starts
 
@@ -198,7 +198,7 @@ class CommandSubscriber(Subscriber):
 def advance_cursor(cursor, position):
     """Returns the cursor after one more received message."""
     shard, offset = (int(part) for part in position.split("."))
-    version, cluster, *places = cursor.split("~")
-    known = {int(place.split(".")[0]): int(place.split(".")[1]) for place in places}
-    known[shard] = max(known.get(shard, 0), offset)
-    return "~".join([version, cluster] + [f"{number}.{known[number]}" for number in sorted(known)])
+    if offset <= offsets_of(cursor).get(shard, 0):
+        return cursor
+    # As the documentation tells clients: without unpacking the cursor.
+    return "~".join([part for part in cursor.split("~") if not part.startswith(f"{shard}.")] + [position])

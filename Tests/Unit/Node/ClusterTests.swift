@@ -110,7 +110,7 @@ import Testing
 
   @Test("A node joins only a cluster with numbers that a broker can be started with")
   func possibleClusters() {
-    let found = [(16, 3), (16, 0), (4096, 3)].map { ClusterDescription(cluster: ClusterID(1), shards: $0, replicas: $1).isPossible }
+    let found = [3, 0, 10].map { ClusterDescription(cluster: ClusterID(1), shards: ShardMap(16), replicas: $0).isPossible }
     #expect(found == [true, false, false])
   }
 

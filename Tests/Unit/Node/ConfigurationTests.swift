@@ -43,7 +43,7 @@ struct ConfigurationTests {
     let configuration = try read(["--node", "from-flag"], environment: environment, file: file)
     #expect(configuration.name == "from-flag")
     #expect(configuration.dataDirectory == "from-environment")
-    #expect(configuration.shards == 2)
+    #expect(configuration.shardMap.count == 2)
     #expect(configuration.http == [Endpoint(host: "127.0.0.1", port: 1), Endpoint(host: "::1", port: 2)])
   }
 
@@ -54,7 +54,7 @@ struct ConfigurationTests {
       "mqtt-receive-maximum": "7", "mqtt-max-packet": "2MiB", "mqtt-max-inflight": "9", "mqtt-max-qos": "1",
       "mqtt-topic-alias-maximum": "5", "redis": "127.0.0.1:21", "redis-tls": "127.0.0.1:22", "cluster": "127.0.0.1:3",
       "advertise": "10.0.0.1:4", "join": "a:1,b:2", "bootstrap-expect": "5", "replicas": "2", "cluster-secret-file": "s",
-      "data": "d", "shards": "3", "retention": "1h,2MiB", "topic-ttl": "a/#=1h", "reactors": "5", "durability": "memory", "auth": "none",
+      "data": "d", "shards": "3", "retention": "1h,2MiB", "topic-ttl": "a/#=1h", "topic-retention": "a/#=1h", "shard-by": "a/+", "reactors": "5", "durability": "memory", "auth": "none",
       "origins": "*", "hosts": "a.example", "trusted-proxies": "10.0.0.0/8", "max-retained": "2MiB",
       "user-memory": "1GiB", "client-events": "stored", "proxy-header": "forwarded", "proxy-protocol": "mqtt,https",
       "reader-buffer": "64KiB", "write-timeout": "2m", "heartbeat": "5s", "drain-window": "0s", "replace-after": "90s", "rack": "b2",
@@ -135,6 +135,10 @@ struct ConfigurationTests {
       (["--retention", "1GB,2GB"], "--retention has two sizes, '1GB,2GB'"),
       (["--retention", "1KiB"], "--retention cannot be '1KiB'"),
       (["--unstored", "a,$tidings/#"], "--unstored: '$tidings/#' is reserved for the system"),
+      (["--shard-by", "users/#"], "--shard-by: 'users/#' must name only the leading levels"),
+      (["--topic-retention", "a/#=1h:2h"], "--topic-retention has two ages"),
+      (["--topic-retention", "a/#=1h,a/b=2h"], "--topic-retention: 'a/b' would never apply"),
+      (["--topic-retention", "a/#=1020shards"], "--topic-retention: a cluster has 1 to 1024 shards in all"),
       (["--topic-ttl", "runs/#"], "--topic-ttl: 'runs/#' has no age"),
       (["--topic-ttl", "runs/#/x=1h"], "--topic-ttl: 'runs/#/x' is not a topic filter"),
       (["--topic-ttl", "runs/#=50d"], "--topic-ttl cannot be '50d'"),

@@ -98,6 +98,9 @@ final class BrokerChecker: BrokerObserver, @unchecked Sendable {
     case .rebuilding: cluster.ambush(machine, percent: cluster.plan.ambushPercent)
     // Every replica reports several of these.
     case .membershipChanged: cluster.ambush(machine, percent: cluster.plan.ambushPercent / 10)
+    case .trimmed where cluster.plan.shardMap.pool(of: shard) != nil:
+      guard cluster.plan.retentionAge == nil, cluster.plan.poolLimits == SimulationPlan.amplePoolLimits else { break }
+      throw CheckError("\(name) has deleted messages of shard \(shard), although its pool is within its own limits")
     case .repaired: cluster.report.repaired += 1
     case .erased(let bytes): cluster.report.erasedBytes += bytes
     case .diverged(let divergence): throw CheckError("\(name) has committed offset \(divergence.offset) of shard \(shard), but its leader lacks it")

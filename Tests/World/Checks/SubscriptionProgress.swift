@@ -25,7 +25,11 @@ struct TopicSet {
     return both
   }
 
-  var filters: [String] { wildcard.map { [$0] } ?? (0..<64).filter { bits >> UInt64($0) & 1 == 1 }.map { "t\($0)" } }
+  /// `t1/#` also matches `t1`. With `--shard-by +`, unless a pool has only `t2`, it has the same single shard.
+  func filters(in plan: SimulationPlan) -> [String] {
+    let rest = plan.shardMap.prefixes.map(\.description) == ["+"] && plan.shardMap.pools.count < 2 ? "/#" : ""
+    return wildcard.map { [$0] } ?? (0..<64).filter { bits >> UInt64($0) & 1 == 1 }.map { "t\($0)\(rest)" }
+  }
 }
 
 /// What a subscriber has received, checked against the ledger with each message and each cursor.

@@ -61,7 +61,7 @@ final class SimulatedSubscriber: SimulatedClient {
     if transport == .webSocket {
       cluster.send(WebSocketInput.upgrade(to: "/v1/ws", protocol: "tidings.v1"), through: socket)
       for (number, subscription) in subscriptions.enumerated() {
-        let topics = subscription.topics.filters.map { "\"\($0)\"" }.joined(separator: ",")
+        let topics = subscription.topics.filters(in: cluster.plan).map { "\"\($0)\"" }.joined(separator: ",")
         cluster.send(
           WebSocketInput.frame("{\"op\":\"subscribe\",\"id\":\(number),\"topics\":[\(topics)],\(subscription.startAsMember)}"), through: socket)
       }
@@ -72,7 +72,7 @@ final class SimulatedSubscriber: SimulatedClient {
 
   func sendRequest(_ cluster: SimulatedCluster, _ socket: SimulatedSocket) {
     pollsAt = nil
-    let filters = subscriptions[0].topics.filters.map { "topic=" + SimulationPlan.encode($0) }.joined(separator: "&")
+    let filters = subscriptions[0].topics.filters(in: cluster.plan).map { "topic=" + SimulationPlan.encode($0) }.joined(separator: "&")
     var target = "/v1/events?" + filters
     var headers: [String] = []
     switch transport {

@@ -31,7 +31,7 @@ public struct ScaleReport: Sendable {
 
   private mutating func measure(_ cluster: SimulatedCluster) throws {
     try cluster.waitForStatus("all nodes report") { status in
-      try ReceivedJSON.members(of: Bytes(status["cluster"] ?? ""))["state"] == "ok"
+      try ReceivedJSON.members(of: Bytes(status["cluster"] ?? ""))["state"] == "healthy"
         && Self.nodes(in: status).count { $0["uptime"] != nil } == cluster.machines.count
     }
     forming = cluster.now - .zero
@@ -43,11 +43,11 @@ public struct ScaleReport: Sendable {
     (broker, edge) = (Self.mean(of: cluster.brokers), Self.mean(of: cluster.machines.filter { !$0.isBroker }))
 
     guard let leader = cluster.leader(of: 0)?.machine,
-      let topic = (0...).lazy.map({ "scale/\($0)" }).first(where: { cluster.plan.shardMap.shard(of: Bytes($0)).index == 0 })
+      let topic = (0...).lazy.map({ "c/\($0)" }).first(where: { cluster.plan.shardMap.shard(of: Bytes($0)).index == 0 })
     else { throw CheckError("shard 0 has no leader") }
     let cutAt = cluster.now
     cluster.kill(leader, cuttingPower: true)
-    try cluster.require(201, "POST", "/v1/topics/\(topic)", body: "x")
+    try cluster.require(200, "POST", "/v1/topics/\(topic)", body: "x")
     failover = cluster.now - cutAt
     try cluster.waitForStatus("the broker is dead") { try Self.nodes(in: $0).contains { $0["state"] == "dead" } }
     detection = cluster.now - cutAt

@@ -28,7 +28,7 @@ public func test(_ start: UnsafePointer<UInt8>?, _ count: Int) -> CInt {
     for (number, filter) in filters.enumerated() {
       let matches = filter.matches(topic)
       insist(found.contains(UInt32(number)) == matches, "the trie and the filter \(filter) disagree")
-      if let shard = filter.shard(among: 16), matches { insist(shard == ShardMap(16).shard(of: topic), "different shards") }
+      if matches { insist(ShardMap(16).shards(of: filter).contains(ShardMap(16).shard(of: topic)), "different shards") }
     }
   }
   for (number, filter) in filters.enumerated() { insist(trie.remove(filter, UInt32(number)), "an inserted filter is missing") }

@@ -47,10 +47,4 @@ struct FilterTests {
     #expect(error?.description.contains(reason) == true, "\(String(describing: error))")
   }
 
-  @Test("A filter without wildcards belongs to the shard of its topic, any other to no single shard")
-  func shards() throws {
-    #expect(try Filter("a/+").shard(among: 16) == nil)
-    #expect(try Filter("#").shard(among: 16) == nil)
-    #expect(try Filter("orders/42").shard(among: 16) == "orders/42".utf8Bytes { ShardMap(16).shard(of: $0) })
-  }
 }

@@ -7,7 +7,7 @@ import Linux
 import Testing
 
 @Suite("Data directories") struct DataDirectoryTests {
-  static let fresh = NodeIdentity(node: NodeID(0xabc), cluster: ClusterID(0x123), shards: 16)
+  static let fresh = NodeIdentity(node: NodeID(0xabc), cluster: ClusterID(0x123), shards: ShardMap(16))
 
   func open(_ path: String, holder: String = "node a\npid 1") throws -> DataDirectory {
     try DataDirectory(path: path, in: LinuxFiles(), fresh: Self.fresh, holder: holder)
@@ -44,12 +44,12 @@ import Testing
       let first = try open(path)
       #expect(first.isNew && first.identity == Self.fresh)
       var changed = first.identity
-      changed.shards = 32
+      changed.shards = try ShardMap(text: "32\tby=users/+\t2=a b/#")
       try first.save(changed)
     }
     let again = try DataDirectory(path: path, in: LinuxFiles(), fresh: NodeIdentity(node: NodeID(1)), holder: "node c")
     #expect(!again.isNew)
-    #expect(again.identity.node == NodeID(0xabc) && again.identity.shards == 32)
+    #expect(again.identity.node == NodeID(0xabc) && again.identity.shards.text == "32\tby=users/+\t2=a b/#")
     #expect(again.identity.cluster == ClusterID(0x123))
     let shard = try again.shard(ShardID(3))
     #expect(shard.path == path + "/shards/3")

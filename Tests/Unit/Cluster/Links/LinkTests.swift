@@ -18,7 +18,7 @@ struct LinkTests {
     #expect(one.events == [.linked(two.id, dialled: true)] && two.events == [.linked(one.id, dialled: false)])
     var said = one.port.own
     (said.clock, said.agreedTime) = (one.clock.system, one.clock.agreed)
-    #expect(two.hellos[0] == said && one.hellos[0].shards == 16)
+    #expect(two.hellos[0] == said && one.hellos[0].shards == ShardMap(16))
     two.onMessage = { message, peer in two.port.answer(message, on: peer.connection) }
     let sent: [NodeMessage] = [bulk(1), live(2), urgent(3), live(4), bulk(5), urgent(6)]
     for message in sent { #expect(one.port.send(message, to: two.id)) }

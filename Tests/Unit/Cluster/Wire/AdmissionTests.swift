@@ -129,8 +129,8 @@ struct AdmissionTests {
   @Test("A hello contains the number of shards and replicas, up to the limits")
   func clusterShape() throws {
     var hello = Self.hello()
-    #expect(hello.shards == 0 && hello.replicas == 0)
-    hello.shards = UInt16(WireLimits.shards)
+    #expect(hello.shards == nil && hello.replicas == 0)
+    hello.shards = ShardMap(Cursor.maximumPositions)
     hello.replicas = UInt8(WireLimits.replicas)
     var buffer = ByteBuffer()
     try NodeMessage.hello(hello).encode(into: &buffer)
@@ -140,8 +140,8 @@ struct AdmissionTests {
     }
     #expect(read == hello)
     var tooMany = hello
-    tooMany.shards += 1
-    #expect(throws: WireError.outOfBounds) { try NodeMessage.hello(tooMany).encode(into: &buffer) }
+    tooMany.shards = ShardMap(Cursor.maximumPositions + 1)
+    #expect(throws: WireError.self) { try NodeMessage.hello(tooMany).encode(into: &buffer) }
     tooMany = hello
     tooMany.replicas += 1
     #expect(throws: WireError.outOfBounds) { try NodeMessage.hello(tooMany).encode(into: &buffer) }

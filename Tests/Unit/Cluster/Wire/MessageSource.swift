@@ -59,7 +59,7 @@ struct MessageSource {
   mutating func hello() -> NodeHello {
     NodeHello(
       versions: 1...UInt16(1 + random.below(9)), cluster: cluster(), node: node(), incarnation: random.next(), roles: [.broker, .edge],
-      knowsItIsRemoved: random.below(2) == 0, shards: UInt16(random.below(WireLimits.shards + 1)),
+      knowsItIsRemoved: random.below(2) == 0, shards: random.below(4) == 0 ? nil : ShardMap(1 + random.below(Cursor.maximumPositions)),
       replicas: UInt8(random.below(WireLimits.replicas + 1)), name: "b\(random.below(9))",
       clock: random.below(3) == 0 ? nil : WallTime(milliseconds: Int64(bitPattern: random.next())))
   }

@@ -52,6 +52,16 @@ struct SweepTests {
     #expect(heartbeats(clients) == clients.count)
   }
 
+  @Test("No idle client is visited between its heartbeats")
+  func leftAlone() throws {
+    let harness = try EdgeHarness()
+    let clients = try subscribers(10, harness)
+    harness.advance(by: .seconds(2))
+    var visits = harness.edge.visits
+    #expect(visits.removeDue(at: harness.edge.now + .seconds(10)).isEmpty)
+    #expect(visits.removeDue(at: harness.edge.now + harness.edge.settings.heartbeat).count == clients.count)
+  }
+
   @Test("Changed rules reach the connected clients in several turns, and clients that sign in at once")
   func rulesInSteps() throws {
     let fixture = try AccessFixture("anyone subscribe idle/#\nuser reader subscribe orders/#")
@@ -86,13 +96,11 @@ struct SweepTests {
     #expect(heartbeats(clients) == clients.count)
   }
 
-  @Test("A report counts many clients within two seconds, and a few at once")
+  @Test("A report counts many clients at once")
   func report() throws {
     let harness = try EdgeHarness()
     let clients = try subscribers(ClientGauges.maximumClientsPerReport + 1, harness, topics: 1)
     var counted: Int { harness.edge.report()["sse"]?.connections ?? 0 }
-    #expect(counted == 0)
-    for _ in 0..<40 { harness.advance(by: .milliseconds(50)) }
     #expect(counted == clients.count)
     for client in clients { client.close() }
     harness.settle()

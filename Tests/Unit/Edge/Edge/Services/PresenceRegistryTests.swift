@@ -7,7 +7,7 @@ import Testing
 
 @Suite("Presence, without an edge")
 struct PresenceRegistryTests {
-  private let registry = PresenceRegistry(shards: 1, source: 1)
+  private let registry = PresenceRegistry(shards: ShardMap(1), source: 1)
   private let member = PresenceMemberKey(topic: Topic(trusting: Bytes("room")), id: Bytes("ann"))
 
   private func client(_ number: UInt32) -> SlotKey { SlotKey(index: number, generation: 0) }
