@@ -24,6 +24,7 @@ class ClusterNode(Node):
         self.join = join
         self.cluster_port = cluster_port or free_port()
 
+    heartbeat = ("--heartbeat", "2s")
     prefix = ()  # Words before the node's command.
 
     @property
@@ -35,7 +36,7 @@ class ClusterNode(Node):
         joins = ["--join", ",".join(self.join)] if self.join else []
         return [
             *self.prefix, str(self.program), "serve", "--role", self.role, "--node", self.name, "--http", self.address, "--cluster", self.cluster_address,
-            *(() if "--mqtt" in self.options else ("--mqtt", "off")), "--heartbeat", "2s", "--log-format", "text", *own, *joins, *self.options,
+            *(() if "--mqtt" in self.options else ("--mqtt", "off")), *self.heartbeat, "--log-format", "text", *own, *joins, *self.options,
         ]
 
     @property
