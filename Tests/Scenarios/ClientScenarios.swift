@@ -118,7 +118,7 @@ struct ClientScenarios {
         try cluster.wait(.milliseconds(1500))
       }
       let lost = ticker.listeners.map { ticker.sent.count - first - $0.received.count { $0 >= first } }
-      #expect(lost == [discarded - before, discarded - before] && lost[0] < 20)
+      #expect(lost == [discarded - before, discarded - before] && lost[0] < 20, "\(lost) are lost, and \(discarded - before) were counted")
     }
   }
 

@@ -28,7 +28,7 @@ struct SharingScenarios {
   @Test("A user's limit holds through a power cut of all brokers, and expiry makes room again")
   func bytesOfUser() {
     scenario(with: { plan in
-      (plan.hasAccessRules, plan.poolLimits) = (true, "20s:4KiB/user")
+      (plan.hasAccessRules, plan.retentionAge, plan.poolLimits) = (true, "1h", "20s:4KiB/user")
       plan.divide(pools: ["c/#"])
     }) { cluster in
       func publish() throws -> Int { try cluster.ask(cluster.machines[3], "POST", "/v1/topics/c/1", body: Self.kilobyte).status }

@@ -48,8 +48,11 @@ spec:
         - name: restore
           {{- include "tidings.container" $brokers | nindent 10 }}
           command: [sh, -c, {{ .Files.Get "scripts/restore.sh" | toJson }}, restore, {{ quote .Values.restore.from }}]
-          {{- with (include "tidings.options" $brokers | fromYaml).shards }}
-          args: [--shards, {{ quote . }}]
+          {{- with pick (include "tidings.options" $brokers | fromYaml) "shards" "shard-by" "topic-retention" }}
+          args:
+            {{- range $name, $value := . }}
+            - {{ printf "--%s=%s" $name $value | quote }}
+            {{- end }}
           {{- end }}
           env:
             - {name: DATA, value: /var/lib/tidings}

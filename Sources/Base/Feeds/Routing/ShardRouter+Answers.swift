@@ -19,7 +19,13 @@ extension ShardRouter {
       // A new leader that waits for the feeds accepts everything else. The next tick asks it again.
       if refusal != .electing { redirect(shard.index, refusal, from: broker, at: now, into: &output) }
     case .newLeader(let leader, let shard):
-      if leader == broker { setLeader(leader, of: shard, at: now, into: &output) }
+      guard leader == broker else { return }
+      // What the route has learned before the election is void, also if this broker has led before.
+      routes[shard.index].clearLeaderless()
+      routes[shard.index].unstored.distrust(broker)
+      routes[shard.index].nextAttemptAt = now
+      setLeader(leader, of: shard, at: now, into: &output)
+      schedule(shard.index)
     case .feedEnded(let shard, let refusal):
       guard routes[shard.index].feedBroker == broker else { return }
       endFeed(shard.index, refusal, into: &output)
