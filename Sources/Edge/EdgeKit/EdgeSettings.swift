@@ -30,7 +30,9 @@ public struct EdgeSettings: Sendable {
   public var userMemory = 128 << 20
   /// The filters of all subscriptions of one connection.
   public var maximumFilters = 100_000
-  public var heartbeat = TimeSpan.seconds(15)
+  public var heartbeat = defaultHeartbeat
+  /// Heartbeats are nearly all that an idle client costs. Common proxies close a connection after 30 s of silence at the earliest.
+  public static let defaultHeartbeat = TimeSpan.seconds(25)
   /// How long an audience without subscribers keeps its filters, so that reconnecting clients find a warm cache.
   public var audienceLinger = TimeSpan.seconds(30)
   /// The average reconnect delay that clients are asked to use. The actual delay is 50 % to 150 % of it.

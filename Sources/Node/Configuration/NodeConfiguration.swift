@@ -92,7 +92,7 @@ public struct NodeConfiguration: Sendable {
   public var userMemoryBytes = 128 << 20
   /// How long a client can read nothing while data waits for it.
   public var writeTimeout = TimeSpan.seconds(60)
-  public var heartbeat = TimeSpan.seconds(15)
+  public var heartbeat = EdgeSettings.defaultHeartbeat
   public var drainWindow = TimeSpan.seconds(30)
   public var maximumConnections = 1_000_000
   public var maximumMessageBytes = 1 << 20

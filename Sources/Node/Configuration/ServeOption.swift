@@ -151,7 +151,7 @@ public enum ServeOption {
       "write-timeout", "TIME", .duration(Bounds.writeTimeout), default: "60s",
       "disconnect a client that reads nothing for this long while data waits for it"),
     Option(
-      "heartbeat", "TIME", .duration(Bounds.heartbeat), default: "15s", "interval of heartbeats on idle streams"),
+      "heartbeat", "TIME", .duration(Bounds.heartbeat), default: EdgeSettings.defaultHeartbeat.text, "interval of heartbeats on idle streams"),
     Option(
       "drain-window", "TIME", .duration(Bounds.drainWindow), default: "30s",
       "when the node stops, it asks its clients to reconnect elsewhere, spread over this time"),

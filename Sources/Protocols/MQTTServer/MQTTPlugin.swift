@@ -47,7 +47,7 @@ public struct MQTTSettings: Sendable {
   public var idleCheckInterval = TimeSpan.seconds(60)
   /// The minimum time between saves of a session: after QoS 1 progress, and if only its cursors have moved.
   public var saveInterval = TimeSpan.seconds(1)
-  public var idleSaveInterval = TimeSpan.seconds(60)
+  public var idleSaveInterval = TimeSpan.seconds(600)
   /// When a node drains: how many seconds its clients have to reconnect before their wills are published.
   public var drainWillDelay: UInt32 = 10
   /// The delay before a failed read is repeated.

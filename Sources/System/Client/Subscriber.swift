@@ -6,7 +6,7 @@ internal import SSE
 /// No event is lost, because the order is fixed: pass the events to the `EventSink`, flush it, store the cursor, read more. If the process
 /// is killed, the next run repeats at most the events that were flushed after the last stored cursor.
 public final class Subscriber {
-  /// The connection counts as failed after this time without input. By default, nodes send a heartbeat at least every 15 s.
+  /// The connection counts as failed after this time without input. By default, nodes send a heartbeat at least every 25 s.
   public static let maximumSilence = TimeSpan.seconds(45)
   /// The time to connect and to receive the head of the response.
   public static let connectTimeout = TimeSpan.seconds(15)

@@ -16,7 +16,7 @@
 
 const TRANSPORTS = ["websocket", "sse", "longpoll"];
 const OPENING = 8_000; // ms to wait for the first message of a transport before trying the next one
-const LISTENING = 20_000; // ms between checks of a stream; the server sends a heartbeat every 15 s
+const LISTENING = 28_000; // ms between checks of a stream; the server sends a heartbeat every 25 s
 const SETTLING = { first: 60_000, most: 600_000 }; // ms on a fallback transport before a better one is tried again
 const BACKOFF = { first: 500, most: 15_000 }; // maximum ms between attempts; it doubles, and the actual delay is random
 const WAITING = 25; // s that a long-poll waits, which is less than the timeout of common proxies
@@ -328,7 +328,7 @@ class Stream {
 
   /** This counts checks instead of time: after a page was suspended, the elapsed time says nothing about the server. */
   #look() {
-    if (this.#quiet > 2) return this.end("the server stopped responding");
+    if (this.#quiet > 1) return this.end("the server stopped responding");
     if (this.#quiet > 0) this.ping?.();
     this.#quiet += 1;
     this.after(LISTENING, () => this.#look());

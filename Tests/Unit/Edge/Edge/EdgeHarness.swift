@@ -58,6 +58,7 @@ final class EdgeHarness: ShardTransport {
     loop = try FakeLoop()
     shards = (0..<count).map { ModelShard(ShardID($0)) }
     var settings = Settings(edge: EdgeSettings(cluster: Self.cluster, node: Self.node, nodeName: "test", version: "0.0.0", shardMap: ShardMap(count)))
+    settings.edge.heartbeat = .seconds(15)
     change(&settings)
     let plugins: [any Plugin] = [
       ConsumerPlugin(), GroupPlugin(), InspectionPlugin(), PresencePlugin(), SubscriberCountPlugin(), HTTPPlugin(settings.http), APIPlugin(),

@@ -92,7 +92,8 @@ struct SweepTests {
   func longTurns() throws {
     let harness = try EdgeHarness()
     let clients = try subscribers(4 * Sweep.stepSize, harness)
-    harness.advance(by: .seconds(16))
+    // With such turns, the timer for each second fires in every other one, and a sweep ends when the next begins.
+    harness.advance(by: .seconds(18))
     #expect(heartbeats(clients) == clients.count)
   }
 

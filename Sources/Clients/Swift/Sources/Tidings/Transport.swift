@@ -11,7 +11,7 @@ actor Transport {
   static let longestBackoff = Duration.seconds(10)
   /// A node forgets an idempotency key after ten minutes.
   static let longestRetry = Duration.seconds(540)
-  /// The seconds of silence after which a node counts as failed. A stream has a heartbeat every 15 s.
+  /// The seconds of silence after which a node counts as failed. A stream has a heartbeat every 25 s.
   static let requestTimeout: TimeInterval = 10
   static let streamTimeout: TimeInterval = 45
 
