@@ -2769,6 +2769,7 @@ components:
       properties:
         id: {type: integer}
         leader: {anyOf: [{$ref: "#/components/schemas/Identity"}, {type: "null"}]}
+        rule: {type: string, description: "The filter of `--topic-retention` whose topics the shard stores, if any."}
         term: {type: integer}
         state: {enum: [ok, under-replicated, electing, stalled]}
         replicas:

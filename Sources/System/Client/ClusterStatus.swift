@@ -59,16 +59,18 @@ public enum ClusterStatus {
 
   private static func shardTable(_ shards: [JSONValue], _ names: [String: String]) -> TextTable {
     func name(_ id: String) -> String { names[id] ?? id }
-    var table = TextTable(["shard", "state", "leader", "term", "first", "committed", "size", "replicas"])
+    let rule = shards.contains { $0["rule"] != nil } ? ["rule"] : []
+    var table = TextTable(["shard", "state", "leader", "term", "first", "committed", "size", "replicas"] + rule)
     for shard in shards {
       let replicas = (shard["replicas"]?.array ?? []).map { replica in
         let lag = replica["lag"]?.integer ?? 0
         return name(text(replica, "node")) + (lag > 0 ? " (-\(lag))" : "")
       }
-      table.add([
-        text(shard, "id"), text(shard, "state"), name(text(shard, "leader")), text(shard, "term"), text(shard, "first"),
-        text(shard, "committed"), ValueText.size(shard["bytes"]), replicas.joined(separator: ", "),
-      ])
+      table.add(
+        [
+          text(shard, "id"), text(shard, "state"), name(text(shard, "leader")), text(shard, "term"), text(shard, "first"),
+          text(shard, "committed"), ValueText.size(shard["bytes"]), replicas.joined(separator: ", "),
+        ] + rule.map { text(shard, $0) })
     }
     return table
   }
