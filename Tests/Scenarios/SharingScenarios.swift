@@ -33,7 +33,7 @@ struct SharingScenarios {
     }) { cluster in
       func publish() throws -> Int { try cluster.ask(cluster.machines[3], "POST", "/v1/topics/c/1", body: Self.kilobyte).status }
       try cluster.require(200, "GET", "/readyz/cluster")
-      #expect(try (0..<4).map { _ in try publish() } == [200, 200, 200, 507])
+      #expect(try (0..<5).map { _ in try publish() } == [200, 200, 200, 200, 507])
       for broker in cluster.brokers { cluster.restart(broker, cuttingPower: true) }
       try cluster.require(200, "GET", "/readyz/cluster")
       #expect(try publish() == 507)

@@ -19,18 +19,29 @@ struct OwnedBytes {
   private(set) var runs = ByteKeyTable<[Run]>()
   private(set) var totals = ByteKeyTable<Int>()
 
-  mutating func add(_ record: RecordView, bytes: Int) {
-    let owner = record.owner
+  /// The runs of deleted topics have this name. They count until they are erased, because they fill the log until then.
+  static var deleted: UnsafeRawBufferPointer { UnsafeRawBufferPointer(start: ("" as StaticString).utf8Start, count: 0) }
+
+  mutating func add(_ record: RecordView, bytes: Int, topicExists: Bool = true) {
+    add(bytes, of: record.owner, on: topicExists ? record.topic : Self.deleted, at: record.offset)
+  }
+
+  mutating func delete(_ topic: UnsafeRawBufferPointer, at offset: Offset) {
+    for run in runs[topic] ?? [] { run.owner.withUnsafeBytes { add(run.bytes, of: $0, on: Self.deleted, at: offset) } }
+    release(topic, before: offset)
+  }
+
+  private mutating func add(_ bytes: Int, of owner: UnsafeRawBufferPointer, on name: UnsafeRawBufferPointer, at offset: Offset) {
     guard !owner.isEmpty else { return }
     totals.add(bytes, to: owner)
-    let topic = runs.insert(record.topic, default: []).index
+    let topic = runs.insert(name, default: []).index
     let end = runs[at: topic].lowerBound { $0.owner.withUnsafeBytes { !owner.lexicographicallyPrecedes($0) } }
     let full = max(Self.smallestRun, (totals[owner] ?? 0) / Self.runsPerOwner)
     if end > 0, runs[at: topic][end - 1].bytes < full, runs[at: topic][end - 1].owner.withUnsafeBytes({ $0.isEqual(to: owner) }) {
-      runs[at: topic][end - 1].last = record.offset
+      runs[at: topic][end - 1].last = offset
       runs[at: topic][end - 1].bytes += bytes
     } else {
-      runs[at: topic].insert(Run(owner: Bytes(copying: owner), last: record.offset, bytes: bytes), at: end)
+      runs[at: topic].insert(Run(owner: Bytes(copying: owner), last: offset, bytes: bytes), at: end)
     }
   }
 

@@ -19,7 +19,7 @@ public struct PublishGate {
     case headMoved(Offset)
     /// The current values of the shard, or those of the record's owner, would become too large.
     case retainedFull
-    /// The record's owner would have too many bytes in the log.
+    /// The record's owner has reached its limit of bytes in the log.
     case ownerFull
     /// The topic is closed. Its last record has this offset.
     case closed(Offset)
@@ -73,7 +73,7 @@ public struct PublishGate {
     let key = record.messageKey
     if let use = earlierUse(of: key, on: record.topic, at: time, over: &state) { return .duplicate(use) }
     if let key = EdgeKey.parts(of: key), state.keys.edges.isForgotten(key) { return .retryTooLate }
-    if let bytesPerOwner, exceeds(bytesPerOwner - partBytes, record, over: &state) { return .ownerFull }
+    if let bytesPerOwner, hasReached(bytesPerOwner, record, over: &state) { return .ownerFull }
     let topic = record.topic
     var growth = PendingValues.Growth()
     if record.flags.contains(.retain) {
@@ -164,12 +164,16 @@ public struct PublishGate {
     return (state.topics.retainedBytesByOwner[owner] ?? 0) + pending + growth.own <= Quota.share(of: maximumRetainedBytes, total: total)
   }
 
-  /// An owner at its limit can still close and delete topics.
-  @inline(never) private mutating func exceeds(_ limit: Int, _ record: RecordView, over state: inout ShardState) -> Bool {
-    let owner = record.owner
-    guard !owner.isEmpty, !record.flags.contains(.noMessage) else { return false }
+  /// The size of the record does not matter. Otherwise a large message could be refused, and a smaller one after it be stored.
+  ///
+  /// An owner at its limit can still close, delete and clear what exists.
+  @inline(never) private mutating func hasReached(_ limit: Int, _ record: RecordView, over state: inout ShardState) -> Bool {
+    let (owner, topic) = (record.owner, record.topic)
     let pending = (older.bytesByOwner[owner] ?? 0) + (newer.bytesByOwner[owner] ?? 0)
-    return (state.topics.ownedBytes.totals[owner] ?? 0) + pending + record.length > limit
+    guard !owner.isEmpty, (state.topics.ownedBytes.totals[owner] ?? 0) + pending >= limit else { return false }
+    guard record.flags.contains(.noMessage), newest(topic, over: &state) > .zero else { return true }
+    if record.flags.contains(.clear), currentValue(topic, over: &state).size > 0 { return false }
+    return !record.flags.contains(.close) && !(TopicChange.isIn(record) && TopicChange(record)?.effect == .delete)
   }
 
   /// The offset of the topic's newest record, which may not be committed yet.

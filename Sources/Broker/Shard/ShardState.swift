@@ -73,9 +73,9 @@ public struct ShardState {
       nonMessages.append(offset)
     } else {
       topics.apply(record)
-      if countsOwner { topics.ownedBytes.add(record, bytes: record.length) }
       messages += 1
     }
+    if countsOwner { topics.ownedBytes.add(record, bytes: record.length, topicExists: !record.isSilent || topics.newest(record.topic) > .zero) }
     leases.apply(record)
     keys.apply(record, name: &keyName)
   }
@@ -87,6 +87,7 @@ public struct ShardState {
     let start = visibility.raiseStart(of: record.topic, to: effect == .delete ? offset : beginning)
     if effect == .delete {
       deletions.add(bytes: head?.bytes ?? 0, after: start, at: offset, record.time)
+      topics.ownedBytes.delete(record.topic, at: offset)
       topics.delete(record.topic)
       leases.remove(record.topic)
     } else if let parts {
@@ -130,6 +131,7 @@ public struct ShardState {
       return tables[index].apply(decoded: command, at: applied.next, time: time)
     case .forgetTopics(let first):
       if sweepAt == 0, first > .zero {
+        topics.ownedBytes.release(OwnedBytes.deleted, before: first)
         tables.ofTopics?.forget(before: first) { [topics] in topics.newest($0) }
         visibility.forget(before: first) { [topics, tables] in topics.newest($0) >= first || tables.ofTopics?.hasRow(for: $0) == true }
       }
@@ -138,6 +140,7 @@ public struct ShardState {
       return .success(())
     case .eraseDeleted(let offset, let bytes):
       deletions.allowErasing(upTo: offset, bytes: bytes, at: time)
+      topics.ownedBytes.release(OwnedBytes.deleted, before: min(offset, applied).next)
       visibility.hideNames(deletedUpTo: offset) { [topics, tables] in topics.newest($0) > .zero || tables.ofTopics?.hasRow(for: $0) == true }
       return .success(())
     case .removeOwned(let selection):

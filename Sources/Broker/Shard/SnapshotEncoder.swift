@@ -38,6 +38,7 @@ public struct SnapshotEncoder {
       case .header:
         writeHeader(into: &buffer)
         writeDeletions(into: &buffer)
+        writeOwnedBytes(of: OwnedBytes.deleted, into: &buffer)
         section = .topics(0)
       case .topics(let index):
         guard index < state.topics.count else {
@@ -149,16 +150,20 @@ public struct SnapshotEncoder {
       buffer.append(littleEndian: head.time.milliseconds)
       if let retained = state.topics.retainedValue(at: index) { buffer.append(retained) }
     }
-    for run in state.topics.ownedBytes.runs.isEmpty ? [] : state.topics.withTopic(at: index, { state.topics.ownedBytes.runs[$0] }) ?? [] {
+    if !state.topics.ownedBytes.runs.isEmpty { state.topics.withTopic(at: index) { writeOwnedBytes(of: $0, into: &buffer) } }
+    guard head.isClosed else { return }
+    SnapshotEncoder.writeItem(.closed, into: &buffer) { buffer in state.topics.withTopic(at: index) { buffer.append(field: $0) } }
+  }
+
+  private func writeOwnedBytes(of topic: UnsafeRawBufferPointer, into buffer: inout ByteBuffer) {
+    for run in state.topics.ownedBytes.runs[topic] ?? [] {
       SnapshotEncoder.writeItem(.owned, into: &buffer) { buffer in
-        state.topics.withTopic(at: index) { buffer.append(field: $0) }
+        buffer.append(field: topic)
         run.owner.withUnsafeBytes { buffer.append(field: $0) }
         buffer.append(littleEndian: run.last.value)
         buffer.append(littleEndian: UInt64(run.bytes))
       }
     }
-    guard head.isClosed else { return }
-    SnapshotEncoder.writeItem(.closed, into: &buffer) { buffer in state.topics.withTopic(at: index) { buffer.append(field: $0) } }
   }
 
   private func writeForgottenKeys(into buffer: inout ByteBuffer) {

@@ -6,7 +6,7 @@ internal import Core
 /// header       u16 version, u64 applied, i64 time, u64 messages, u64 sweep, u64 forgotten
 /// topic        name, u64 newest, u32 count, u64 bytes, i64 time, the record of the current value if any
 /// closed       the name of a closed topic; after the topic
-/// owned        topic, owner, u64 last offset, u64 bytes of one run of `OwnedBytes`; after the topic
+/// owned        topic, owner, u64 last offset, u64 bytes of one run of `OwnedBytes`
 /// start        topic, u64 offset after which its messages begin
 /// lease        topic, u32 milliseconds, i64 renewed
 /// hidden       digest of a deleted topic, u64 offset of the deletion

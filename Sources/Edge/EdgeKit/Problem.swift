@@ -57,7 +57,7 @@ extension Problem {
       )
     case .ownerFull:
       self.init(
-        .insufficientStorage, "Your stored messages have reached their limit. Nothing was stored. Delete topics, or wait until messages expire.")
+        .insufficientStorage, "Your stored messages have reached their limit. Nothing was stored. Wait until retention has removed some.")
     case .journalFailed:
       self.init(.unavailable, "This shard can no longer write to its disk. See the node's log, fix the disk, and restart the node.")
       retryAfterSeconds = nil

@@ -95,7 +95,7 @@ public enum ServeOption {
       "retention", "AGE,SIZE", .list, default: "24h,1GiB", "maximum age and size of the messages in each shard; you can leave out either"),
     Option(
       "topic-retention", "FILTER=LIMITS,…", .list, default: "none",
-      "topics with shards and limits of their own: chat/#=365d:10GiB:100MiB/user; the same on all brokers; the filters are fixed like --shards"),
+      "topics with shards and limits of their own: chat/#=365d:10GiB:100MiB/user, for each shard; the same on all brokers; the filters are fixed"),
     Option(
       "topic-ttl", "FILTER=AGE,…", .list, default: "none",
       "deliver messages on these topics only for this time; the first filter that matches decides; the same on all brokers"),

@@ -8,7 +8,7 @@ internal import Streams
 extension StreamRequest {
   /// Why the client may not write this, or nil. It counts the messages for the client's rate limit.
   private func problem(of write: StreamWrite) -> Problem? {
-    guard write.fits(in: topic, sender: client.access.sender(on: topic)) else { return StreamWrite.tooLarge }
+    guard write.fits(in: topic, sender: client.access.sender(on: topic), owner: client.owner) else { return StreamWrite.tooLarge }
     return client.countPublishes(max(1, write.messages.count))
   }
 

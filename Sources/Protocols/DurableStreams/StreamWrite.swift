@@ -44,8 +44,9 @@ struct StreamWrite {
   }
 
   /// Whether the records fit into one batch. A single message can be as large as any other.
-  func fits(in topic: Bytes, sender: Bytes) -> Bool {
-    let overhead = StreamWrite.recordOverhead + topic.count + contentType.count + (sender.isEmpty ? 0 : sender.count + 1)
+  func fits(in topic: Bytes, sender: Bytes, owner: Owner) -> Bool {
+    let overhead =
+      StreamWrite.recordOverhead + topic.count + contentType.count + (sender.isEmpty ? 0 : sender.count + 1) + owner.qualify("").utf8.count
     let size = messages.reduce(StreamWrite.longestChange) { $0 + overhead + $1.payload.count }
     return messages.count <= 1 || (messages.count <= StreamLimits.messages && size <= StreamLimits.requestBytes)
   }

@@ -25,7 +25,8 @@ final class BodyPublisher {
   private static let maximumWaiting = 16
   /// The most that a record has besides its topic and its payload.
   private static let largestOverhead =
-    RecordLayout.headerSize + RequestLimits.typeLength + RequestLimits.contentTypeLength + EdgeKey.length + RecordLayout.longestSender + 1
+    RecordLayout.headerSize + RequestLimits.typeLength + RequestLimits.contentTypeLength + Owner.prefixLength + EdgeKey.length
+    + RecordLayout.longestSender + 1
   /// The event type that tells subscribers that the producer has gone before the end.
   static let interruptedType = Bytes(EventType.interrupted.description)
 

@@ -16,52 +16,15 @@ from harness.access import create_token
 from harness.cluster import Cluster, is_balanced
 from harness.mqtt import wire
 from harness.node import BINARY, Node, free_port, until
+from harness.stored import JSON, by_topic, consume, read, run, succeed
 
 PERSISTENT = {"clean": False, "session_expiry": 3600, "timeout": 30}
-JSON = {"Content-Type": "application/json"}
 TOPICS = [f"orders/{number}" for number in range(12)]
-
-
-def run(*words, **variables):
-    plain = {name: value for name, value in os.environ.items() if not name.startswith("AWS_")}
-    return subprocess.run([BINARY, *map(str, words)], env=plain | variables, capture_output=True, text=True, timeout=120)
-
-
-def succeed(*words, **variables):
-    done = run(*words, **variables)
-    assert done.returncode == 0, done.stderr
 
 
 def refuse(reason, *words, **variables):
     done = run(*words, **variables)
     assert (done.returncode, reason in done.stderr) == (1, True), done.stderr
-
-
-def read(node, filter):
-    """Returns all stored events that match."""
-    events, start = [], "since=earliest"
-    while (page := node.json(f"/v1/events?topic={urllib.parse.quote(filter)}&{start}"))["events"]:
-        events += page["events"]
-        start = "cursor=" + page["cursor"]
-    return events
-
-
-def by_topic(events, *fields):
-    topics = {}
-    for event in events:
-        topics.setdefault(event["topic"], []).append([event.get(field) for field in fields])
-    return topics
-
-
-def consume(node, name, filter="orders/%23"):
-    found = []
-    while True:
-        page = node.json(f"/v1/events?topic={filter}&consumer={name}&since=earliest&ack=explicit")
-        assert "gap" not in page
-        if not page["events"]:
-            return sorted(found)
-        found += [event["data"] for event in page["events"]]
-        assert node.request("POST", f"/v1/consumers/{name}/ack", json.dumps({"cursor": page["cursor"]}))[0] < 300
 
 
 def publish_round(node, name):

@@ -10,7 +10,7 @@ from harness.cluster import Cluster, run_to_exit
 from harness.node import Node, free_port, until
 from harness.proxies import Nginx
 from harness.sse import SSEStream, offsets_of
-from test_backup import JSON, by_topic, consume, read, succeed
+from harness.stored import JSON, by_topic, consume, read, succeed
 
 RULES = ("--shard-by", "users/+", "--retention", "30d,1MiB", "--topic-retention", "telemetry/#=1m:1shard,chat/#=365d:1GiB:1shard")
 
@@ -74,24 +74,25 @@ def test_a_rule_keeps_messages_longer_than_the_default_and_cannot_be_forgotten()
 
 
 def test_a_rule_limits_the_bytes_of_each_user(tmp_path):
-    secret = secrets.token_hex(32)
-    (tmp_path / "secret").write_text(secret)
+    secret = secrets.token_hex(32).encode()
+    (tmp_path / "secret").write_bytes(secret)
     (tmp_path / "rules").write_text("users publish #, subscribe #\nuser root admin\n")
     access = ("--access", str(tmp_path / "rules"), "--jwt-secret-file", str(tmp_path / "secret"))
     with Node("--shards", "1", "--topic-retention", "chat/#=365d:4KiB/user", *access) as node:
         def request(user, path, body="x" * 1000, **headers):
             return node.request("POST", path, body, {"Authorization": f"Bearer {create_token(secret, user, 600)}", **headers})
 
-        batch = json.dumps([{"topic": f"chat/{number}", "data": "x" * 1000} for number in range(10)])
-        assert json.loads(request("ann", "/v1/publish", batch, **JSON)[2])["published"] == 3
+        batch = json.dumps([{"topic": f"chat/{number}", "data": "x" * 1000} for number in range(10)] + [{"topic": "chat/0", "data": "small"}])
+        assert json.loads(request("ann", "/v1/publish", batch, **JSON)[2])["published"] == 4
+        assert [request("ann", f"/v1/topics/chat/{name}?close=true", "")[0] for name in ("new", "1")] == [507, 200]
+        # Its messages fill the log until they are erased.
+        succeed("delete", "chat/0", "--url", node.url, "--token", create_token(secret, "root", 600))
         for stop in (node.kill, node.terminate):
             stop()
             node.start()
             status, _, body = request("ann", "/v1/topics/chat/9")
             assert (status, b"Your stored messages have reached their limit" in body) == (507, True)
         assert (request("bob", "/v1/topics/chat/0")[0], request("ann", "/v1/topics/other")[0]) == (200, 200)
-        succeed("delete", "chat/0", "--url", node.url, "--token", create_token(secret, "root", 600))
-        assert [request("ann", "/v1/topics/chat/9")[0] for _ in range(2)] == [200, 507]
 
 
 def test_a_restore_adds_and_keeps_rules(tmp_path):
