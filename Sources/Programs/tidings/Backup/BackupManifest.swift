@@ -33,7 +33,7 @@ struct BackupManifest {
   }
 
   static let name = "manifest"
-  private static let format = 1
+  private static let format = 2
 
   /// The release of the node from which the backup was taken.
   var release: String
@@ -70,6 +70,7 @@ extension BackupManifest {
     guard format <= BackupManifest.format, !numbers(ownRelease).lexicographicallyPrecedes(numbers(release)) else {
       throw BackupError("the backup is from a newer release, \(release.prefix(40)), and this is \(ownRelease); restore it with that release")
     }
+    guard format == BackupManifest.format else { throw BackupError("the backup has the format of an older version that was never released") }
     do throws(TopicError) { shardMap = try ShardMap(text: lines[3].dropFirst().joined(separator: " ")) } catch { throw damaged }
     for words in lines[4..<lines.count - 1] {
       if words.count == 2, words[0] == "shard", let start = UInt64(words[1]) {
