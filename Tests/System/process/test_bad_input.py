@@ -64,7 +64,7 @@ class BadInputTests(unittest.TestCase):
 
     def test_cursors(self):
         """A malformed cursor is refused on every transport"""
-        for cursor in ["x", "v1", "v1~", "v1~xyz", "v2~0123456789ab~1.2", f"v1~{CLUSTER}~1", f"v1~{CLUSTER}~1.2~1.3", f"v1~{CLUSTER}~2.1~1.1", f"v1~{CLUSTER}~70000.1",
+        for cursor in ["x", "v1", "v1~", "v1~xyz", "v2~0123456789ab~1.2", f"v1~{CLUSTER}~1", f"v1~{CLUSTER}~1.2~1.3", f"v1~{CLUSTER}~0-2AAA", f"v1~{CLUSTER}~70000.1",
                        f"v1~{CLUSTER}~1.99999999999999999999", f"v1~{CLUSTER}~1.-2", "v1~" + CLUSTER + "~1.1" * 5000]:
             path = f"/v1/events?topic=a&cursor={urllib.parse.quote(cursor)}"
             if len(path) < 8000:
