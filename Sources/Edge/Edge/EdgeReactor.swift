@@ -148,7 +148,8 @@ public final class EdgeReactor: EdgeState {
       if !connection.isClosed { read(connection) }
       if events.contains(.hangup), !connection.isClosed { connection.notify(.disconnected) }
     }
-    if events.contains(.error), !connection.isClosed { connection.notify(.socketFailed) }
+    guard events.contains(.error), !connection.isClosed else { return }
+    if connection.traits.contains(.finishesInput) { read(connection) } else { connection.notify(.socketFailed) }
   }
 
   public func timerFired(_ timer: TimerKey) {

@@ -72,6 +72,8 @@ public struct ClientTraits: OptionSet, Sendable {
   public static var keepsOutputMemory: ClientTraits { ClientTraits(rawValue: 2) }
   /// Outside of a shared stream, the protocol gets each message and gap. Otherwise the edge writes them with the encoder of the format.
   public static var deliversItself: ClientTraits { ClientTraits(rawValue: 4) }
+  /// What the client has sent is handled even if it has gone without reading the replies. The connection ends with its input.
+  public static var finishesInput: ClientTraits { ClientTraits(rawValue: 8) }
   /// The client is a part of the node, and has no socket. Access rules and budgets do not apply to it.
   public static var isOfNode: ClientTraits { ClientTraits(rawValue: 128) }
 }

@@ -5,6 +5,8 @@ enum CountLimits {
   /// The distinct patterns of one event loop, and the sum of their `Glob.cost`. A `Quota` divides both among users.
   static let patterns = 4096
   static let patternCost = 1_000_000
+  /// A pattern up to this cost counts only by its number, so that expensive ones cannot take its room.
+  static let cheapPattern = 256
 
   /// A request or answer has at most this many names. It is also full once they have this many bytes.
   static let messageNames = 1024

@@ -16,8 +16,10 @@ extension RedisSession: Subscriber {
 
   var namesSubscriptions: Bool { false }
 
-  /// A shared stream could neither repeat a message for each pattern, nor leave out a channel that is not confirmed yet.
-  var format: EventFormat { subscriptions.patterns.isEmpty && subscriptions.change?.request == nil ? redis.stream(version).format : .individual }
+  /// A shared stream could neither repeat a message for each pattern, nor begin or end a channel exactly at its confirmation.
+  var format: EventFormat {
+    subscriptions.patterns.isEmpty && subscriptions.change?.subscriptions.isEmpty != false ? redis.stream(version).format : .individual
+  }
 
   func canRead(_ client: Client) -> Bool { !subscriptions.isReadingDelayed }
 
@@ -126,6 +128,10 @@ extension RedisSession: Subscriber {
 
   private func remove(_ subscription: CountedSubscription, _ change: SubscriptionChange) {
     subscriptions.remove(subscription)
+    switch subscription {
+    case .channel(let topic): topic.bytes.withUnsafeBytes { _ = change.leavingChannels.insert($0, default: true) }
+    case .pattern(let glob, _): change.leavingPatterns.append(glob)
+    }
     if !subscriptions.needs(subscription.filter) { change.filters.append(subscription.filter) }
     redis.counts.remove(subscription)
     change.subscriptions.append(subscription)
@@ -142,13 +148,17 @@ extension RedisSession: Subscriber {
     if let request = change.request {
       change.awaited += 1
       client.subscriptions.subscribe(request, as: changeName)
-    } else if !change.filters.isEmpty {
-      client.subscriptions.unsubscribe(from: change.filters)
+    } else if !change.subscriptions.isEmpty, !subscriptions.receivesPatterns {
+      client.subscriptions.resume()
     }
     if !change.subscriptions.isEmpty {
       change.awaited += 1
       // After an error the counts are corrected later. That must not keep a client from its messages.
-      redis.counts.confirm(change.subscriptions, client) { [self] _ in if !hasEnded { answered(change, client) } }
+      redis.counts.confirm(change.subscriptions, client) { [self] _ in
+        let finish: SubscriberCountService.Confirmation = { [self] _ in if !hasEnded { answered(change, client) } }
+        // Messages that have arrived together with this answer are delivered first.
+        if change.isAdding { finish(nil) } else { redis.counts.confirm([], client, then: finish) }
+      }
     }
     guard change.awaited == 0 else { return pause = .answer }
     confirm(change, client)
@@ -169,6 +179,7 @@ extension RedisSession: Subscriber {
     let before = format
     subscriptions.change = nil
     subscriptions.confirmedChanges += 1
+    if !change.isAdding, !change.filters.isEmpty { client.subscriptions.unsubscribe(from: change.filters) }
     client.write { output in change.replies.withUnsafeBytes { output.append($0) } }
     if format != before { client.subscriptions.resume() }
   }
@@ -197,13 +208,13 @@ extension RedisSession: Subscriber {
 
   /// Writes the message once for its channel, and once for each pattern that matches.
   func deliver(_ record: RecordView, _ shard: ShardID, isCurrent: Bool, _ client: Client) -> Bool {
-    guard !hasEnded, subscriptions.patterns.isEmpty || mayMatch(client) else { return false }
+    guard !hasEnded, !subscriptions.receivesPatterns || mayMatch(client) else { return false }
     guard record.hasMessage else { return true }
     if subscriptions.receives(record.topic) {
       client.write { redis.stream(version).encoder.append(record, into: &$0) }
       client.countDelivery(of: record)
     }
-    if !subscriptions.patterns.isEmpty { ChannelName.withName(of: record.topic) { deliver(record, toPatternsOf: $0, client) } }
+    if subscriptions.receivesPatterns { ChannelName.withName(of: record.topic) { deliver(record, toPatternsOf: $0, client) } }
     return true
   }
 
@@ -220,13 +231,13 @@ extension RedisSession: Subscriber {
   private func deliver(_ record: RecordView, toPatternsOf channel: UnsafeRawBufferPointer, _ client: Client) {
     var (matches, steps) = (0, 0)
     var body: SharedBody?
-    for pattern in subscriptions.patterns where pattern.change <= subscriptions.confirmedChanges {
-      guard pattern.glob.matches(channel, steps: &steps) else { continue }
+    func deliver(to glob: Glob) {
+      guard glob.matches(channel, steps: &steps) else { return }
       matches += 1
       client.write { output in
         output.appendPush(of: 4, version)
         output.append("$8\r\npmessage\r\n")
-        pattern.glob.text.withUnsafeBytes { output.append(string: $0) }
+        glob.text.withUnsafeBytes { output.append(string: $0) }
         output.append(string: channel)
         output.appendHead("$", record.payload.count)
       }
@@ -238,6 +249,8 @@ extension RedisSession: Subscriber {
       client.output.own.append("\r\n")
       client.countDelivery(of: record)
     }
+    for pattern in subscriptions.patterns where pattern.change <= subscriptions.confirmedChanges { deliver(to: pattern.glob) }
+    subscriptions.change?.leavingPatterns.forEach(deliver)
     steps += max(0, matches - 1) * RedisLimits.stepsPerCopy
     let now = redis.edge.now
     subscriptions.matching[now] += steps

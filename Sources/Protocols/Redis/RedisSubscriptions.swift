@@ -34,7 +34,11 @@ struct RedisSubscriptions {
   /// The number in a confirmation. Redis counts shard channels separately.
   func count(with kind: SubscriptionKind) -> Int { kind == .shardChannel ? shardChannels.count : channels.count + patterns.count }
 
-  func receives(_ topic: UnsafeRawBufferPointer) -> Bool { (channels[topic] ?? shardChannels[topic]).map { $0 <= confirmedChanges } ?? false }
+  func receives(_ topic: UnsafeRawBufferPointer) -> Bool {
+    (channels[topic] ?? shardChannels[topic]).map { $0 <= confirmedChanges } ?? change?.leavingChannels[topic] ?? false
+  }
+
+  var receivesPatterns: Bool { !patterns.isEmpty || change?.leavingPatterns.isEmpty == false }
 
   func contains(_ subscription: CountedSubscription) -> Bool {
     switch subscription {
@@ -91,6 +95,9 @@ final class SubscriptionChange {
   /// The subscriptions and the filters that are added or removed.
   var subscriptions: [CountedSubscription] = []
   var filters: [Filter] = []
+  /// What is removed still receives messages until the confirmation, because their publishers have been told so.
+  var leavingChannels = ByteKeyTable<Bool>()
+  var leavingPatterns: [Glob] = []
   var request: SubscriptionRequest?
   var isCommitted = false
   /// How many answers are missing.

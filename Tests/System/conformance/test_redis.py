@@ -194,3 +194,18 @@ class ClusterTest(unittest.TestCase):
             self.assertEqual(publisher.replies(110), [2] * 110)
             for subscriber in (channels, pattern):
                 self.assertEqual(sorted(received(subscriber, 120), key=lambda number: number % 8), sorted(range(120), key=lambda number: number % 8))
+
+    def test_leaving_loses_no_message(self):
+        """A publisher that closes without reading its replies loses nothing, nor does a subscriber that unsubscribes right after a message"""
+        cluster = Cluster(broker_options=("--shards", "4"))
+        ports = cluster.serve_redis()
+        with cluster, RedisConnection(ports[0]) as publisher, RedisConnection(ports[1]) as subscriber:
+            for number, kind in enumerate(["", "P"] * 100):
+                subscriber.call(kind + "SUBSCRIBE", "room")
+                self.assertEqual(publisher.call("PUBLISH", "room", number), 1)
+                self.assertEqual(subscriber.call(kind + "UNSUBSCRIBE", "room")[-1], b"%d" % number)
+                self.assertEqual(subscriber.reply()[-1], 0)
+            subscriber.call("PSUBSCRIBE", "room.*")
+            with RedisConnection(ports[0]) as hasty:
+                hasty.send(b"".join(command("PUBLISH", f"room.{number % 8}", number) for number in range(100)))
+            self.assertEqual(sorted(int(reply[-1]) for reply in subscriber.replies(100)), list(range(100)))

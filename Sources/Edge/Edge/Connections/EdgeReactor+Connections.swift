@@ -207,8 +207,12 @@ extension EdgeReactor {
         connection.output.compact()
         return false
       case .closed, .failed:
-        close(connection)
-        return false
+        guard connection.traits.contains(.finishesInput) else {
+          close(connection)
+          return false
+        }
+        connection.output.sent = connection.output.own.count
+        (connection.mayReadMore, connection.peerHasShutDown) = (true, true)
       }
     }
     connection.output.releaseSent(keepingMemory: connection.traits.contains(.keepsOutputMemory), spare: &spareOutput)

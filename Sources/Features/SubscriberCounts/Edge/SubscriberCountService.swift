@@ -330,7 +330,7 @@ public final class SubscriberCountService {
 }
 
 extension Glob {
-  fileprivate var amount: Quota.Amount { Quota.Amount(count: 1, bytes: cost) }
+  fileprivate var amount: Quota.Amount { Quota.Amount(count: 1, bytes: cost > CountLimits.cheapPattern ? cost : 0) }
 }
 
 extension ClientCommands {
