@@ -171,8 +171,8 @@ public struct PublishGate {
     let (owner, topic) = (record.owner, record.topic)
     let pending = (older.bytesByOwner[owner] ?? 0) + (newer.bytesByOwner[owner] ?? 0)
     guard !owner.isEmpty, (state.topics.ownedBytes.totals[owner] ?? 0) + pending >= limit else { return false }
+    if record.flags.contains(.clear) { return currentValue(topic, over: &state).bytes == 0 }
     guard record.flags.contains(.noMessage), newest(topic, over: &state) > .zero else { return true }
-    if record.flags.contains(.clear), currentValue(topic, over: &state).size > 0 { return false }
     return !record.flags.contains(.close) && !(TopicChange.isIn(record) && TopicChange(record)?.effect == .delete)
   }
 

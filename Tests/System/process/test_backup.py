@@ -3,19 +3,16 @@
 import hashlib
 import http.server
 import json
-import os
 import secrets
 import shutil
-import subprocess
 import threading
-import urllib.parse
 
 import pytest
 
 from harness.access import create_token
 from harness.cluster import Cluster, is_balanced
 from harness.mqtt import wire
-from harness.node import BINARY, Node, free_port, until
+from harness.node import Node, free_port, until
 from harness.stored import JSON, by_topic, consume, read, run, succeed
 
 PERSISTENT = {"clean": False, "session_expiry": 3600, "timeout": 30}

@@ -47,7 +47,10 @@ struct ModuleTests {
 
   @Test("The code of the edge, the broker and the cluster names no protocol and no feature")
   func pluginNames() {
-    let names = ["HTTP", "MQTT", "WebSocket", "SSE", "NDJSON", "LongPoll", "Redis", "Consumer", "Presence", "SharedSubscription", "SharedGroup"]
+    let names = [
+      "HTTP", "MQTT", "WebSocket", "SSE", "NDJSON", "LongPoll", "Redis", "Consumer", "Presence", "SharedSubscription", "SharedGroup", "Webhook",
+      "DurableStream", "SubscriberCount",
+    ]
     // Within an identifier, or at its beginning.
     let spellings = names.flatMap { name in
       let lower = name == name.uppercased() ? name.lowercased() : name.prefix(1).lowercased() + name.dropFirst()

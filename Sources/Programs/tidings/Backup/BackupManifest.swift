@@ -11,7 +11,7 @@ struct BackupError: Error, CustomStringConvertible {
 /// The list of a backup's files. It is written last, so a backup without it is incomplete.
 ///
 /// ```
-/// tidings backup 1
+/// tidings backup 2
 /// release 0.2.0
 /// time 2026-01-31T12:00:00.000Z
 /// shards 16                the `ShardMap`

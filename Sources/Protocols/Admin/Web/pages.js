@@ -210,7 +210,7 @@ const TOPICS = {
 };
 
 const topics = (parameters) => [
-  title("Topics", "All stored topics. The counts include messages that have expired.", link("Browse as a tree", "tree")),
+  title("Topics", "All stored topics. The counts include messages that have expired, but not unstored ones.", link("Browse as a tree", "tree")),
   list({ ...TOPICS, summary: sumOf }, { sort: "rate", ...parameters }, {
     hint: "Search by name", choices: { sort: { rate: "Busiest first", messages: "Most messages first", bytes: "Largest first", name: "By name" } },
   }),

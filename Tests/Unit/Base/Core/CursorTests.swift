@@ -36,7 +36,9 @@ struct CursorTests {
     #expect(try Cursor(parsing: "\(packed)~7.9~0.1") == cursor((0, 1), (2, 0), (3, 62), (4, 63), (6, 1), (7, 9)))
   }
 
-  @Test("Packing halves a cursor, and keeps it within the 8 KiB that proxies accept", arguments: [16, 256, 1024], [100_000, 4_000_000_000_000] as [UInt64])
+  @Test(
+    "Packing halves a cursor, and keeps it within the 8 KiB that proxies accept", arguments: [16, 256, 1024],
+    [100_000, 4_000_000_000_000] as [UInt64])
   func length(shards: Int, offset: UInt64) throws {
     let cursor = Cursor(cluster: Self.cluster, positions: (0..<shards).map { Position(ShardID($0), Offset(offset)) })
     #expect(cursor.description.count <= min(7200, ("v1~5f0c9a1be27d" + cursor.positions.map { "~\($0)" }.joined()).count / 2))
@@ -57,7 +59,8 @@ struct CursorTests {
       "", "v1", "v1~", "v1~5f0c9a1be27", "v1~5f0c9a1be27dd", "v1~5f0c9a1be27g", "v1~5f0c9a1be27d~", "v1~5f0c9a1be27d~3",
       "v1~5f0c9a1be27d~3.", "v1~5f0c9a1be27d~.3", "v1~5f0c9a1be27d~3.4.5", "v1~5f0c9a1be27d~-1.4", "v1~5f0c9a1be27d~+1.4",
       "v1~5f0c9a1be27d~1.+4", "v1~5f0c9a1be27d~1.-4", "v1~5f0c9a1be27d~65536.1", "v1~5f0c9a1be27d~1.18446744073709551616",
-      "v1~5f0c9a1be27d~3.1~3.2", "v1~5f0c9a1be27d~0-2B", "v1~5f0c9a1be27d~0-0B", "v1~5f0c9a1be27d~0-1", "v1~5f0c9a1be27d~0-1=", "v1~5f0c9a1be27d~65535-1BB", "v1~5f0c9a1be27d~0.1~1-1B", "v1~5f0c9a1be27d~~3.1", "v1~5f0c9a1be27d~3.1~", "v2~5f0c9a1be27d~3.1",
+      "v1~5f0c9a1be27d~3.1~3.2", "v1~5f0c9a1be27d~0-2B", "v1~5f0c9a1be27d~0-0B", "v1~5f0c9a1be27d~0-1", "v1~5f0c9a1be27d~0-1=",
+      "v1~5f0c9a1be27d~65535-1BB", "v1~5f0c9a1be27d~0.1~1-1B", "v1~5f0c9a1be27d~~3.1", "v1~5f0c9a1be27d~3.1~", "v2~5f0c9a1be27d~3.1",
       "V1~5f0c9a1be27d", " v1~5f0c9a1be27d", "v1~5f0c9a1be27d ", "v1~5f0c9a1be27d~3.1 ", "v1~5f0c9a1be27d~٣.1", "v1~5f0c9a1be27d~0x3.1",
       "42", "5f0c9a1be27d~3.1", "v1-5f0c9a1be27d-3.1", "v1~+f0c9a1be27d~3.1",
     ])

@@ -6,7 +6,8 @@ struct ShardMapTests {
   @Test(
     "A filter involves only the shards that can have its topics",
     arguments: [
-      ("orders/42", 1), ("users/ann/inbox/#", 1), ("room/{7}/#", 1), ("users/ann/#", 2), ("chat/#", 4), ("users/+/log", 2), ("a/+", 16), ("$SYS/#", 16),
+      ("orders/42", 1), ("users/ann/inbox/#", 1), ("room/{7}/#", 1), ("users/ann/#", 2), ("chat/#", 4), ("users/+/log", 2), ("a/+", 16),
+      ("$SYS/#", 16),
       ("users/+/inbox", 16), ("+/{7}", 20), ("#", 22),
     ])
   func shards(filter: String, count: Int) throws {

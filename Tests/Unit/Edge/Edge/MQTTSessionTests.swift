@@ -70,13 +70,13 @@ import Testing
   private func pubrel(_ id: UInt8) -> [UInt8] { [0x62, 2, 0, id] }
   private func pubcomp(_ id: UInt8) -> [UInt8] { [0x70, 2, 0, id] }
 
-  @Test("Idle sessions are saved once a minute, but not all at the same moment")
+  @Test("Idle sessions are saved every ten minutes, but not all at the same moment")
   func idleSaves() throws {
     let scene = try Setup()
     let count = 3 * Sweep.stepSize
     for number in 0..<count { scene.send(try scene.connect("c\(number)"), subscribe) }
     var saves: Int { scene.shard.sessions.changes.count { if case .save = $0 { true } else { false } } }
-    scene.harness.advance(by: .seconds(55))
+    scene.harness.advance(by: .seconds(595))
     var savesPerTick: [Int] = []
     for _ in 0..<100 {
       let before = saves
