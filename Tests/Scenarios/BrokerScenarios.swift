@@ -1,5 +1,7 @@
 import Core
+import Disks
 import Hosting
+import Journal
 import Raft
 import Replica
 import Testing
@@ -8,6 +10,17 @@ import Testing
 
 @Suite("Brokers that come and go")
 struct BrokerScenarios {
+  @Test("A power cut does not bring back the index of truncated entries", arguments: UInt64(1)...8)
+  func deletedIndex(seed: UInt64) throws {
+    let disk = SimulatedDisk(capacity: 1 << 20)
+    let journal = JournalDisk(directory: try DirectoryHandle(path: "/", in: SimulatedFileSystem(disk: disk, operatorFiles: OperatorFiles())))
+    try journal.perform(.replace(.index(Offset(1)), header: Bytes("entries"), body: Bytes()))
+    try journal.perform(.delete(.index(Offset(1))))
+    var random = SeededGenerator(seed: seed)
+    disk.restart(afterPowerLoss: true, &random)
+    #expect(disk.root.files.isEmpty)
+  }
+
   @Test("A new broker that is restarted while it copies never leads alone", arguments: [0, 20])
   func restartWhileCopying(milliseconds: Int) {
     scenario { cluster in

@@ -70,6 +70,8 @@ public final class JournalDisk: Disk {
     case .delete:
       closeFile(name)
       try directory.entries.remove(name.text)
+      // Otherwise a power cut could bring back an index or a segment with entries that were truncated.
+      if durability == .fsync { try directory.entries.sync() }
     case .replace(_, let header, let body):
       closeFile(name)
       // The old version of a segment is deleted next. A power cut may lose the newest messages, but not all of a segment.

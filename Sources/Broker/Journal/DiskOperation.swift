@@ -15,7 +15,7 @@ public enum DiskOperation: Hashable, Sendable {
   case sync(JournalFileName)
   /// Truncates the file to this length, durably.
   case truncate(JournalFileName, to: Int)
-  /// Deletes the file. It is no error if the file does not exist.
+  /// Deletes the file, durably. It is no error if the file does not exist.
   case delete(JournalFileName)
   /// Atomically and durably replaces the content of the file with the header and the body.
   case replace(JournalFileName, header: Bytes, body: Bytes)
