@@ -36,6 +36,9 @@ struct FollowerProgress {
   /// Whether the member has received a snapshot from this leader.
   var hasSnapshot = false
 
+  /// When the member was added again, after this leader had removed it. Replies of its deleted replica may still be on their way, and have the same
+  /// term. Replies arrive in order, so they count from the first one to a later heartbeat. Then this becomes nil.
+  var returnedAt: Instant?
   /// When the last message of this term was received from the member.
   var heardAt: Instant
   /// When the newest answered heartbeat was sent. For an election timeout after that, the member votes for no one else.

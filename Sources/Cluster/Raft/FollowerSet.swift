@@ -8,6 +8,8 @@ struct FollowerSet: ~Copyable {
   let term: Term
   /// In ascending order of the nodes.
   var progress: [FollowerProgress] = []
+  /// Those that were members earlier in this term.
+  var removed: Set<NodeID> = []
 
   var isEmpty: Bool { progress.isEmpty }
 
@@ -24,8 +26,10 @@ struct FollowerSet: ~Copyable {
       var follower = index(of: member).map { progress[$0] } ?? FollowerProgress(node: member, next: first, heardAt: now)
       follower.isVoter = membership.voters.contains(member)
       follower.isOutgoing = membership.outgoing.contains(member)
+      if removed.remove(member) != nil { follower.returnedAt = now }
       list.append(follower)
     }
+    removed.formUnion(progress.map(\.node).filter { !membership.members.contains($0) })
     progress = list
   }
 

@@ -27,7 +27,9 @@ extension RaftGroup {
         followers.handle(rejection, of: index, from: log, at: clock, &counters, into: &output)
       }
     case .heartbeatReply(let reply):
-      if let index = followerIndex(node, term: reply.term, into: &output) { handle(reply, fromFollower: index, into: &output) }
+      if let index = followerIndex(node, term: reply.term, heartbeat: reply.sentAt, into: &output) {
+        handle(reply, fromFollower: index, into: &output)
+      }
     case .snapshotReply(let reply):
       if let index = followerIndex(node, term: reply.term, into: &output) { followers.handle(reply, of: index, into: &output) }
     case .timeoutNow(let term):
@@ -65,15 +67,18 @@ extension RaftGroup {
   }
 
   /// Returns the index of a follower that replies in the term that this replica leads, otherwise nil.
-  private mutating func followerIndex(_ node: NodeID, term: Term, into output: inout RaftOutput) -> Int? {
+  private mutating func followerIndex(_ node: NodeID, term: Term, heartbeat: Instant = .zero, into output: inout RaftOutput) -> Int? {
     if term > self.term {
       becomeFollower(in: term, into: &output)
       return nil
     }
-    guard term == self.term, role == .leader, let index = followers.index(of: node) else {
+    guard term == self.term, role == .leader, let index = followers.index(of: node),
+      followers.progress[index].returnedAt.map({ heartbeat > $0 }) ?? true
+    else {
       counters.refused += 1
       return nil
     }
+    followers.progress[index].returnedAt = nil
     followers.progress[index].heardAt = clock
     return index
   }
