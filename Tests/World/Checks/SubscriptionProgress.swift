@@ -22,6 +22,7 @@ struct TopicSet {
   func union(_ other: TopicSet) -> TopicSet {
     var both = self
     both.bits |= other.bits
+    both.wildcard = wildcard ?? other.wildcard
     return both
   }
 
