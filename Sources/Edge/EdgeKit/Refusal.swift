@@ -83,6 +83,16 @@ public struct Refusal: Hashable, Sendable {
     }.joined(separator: "'")
   }
 
+  /// The detail for the node's log, which more people read than the list of refusals. Invalid input can be anything, also a password, so it is not quoted.
+  public var detailForLog: String {
+    let (text, quote) = (Array(detail.utf8), UInt8(ascii: "'"))
+    guard reason == .invalid, let first = text.indices.first(where: { text[$0] == quote && ($0 == 0 || text[$0 - 1] == UInt8(ascii: " ")) }) else {
+      return detail
+    }
+    let last = text[(first + 1)...].lastIndex(of: quote) ?? text.endIndex
+    return String(decoding: text[...first] + "…".utf8 + text[last...], as: UTF8.self)
+  }
+
   /// Equal for all attempts of a client, each of which comes from another port.
   var withoutPort: Refusal {
     var refusal = self

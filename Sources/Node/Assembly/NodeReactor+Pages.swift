@@ -122,7 +122,7 @@ extension NodeReactor: NodeServices {
     if refusal.reason == .credentials {
       plan.log.write(.warning, "sign-in-refused", "A client could not sign in: \(refusal.detail)\(more)", fields)
     } else {
-      plan.log.write(.info, "refused", "A client was refused: \(refusal.detail)\(more)", fields)
+      plan.log.write(.info, "refused", "A client was refused: \(refusal.detailForLog)\(more)", fields)
     }
   }
 

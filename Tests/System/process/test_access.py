@@ -209,6 +209,8 @@ class AccessTests(unittest.TestCase):
                 {"Authorization": f"Bearer {token}"}, {"Authorization": f"Bearer {token}x"}, {"Cookie": f"tidings-token={token}"},
                 {"Authorization": f"Basic {password}"}, {"Authorization": password}, {"X-Other": token},
             ]
+            node.get(f"/v1/events?{password}=1", requests[0])
+            until(lambda: "Unknown parameter" in node.log(), 10, "the report of the refusal")
             for headers in requests:
                 for path in ("/v1/events?topic=orders/1", f"/v1/events?topic=orders/1&access_token={token}", f"/{token}", f"/v1/events?{password}=1"):
                     node.get(path, headers)
