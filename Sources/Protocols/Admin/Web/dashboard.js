@@ -270,8 +270,8 @@ function showNodes(nodes, here, hues) {
       cell.classList.toggle("absent", words === NONE);
       cell.classList.toggle("late", FIGURES[place][2]?.(node) ?? false);
     });
-    const split = Object.entries(TRANSPORTS).filter(([kind]) => node.connections?.[kind] > 0);
-    say(row.querySelector(".split"), split.map(([kind, label]) => `${count(node.connections[kind])}\u00a0${label}`).join(" · "));
+    const split = transportsOf([node]).filter((kind) => node.connections?.[kind] > 0);
+    say(row.querySelector(".split"), split.map((kind) => `${count(node.connections[kind])}\u00a0${TRANSPORTS[kind] ?? kind}`).join(" · "));
   });
 }
 
@@ -353,10 +353,15 @@ function showRows(shards, nameOf) {
 
 // -- Transports
 
+/** Those with a label come first. A node can have further ones. */
+function transportsOf(nodes) {
+  return Object.keys(Object.assign({}, TRANSPORTS, ...nodes.map((node) => node.connections)));
+}
+
 function showTransports(nodes, totals) {
-  const kinds = Object.keys(TRANSPORTS)
+  const kinds = transportsOf(nodes)
     .map((kind) => ({ kind, clients: nodes.reduce((sum, node) => sum + (node.connections?.[kind] ?? 0), 0), ...totals.latency?.[kind] }))
-    .filter(({ kind, clients }) => !["mqtt", "redis", "webhook"].includes(kind) || clients > 0);
+    .filter(({ kind, clients }) => clients > 0 || ["websocket", "sse", "ndjson", "longpoll", "http"].includes(kind));
   const make = () => {
     const row = element("tr");
     const head = element("th");
@@ -365,7 +370,7 @@ function showTransports(nodes, totals) {
     return row;
   };
   each(byId("transports"), kinds, ({ kind }) => kind, make, (row, { kind, clients, p50, p99 }) => {
-    const words = [TRANSPORTS[kind] + (kind === "http" ? " requests" : ""), count(clients), duration(p50), duration(p99)];
+    const words = [(TRANSPORTS[kind] ?? kind) + (kind === "http" ? " requests" : ""), count(clients), duration(p50), duration(p99)];
     words.forEach((text, place) => {
       say(row.children[place], text);
       row.children[place].classList.toggle("absent", text === NONE);
