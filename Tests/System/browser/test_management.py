@@ -48,8 +48,7 @@ class ManagementTests(BrowserTestCase, TestWithUsers):
         dashboard.click("Sessions")
         dashboard.wait_for("This list is incomplete. No answer from shard 1.")
         self.assertEqual(set(page.evaluate('performance.getEntriesByType("resource").map((each) => new URL(each.name).origin)')), {node.url})
-        dashboard.click("Sign out")
-        dashboard.wait_for("Sign in", "#login")
+        dashboard.sign_out()
         self.assertEqual((page.evaluate("sessionStorage.length"), page.console), (0, []))
 
     def test_every_page(self):

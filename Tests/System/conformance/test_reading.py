@@ -111,7 +111,7 @@ class Reading(NodeTest):
     def test_wrong_parameters(self):
         """Invalid parameters are refused by name. Reading never starts silently at another position"""
         bad = [
-            "", "since=earliest", "topic=a&cursor=x", "topic=a&cursor=v2~0123456789ab", "topic=a&cursor=v1", "topic=a&cursor=v1~xyz", "topic=a&cursor=v1~0123456789ab~", "topic=a&cursor=v1~0123456789ab~1", "topic=a&cursor=v1~0123456789ab~1.x", "topic=a&cursor=v1~0123456789ab~2.1~1.1",
+            "", "since=earliest", "topic=a&cursor=x", "topic=a&cursor=v2~0123456789ab", "topic=a&cursor=v1", "topic=a&cursor=v1~xyz", "topic=a&cursor=v1~0123456789ab~", "topic=a&cursor=v1~0123456789ab~1", "topic=a&cursor=v1~0123456789ab~1.x", "topic=a&cursor=v1~0123456789ab~2.1~1.1~2.2",
             "topic=a&cursor=v1~0123456789ab~1.1~1.2", "topic=a&cursor=v1~0123456789ab~99999.1", "topic=a&cursor=v1~0123456789ab~1.99999999999999999999", "topic=a&cursor=v1~0123456789ab~-1.5", "topic=a&cursor=v1~0123456789AB!~1.1", "topic=a&since=yesterday", "topic=a&since=",
             "topic=a&since=5", "topic=a&since=-5m", "topic=a&since=2001-13-01T00:00:00Z", "topic=a&last=x", "topic=a&last=-1", "topic=a&last=99999999", "topic=a&last=1&since=5m", "topic=a&retained=true&last=1", "topic=a&retained=maybe", "topic=a&wait=x", "topic=a&wait=-1", "topic=a&limit=0", "topic=a&limit=x", "topic=a&format=xml", "topic=a&ack=never",
             "topic=a&consumer=", "topic=a&consumer=a/b", "topic=a&consumer=" + "c" * 129, "topic=a&curser=v1~0123456789ab", "topics=a&nonsense", "topic=$share/g/a", "topic=%zz", "topic=a&%zz=1",

@@ -260,10 +260,14 @@ class Protocol(NodeTest):
         """`ack` advances a named consumer"""
         self.fetch("GET", "/v1/events?consumer=by-socket&topic=acked/%23&ack=explicit")
         cursor = self.publish("acked/a", "1")["cursor"]
+
+        def unread():
+            return [event["data"] for event in self.fetch("GET", "/v1/events?consumer=by-socket&ack=explicit").json()["events"]]
+
+        self.assertEqual(len(unread()), 1)
         with Client(self.port) as client:
             client.say({"op": "ack", "consumer": "by-socket", "cursor": cursor})
-            position = cursor.split("~")[2]
-            until(lambda: position in self.fetch("GET", "/v1/consumers/by-socket").json()["cursor"], 5, "the consumer's position to advance")
+            until(lambda: unread() == [], 5, "the consumer's position to advance")
 
     def test_heartbeat_and_limits(self):
         """Idle connections receive pings. Messages larger than --max-message end with 1009, unmasked frames with 1002"""

@@ -59,6 +59,12 @@ class Dashboard:
         self.page.wait_for_load(loads + 1)  # The page loads again, which would end a script that runs in it.
         self.page.until('document.body?.dataset.link === "live"')
 
+    def sign_out(self):
+        loads = self.page.loads
+        self.click("Sign out")
+        self.page.wait_for_load(loads + 1)
+        self.wait_for("Sign in", "#login")
+
 
 # Compares every visible text with the nearest opaque background behind it.
 CONTRAST = """
