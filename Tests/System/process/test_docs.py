@@ -10,31 +10,30 @@ import subprocess
 import tempfile
 import unittest
 
+import pytest
+
 from harness.documents import EXAMPLES, Document, blocks, routes_in_source
 from harness.node import BINARY, LAB, ROOT, Node, free_port
 from harness.websocket import WebSocket
 
 DOCS = ROOT / "docs"
 STATEMENT = r"\[(MQTT-[0-9.]+-[0-9]+(?: of 3\.1\.1)?)\]"
+DOCUMENTS = [path for path in sorted(DOCS.rglob("*.md")) if path.parent != EXAMPLES] + [ROOT / "README.md"]
+
+
+@pytest.mark.parametrize("path", DOCUMENTS, ids=lambda path: str(path.relative_to(ROOT)))
+def test_commands(path):
+    """Every command in the documentation works and prints the documented output"""
+    document = Document(path)
+    document.run()
+    assert document.groups or not any(block.kind == "console" for block in document.blocks)
 
 
 class DocumentationTests(unittest.TestCase):
-    def test_commands(self):
-        """Every command in the documentation works and prints the documented output"""
-        documents = [path for path in sorted(DOCS.rglob("*.md")) if path.parent != EXAMPLES] + [ROOT / "README.md"]
-        self.assertGreater(len(documents), 16)
-        ran = 0
-        for path in documents:
-            with self.subTest(str(path.relative_to(ROOT))):
-                document = Document(path)
-                document.run()
-                ran += len(document.groups)
-        self.assertGreater(ran, 60)
-
     def test_transcripts(self):
         """The documentation contains WebSocket transcripts, and all code blocks have known types"""
         kinds = {block.kind for path in DOCS.rglob("*.md") for block in blocks(path)}
-        self.assertIn("websocket", kinds)
+        self.assertLessEqual({"console", "websocket"}, kinds)
         self.assertLessEqual(kinds, {
             "", "console", "websocket", "sh", "python", "js", "tsx", "cpp", "html", "json", "json5", "nginx", "ini", "yaml", "text", "promql", "swift",
             "php", "ruby", "go", "sql"})
