@@ -355,7 +355,7 @@ function showRows(shards, nameOf) {
 
 /** Those with a label come first. A node can have further ones. */
 function transportsOf(nodes) {
-  return Object.keys(Object.assign({}, TRANSPORTS, ...nodes.map((node) => node.connections)));
+  return Object.keys(Object.assign({}, TRANSPORTS, ...nodes.map((node) => node.connections))).filter((kind) => kind !== "total");
 }
 
 function showTransports(nodes, totals) {
