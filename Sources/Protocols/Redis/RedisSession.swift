@@ -120,7 +120,7 @@ final class RedisSession: ClientProtocol {
       guard let command else { return try runUnknownCommand(request, client) }
       return try run(command, request, client)
     } catch {
-      client.recordRefusal(mustSignIn ? .credentials : .invalid, error.text)
+      client.recordRefusal(error.text.hasPrefix("NOAUTH") ? .credentials : .invalid, error.text)
       reply(client) { $0.append(error: error) }
       return true
     }

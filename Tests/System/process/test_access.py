@@ -199,6 +199,15 @@ class AccessTests(unittest.TestCase):
             until(lambda: node.log().count("cannot be downloaded") == 2, 10, "the second report")
             self.assertEqual(node.get(path, token("second"))[0], 200)
 
+    def test_a_password_as_a_redis_command(self):
+        """A password that a Redis client sends without AUTH does not appear in the log"""
+        password, port = secrets.token_hex(16), free_port()
+        self.set_rules("users subscribe #\n")
+        with Node(*self.options, "--redis", f"127.0.0.1:{port}") as node, socket.create_connection(("127.0.0.1", port)) as client:
+            client.sendall(f"{password}\r\n".encode())
+            until(lambda: "unknown command" in node.log(), 10, "the report of the refusal")
+            self.assertNotIn(password, node.log())
+
     def test_secrets(self):
         """Passwords and tokens never appear in the log, whatever the client does with them"""
         password, users = secrets.token_hex(16), self.folder / "users"
