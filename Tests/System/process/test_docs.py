@@ -29,6 +29,11 @@ def test_commands(path):
     assert document.groups or not any(block.kind == "console" for block in document.blocks)
 
 
+def test_the_commands_are_found():
+    assert len(DOCUMENTS) > 16
+    assert sum(len(list(block.steps())) for path in DOCUMENTS for block in Document(path).blocks if block.kind == "console") > 60
+
+
 class DocumentationTests(unittest.TestCase):
     def test_transcripts(self):
         """The documentation contains WebSocket transcripts, and all code blocks have known types"""
