@@ -46,7 +46,7 @@ extension NodeConfiguration {
       WebSocketPlugin(hasEcho: diagnostics),
       DurableStreamsPlugin(),
       MQTTPlugin(pluginValues),
-      RedisPlugin(),
+      RedisPlugin(pluginValues),
       clientAdmin,
       WebhookPlugin(),
       WebhookAPIPlugin(storesClientEvents: clientAdmin.storesEvents),

@@ -43,6 +43,9 @@ public struct SimulationPlan: Sendable {
   /// Whether a worker that polls belongs to their group.
   var hasHTTPWorker = false
   var redisClients = 0
+  /// For the ticker. The other Redis clients share their topics with all protocols, so they need none.
+  var hasRedisPrefix = false
+  var redisPrefix: String { hasRedisPrefix ? "@redis/" : "" }
   /// Clients that write durable streams. Each has a reader.
   var streamWriters = 0
   var hasAccessRules = false
@@ -187,6 +190,7 @@ public struct SimulationPlan: Sendable {
     clients = draw(0, 0, 1, 2, 3, 4)
     workers = clients > 0 ? draw(0, 0, 2, 4) : 0
     redisClients = [0, 0, 1, 3][Int(seed / 3 % 4)]
+    hasRedisPrefix = redisClients == 0
     hasHTTPWorker = seed % 3 > 0
     clientMilliseconds = draw(30, 100, 400)
     clientDisconnectsPerThousand = draw(3, 15, 60)
@@ -281,7 +285,8 @@ public struct SimulationPlan: Sendable {
       text += " --topic-retention " + shardMap.pools.map { "\($0.filter)=\(poolLimits):\($0.shardCount)shards" }.joined(separator: ",")
     }
     if managesClients { text += " --client-events stored" }
-    if hasTicker { text += " --unstored n/rule,n/redis/+" }
+    if hasTicker { text += " --unstored n/rule,\(redisPrefix)n/redis/+" }
+    if redisPrefix.isEmpty { text += " --redis-prefix none" }
     if isClustered {
       text += """
          --role \(!machine.isBroker ? "edge" : brokersServeClients ? "all" : "broker") --cluster \(machine.address(.cluster))

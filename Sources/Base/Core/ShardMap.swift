@@ -6,7 +6,8 @@
 ///   shards:  0 … 15 general │ 16 … 19 pool chat/# │ 20 … 23 pool telemetry/#
 /// ```
 ///
-/// The key is the leading levels that the shortest matching prefix names, or else the whole topic. If that contains a `{tag}`, it is only the tag.
+/// The key is the first level if that begins with `@`. Otherwise it is the leading levels that the shortest matching prefix names, or else the whole
+/// topic; if that contains a `{tag}`, it is only the tag.
 public final class ShardMap: Sendable {
   /// Shards that store only the topics of one filter, so that these have a retention of their own.
   public struct Pool: Hashable, Sendable {
@@ -112,6 +113,7 @@ public final class ShardMap: Sendable {
 
   /// The key of all topics that begin with these levels, or nil if further levels can change it.
   @inline(__always) private func sharedKey(of levels: UnsafeRawBufferPointer) -> UnsafeRawBufferPointer? {
+    if levels.first == UInt8(ascii: "@") { return UnsafeRawBufferPointer(rebasing: levels.prefix { $0 != UInt8(ascii: "/") }) }
     guard !prefixes.isEmpty, !Topic.isSystem(levels),
       let length = prefixes.lazy.compactMap({ $0.bytes.withUnsafeBytes { FilterCover.length(of: $0, in: levels) } }).min()
     else { return Self.tag(in: levels) }

@@ -7,12 +7,12 @@ internal import Core
 ///   chat/42        ⇄  chat/42
 ///   socket.io#/#   ⇄  socket.io%23/%23      `%`, and what a topic cannot contain, becomes `%XX`
 ///   the empty name ⇄  %
-///   sharded chat   ⇄  %shard/chat
+///   sharded chat   ⇄  chat%shard
 /// ```
 ///
 /// How a byte is written never depends on another level, so the topics of channels with the same first levels have the same first levels too.
 public enum ChannelName {
-  @inlinable static var shardPrefix: StaticString { "%shard/" }
+  @inlinable static var shardSuffix: StaticString { "%shard" }
 
   /// Calls `body` with the topic of a channel. The topic is valid unless it is too long.
   @inlinable public static func withTopic<Result>(
@@ -20,7 +20,7 @@ public enum ChannelName {
   ) -> Result {
     // Most names consist of these characters: letters, digits and `/-_.:`, among others.
     if !sharded, !name.isEmpty, name.allSatisfy({ $0 > UInt8(ascii: "+") && $0 < 0x7f }) { return body(name) }
-    return withUnsafeTemporaryAllocation(byteCount: shardPrefix.utf8CodeUnitCount + 1 + 3 * name.count, alignment: 1) { memory in
+    return withUnsafeTemporaryAllocation(byteCount: shardSuffix.utf8CodeUnitCount + 1 + 3 * name.count, alignment: 1) { memory in
       body(UnsafeRawBufferPointer(rebasing: memory[..<escape(name, sharded: sharded, into: memory)]))
     }
   }
@@ -36,7 +36,7 @@ public enum ChannelName {
     }
   }
 
-  public static func isSharded(_ topic: UnsafeRawBufferPointer) -> Bool { shardPrefix.withUTF8Buffer { topic.starts(with: $0) } }
+  public static func isSharded(_ topic: UnsafeRawBufferPointer) -> Bool { shardSuffix.withUTF8Buffer { topic.suffix($0.count).elementsEqual($0) } }
 
   /// Returns the length of the topic.
   @usableFromInline static func escape(_ name: UnsafeRawBufferPointer, sharded: Bool, into topic: UnsafeMutableRawBufferPointer) -> Int {
@@ -46,7 +46,6 @@ public enum ChannelName {
       length += 1
     }
     func digit(_ value: UInt8) -> UInt8 { value + (value < 10 ? UInt8(ascii: "0") : UInt8(ascii: "A") - 10) }
-    if sharded { shardPrefix.withUTF8Buffer { for byte in $0 { append(byte) } } }
     if name.isEmpty { append(UInt8(ascii: "%")) }
     while at < name.count {
       let kept = lengthOfCharacter(at: at, in: name)
@@ -58,6 +57,7 @@ public enum ChannelName {
       }
       at += max(kept, 1)
     }
+    if sharded { shardSuffix.withUTF8Buffer { for byte in $0 { append(byte) } } }
     return length
   }
 
@@ -77,11 +77,12 @@ public enum ChannelName {
 
   /// Returns the length of the name, or nil if `escape` does not make this topic of it.
   @usableFromInline static func unescape(_ topic: UnsafeRawBufferPointer, sharded: Bool, into name: UnsafeMutableRawBufferPointer) -> Int? {
-    var (at, length) = (sharded ? shardPrefix.utf8CodeUnitCount : 0, 0)
+    let end = topic.count - (sharded ? shardSuffix.utf8CodeUnitCount : 0)
+    var (at, length) = (0, 0)
     func value(_ digit: UInt8) -> UInt8 { digit &- (digit <= UInt8(ascii: "9") ? UInt8(ascii: "0") : UInt8(ascii: "A") - 10) }
-    while at < topic.count {
+    while at < end {
       let isEscaped = topic[at] == UInt8(ascii: "%")
-      if isEscaped, at + 2 >= topic.count { break }
+      if isEscaped, at + 2 >= end { break }
       name[length] = isEscaped ? value(topic[at + 1]) << 4 | value(topic[at + 2]) : topic[at]
       (at, length) = (at + (isEscaped ? 3 : 1), length + 1)
     }

@@ -6,13 +6,28 @@ internal import Synchronization
 /// The commands of Redis for publishing and subscribing, on addresses of their own.
 public struct RedisPlugin: Plugin {
   public static let listeners = [ListenerProtocol.redis]
+  public static let options = [prefixOption]
+  private static let prefixOption = Option(
+    "redis-prefix", "TEXT", .text, default: "@redis/",
+    "what precedes a Redis channel in its topic; with 'none', Redis clients reach all topics, but channels have no common order")
 
+  private let prefix: String
   private let clientIDs = RedisClientIDs()
 
-  public init() {}
+  public init(prefix: String) { self.prefix = prefix }
+
+  public init(_ values: OptionValues) {
+    let text = values.text(Self.prefixOption) ?? Self.prefixOption.defaultText
+    self.init(prefix: text == "none" ? "" : text)
+  }
+
+  public var warnings: [(problem: String, hint: String)] {
+    guard !prefix.hasPrefix("@") || !prefix.contains("/") else { return [] }
+    return [("--redis-prefix does not keep the channels in one shard: they can overtake each other, and pipelining is slow", "write it as @NAME/")]
+  }
 
   public func install(in registry: Registry) {
-    let redis = registry.add(RedisService(registry, clientIDs))
+    let redis = registry.add(RedisService(registry, ChannelPrefix(prefix), clientIDs))
     registry.listeners[.redis] = Registry.Listener(makeSession: { RedisSession(redis) }, refusal: { Bytes(ListenerProtocol.redis.busyResponse) })
   }
 }
@@ -68,6 +83,7 @@ final class RedisService {
   unowned(unsafe) let edge: EdgeContext
   let counts: SubscriberCountService
   let transport: Transport
+  let prefix: ChannelPrefix
   let clientIDs: RedisClientIDs
   let maximumMessage: Int
   let shardMap: ShardMap
@@ -75,14 +91,14 @@ final class RedisService {
   var matching = MatchingSteps()
   private let streams: [(encoder: RedisMessageEncoder, format: EventFormat)]
 
-  fileprivate init(_ registry: Registry, _ clientIDs: RedisClientIDs) {
+  fileprivate init(_ registry: Registry, _ prefix: ChannelPrefix, _ clientIDs: RedisClientIDs) {
     let transport = registry.transport("redis")
     edge = registry.edge
     counts = registry.service()
-    (self.transport, self.clientIDs) = (transport, clientIDs)
+    (self.transport, self.prefix, self.clientIDs) = (transport, prefix, clientIDs)
     (maximumMessage, shardMap) = (registry.edge.settings.maximumMessage, registry.edge.settings.shardMap)
     hasUnstoredTopics = !registry.edge.settings.unstoredTopics.isEmpty
-    streams = [RedisMessageEncoder(.two), RedisMessageEncoder(.three)].map { ($0, registry.addFormat($0, of: transport)) }
+    streams = [RedisMessageEncoder(.two, prefix), RedisMessageEncoder(.three, prefix)].map { ($0, registry.addFormat($0, of: transport)) }
   }
 
   func stream(_ version: RESPVersion) -> (encoder: RedisMessageEncoder, format: EventFormat) { streams[version == .two ? 0 : 1] }

@@ -78,8 +78,9 @@ final class RedisMessageEncoder: EventEncoder {
   /// Redis has no words for the end of a channel.
   let endsWithTopics = false
   private let version: RESPVersion
+  private let prefix: ChannelPrefix
 
-  init(_ version: RESPVersion) { self.version = version }
+  init(_ version: RESPVersion, _ prefix: ChannelPrefix) { (self.version, self.prefix) = (version, prefix) }
 
   func appendMessage(_ record: RecordView, _ shard: ShardID, at time: WallTime, isCurrent: Bool, into buffer: inout ByteBuffer) {
     if record.hasMessage { append(record, into: &buffer) }
@@ -90,7 +91,7 @@ final class RedisMessageEncoder: EventEncoder {
     ChannelName.withName(of: record.topic, sharded: isSharded) { channel in
       buffer.append(UInt8(ascii: version == .two ? "*" : ">"))
       if isSharded { buffer.append("3\r\n$8\r\nsmessage\r\n") } else { buffer.append("3\r\n$7\r\nmessage\r\n") }
-      buffer.append(string: channel)
+      buffer.append(string: prefix.channel(of: channel))
       buffer.append(string: record.payload)
     }
   }

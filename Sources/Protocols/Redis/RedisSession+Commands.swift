@@ -146,10 +146,10 @@ extension RedisSession {
       redis.counts.countPatterns(client, then: answer(client) { count, output in output.append(integer: count) })
     case "channels", "shardchannels":
       guard request.count <= 3 else { throw RedisError("unknown subcommand or wrong number of arguments for '\(request.text(1))'. Try PUBSUB HELP.") }
-      let glob = request.count == 3 ? try Self.glob(request[2]) : nil
-      let then = answer(client) { (names: [Bytes], output) in
+      let glob = request.count == 3 ? try redis.prefix.glob(request[2]) : try redis.prefix.glob("*".utf8)
+      let then = answer(client) { [prefix = redis.prefix] (names: [Bytes], output) in
         output.appendHead("*", names.count)
-        for name in names { name.withUnsafeBytes { output.append(string: $0) } }
+        for name in names { name.withUnsafeBytes { output.append(string: prefix.channel(of: $0)) } }
       }
       redis.counts.listChannels(sharded: isSharded, matching: glob, client, then: then)
     default: throw .unknownSubcommand(request)
@@ -186,7 +186,7 @@ extension RedisSession {
       return true
     }
     // A channel that is too long for a topic has no subscribers.
-    let topics = (first..<min(request.count, first + RedisLimits.namesPerStep)).map { Topic(channel: request[$0], sharded: sharded) }
+    let topics = (first..<min(request.count, first + RedisLimits.namesPerStep)).map { redis.prefix.topic(of: request[$0], sharded: sharded) }
     pause = .answer
     redis.counts.count(topics.compactMap(\.self), withPatterns: false, client) { [self] result in
       guard !hasEnded else { return }

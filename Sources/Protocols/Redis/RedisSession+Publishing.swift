@@ -41,16 +41,15 @@ extension RedisSession: CountReceiver {
   /// Returns false if the message must wait.
   func publish(_ request: RedisRequest, sharded: Bool, _ client: Client) -> Bool {
     let (channel, payload) = (request[1], request[2])
-    guard channel.count <= Topic.maximumLength else { return refuse(tooLarge: .longChannel, channel, client) }
     guard payload.count <= redis.maximumMessage else {
       return refuse(tooLarge: RedisError("A message can have at most \(redis.maximumMessage) bytes."), channel, client)
     }
-    return ChannelName.withTopic(of: channel, sharded: sharded) { topic in
-      topic.count <= Topic.maximumLength ? publish(payload, to: topic, client) : refuse(tooLarge: .longChannel, channel, client)
-    }
+    return redis.prefix.withTopic(of: channel, sharded: sharded) { publish(payload, to: $0, client) }
+      ?? refuse(tooLarge: .longChannel, channel, client)
   }
 
   @inline(__always) private func publish(_ payload: UnsafeRawBufferPointer, to topic: UnsafeRawBufferPointer, _ client: Client) -> Bool {
+    // Channels can be in several shards, with another prefix or with rules for retention.
     // A shard keeps the order of its messages. Another shard could push the next one sooner, or while the first one elects a leader.
     let shard = redis.shardMap.shard(of: topic)
     // An unstored message does not wait for the log, so it too could overtake.

@@ -25,17 +25,12 @@ extension RedisSession: Subscriber {
 
   // MARK: Commands
 
-  static func glob(_ text: UnsafeRawBufferPointer) throws(RedisError) -> Glob {
-    guard let glob = Glob(Bytes(copying: text)) else { throw RedisError("A pattern can have at most \(Glob.maximumLength) bytes.") }
-    return glob
-  }
-
-  private static func subscription(_ kind: SubscriptionKind, _ name: UnsafeRawBufferPointer) throws(RedisError) -> CountedSubscription {
+  private func subscription(_ kind: SubscriptionKind, _ name: UnsafeRawBufferPointer) throws(RedisError) -> CountedSubscription {
     guard kind == .pattern else {
-      guard let topic = Topic(channel: name, sharded: kind == .shardChannel) else { throw .longChannel }
+      guard let topic = redis.prefix.topic(of: name, sharded: kind == .shardChannel) else { throw .longChannel }
       return .channel(topic)
     }
-    let glob = try glob(name)
+    let glob = try redis.prefix.glob(name)
     guard let filter = Filter(covering: glob) else { throw .longChannel }
     return .pattern(glob, within: filter)
   }
@@ -55,7 +50,7 @@ extension RedisSession: Subscriber {
     guard request.count > 1 else {
       while change.names < RedisLimits.namesPerStep, let subscription = subscriptions.last(kind) {
         remove(subscription, change)
-        subscription.name.withUnsafeBytes(confirm)
+        redis.prefix.name(of: subscription).withUnsafeBytes(confirm)
       }
       if namesDone == 0 { confirm(nil) }
       return subscriptions.last(kind) == nil
@@ -63,7 +58,7 @@ extension RedisSession: Subscriber {
     let step = (1 + namesDone)..<min(request.count, 1 + namesDone + RedisLimits.namesPerStep)
     do throws(RedisError) {
       var wanted: [Result<CountedSubscription, RedisError>] = []
-      for index in step { wanted.append(Result { () throws(RedisError) in try Self.subscription(kind, request[index]) }) }
+      for index in step { wanted.append(Result { () throws(RedisError) in try subscription(kind, request[index]) }) }
       for case (let index, .failure(let error)) in zip(step, wanted) where isAdding {
         client.recordRefusal(.invalid, error.text, topic: Bytes(copying: request[index]))
       }
@@ -237,8 +232,8 @@ extension RedisSession: Subscriber {
       client.write { output in
         output.appendPush(of: 4, version)
         output.append("$8\r\npmessage\r\n")
-        glob.text.withUnsafeBytes { output.append(string: $0) }
-        output.append(string: channel)
+        redis.prefix.pattern(of: glob).withUnsafeBytes { output.append(string: $0) }
+        output.append(string: redis.prefix.channel(of: channel))
         output.appendHead("$", record.payload.count)
       }
       // Many patterns must not multiply the memory of a large message.

@@ -117,25 +117,6 @@ extension CountedSubscription {
     case .pattern(_, let filter): filter
     }
   }
-
-  /// The channel or the pattern, as the client has written it.
-  var name: Bytes {
-    switch self {
-    case .channel(let topic):
-      topic.bytes.withUnsafeBytes { ChannelName.withName(of: $0, sharded: ChannelName.isSharded($0)) { Bytes(copying: $0) } } ?? Bytes()
-    case .pattern(let glob, _): glob.text
-    }
-  }
-}
-
-extension Topic {
-  /// Nil if the channel is too long.
-  init?(channel: UnsafeRawBufferPointer, sharded: Bool = false) {
-    guard channel.count <= Topic.maximumLength else { return nil }
-    let bytes = ChannelName.withTopic(of: channel, sharded: sharded) { Bytes(copying: $0) }
-    guard bytes.count <= Topic.maximumLength else { return nil }
-    self.init(trusting: bytes)
-  }
 }
 
 extension Filter {
@@ -144,8 +125,8 @@ extension Filter {
     let prefix = glob.literalPrefix
     let isLiteral = glob.isLiteral
     let length = isLiteral ? prefix.count : prefix.withUnsafeBytes { $0.lastIndex(of: UInt8(ascii: "/")) }.map { $0 + 1 } ?? 0
-    let levels = isLiteral || length > 0 ? prefix.slice(0..<length).withUnsafeBytes { Topic(channel: $0) }?.bytes : Bytes()
-    guard let levels else { return nil }
+    let name = prefix.slice(0..<length)
+    let levels = isLiteral || length > 0 ? name.withUnsafeBytes { ChannelName.withTopic(of: $0) { Bytes(copying: $0) } } : Bytes()
     do throws(TopicError) { try self.init(isLiteral ? levels : Bytes(joining: [levels, Bytes("#")])) } catch { return nil }
   }
 }

@@ -63,7 +63,7 @@ class RedisTest(NodeTest):
 
         def messages(port, version):
             subscriber, publisher = self.connect(port), self.connect(port)
-            channels = [b"socket.io#/#", b"", b"$SYS/+/%41", b"\0\xff\xc2\x80 \xc3\xa9/\xc3", b"%shard/x"]
+            channels = [b"socket.io#/#", b"", b"$SYS/+/%41", b"\0\xff\xc2\x80 \xc3\xa9/\xc3", b"x%shard"]
             subscriber.send(command("HELLO", version) + command("SUBSCRIBE", *channels) + command("SSUBSCRIBE", "x", "")).replies(8)
             output = []
             for pattern in (None, b"socket.io#/#*", b"*\xa9/?"):

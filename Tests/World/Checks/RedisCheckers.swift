@@ -3,9 +3,9 @@ internal import Core
 /// Checks that a Redis subscription receives each message of one topic once and in order, from its confirmation on.
 struct RedisDeliveryChecker {
   let topic: Int
-  private let shard: Int
+  let shard: Int
   /// Indices in the records of the shard: after the last delivery, and from where on no message may be left out.
-  private var next = 0
+  private(set) var next = 0
   private var firstRequired: Int
 
   /// The client has just received the confirmation.

@@ -30,6 +30,8 @@ final class SimulatedRedisClient: SimulatedClient {
   private var input: [UInt8] = []
   private var unanswered: [Command] = []
   private var order = RedisOrderChecker()
+  /// For each shard, the newest message that any subscription has received, and how many records it ends.
+  private var newest: [Int: (message: UInt32, end: Int)] = [:]
 
   init(index: Int, seed: UInt64) {
     (description, version) = ("Redis client \(index)", index % 3 == 1 ? 2 : 3)
@@ -82,7 +84,7 @@ final class SimulatedRedisClient: SimulatedClient {
 
   private func disconnect() {
     connection.take()?.socket.close()
-    (input, unanswered, order) = ([], [], RedisOrderChecker())
+    (input, unanswered, order, newest) = ([], [], RedisOrderChecker(), [:])
     for index in subscriptions.indices { subscriptions[index].checkers = [] }
   }
 
@@ -136,6 +138,11 @@ final class SimulatedRedisClient: SimulatedClient {
       throw CheckError("\(description), subscribed to \(name), \(problem)")
     }
     cluster.report.redisDeliveries += 1
+    guard !cluster.ledger.topicMessages.mayRepeat(message) else { return }
+    let (shard, end) = (subscriptions[index].checkers[checker].shard, subscriptions[index].checkers[checker].next)
+    if let last = newest.updateValue((message, end), forKey: shard), last.end > end {
+      throw CheckError("\(description) received message \(message) of \(channel) after message \(last.message), which follows it in its shard")
+    }
   }
 
   private func answer(_ words: [String], _ cluster: SimulatedCluster) throws(CheckError) {

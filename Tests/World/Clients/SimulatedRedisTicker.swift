@@ -43,7 +43,7 @@ final class SimulatedRedisTicker: SimulatedClient {
     for channel in channels.map({ Self.channels[$0] }) {
       if cluster.clientRandom.below(4) == 0 { text += "CLIENT REPLY SKIP\r\n" } else { unanswered += 1 }
       text += "PUBLISH \(channel) u\(sent.count)\r\n"
-      let shard = cluster.plan.shardMap.shard(of: Bytes(channel)).index
+      let shard = cluster.plan.shardMap.shard(of: Bytes(cluster.plan.redisPrefix + channel)).index
       sent.append((connections, shard, cluster.leader(of: shard)?.status.raft.term))
     }
     cluster.send(Bytes(text), through: socket)

@@ -10,7 +10,7 @@ public func initialize(_: UnsafeMutableRawPointer?, _: UnsafeMutableRawPointer?)
   plant {
     [
       "*3\r\n$7\r\nPUBLISH\r\n$12\r\nsocket.io#/#\r\n$2\r\nhi\r\n*0\r\n*-1\r\n", "psubscribe \"a/\\x41\\n*\" 'b\\'[c-d]' é/%41?\r\n\nPING\n",
-      "*2\r\n$9223372036854775807\r\n", "subscribe %shard/x %25 $a \"\"\n",
+      "*2\r\n$9223372036854775807\r\n", "subscribe x%shard %25 $a \"\"\n",
     ].map { Array($0.utf8) }
   }
   return 0
@@ -53,14 +53,16 @@ private func requests(_ bytes: [UInt8], step: Int, _ mustSignIn: Bool) -> [[[UIn
 }
 
 private func checkTopic(of name: UnsafeRawBufferPointer) {
+  let prefix = ChannelPrefix("")
   for sharded in [false, true] {
-    guard let topic = Topic(channel: name, sharded: sharded) else { continue }
+    guard let topic = prefix.topic(of: name, sharded: sharded) else { continue }
     topic.bytes.withUnsafeBytes { topic in
       insist(Topic.validationError(topic) == nil && !Topic.isSystem(topic), "the topic of a channel is not valid")
       insist(ChannelName.withName(of: topic, sharded: sharded) { $0.isEqual(to: name) } == true, "the topic belongs to another channel")
       insist(ChannelName.withName(of: topic, sharded: !sharded) { _ in true } == nil, "the topic belongs to two kinds of channels")
     }
-    if Topic.validationError(name) == nil, let channel = ChannelName.withName(of: name, sharded: sharded, { Topic(channel: $0, sharded: sharded) }) {
+    if Topic.validationError(name) == nil, let channel = ChannelName.withName(of: name, sharded: sharded, { prefix.topic(of: $0, sharded: sharded) })
+    {
       insist(channel?.bytes == Bytes(copying: name), "a channel has two topics")
     }
   }
@@ -68,5 +70,7 @@ private func checkTopic(of name: UnsafeRawBufferPointer) {
   let (pattern, channel) = (Bytes(Array(name.prefix(name.count / 2))), Bytes(Array(name.dropFirst(name.count / 2))))
   var steps = 0
   guard let glob = Glob(pattern), let filter = Filter(covering: glob), channel.withUnsafeBytes({ glob.matches($0, steps: &steps) }) else { return }
-  insist(channel.withUnsafeBytes { Topic(channel: $0) }?.bytes.withUnsafeBytes(filter.matches) != false, "the filter of a pattern lacks a match")
+  insist(
+    channel.withUnsafeBytes { prefix.topic(of: $0, sharded: false) }?.bytes.withUnsafeBytes(filter.matches) != false,
+    "the filter of a pattern lacks a match")
 }

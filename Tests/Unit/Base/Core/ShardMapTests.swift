@@ -7,7 +7,7 @@ struct ShardMapTests {
     "A filter involves only the shards that can have its topics",
     arguments: [
       ("orders/42", 1), ("users/ann/inbox/#", 1), ("room/{7}/#", 1), ("users/ann/#", 2), ("chat/#", 4), ("users/+/log", 2), ("a/+", 16),
-      ("$SYS/#", 16),
+      ("$SYS/#", 16), ("@app/#", 1), ("@app/+/{7}", 1),
       ("users/+/inbox", 16), ("+/{7}", 20), ("#", 22),
     ])
   func shards(filter: String, count: Int) throws {
@@ -19,7 +19,7 @@ struct ShardMapTests {
     arguments: ["7", "7\tby=+", "7\tby=+/+/a\tby=a/+", "7\tby=a/\t3=a/+\t2=+/a/#", "7\tby=+/+\t3=a/#\t5=#"])
   func complete(text: String) throws {
     let map = try ShardMap(text: text)
-    let levels = ["a", "", "{t}", "{", "}", "$s", "+", "#"]
+    let levels = ["a", "", "{t}", "{", "}", "$s", "@a", "+", "#"]
     let pairs = levels.flatMap { first in levels.map { "\(first)/\($0)" } }
     let filters = (levels + pairs + pairs.flatMap { first in levels.map { "\(first)/\($0)" } }).compactMap { try? Filter($0) }
     let topics = filters.filter { !$0.hasWildcard }.map(\.bytes)

@@ -71,7 +71,7 @@ import Testing
       for subscription in [channel("a%23b"), channel("a%23b"), pattern("a#*")] { cluster.reporters[edge].change(subscription, by: 1) }
       cluster.report(edge)
     }
-    #expect(cluster.counts("a%23b", "a%23", "b", "%shard/a%23") == [6, 2, 0, 0])
+    #expect(cluster.counts("a%23b", "a%23", "b", "a%23%shard") == [6, 2, 0, 0])
     cluster.leader.replica!.removeEdge(EdgeReactorID(0))
     var counts: [[UInt32]?] = []
     for milliseconds in [900, 200, 8800, 200] {

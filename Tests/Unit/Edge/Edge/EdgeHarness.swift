@@ -64,7 +64,7 @@ final class EdgeHarness: ShardTransport {
       ConsumerPlugin(), GroupPlugin(), InspectionPlugin(), PresencePlugin(), SubscriberCountPlugin(), HTTPPlugin(settings.http), APIPlugin(),
       WebSocketPlugin(hasEcho: settings.diagnostics),
       DurableStreamsPlugin(),
-      MQTTPlugin(settings.mqtt), RedisPlugin(), AdminPlugin(), LinePlugin(),
+      MQTTPlugin(settings.mqtt), RedisPlugin(prefix: ""), AdminPlugin(), LinePlugin(),
     ]
     edge = EdgeReactor(edge: EdgeReactorID(0), settings: settings.edge, plugins: plugins, host: loop, nodeServices: pages, shards: self)
     pages.edge = edge

@@ -40,7 +40,7 @@ import Testing
   @Test("A user gets counts, channels and patterns only as far as its grants reach")
   func grants() throws {
     let (root, reader, writer) = (try client("root"), try client("reader"), try client("writer"))
-    let all = [channel("orders/1"), channel("x%23"), channel("%shard/y"), pattern("orders/*", "orders/#"), pattern("*", "#")]
+    let all = [channel("orders/1"), channel("x%23"), channel("y%shard"), pattern("orders/*", "orders/#"), pattern("*", "#")]
     #expect(all.map { counts.add($0, root) == nil && counts.add($0, reader) == nil } == [true, false, false, true, false])
     harness.settle()
     let topics = try ["orders/1", "x%23"].map { try Topic($0) }
@@ -59,12 +59,12 @@ import Testing
     func totals(_ client: Client) throws -> [Int]? {
       try result { then in counts.countTotals(client) { then(.success($0)) } }.map { [$0.channels, $0.shardChannels, $0.patterns] }
     }
-    for topic in [harness.topic(in: 0), harness.topic(in: 1), "a", "%shard/a", "%shard/a", "%shard/b", "%shard/c"] {
+    for topic in [harness.topic(in: 0), harness.topic(in: 1), "a", "a%shard", "a%shard", "b%shard", "c%shard"] {
       _ = counts.add(channel(topic), root)
     }
     _ = counts.add(pattern("*", "#"), root)
     harness.settle()
-    for topic in ["%shard/a", "%shard/b"] { counts.remove(channel(topic)) }
+    for topic in ["a%shard", "b%shard"] { counts.remove(channel(topic)) }
     harness.settle()
     let found = [try totals(root), try totals(reader)]
     harness.shards[1].refusal = .noQuorum

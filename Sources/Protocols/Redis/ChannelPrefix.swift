@@ -1,0 +1,61 @@
+internal import Core
+internal import SubscriberCounts
+
+/// The text that a node puts before every channel and pattern, and removes again for its clients. The rest of the cluster sees only the full names.
+///
+/// ```
+///   chat:lobby  ⇄  @redis/chat:lobby
+///   chat:*      ⇄  @redis/chat:*
+/// ```
+///
+/// All topics below `@redis/` are in one shard, so the messages of all channels have one order, as in Redis.
+struct ChannelPrefix {
+  private let text: [UInt8]
+  /// The pattern that matches only `text`.
+  private let pattern: [UInt8]
+
+  init(_ text: String) {
+    self.text = Array(text.utf8)
+    pattern = text.utf8.flatMap { "*?[\\".utf8.contains($0) ? [UInt8(ascii: "\\"), $0] : [$0] }
+  }
+
+  /// Calls `body` with the topic of a client's channel. Returns nil if that would be too long.
+  @inline(__always) func withTopic<Result>(of channel: UnsafeRawBufferPointer, sharded: Bool, _ body: (UnsafeRawBufferPointer) -> Result) -> Result? {
+    let length = text.count + channel.count
+    guard length <= Topic.maximumLength else { return nil }
+    return withUnsafeTemporaryAllocation(byteCount: Topic.maximumLength, alignment: 1) { name in
+      text.withUnsafeBytes(name.copyMemory)
+      UnsafeMutableRawBufferPointer(rebasing: name[text.count...]).copyMemory(from: channel)
+      return ChannelName.withTopic(of: UnsafeRawBufferPointer(rebasing: name[..<length]), sharded: sharded) {
+        $0.count <= Topic.maximumLength ? body($0) : nil
+      }
+    }
+  }
+
+  func topic(of channel: UnsafeRawBufferPointer, sharded: Bool) -> Topic? {
+    withTopic(of: channel, sharded: sharded) { Topic(trusting: Bytes(copying: $0)) }
+  }
+
+  func glob(_ written: some Sequence<UInt8>) throws(RedisError) -> Glob {
+    guard let glob = Glob(Bytes(pattern + written.prefix(Glob.maximumLength + 1))) else {
+      throw RedisError("A pattern can have at most \(Glob.maximumLength - pattern.count) bytes.")
+    }
+    return glob
+  }
+
+  // MARK: As the client has written it
+
+  @inline(__always) func channel(of fullName: UnsafeRawBufferPointer) -> UnsafeRawBufferPointer {
+    UnsafeRawBufferPointer(rebasing: fullName.dropFirst(text.count))
+  }
+
+  func pattern(of glob: Glob) -> Bytes { glob.text.slice(pattern.count..<glob.text.count) }
+
+  func name(of subscription: CountedSubscription) -> Bytes {
+    switch subscription {
+    case .channel(let topic):
+      topic.bytes.withUnsafeBytes { ChannelName.withName(of: $0, sharded: ChannelName.isSharded($0)) { Bytes(copying: channel(of: $0)) } } ?? Bytes()
+    case .pattern(let glob, _): pattern(of: glob)
+    }
+  }
+}
