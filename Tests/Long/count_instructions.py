@@ -25,6 +25,7 @@ class CountedNode(Node):
     def __init__(self, folder):
         self.mqtt = free_port()
         self.profile = pathlib.Path(folder) / "profile"
+        self.profile.parent.mkdir(parents=True, exist_ok=True)
         self.profiles = 0
         super().__init__("--reactors", "1", "--mqtt", f"127.0.0.1:{self.mqtt}", "--cluster", f"127.0.0.1:{free_port()}")
 

@@ -10,7 +10,7 @@ signal.signal(signal.SIGINT, signal.default_int_handler)
 
 # The files with the longest classes, and those that install or compile programs in a new clone.
 LONGEST = [
-    "process/test_simulation.py", "process/test_docs.py", "process/test_tls.py", "conformance/test_clients.py", "conformance/test_openapi.py",
+    "process/test_docs.py", "process/test_tls.py", "conformance/test_clients.py", "conformance/test_openapi.py",
     "conformance/test_models.py", "conformance/test_python_package.py", "conformance/test_client_libraries.py", "conformance/test_python_relay.py",
 ]
 

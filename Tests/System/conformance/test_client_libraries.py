@@ -1,5 +1,6 @@
 """Streams, read with common HTTP clients as their documentation shows."""
 
+import concurrent.futures
 import json
 import statistics
 import time
@@ -62,15 +63,19 @@ class EventTests(NodeTest):
 
     def test_events_without_data(self):
         """Libraries that report an event for an id without data do so only once, at the start of a stream without a cursor"""
-        for name, (command, reports) in EVENT_LIBRARIES.items():
-            with self.subTest(name):
-                topic = f"data/{name}"
-                cursor = self.fetch("GET", f"/v1/events?topic={topic}").json()["cursor"]
-                self.publish(topic, "begun", method="PUT")
-                expected = ["begun", "one", "two", "three"]
-                self.assertEqual(self.events(command(), topic, f"cursor={cursor}"), expected)
-                self.publish(topic, "begun", method="PUT")
-                self.assertEqual(self.events(command(), topic, "retained=true"), ["begun"] + [""] * reports + expected[1:])
+        def check(name, command, reports):
+            topic = f"data/{name}"
+            cursor = self.fetch("GET", f"/v1/events?topic={topic}").json()["cursor"]
+            self.publish(topic, "begun", method="PUT")
+            expected = ["begun", "one", "two", "three"]
+            self.assertEqual(self.events(command, topic, f"cursor={cursor}"), expected, name)
+            self.publish(topic, "begun", method="PUT")
+            self.assertEqual(self.events(command, topic, "retained=true"), ["begun"] + [""] * reports + expected[1:], name)
+
+        # The libraries wait for the heartbeats together.
+        with concurrent.futures.ThreadPoolExecutor() as pool:
+            for run in [pool.submit(check, name, command(), reports) for name, (command, reports) in EVENT_LIBRARIES.items()]:
+                run.result()
 
 
 if __name__ == "__main__":

@@ -209,10 +209,8 @@ class ReadingTests(unittest.TestCase):
         self.assertEqual(stream.message()[2], base64.b64encode(bytes([0xFF, 0, 1])).decode())
         self.node.publish("sse/a", "data: fake\n\nid: fake")
         self.assertEqual(stream.message()[2], "data: fake\n\nid: fake")
-        comments = stream.comments
-        self.node.publish("elsewhere", "x")
-        while stream.comments == comments:  # A heartbeat, with an updated cursor.
-            self.assertIsNone(stream.event()[2])
+        # A new cursor follows only after a minute. HeartbeatTests.swift checks that in virtual time.
+        self.assertEqual(stream.read_until(b"\n"), b":")
         stream.close()
         resumed = SSEStream(self.node.port, "topic=sse/%23", {"Last-Event-ID": event_id})
         self.assertEqual(resumed.message()[2], base64.b64encode(bytes([0xFF, 0, 1])).decode())

@@ -1,7 +1,4 @@
-"""Runs whole clusters in simulated time. The search through many seeds is Tests/Long/seeds.
-
-To see what happened in a failed seed, run it again with `tidings-lab sim --seed N --duration 30s`. This gives exactly the same run.
-"""
+"""The command that runs whole clusters in simulated time. `Tests/run seeds` and `Tests/Long/seeds` search for violations with it."""
 
 import random
 import subprocess
@@ -12,15 +9,7 @@ from harness.node import LAB
 
 
 def sim(*words):
-    """Uses the time in which the other tests leave a processor idle."""
-    return subprocess.run(["nice", "-n", "19", LAB, "sim", *words], capture_output=True, text=True)
-
-
-@pytest.mark.timeout(1200)
-def test_seeds_violate_no_guarantee():
-    run = sim("--seeds", "1..60", "--duration", "30s", "--jobs", "2")
-    assert run.returncode == 0, run.stdout + run.stderr
-    assert "violations        0" in run.stdout
+    return subprocess.run([LAB, "sim", *words], capture_output=True, text=True)
 
 
 def test_the_same_seed_gives_the_same_run_in_every_process():
