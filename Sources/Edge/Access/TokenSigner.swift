@@ -1,5 +1,6 @@
 internal import COpenSSL
 public import Core
+internal import JSON
 
 /// Creates tokens, with the secret or the private key whose counterpart the nodes have.
 public struct TokenSigner: Sendable {
@@ -23,7 +24,11 @@ public struct TokenSigner: Sendable {
 
   /// `claims` is a JSON object.
   public func sign(claims: Bytes) -> String? {
-    let header = TokenText.encode(Array("{\"alg\":\"\(key.algorithm.rawValue)\",\"typ\":\"JWT\"}".utf8))
+    let members = Bytes.object { json in
+      json.member("alg", key.algorithm.rawValue)
+      json.member("typ", "JWT")
+    }
+    let header = TokenText.encode(members.array)
     let text = "\(header).\(TokenText.encode(claims.withUnsafeBytes { [UInt8]($0) }))"
     return Array(text.utf8).withUnsafeBytes { key.sign($0) }.map { "\(text).\(TokenText.encode($0))" }
   }

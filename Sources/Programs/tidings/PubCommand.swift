@@ -150,7 +150,11 @@ enum PubCommand {
       _ = try Publisher(client: client).publish(Bytes(), last)
     }
     if arguments.has("json") {
-      Console.print("{\"published\":\(summary.published),\"failed\":\(summary.failed)}\n")
+      let counts = Bytes.object { json in
+        json.member("published", summary.published)
+        json.member("failed", summary.failed)
+      }
+      Console.print(counts.text + "\n")
     } else if Console.isTerminal {
       Console.print("\(summary.published) published, \(summary.failed) failed\n")
     }
