@@ -140,9 +140,16 @@ extension UnsafeRawBufferPointer {
   @inlinable @inline(__always) public func isEqual(to other: UnsafeRawBufferPointer) -> Bool {
     guard count == other.count else { return false }
     guard let left = baseAddress, let right = other.baseAddress else { return true }
-    if count < 8 { return StableHash.tail(left, count: count) == StableHash.tail(right, count: count) }
+    return left.isEqual(to: right, count: count)
+  }
+}
+
+extension UnsafeRawPointer {
+  /// Compares the `count` bytes at both addresses.
+  @inlinable @inline(__always) public func isEqual(to other: UnsafeRawPointer, count: Int) -> Bool {
+    if count < 8 { return StableHash.tail(self, count: count) == StableHash.tail(other, count: count) }
     func isSame(at index: Int) -> Bool {
-      left.loadUnaligned(fromByteOffset: index, as: UInt64.self) == right.loadUnaligned(fromByteOffset: index, as: UInt64.self)
+      loadUnaligned(fromByteOffset: index, as: UInt64.self) == other.loadUnaligned(fromByteOffset: index, as: UInt64.self)
     }
     var index = count &- 8
     while index > 0, isSame(at: index) { index &-= 8 }

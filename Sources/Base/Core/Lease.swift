@@ -32,7 +32,7 @@ public struct Lease: Sendable, Hashable {
   /// With this time between renewals, several of them can fail.
   public var renewalInterval: TimeSpan { .milliseconds(Int(milliseconds) / 4) }
 
-  func encode(at start: UnsafeMutableRawPointer) {
+  @usableFromInline func encode(at start: UnsafeMutableRawPointer) {
     start.storeBytes(of: Lease.layout, as: UInt8.self)
     start.storeBytes(of: milliseconds.littleEndian, toByteOffset: 1, as: UInt32.self)
   }

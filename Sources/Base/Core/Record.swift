@@ -114,7 +114,7 @@ public struct RecordDraft {
   public mutating func close(hasMessage: Bool) { flags.formUnion(hasMessage ? .close : [.close, .noMessage]) }
 
   /// Appends an encoded record without a stamp. Every part must fit its length field, which the limits of the edges ensure.
-  public func encode(
+  @inlinable @inline(__always) public func encode(
     topic: UnsafeRawBufferPointer, type: UnsafeRawBufferPointer, contentType: UnsafeRawBufferPointer,
     key: UnsafeRawBufferPointer, properties: UnsafeRawBufferPointer, payload: UnsafeRawBufferPointer,
     into buffer: inout ByteBuffer
@@ -136,7 +136,7 @@ public struct RecordDraft {
     start.storeBytes(of: UInt32(truncatingIfNeeded: payload.count).littleEndian, toByteOffset: RecordLayout.payloadLength, as: UInt32.self)
     start.storeBytes(of: publisher.littleEndian, toByteOffset: RecordLayout.publisher, as: UInt32.self)
     var at = start + RecordLayout.headerSize
-    func put(_ part: UnsafeRawBufferPointer) {
+    @inline(__always) func put(_ part: UnsafeRawBufferPointer) {
       guard part.count > 0, let source = part.baseAddress else { return }
       at.copyMemory(from: source, byteCount: part.count)
       at += part.count

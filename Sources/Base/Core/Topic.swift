@@ -55,7 +55,7 @@ public struct Topic: Hashable, Sendable, CustomStringConvertible {
   /// Returns whether the topic is reserved for the system (`$SYS/…`).
   ///
   /// Clients cannot publish to it, and a wildcard at the first level does not match it.
-  public static func isSystem(_ bytes: UnsafeRawBufferPointer) -> Bool { bytes.first == UInt8(ascii: "$") }
+  @inlinable public static func isSystem(_ bytes: UnsafeRawBufferPointer) -> Bool { bytes.first == UInt8(ascii: "$") }
 }
 
 /// A subscription filter: a topic name in which `+` matches one level, and `#` at the end matches all remaining levels.

@@ -3,7 +3,7 @@ public import Core
 extension ByteBuffer {
   /// Appends `text`, which must be valid UTF-8, as a JSON string: in quotes, with quotes, backslashes and control
   /// characters escaped.
-  public mutating func append(jsonString text: UnsafeRawBufferPointer) {
+  @inlinable @inline(__always) public mutating func append(jsonString text: UnsafeRawBufferPointer) {
     append(UInt8(ascii: "\""))
     append(jsonEscaping: text)
     append(UInt8(ascii: "\""))

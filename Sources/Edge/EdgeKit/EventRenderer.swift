@@ -127,7 +127,7 @@ public final class EventRenderer {
     buffer.append(UInt8(ascii: "\""))
   }
 
-  private func appendTimestamp(_ time: WallTime, into buffer: inout ByteBuffer) {
+  @inline(__always) private func appendTimestamp(_ time: WallTime, into buffer: inout ByteBuffer) {
     if time != lastTime {
       lastTime = time
       lastTimestamp.removeAll()

@@ -49,7 +49,7 @@ public struct NewMessage {
     return isPlain && endsRequest && !continuesRequest ? nil : "A durable stream"
   }
 
-  @inline(__always) public func encode(key: UnsafeRawBufferPointer, into buffer: inout ByteBuffer) {
+  @inlinable @inline(always) public func encode(key: UnsafeRawBufferPointer, into buffer: inout ByteBuffer) {
     draft.encode(topic: topic, type: type, contentType: contentType, key: key, properties: properties, payload: payload, into: &buffer)
   }
 }

@@ -25,7 +25,7 @@ public struct RequestNumbers {
 
 extension Queue {
   /// Finds a request in a queue that is in the order in which the requests were numbered. Most replies belong to the first one.
-  @inline(__always) public func index(ofRequest number: UInt32, _ numberOf: (Element) -> UInt32) -> Int? {
+  @inlinable @inline(__always) public func index(ofRequest number: UInt32, _ numberOf: (Element) -> UInt32) -> Int? {
     guard !isEmpty else { return nil }
     let first = numberOf(self[0])
     // Requests that arrived together have consecutive numbers.

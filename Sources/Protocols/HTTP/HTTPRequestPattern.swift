@@ -26,9 +26,11 @@ public struct HTTPRequestPattern {
     @inline(__always) func skip(_ part: Range<Int>, at start: Int) -> Int? {
       let count = part.upperBound &- part.lowerBound
       guard count <= end &- start else { return nil }
+      precondition(part.upperBound <= earlier.byteCount)
       let isEqual = input.withUnsafeBytes { new in
         earlier.withUnsafeBytes { old in
-          UnsafeRawBufferPointer(rebasing: new[start..<start &+ count]).isEqual(to: UnsafeRawBufferPointer(rebasing: old[part]))
+          guard let new = new.baseAddress, let old = old.baseAddress else { return false }
+          return (new + start).isEqual(to: old + part.lowerBound, count: count)
         }
       }
       return isEqual ? start &+ count : nil

@@ -92,7 +92,7 @@ final class PublishingService {
 
   /// Whether the publisher's previous message may be committed later than its next one, which belongs to `shard`. The next one becomes the
   /// previous one.
-  func followsOtherShard(_ shard: ShardID, _ ticket: Ticket) -> Bool {
+  @inline(__always) func followsOtherShard(_ shard: ShardID, _ ticket: Ticket) -> Bool {
     let previous = lastPublish
     lastPublish = receiving.map { ($0.connection, shard, ticket, $0.at) }
     guard let previous, let receiving, previous.connection == receiving.connection, previous.shard != shard else { return false }
@@ -115,7 +115,7 @@ final class PublishingService {
   }
 
   /// The batch to which a record of at most `length` bytes is added.
-  private func batch(for shard: ShardID, adding length: Int, _ entry: PublishEntry) -> PublishBatch {
+  @inline(__always) private func batch(for shard: ShardID, adding length: Int, _ entry: PublishEntry) -> PublishBatch {
     hasReceivedMessage = true
     unsentBytes += length
     guard let batch = batches[shard.index] else { return beginBatch(for: shard) }
