@@ -29,6 +29,7 @@ extension EdgeReactor {
     beginSweep()
     reading.runMaintenance()
     closeStalled()
+    outputs.freeUnused()
     storedCursors.acknowledgeAll()
     access.runMaintenance()
     refusals.reportDue(at: now, nodeServices.report)

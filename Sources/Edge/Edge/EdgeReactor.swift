@@ -65,8 +65,6 @@ public final class EdgeReactor: EdgeState {
   /// What the sweep has found so far, and the last complete result.
   var sweptGauges = ClientGauges()
   var lastGauges = ClientGauges()
-  /// Memory for the output of the next client that receives a page of old messages. New memory of this size would come from the kernel each time.
-  var spareOutput = ByteBuffer()
   let readBuffer = UnsafeMutableRawBufferPointer.allocate(byteCount: EdgeReactor.readBufferSize, alignment: 64)
   static let readBufferSize = 128 << 10
   /// The maximum number of reads per connection and turn, so that a fast sender does not delay others.
@@ -157,7 +155,7 @@ public final class EdgeReactor: EdgeState {
     switch token.kind {
     case Self.connectionTimer:
       guard let connection = connections[token.slot] else { return }
-      connection.timer = nil
+      connection.timer = .none
       if connection.waitingPoll == nil { connection.notify(.timer) } else { connection.finishPoll() }
     case Self.maintenanceTimer: maintenanceTimerFired(token.slot)
     case Self.drainTimer: disconnectDue()

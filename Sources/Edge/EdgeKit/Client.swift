@@ -17,12 +17,11 @@ open class ClientState {
   public let key: SlotKey
   /// The protocol that the client speaks.
   public package(set) final var session: any ClientProtocol
-  /// Append to it, and call `scheduleWrite`.
-  public final var output = OutputQueue()
+  package unowned(unsafe) let loop: EdgeState
+  /// Nil while there is nothing to send, see `OutputPool`.
+  @usableFromInline final var borrowedOutput: UnsafeMutablePointer<OutputQueue>?
   /// Who the client is, and what it may do.
   public package(set) final var access: ClientAccess
-  /// When the client last sent something.
-  public package(set) final var lastActive: Instant
   /// `connectedAt`, without the byte that an optional needs.
   private var connectedTime = Int64.min
   /// Where the client is, also behind a trusted proxy. A protocol in which proxies say that sets it.
@@ -47,12 +46,26 @@ open class ClientState {
     set { connectedTime = newValue?.milliseconds ?? .min }
   }
 
-  package init(key: SlotKey, session: any ClientProtocol, access: ClientAccess, now: Instant) {
-    self.key = key
-    self.session = session
-    self.access = access
-    lastActive = now
+  /// Append to it, and call `scheduleWrite`.
+  @inlinable public final var output: OutputQueue {
+    @inline(__always) _read {
+      let queue = borrowedOutput ?? emptyOutput()
+      yield queue.pointee
+    }
+    @inline(__always) _modify {
+      let queue = borrowedOutput ?? borrowOutput()
+      yield &queue.pointee
+    }
   }
+
+  @usableFromInline final func emptyOutput() -> UnsafeMutablePointer<OutputQueue> { loop.outputs.empty }
+  @usableFromInline @inline(never) final func borrowOutput() -> UnsafeMutablePointer<OutputQueue> { loop.outputs.lend(to: self) }
+
+  package init(_ loop: EdgeState, key: SlotKey, session: any ClientProtocol, access: ClientAccess) {
+    (self.loop, self.key, self.session, self.access) = (loop, key, session, access)
+  }
+
+  deinit { borrowedOutput?.destroy() }
 }
 
 public protocol ConnectionCommands: ClientState {

@@ -68,12 +68,10 @@ public struct ClientTraits: OptionSet, Sendable {
 
   /// Input is not passed to `receive`.
   public static var discardsInput: ClientTraits { ClientTraits(rawValue: 1) }
-  /// The client keeps the memory of its output for the next response.
-  public static var keepsOutputMemory: ClientTraits { ClientTraits(rawValue: 2) }
   /// Outside of a shared stream, the protocol gets each message and gap. Otherwise the edge writes them with the encoder of the format.
-  public static var deliversItself: ClientTraits { ClientTraits(rawValue: 4) }
+  public static var deliversItself: ClientTraits { ClientTraits(rawValue: 2) }
   /// What the client has sent is handled even if it has gone without reading the replies. The connection ends with its input.
-  public static var finishesInput: ClientTraits { ClientTraits(rawValue: 8) }
+  public static var finishesInput: ClientTraits { ClientTraits(rawValue: 4) }
   /// The client is a part of the node, and has no socket. Access rules and budgets do not apply to it.
   public static var isOfNode: ClientTraits { ClientTraits(rawValue: 128) }
 }

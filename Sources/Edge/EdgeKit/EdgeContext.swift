@@ -23,6 +23,7 @@ open class EdgeState {
   public package(set) final var isDraining = false
   public let refusals = RefusalLog()
   public private(set) final var observer: (any ClientObserver)?
+  package final var outputs = OutputPool()
 
   package init(id: EdgeReactorID, settings: EdgeSettings, node: any NodeControl) {
     self.id = id

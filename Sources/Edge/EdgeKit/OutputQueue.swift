@@ -5,7 +5,7 @@ public import Core
 /// Bytes that several clients receive come first. They are references, not copies: the rest of a message of the
 /// audience's stream that the socket accepted only partly, or a current value.
 public struct OutputQueue: ~Copyable {
-  /// The memory that an HTTP connection keeps between responses.
+  /// The memory that a buffer keeps for its next use.
   public static let keptCapacity = 4096
   /// The memory that an event loop keeps for the next large output.
   package static let largestSpare = 1 << 20
@@ -77,18 +77,6 @@ public struct OutputQueue: ~Copyable {
     guard sent > Self.keptCapacity, sent > own.count / 2 else { return }
     own.removeFirst(sent)
     sent = 0
-  }
-
-  /// Frees the bytes that have been sent. Idle connections keep no memory.
-  package mutating func releaseSent(keepingMemory: Bool, spare: inout ByteBuffer) {
-    if own.count == sent {
-      sent = 0
-      if own.capacity > max(Self.keptCapacity, spare.capacity), own.capacity <= Self.largestSpare {
-        own.removeAll()
-        swap(&own, &spare)
-      }
-      own.removeAll(keepingCapacity: keepingMemory && own.capacity <= Self.keptCapacity)
-    }
   }
 }
 

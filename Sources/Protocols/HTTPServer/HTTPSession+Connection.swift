@@ -7,7 +7,7 @@ internal import Security
 
 /// How HTTP reacts to what happens on its connection.
 extension HTTPSession: ClientProtocol {
-  var profile: ClientProfile { ClientProfile(http.transport, traits: .keepsOutputMemory) }
+  var profile: ClientProfile { ClientProfile(http.transport) }
   func status(of client: Client) -> ClientStatus {
     var status = ClientStatus(isIdle: isIdle(client), heldBytes: heldBytes)
     status.onlyInspects = route.traits.contains(.needsNoCluster) && route.privilege != .admin
@@ -41,6 +41,7 @@ extension HTTPSession: ClientProtocol {
   }
 
   func receive(_ input: UnsafeMutableRawBufferPointer, from client: Client) -> Int {
+    lastInput = edge.now
     if !hasReceivedInput, input.count >= 4 {
       hasReceivedInput = true
       let isHTTP2 = client.applicationProtocol.map { $0 == "h2" } ?? input.starts(with: "PRI ".utf8)
@@ -130,7 +131,7 @@ extension HTTPSession: ClientProtocol {
     let isUnfinished = (bodyStarted != nil || client.undecodedBytes > 0) && !isInputPaused(client)
     if isUnfinished {
       let since = bodyStarted ?? unfinishedSince ?? edge.now
-      let hasStopped = edge.now - client.lastActive >= http.settings.bodyPauseTimeout
+      let hasStopped = edge.now - lastInput >= http.settings.bodyPauseTimeout
       let allowed = bodyStarted == nil ? http.settings.headTimeout : http.settings.bodyTimeout
       if edge.now - since >= allowed || hasStopped {
         return respondWithProblem(
@@ -140,7 +141,7 @@ extension HTTPSession: ClientProtocol {
       return client.setTimer(after: TimeSpan.seconds(1))
     }
     unfinishedSince = nil
-    let idle = edge.now - client.lastActive
+    let idle = edge.now - lastInput
     if pendingResponses.isEmpty, client.output.isEmpty, idle >= http.settings.idleTimeout {
       client.close()
     } else {

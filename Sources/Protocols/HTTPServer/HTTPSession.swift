@@ -32,6 +32,7 @@ final class HTTPSession {
   var mustSendContinue = false
   /// Since when an incomplete request has been waiting for more input.
   var unfinishedSince: Instant?
+  var lastInput: Instant
 
   /// Requests without a response yet, in order.
   var pendingResponses = Queue<PendingResponse>()
@@ -64,6 +65,7 @@ final class HTTPSession {
   init(_ http: HTTPService) {
     self.http = http
     edge = http.edge
+    lastInput = http.edge.now
     route = http.router.publish
     decoder = HTTPRequestDecoder(limits: http.limits)
   }
@@ -102,7 +104,7 @@ final class HTTPSession {
   }
 
   /// Returns nil if the response has been sent.
-  func pendingIndex(_ number: UInt32) -> Int? { pendingResponses.index(ofRequest: number) { $0.number } }
+  @inline(__always) func pendingIndex(_ number: UInt32) -> Int? { pendingResponses.index(ofRequest: number) { $0.number } }
 }
 
 /// A response that has not been sent yet.

@@ -57,7 +57,7 @@ final class RedisSession: ClientProtocol {
 
   init(_ redis: RedisService) { (self.redis, id) = (redis, redis.clientIDs.next()) }
 
-  var profile: ClientProfile { ClientProfile(redis.transport, traits: [.deliversItself, .keepsOutputMemory, .finishesInput], subscriber: self) }
+  var profile: ClientProfile { ClientProfile(redis.transport, traits: [.deliversItself, .finishesInput], subscriber: self) }
 
   func status(of client: Client) -> ClientStatus {
     ClientStatus(

@@ -53,6 +53,7 @@ extension WebSocketSession: ClientProtocol {
   }
 
   func receive(_ bytes: UnsafeMutableRawBufferPointer, from client: Client) -> Int {
+    lastInput = edge.now
     let input = self.input ?? beginInput()
     defer { endInput(input) }
     var offset = 0
@@ -89,7 +90,7 @@ extension WebSocketSession: ClientProtocol {
 
   /// Sends a ping if the connection is idle and has no subscriptions. For subscribers, their shared stream does this.
   func timerFired(_ client: Client) {
-    if client.output.isEmpty, edge.now - client.lastActive >= edge.settings.heartbeat {
+    if client.output.isEmpty, edge.now - lastInput >= edge.settings.heartbeat {
       WebSocketEncoder.append(header: .ping, payloadCount: 0, into: &client.output.own)
       client.scheduleWrite()
     }

@@ -54,6 +54,7 @@ final class WebSocketSession {
 
   /// Nil between messages, so that an idle client needs no memory for it.
   var input: Input?
+  var lastInput: Instant
   private let allowsCompression: Bool
   let isCompressed: Bool
   let isEcho: Bool
@@ -70,7 +71,7 @@ final class WebSocketSession {
   var edge: EdgeContext { service.edge }
 
   init(_ service: WebSocketService, _ compression: DeflateAgreement?, isEcho: Bool) {
-    self.service = service
+    (self.service, lastInput) = (service, service.edge.now)
     // Each message is compressed once for all connections, with a window of 15 bits. A client with a smaller window could not decompress it, and
     // receives uncompressed frames.
     (allowsCompression, isCompressed, self.isEcho) = (compression != nil, compression?.serverWindowBits == 15, isEcho)

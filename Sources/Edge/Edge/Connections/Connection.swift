@@ -7,15 +7,25 @@ internal import Reading
 
 /// One client's socket and its state. It is confined to its reactor.
 ///
-/// An idle subscriber consists of this object and its entry in an `Audience`. Its buffers are empty and own no memory. Small
+/// An idle subscriber consists of this object and its entry in an `Audience`. It has no buffers. Small
 /// properties stand together, so that the object needs no padding.
 final class Connection: ClientState {
   /// Whether the client was told when its credentials expire.
   var isExpiryAnnounced = false
+  /// Whether the connection is in `readersToAdvance` because of its own progress.
+  var isReaderScheduled = false
+  /// The socket may contain more input than was read in this turn.
+  var mayReadMore = false
+  /// Whether a subscription wants only the newest message of each topic.
+  var wantsNewest = false
+  /// The client is too far behind for unstored messages, until it has caught up.
+  var dropsUnstored = false
+  /// From the profile of the session, so that reading and writing need no call for them.
+  private(set) var traits: ClientTraits
+  private var transportNumber: UInt8
+
   let socket: ClientSocket
   private var memberNumber: Int32 = 0
-  unowned(unsafe) let edge: EdgeReactor
-
   /// The audience that the connection is a member of.
   var audience: Audience?
   var memberIndex: Int {
@@ -28,30 +38,16 @@ final class Connection: ClientState {
   var extras: ConnectionExtras?
   /// How many requests the event loop had sent to the shards before this connection.
   let earlierRequests: UInt64
-  var timer: TimerID?
+  var timer = TimerID.none
 
-  /// Whether the connection is in `readersToAdvance` because of its own progress.
-  var isReaderScheduled = false
-  /// Whether closing the connection discards what the client has not received.
-  var discardsOutput = false
-  /// The socket may contain more input than was read in this turn.
-  var mayReadMore = false
-  /// Whether a subscription wants only the newest message of each topic.
-  var wantsNewest = false
-  /// The client is too far behind for unstored messages, until it has caught up.
-  var dropsUnstored = false
-  /// From the profile of the session, so that reading and writing need no call for them.
-  private(set) var traits: ClientTraits
-  private var transportNumber: UInt8
-  var disconnectReason: DisconnectReason?
+  @inline(__always) var edge: EdgeReactor { unsafeDowncast(loop, to: EdgeReactor.self) }
 
-  init(_ edge: EdgeReactor, key: SlotKey, socket: ClientSocket, session: any ClientProtocol, now: Instant) {
-    self.edge = edge
+  init(_ edge: EdgeReactor, key: SlotKey, socket: ClientSocket, session: any ClientProtocol) {
     self.socket = socket
     earlierRequests = edge.requestNumbers.last
     let profile = session.profile
     (traits, transportNumber) = (profile.traits, UInt8(profile.transport.index))
-    super.init(key: key, session: session, access: edge.access.everybody, now: now)
+    super.init(edge, key: key, session: session, access: edge.access.everybody)
     transport.connections += 1
   }
 

@@ -16,10 +16,11 @@ final class ConnectionExtras {
   fileprivate var waitingPoll: Reader?
   fileprivate var ownAudience: Audience?
   fileprivate var unstoredBacklog: UnstoredBacklog?
+  fileprivate var disconnectReason: DisconnectReason?
 
   fileprivate var isUnused: Bool {
     input.isEmpty && progress == nil && questions.isEmpty && storedCursor == nil && waitingPoll == nil && ownAudience == nil
-      && unstoredBacklog == nil
+      && unstoredBacklog == nil && disconnectReason == nil
   }
 }
 
@@ -60,5 +61,10 @@ extension Connection {
   var ownAudience: Audience? {
     get { extras?.ownAudience }
     set { changeExtras { $0.ownAudience = newValue } }
+  }
+
+  var disconnectReason: DisconnectReason? {
+    get { extras?.disconnectReason }
+    set { if newValue != disconnectReason { changeExtras { $0.disconnectReason = newValue } } }
   }
 }

@@ -14,10 +14,9 @@ extension EdgeReactor {
       refuse(socket, from: address, as: listener)
       return sockets.close(socket, discardsOutput: false)
     }
-    let now = now
     var session = served.makeSession()
     if hasProxyHeader, settings.isTrustedProxy(address) { session = ProxyHeaderReader(before: session) }
-    let key = connections.insert { Connection(self, key: $0, socket: socket, session: session, now: now) }
+    let key = connections.insert { Connection(self, key: $0, socket: socket, session: session) }
     guard let connection = connections[key] else { return }
     (connection.isFromReserve, connection.address) = (pool == .reserve, address)
     guard sockets.watch(socket, for: PollToken(kind: Self.connectionKind, key)) else {
@@ -38,8 +37,7 @@ extension EdgeReactor {
   public func startClient(speaking session: any ClientProtocol) -> Client {
     precondition(session.profile.traits.contains(.isOfNode), "only a part of the node can be a client without a socket")
     connectionBudget.acquireBeyondLimit()
-    let now = now
-    let key = connections.insert { Connection(self, key: $0, socket: .none, session: session, now: now) }
+    let key = connections.insert { Connection(self, key: $0, socket: .none, session: session) }
     guard let connection = connections[key] else { preconditionFailure("a new connection is not in its slot") }
     connection.setAccess(ClientAccess(.anonymous, .everything))
     return connection
@@ -71,7 +69,6 @@ extension EdgeReactor {
     for _ in 0..<Self.readsPerTurn where !publishing.isFull {
       switch sockets.receive(from: connection.socket, into: readBuffer) {
       case .bytes(let count, let mayHaveMore):
-        connection.lastActive = now
         receive(UnsafeMutableRawBufferPointer(rebasing: readBuffer[..<count]), on: connection)
         if connection.isClosed { return }
         // The poller does not report an end of input that arrived together with the bytes.
@@ -152,6 +149,7 @@ extension EdgeReactor {
       index += 1
     }
     connectionsToWrite.clear()
+    outputs.finishTurn()
   }
 
   /// Sends the connection's own output, then continues with the stream of its audience.
@@ -215,20 +213,20 @@ extension EdgeReactor {
         (connection.mayReadMore, connection.peerHasShutDown) = (true, true)
       }
     }
-    connection.output.releaseSent(keepingMemory: connection.traits.contains(.keepsOutputMemory), spare: &spareOutput)
+    outputs.takeBack(from: connection)
     return true
   }
 
   // MARK: Timers and closing
 
   func setTimer(_ connection: Connection, after span: TimeSpan) {
-    if let timer = connection.timer { host.cancel(timer) }
+    if connection.timer != .none { host.cancel(connection.timer) }
     connection.timer = host.schedule(TimerKey(PollToken(kind: Self.connectionTimer, connection.key).rawValue), at: now + span)
   }
 
   func clearTimer(_ connection: Connection) {
-    if let timer = connection.timer { host.cancel(timer) }
-    connection.timer = nil
+    if connection.timer != .none { host.cancel(connection.timer) }
+    connection.timer = .none
   }
 
   func release(_ segment: OutputQueue.SharedSegment) {
@@ -285,7 +283,8 @@ extension EdgeReactor {
     connection.speak(closing)
   }
 
-  func close(_ connection: Connection) {
+  /// With `discardsOutput`, the kernel no longer sends what the client has not received.
+  func close(_ connection: Connection, discardsOutput: Bool = false) {
     guard !connection.isClosed else { return }
     connection.isClosed = true
     connection.transport.connections -= 1
@@ -293,9 +292,9 @@ extension EdgeReactor {
     memory.recount(connection)
     detach(connection)
     for segment in connection.output.sharedSegments { release(segment) }
-    connection.output.sharedSegments.removeAll()
+    if !connection.output.isEmpty { connection.output.sharedSegments.removeAll() }
     clearTimer(connection)
-    sockets.close(connection.socket, discardsOutput: connection.discardsOutput)
+    sockets.close(connection.socket, discardsOutput: discardsOutput)
     if connection.access.digest != nil { connection.setAccess(access.everybody) }
     connections.remove(connection.key)
     connectionBudget.release(connection.budgetPool)

@@ -31,9 +31,8 @@ extension EdgeReactor {
         connection.progress = (now, unacknowledgedBytes)
       } else if now - progress.at >= settings.writeTimeout {
         counters.writeTimeouts += 1
-        connection.discardsOutput = true
         connection.noteDisconnect(.writeTimeout)
-        close(connection)
+        close(connection, discardsOutput: true)
         continue
       }
       blockedConnections.append(key)

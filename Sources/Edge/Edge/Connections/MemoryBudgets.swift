@@ -137,9 +137,8 @@ final class MemoryBudgets: EdgeService {
       for (key, _) in isOneResponse ? charges.dropLast() : charges.suffix(1) where change(.output, of: user, by: 0) > settings.userMemory / 8 * 7 {
         guard let connection = connections[key] else { continue }
         counters.writeTimeouts += 1
-        connection.discardsOutput = true
         connection.noteDisconnect(.memoryLimit)
-        edge.close(connection)
+        edge.close(connection, discardsOutput: true)
       }
     }
   }

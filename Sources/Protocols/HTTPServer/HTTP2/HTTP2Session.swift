@@ -23,6 +23,7 @@ final class HTTP2Session: ClientProtocol {
   /// The output that waits in all streams.
   var bytesInStreams = 0
   private var key: SlotKey?
+  private var lastInput: Instant
   /// Whether the timer is set to `watchInterval`.
   private var isWatching = false
   /// Whether the session is in the list of those with output.
@@ -32,7 +33,7 @@ final class HTTP2Session: ClientProtocol {
   private var newStreams: [HTTP2Stream] = []
 
   init(_ http: HTTPService) {
-    self.http = http
+    (self.http, lastInput) = (http, http.edge.now)
     server = HTTP2Server(self)
   }
 
@@ -58,7 +59,8 @@ final class HTTP2Session: ClientProtocol {
   }
 
   func receive(_ input: UnsafeMutableRawBufferPointer, from client: Client) -> Int {
-    server.receive(UnsafeRawBufferPointer(input), at: edge.now)
+    lastInput = edge.now
+    server.receive(UnsafeRawBufferPointer(input), at: lastInput)
     passOnEvents()
     schedule()
     watch(client)
@@ -76,7 +78,7 @@ final class HTTP2Session: ClientProtocol {
     }
     server.cancelRequests(answeredBefore: now + TimeSpan(nanoseconds: -HTTP2Session.watchInterval.nanoseconds))
     schedule()
-    let idle = now - client.lastActive
+    let idle = now - lastInput
     if streams.isEmpty, idle >= http.settings.idleTimeout { drain(client) }
     isWatching = isBusy
     client.setTimer(after: isBusy ? HTTP2Session.watchInterval : http.settings.idleTimeout)

@@ -129,8 +129,9 @@ extension Connection: ReaderClient {
     beginMessages(of: reader)
     let shard = cursors.shard
     let (rendered, time) = (edge.fanout[format], edge.time(of: RecordView(trusting: start), shard))
-    if output.own.isEmpty, records.count > edge.spareOutput.capacity / 8, output.own.capacity < edge.spareOutput.capacity {
-      swap(&output.own, &edge.spareOutput)
+    if output.own.isEmpty, records.count > edge.outputs.largeBuffer.capacity / 8, output.own.capacity < edge.outputs.largeBuffer.capacity {
+      let buffer = exchange(&edge.outputs.largeBuffer, with: ByteBuffer())
+      output.own = buffer
     }
     precondition(!rendered.carriesCursor || reader.cursors.count == 1, "a cursor in each message requires a single subscription")
     let (encoder, renderer) = (rendered.encoder, edge.renderer)
