@@ -97,17 +97,29 @@ class RedisTest(NodeTest):
 
     def test_a_page_resumes_what_redis_published(self):
         """An event stream receives and resumes what was published to a channel, and a pattern receives only the topics of channels"""
-        client, query = self.connect(), {"topic": "rails/room%231"}
+        client, query = self.connect(), {"topic": "@redis/rails/room%231"}
         with SSEStream(self.port, query).wait_for_start() as stream:
             client.call("PUBLISH", "rails/room#1", "one")
             cursor, _, data = stream.message()
         client.call("PUBLISH", "rails/room#1", "two")
         with SSEStream(self.port, query, {"Last-Event-ID": cursor}) as stream:
             self.assertEqual([data, stream.message()[2]], ["one", "two"])
-        client.call("PSUBSCRIBE", "{web}/*")
-        for topic in ("{web}/%41", "{web}/%2b", "{web}/50%", "{web}/%2B"):
-            self.node.publish(topic, topic)
-        self.assertEqual(client.reply(), [b"pmessage", b"{web}/*", b"{web}/+", b"{web}/%2B"])
+        client.call("PSUBSCRIBE", "web/*")
+        for topic in ("web/%41", "web/%2b", "web/50%", "web/%2B"):
+            self.node.publish(topic, "no channel")
+            self.node.publish("@redis/" + topic, topic)
+        self.assertEqual(client.reply(), [b"pmessage", b"web/*", b"web/+", b"web/%2B"])
+
+    def test_other_prefixes(self):
+        """--redis-prefix chooses the topics of the channels, and is no pattern"""
+        for prefix, topic in [("none", "news"), ("@[a]*/", "@[a]*/news")]:
+            port = free_port()
+            with Node("--redis", f"127.0.0.1:{port}", "--redis-prefix", prefix) as node:
+                client = self.connect(port)
+                client.send(b"SUBSCRIBE news\r\nPSUBSCRIBE n*\r\n").replies(2)
+                self.assertEqual(self.connect(port).call("PUBSUB", "CHANNELS"), [b"news"])
+                node.publish(topic, "hi")
+                self.assertEqual(client.replies(2), [[b"message", b"news", b"hi"], [b"pmessage", b"n*", b"news", b"hi"]])
 
     def test_limits(self):
         """Requests beyond a limit get an error, and large ones within the limits succeed"""
@@ -127,13 +139,13 @@ class RedisTest(NodeTest):
         self.assertEqual(self.connect().send(b"x" * 70_000).rest(), b"-ERR Protocol error: too big inline request\r\n")
 
     def test_a_stuck_subscriber_delays_nobody_and_misses_nothing(self):
-        """A subscriber that reads nothing delays no publisher and no other subscriber, and later gets every message"""
+        """A subscriber that reads nothing delays no publisher and no other subscriber, and later gets every message of its channels in order"""
         stuck, other, publisher = self.connect(receive_buffer=4096), self.connect(), self.connect()
-        stuck.call("SUBSCRIBE", "slow")
-        other.call("SUBSCRIBE", "slow")
+        for subscriber in (stuck, other):
+            subscriber.send(command("SUBSCRIBE", *(f"slow{number}" for number in range(7)))).replies(7)
         payloads = [b"%d" % number + b"\xff" * 100_000 for number in range(100)]
-        for payload in payloads:
-            self.assertEqual([publisher.call("PUBLISH", "slow", payload), other.reply()[2]], [2, payload])
+        for number, payload in enumerate(payloads):
+            self.assertEqual([publisher.call("PUBLISH", f"slow{number % 7}", payload), other.reply()[2]], [2, payload])
         self.assertTrue([reply[2] for reply in stuck.replies(100)] == payloads)
 
 
@@ -143,7 +155,7 @@ class AccessTest(unittest.TestCase):
         folder, port, secret = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory())), free_port(), b"a secret of 32 bytes for the tests"
         subprocess.run([BINARY, "certificate", "--out", folder], check=True, capture_output=True)
         (folder / "secret").write_bytes(secret)
-        (folder / "rules").write_text("user app publish chat/#, subscribe chat/#, subscribe room%23\n")
+        (folder / "rules").write_text("user app publish @redis/chat/#, subscribe @redis/chat/#, subscribe @redis/room%23\n")
         options = ["--certificate", folder / "node.pem", "--key", folder / "node-key.pem", "--access", folder / "rules", "--jwt-secret-file", folder / "secret"]
         token = create_token(secret, "app", 600)
 
@@ -161,7 +173,7 @@ class AccessTest(unittest.TestCase):
             self.assertEqual([code("PUBLISH", "chat/1", "a"), code("HELLO", 3), code("AUTH", token[:-4] + "AAAA")], ["-NOAUTH", "-NOAUTH", "-WRONGPASS"])
             self.assertEqual(connect().send(b"*11\r\n").rest(), b"-ERR Protocol error: unauthenticated multibulk length\r\n")
             self.assertEqual(code("HELLO", 3, "AUTH", "default", token), "allowed")
-            for words in (["PUBLISH", "room#", "a"], ["SPUBLISH", "chat/1", "a"], ["SUBSCRIBE", "room%23"], ["SUBSCRIBE", "chat/1", "#"], ["PSUBSCRIBE", "chat*"]):
+            for words in (["PUBLISH", "room#", "a"], ["SPUBLISH", "room#", "a"], ["SUBSCRIBE", "room%23"], ["SUBSCRIBE", "chat/1", "#"], ["PSUBSCRIBE", "chat*"]):
                 self.assertEqual(code(*words), "-NOPERM", words)
             self.assertEqual([client.call("SUBSCRIBE", "room#")[2], client.call("PSUBSCRIBE", "chat/*")[2]], [1, 2])
             cli = ["redis-cli", "--tls", "--cacert", folder / "ca.pem", "-h", "localhost", "-p", str(port), "-a", token, "PUBLISH", "chat/1", "hi"]
@@ -186,14 +198,16 @@ class ClusterTest(unittest.TestCase):
             def received(subscriber, count):
                 return [int(reply[-1]) for reply in subscriber.replies(count)]
 
+            leader = cluster.leader_of_topic("@redis/other")
             publish(40)
             self.assertEqual([publisher.replies(40), received(channels, 40), received(pattern, 40)], [[2] * 40, list(range(40)), list(range(40))])
-            publish(120)
+            publish(6000)
             self.assertEqual(publisher.replies(10), [2] * 10)
-            cluster.leader_of(0).kill()
-            self.assertEqual(publisher.replies(110), [2] * 110)
+            leader.kill()
+            publish(100)
+            self.assertEqual(publisher.replies(6090), [2] * 6090)
             for subscriber in (channels, pattern):
-                self.assertEqual(sorted(received(subscriber, 120), key=lambda number: number % 8), sorted(range(120), key=lambda number: number % 8))
+                self.assertEqual(received(subscriber, 6100), [*range(6000), *range(100)])
 
     def test_leaving_loses_no_message(self):
         """A publisher that closes without reading its replies loses nothing, nor does a subscriber that unsubscribes right after a message"""
@@ -208,4 +222,4 @@ class ClusterTest(unittest.TestCase):
             subscriber.call("PSUBSCRIBE", "room.*")
             with RedisConnection(ports[0]) as hasty:
                 hasty.send(b"".join(command("PUBLISH", f"room.{number % 8}", number) for number in range(100)))
-            self.assertEqual(sorted(int(reply[-1]) for reply in subscriber.replies(100)), list(range(100)))
+            self.assertEqual([int(reply[-1]) for reply in subscriber.replies(100)], list(range(100)))

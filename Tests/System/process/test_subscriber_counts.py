@@ -24,7 +24,7 @@ class ClusterTests(unittest.TestCase):
             self.assertEqual([asker.call("PUBLISH", "room", "x"), asker.call("PUBSUB", "NUMSUB", "room")], [3, [b"room", 2]])
 
             def count(node):
-                return node.json("/v1/subscribers?topic=room")["count"]
+                return node.json("/v1/subscribers?topic=@redis/room")["count"]
 
             def measure(event, action, expected):
                 """Returns the seconds until the count is right."""
@@ -36,7 +36,7 @@ class ClusterTests(unittest.TestCase):
                 return seconds
 
             self.assertEqual([count(node) for node in cluster.nodes], [3] * 5)
-            cluster.leader_of_topic("room").kill()
+            cluster.leader_of_topic("@redis/room").kill()
             start = time.monotonic()
             # While the shard has no leader, the reply can be an error.
             first = until(lambda: reply if isinstance(reply := asker.call("PUBSUB", "NUMSUB", "room"), list) else None, 20, "a count from the new leader")

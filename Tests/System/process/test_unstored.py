@@ -49,7 +49,7 @@ class UnstoredTests(unittest.TestCase):
     def test_redis(self):
         """A Redis channel in --unstored reaches subscribers of the channel and of a pattern in order, with the right count, and no log"""
         port, count = free_port(), 2000
-        with Node("--redis", f"127.0.0.1:{port}", "--unstored", "ticks/#") as node:
+        with Node("--redis", f"127.0.0.1:{port}", "--unstored", "@redis/ticks/#") as node:
             channel, pattern, publisher = (self.enterContext(RedisConnection(port)) for _ in range(3))
             channel.call("SUBSCRIBE", "ticks/1")
             pattern.call("PSUBSCRIBE", "ticks/*")
@@ -57,9 +57,9 @@ class UnstoredTests(unittest.TestCase):
             self.assertEqual(set(publisher.replies(count)), {2})
             for subscriber in channel, pattern:
                 self.assertEqual([int(reply[-1]) for reply in subscriber.replies(count)], list(range(count)))
-            self.assertEqual(node.json("/v1/events?topic=ticks/1&since=earliest")["events"], [])
-            # With one tag, they also keep their place among stored messages.
-            channels = ["stored/{a}", "ticks/{a}"]
+            self.assertEqual(node.json("/v1/events?topic=@redis/ticks/1&since=earliest")["events"], [])
+            # They also keep their place among stored messages.
+            channels = ["stored/a", "ticks/a"]
             channel.send(command("SUBSCRIBE", *channels)).replies(2)
             publisher.send(b"".join(command("PUBLISH", channels[number % 2], number) for number in range(10)))
             self.assertEqual([int(reply[-1]) for reply in channel.replies(10)], list(range(10)))

@@ -33,7 +33,7 @@ struct BackupManifest {
   }
 
   static let name = "manifest"
-  private static let format = 2
+  private static let format = 3
 
   /// The release of the node from which the backup was taken.
   var release: String

@@ -88,7 +88,7 @@ import Testing
     #expect(text(temporary.path + "/format") == newer)
     write("tidings 2\n", to: temporary.path + "/format")
     #expect(try "\(#require(failure(temporary.path)))".contains("tidings export"))
-    write("tidings 5\n", to: temporary.path + "/format")
+    write("tidings 6\n", to: temporary.path + "/format")
     write("node 0000000000000abd\ncluster none\nshards 16\nchecksum 00000000\n", to: temporary.path + "/identity")
     #expect(failure(temporary.path) == .damagedIdentity(temporary.path))
     unlink(temporary.path + "/identity")
