@@ -526,7 +526,7 @@ paths:
       summary: Count the Redis subscriptions of a topic in the whole cluster
       description: The subscriptions to the topic's channel, and to patterns that match it. Clients of other protocols are not counted.
       parameters:
-        - {name: topic, in: query, required: true, schema: {$ref: "#/components/schemas/Topic"}, example: chat/42}
+        - {name: topic, in: query, required: true, schema: {$ref: "#/components/schemas/Topic"}, example: "@redis/chat/42"}
         - {name: access_token, in: query, description: Ignored in this version., schema: {type: string}}
         - {name: _, in: query, description: Ignored., schema: {type: string}}
       responses:
