@@ -138,17 +138,20 @@ public final class LinkPort {
     return enqueue(message, on: connection)
   }
 
-  /// Sends an answer on the connection of the request. Returns false if that connection is closed. If the lane is full,
-  /// the peer does not read, and the connection is closed; the peer resumes when it reconnects.
+  /// Sends an answer on the connection of the request. Returns false if it was not queued.
+  ///
+  /// Readers can ask for more than any lane holds, so a page that finds no room becomes a refusal, and the peer asks again. If other answers
+  /// find no room, the peer does not read, and the connection is closed; the peer resumes when it reconnects.
   @discardableResult
   public func answer(_ message: NodeMessage, on id: ConnectionID) -> Bool {
     guard let connection = connections[id.key], connection.phase == .linked else { return false }
-    guard hasRoom(for: message, on: connection) else {
-      counts.overflows += 1
-      if connection.isAccepted, !message.isUnstored { closeSlow(connection) }
-      return false
+    if hasRoom(for: message, on: connection) { return enqueue(message, on: connection) }
+    counts.overflows += 1
+    if message.lane == .bulk, connection.channel!.queued(.bulk) < settings.bulkBytes + settings.bulkReserve {
+      return enqueue(message.withoutPage, on: connection)
     }
-    return enqueue(message, on: connection)
+    if connection.isAccepted, !message.isUnstored { closeSlow(connection) }
+    return false
   }
 
   /// Unstored messages get only a quarter of their lane.

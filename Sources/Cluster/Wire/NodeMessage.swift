@@ -81,6 +81,18 @@ public enum NodeMessage: Sendable {
     }
   }
 
+  /// A page of a log or of a history becomes the refusal `overloaded`. Other messages stay as they are.
+  public var withoutPage: NodeMessage {
+    switch self {
+    case .reply(let edge, .read(let answer)):
+      .reply(edge: edge, .read(ReadReply(shard: answer.shard, ticket: answer.ticket, result: answer.result.flatMap { _ in .failure(.overloaded) })))
+    case .reply(let edge, .history(let answer)):
+      .reply(
+        edge: edge, .history(HistoryReply(shard: answer.shard, ticket: answer.ticket, result: answer.result.flatMap { _ in .failure(.overloaded) })))
+    default: self
+    }
+  }
+
   /// Whether it contains unstored messages. A link that is busy drops them, so that they cannot displace anything else.
   public var isUnstored: Bool {
     switch self {

@@ -1,6 +1,8 @@
 """Whatever a node accepts can be stored, sent between nodes and read again. Everything else is refused with a reason."""
 
 import concurrent.futures
+import contextlib
+import http.client
 import json
 import pathlib
 import unittest
@@ -74,6 +76,22 @@ class BetweenNodesTests(unittest.TestCase):
         with Cluster(edges=1, options=("--shards", "1"), edge_options=("--max-message", "20MiB")) as cluster:
             cluster.edges[0].publish("large", b"x" * (17 << 20), method="PUT")
             self.assertEqual(len(cluster.brokers[0].get("/v1/topics/large")[2]), 17 << 20)
+
+    def test_more_reads_than_a_link_holds(self):
+        """Readers that together ask for more than a link can queue are all answered, and the link stays open"""
+        with Cluster(edges=1, shards=1) as cluster, contextlib.ExitStack() as stack:
+            edge, values = cluster.edges[0], [bytes([number]) * (1 << 20) for number in range(48)]
+            readers = [stack.enter_context(contextlib.closing(http.client.HTTPConnection(edge.address, timeout=20))) for _ in values]
+            for number, (reader, value) in enumerate(zip(readers, values)):
+                reader.request("PUT", f"/v1/topics/large/{number}", value)
+                self.assertIn(b'"position"', reader.getresponse().read())
+            # So the requests arrive in one turn.
+            edge.pause()
+            for number, reader in enumerate(readers):
+                reader.request("GET", f"/v1/topics/large/{number}")
+            edge.resume()
+            self.assertEqual([number for number, reader in enumerate(readers) if reader.getresponse().read() != values[number]], [])
+            self.assertEqual([broker.name for broker in cluster.brokers if "does not read" in broker.whole_log()], [])
 
 
 def set_values(node, topics):

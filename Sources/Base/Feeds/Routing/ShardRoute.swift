@@ -21,6 +21,8 @@ struct ShardRoute {
   var publishes: [RoutedBatch] = []
   var heldBytes = 0
   var requests: [RoutedRequest] = []
+  /// The broker, or the link to it, had no room for a read. So only the oldest reads are sent, until no others wait.
+  var pacesReads = false
   var unstored = UnstoredRoute()
   var isScheduled = false
 
@@ -110,9 +112,10 @@ struct ShardRoute {
       if now - publishes[index].requestedAt >= timeout { refused.append(.published(shard, publishes[index].refuseAll())) }
     }
     dropAnswered()
+    let isOverloaded = pacesReads && leaderlessSince == nil
     requests.removeAll { pending in
       guard now - pending.requestedAt >= timeout else { return false }
-      refused.append(pending.request.refused(pending.failure, by: shard))
+      refused.append(pending.request.refused(isOverloaded && pending.isRead ? .overloaded : pending.failure, by: shard))
       return true
     }
     for index in requests.indices where resends && requests[index].sentTo != nil && now - requests[index].sentAt >= settings.brokerTimeout {
@@ -267,6 +270,13 @@ struct RoutedRequest {
   var sentAt = Instant.zero
   /// The attempts that no broker has refused with certainty.
   var openAttempts = 0
+
+  var isRead: Bool {
+    switch request.operation {
+    case .read, .history: true
+    default: false
+    }
+  }
 
   /// The answer if the router gives up. A client must not believe that a change has failed if it may have been stored. The edge repeats its own
   /// requests in any case.

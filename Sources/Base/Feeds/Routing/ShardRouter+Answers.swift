@@ -122,7 +122,13 @@ extension ShardRouter {
       if refusal != .unknownOutcome { routes[index].requests[position].openAttempts -= 1 }
       return redirect(index, refusal, from: broker, at: now, into: &output)
     }
+    if refusal == .overloaded, routes[index].requests[position].isRead {
+      // The next answer or tick sends it again.
+      if routes[index].requests[position].sentTo == broker { (routes[index].requests[position].sentTo, routes[index].pacesReads) = (nil, true) }
+      return
+    }
     routes[index].requests.remove(at: position)
+    if routes[index].pacesReads { schedule(index) }
     if !reply.isFromNonLeader {
       routes[index].clearLeaderless()
     } else if routes[index].leader == broker {

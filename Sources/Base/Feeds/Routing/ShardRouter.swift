@@ -163,12 +163,23 @@ public struct ShardRouter: ~Copyable {
       request.followsUnanswered = batch > 0
       output.sends.append(RoutedSend(to: leader, shard: shard, request: request))
     }
-    for position in routes[index].requests.indices where routes[index].requests[position].sentTo == nil {
+    if !routes[index].requests.isEmpty { flushRequests(index, to: leader, at: now, into: &output) }
+  }
+
+  private mutating func flushRequests(_ index: Int, to leader: NodeID, at now: Instant, into output: inout RouterOutput) {
+    var pacedReads = 0
+    defer { routes[index].pacesReads = pacedReads > settings.pacedReads }
+    for position in routes[index].requests.indices {
+      if routes[index].pacesReads, routes[index].requests[position].isRead {
+        pacedReads += 1
+        if pacedReads > settings.pacedReads { continue }
+      }
+      guard routes[index].requests[position].sentTo == nil else { continue }
       if routes[index].unstored.isWaiting, routes[index].unstored.delays(routes[index].requests[position]) { continue }
       routes[index].requests[position].sentTo = leader
       routes[index].requests[position].sentAt = now
       routes[index].requests[position].openAttempts += 1
-      output.sends.append(RoutedSend(to: leader, shard: shard, request: routes[index].requests[position].request))
+      output.sends.append(RoutedSend(to: leader, shard: ShardID(index), request: routes[index].requests[position].request))
     }
   }
 
@@ -229,6 +240,8 @@ public struct RouterSettings: Sendable {
   public var maximumHeldBytes = 16 << 20
   /// The maximum number of other unanswered requests of one shard.
   public var maximumRequests = 16_384
+  /// How many reads of one shard are in progress at a time, after a broker has had no room for one.
+  public var pacedReads = 16
   /// How long a request may remain unanswered, including elections.
   public var requestTimeout = TimeSpan.seconds(8)
   /// How long publishes wait for a shard without a leader, so that an election can finish. After that they are refused immediately,

@@ -205,6 +205,40 @@ import Testing
     #expect(asked == [Self.a, Self.b])
   }
 
+  @Test("Reads for which a broker has no room are asked again, the oldest first and a few at a time", arguments: [true, false])
+  func pacedReads(recovers: Bool) {
+    var settings = RouterSettings()
+    settings.pacedReads = 2
+    var fixture = RouterFixture(leader: Self.a, [Self.a], settings: settings)
+    let page = ReadReply.Page(pieces: [], upTo: .zero, committed: .zero)
+    func read(_ numbers: ClosedRange<UInt64>) {
+      for number in numbers {
+        fixture.submit(
+          ShardRequest(edge: EdgeReactorID(0), ticket: Ticket(number), .read(ReadRequest(filters: [], start: .current, maximumBytes: 1))))
+      }
+    }
+    func answerAll(_ result: Result<ReadReply.Page, ShardError>) -> [UInt64] {
+      fixture.flush()
+      let tickets = fixture.removeSends().map(\.request.ticket)
+      for ticket in tickets { fixture.receive(Self.a, .read(ReadReply(shard: ShardID(0), ticket: ticket, result: result))) }
+      return tickets.map(\.value)
+    }
+    read(1...4)
+    var rounds = [answerAll(.failure(.overloaded)), answerAll(.failure(.overloaded))]
+    guard recovers else {
+      fixture.advance(settings.requestTimeout)
+      let refused = fixture.takeReplies().count { if case .read(let answer) = $0, case .failure(.overloaded) = answer.result { true } else { false } }
+      #expect(refused == 4)
+      return
+    }
+    read(5...5)
+    for _ in 0..<3 { rounds.append(answerAll(.success(page))) }
+    read(6...8)
+    rounds.append(answerAll(.success(page)))
+    #expect(rounds == [[1, 2, 3, 4], [], [1, 2], [3, 4], [5], [6, 7, 8]])
+    #expect(fixture.readAnswers == Array(1...8))
+  }
+
   @Test("Without a broker, publishes wait for one until they time out")
   func noBroker() {
     var fixture = RouterFixture()

@@ -1,4 +1,5 @@
 import Core
+import Feeds
 import Links
 import Testing
 import Wire
@@ -90,6 +91,25 @@ struct LaneTests {
     one.isStopped = false
     #expect(cluster.turn { two.events.last == .linked(one.id, dialled: false) })
     #expect(one.received.count < answered && one.received.map(\.message.number) == (0..<UInt64(one.received.count)).map { $0 })
+  }
+
+  @Test("When the bulk lane is full, pages become refusals, and other answers pass until a reserve is used up")
+  func pageBound() throws {
+    var settings = LinkSettings()
+    (settings.bulkBytes, settings.frameLimit) = (1000, 4000)
+    let (one, two, cluster) = try Self.linked(settings)
+    #expect(one.port.send(urgent(1), to: two.id))
+    #expect(cluster.turn { two.received.count == 1 })
+    let connection = two.received[0].peer.connection
+    let page = ReadReply(shard: ShardID(0), ticket: Ticket(2), result: .success(ReadReply.Page(pieces: [], upTo: .zero, committed: .zero)))
+    for message in [bulk(1, bytes: 3500), .reply(edge: EdgeReactorID(0), .read(page)), bulk(3)] { #expect(two.port.answer(message, on: connection)) }
+    #expect(cluster.turn { one.received.count == 3 })
+    let isRefusal = one.received.map {
+      if case .reply(_, .read(let reply)) = $0.message, case .failure(.overloaded) = reply.result { true } else { false }
+    }
+    #expect(isRefusal == [false, true, false] && two.port.counters.tooSlow == 0)
+    #expect((0..<3).map { two.port.answer(bulk($0, bytes: 3500), on: connection) } == [true, true, false])
+    #expect(two.port.counters.tooSlow == 1)
   }
 
   @Test("A message that exceeds the sender's limit is reported and not sent, and the link stays open")
