@@ -21,8 +21,14 @@ public struct Option: Sendable {
   /// As the help text shows it.
   public let defaultText: String
   public let help: String
+  /// Returns how to correct a value that its kind allows, but its plug-in does not.
+  public let check: @Sendable (String) -> String?
 
-  public init(_ name: String, _ placeholder: String, _ kind: Kind, default defaultText: String, _ help: String) {
+  public init(
+    _ name: String, _ placeholder: String, _ kind: Kind, default defaultText: String, _ help: String,
+    check: @escaping @Sendable (String) -> String? = { _ in nil }
+  ) {
+    self.check = check
     (self.name, self.placeholder, self.kind, self.defaultText, self.help) = (name, placeholder, kind, defaultText, help)
   }
 }

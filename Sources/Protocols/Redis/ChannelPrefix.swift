@@ -10,13 +10,17 @@ internal import SubscriberCounts
 ///
 /// All topics below `@redis/` are in one shard, so the messages of all channels have one order, as in Redis.
 struct ChannelPrefix {
-  private let text: [UInt8]
-  /// The pattern that matches only `text`.
-  private let pattern: [UInt8]
+  static var nameLength: Int { 64 }
 
-  init(_ text: String) {
-    self.text = Array(text.utf8)
-    pattern = text.utf8.flatMap { "*?[\\".utf8.contains($0) ? [UInt8(ascii: "\\"), $0] : [$0] }
+  private let text: [UInt8]
+
+  init(_ text: String) { self.text = Array(text.utf8) }
+
+  /// Whether it keeps all channels in one shard, and means only itself in a pattern.
+  static func isValid(_ text: String) -> Bool {
+    let name = text.dropFirst().dropLast()
+    return text == "@\(name)/" && (1...nameLength).contains(name.count)
+      && name.allSatisfy { $0.isASCII && ($0.isLetter || $0.isNumber || "-_.".contains($0)) }
   }
 
   /// Calls `body` with the topic of a client's channel. Returns nil if that would be too long.
@@ -37,8 +41,8 @@ struct ChannelPrefix {
   }
 
   func glob(_ written: some Sequence<UInt8>) throws(RedisError) -> Glob {
-    guard let glob = Glob(Bytes(pattern + written.prefix(Glob.maximumLength + 1))) else {
-      throw RedisError("A pattern can have at most \(Glob.maximumLength - pattern.count) bytes.")
+    guard let glob = Glob(Bytes(text + written.prefix(Glob.maximumLength + 1))) else {
+      throw RedisError("A pattern can have at most \(Glob.maximumLength - text.count) bytes.")
     }
     return glob
   }
@@ -49,7 +53,7 @@ struct ChannelPrefix {
     UnsafeRawBufferPointer(rebasing: fullName.dropFirst(text.count))
   }
 
-  func pattern(of glob: Glob) -> Bytes { glob.text.slice(pattern.count..<glob.text.count) }
+  func pattern(of glob: Glob) -> Bytes { glob.text.slice(text.count..<glob.text.count) }
 
   func name(of subscription: CountedSubscription) -> Bytes {
     switch subscription {

@@ -9,7 +9,11 @@ public struct RedisPlugin: Plugin {
   public static let options = [prefixOption]
   private static let prefixOption = Option(
     "redis-prefix", "TEXT", .text, default: "@redis/",
-    "what precedes a Redis channel in its topic; with 'none', Redis clients reach all topics, but channels have no common order")
+    "what precedes a Redis channel in its topic; with 'none', Redis clients reach all topics, but channels have no common order",
+    check: { text in
+      guard text != "none", !ChannelPrefix.isValid(text) else { return nil }
+      return "write 'none', or @NAME/ with up to \(ChannelPrefix.nameLength) letters, digits, '-', '_' and '.'"
+    })
 
   private let prefix: String
   private let clientIDs = RedisClientIDs()
@@ -19,11 +23,6 @@ public struct RedisPlugin: Plugin {
   public init(_ values: OptionValues) {
     let text = values.text(Self.prefixOption) ?? Self.prefixOption.defaultText
     self.init(prefix: text == "none" ? "" : text)
-  }
-
-  public var warnings: [(problem: String, hint: String)] {
-    guard !prefix.hasPrefix("@") || !prefix.contains("/") else { return [] }
-    return [("--redis-prefix does not keep the channels in one shard: they can overtake each other, and pipelining is slow", "write it as @NAME/")]
   }
 
   public func install(in registry: Registry) {

@@ -111,8 +111,8 @@ class RedisTest(NodeTest):
         self.assertEqual(client.reply(), [b"pmessage", b"web/*", b"web/+", b"web/%2B"])
 
     def test_other_prefixes(self):
-        """--redis-prefix chooses the topics of the channels, and is no pattern"""
-        for prefix, topic in [("none", "news"), ("@[a]*/", "@[a]*/news")]:
+        """--redis-prefix chooses the topics of the channels"""
+        for prefix, topic in [("none", "news"), ("@shop-2/", "@shop-2/news")]:
             port = free_port()
             with Node("--redis", f"127.0.0.1:{port}", "--redis-prefix", prefix) as node:
                 client = self.connect(port)
@@ -120,6 +120,12 @@ class RedisTest(NodeTest):
                 self.assertEqual(self.connect(port).call("PUBSUB", "CHANNELS"), [b"news"])
                 node.publish(topic, "hi")
                 self.assertEqual(client.replies(2), [[b"message", b"news", b"hi"], [b"pmessage", b"n*", b"news", b"hi"]])
+
+    def test_invalid_prefixes(self):
+        """A --redis-prefix that would lose the order of the channels, or act as a pattern, is refused"""
+        for prefix in ["shop", "shop/", "@shop", "@/", "@a*/", "@{a}/", f"@{'a' * 65}/"]:
+            result = subprocess.run([BINARY, "check-config", "--redis-prefix", prefix], capture_output=True, text=True)
+            self.assertEqual((result.returncode, "write 'none', or @NAME/" in result.stderr), (1, True), result.stderr)
 
     def test_limits(self):
         """Requests beyond a limit get an error, and large ones within the limits succeed"""
