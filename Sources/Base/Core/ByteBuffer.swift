@@ -51,8 +51,8 @@ public struct ByteBuffer: ~Copyable, @unchecked Sendable {
   }
 
   @inlinable public mutating func advance(_ written: Int) {
-    precondition(written >= 0 && written <= capacity - count, "advanced past the reserved space")
-    used += written
+    precondition(written >= 0 && written <= capacity &- count, "advanced past the reserved space")
+    used &+= written
   }
 
   @usableFromInline @inline(never) mutating func grow(by extra: Int) {
@@ -71,18 +71,22 @@ public struct ByteBuffer: ~Copyable, @unchecked Sendable {
     used &+= 1
   }
 
-  @inlinable public mutating func append(_ bytes: UnsafeRawBufferPointer) {
+  @inlinable @inline(always) public mutating func append(_ bytes: UnsafeRawBufferPointer) {
     guard let source = bytes.baseAddress, bytes.count > 0 else { return }
     reserve(bytes.count).copyMemory(from: source, byteCount: bytes.count)
     used &+= bytes.count
   }
 
   /// Appends bytes that the buffer already contains.
-  @inlinable public mutating func append(copyOf range: Range<Int>) {
+  @inlinable @inline(always) public mutating func append(copyOf range: Range<Int>) {
     precondition(range.lowerBound >= 0 && range.upperBound <= count)
     let end = reserve(range.count)
     end.copyMemory(from: readPointer + range.lowerBound, byteCount: range.count)
     used &+= range.count
+  }
+
+  @inlinable @inline(always) public mutating func append(contentsOf other: borrowing ByteBuffer) {
+    append(UnsafeRawBufferPointer(start: other.base, count: other.count))
   }
 
   @inlinable public mutating func append(_ bytes: RawSpan) {

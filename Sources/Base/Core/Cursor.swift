@@ -95,7 +95,7 @@ public struct Cursor: Hashable, Sendable, CustomStringConvertible {
     buffer.append(text: cluster.description)
   }
 
-  @inlinable public static func write(_ shard: ShardID, _ offset: Offset, into buffer: inout ByteBuffer) {
+  @inlinable @inline(always) public static func write(_ shard: ShardID, _ offset: Offset, into buffer: inout ByteBuffer) {
     buffer.append(UInt8(ascii: "~"))
     buffer.append(decimal: UInt64(shard.value))
     buffer.append(UInt8(ascii: "."))

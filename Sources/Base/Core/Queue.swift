@@ -40,7 +40,7 @@ public struct Queue<Element> {
     (slots, head) = (larger, 0)
   }
 
-  @inlinable @discardableResult public mutating func removeFirst() -> Element {
+  @inlinable @discardableResult @inline(always) public mutating func removeFirst() -> Element {
     let element = slots[slot(0)].take()
     head = (head &+ 1) & (slots.count &- 1)
     shorten()

@@ -11,7 +11,7 @@ public struct RecordView {
 
   @inlinable public var length: Int { Int(load(RecordLayout.length, as: UInt32.self)) }
   @inlinable public var checksum: UInt32 { load(RecordLayout.checksum, as: UInt32.self) }
-  @inlinable public var kind: EntryKind? { EntryKind(rawValue: load(RecordLayout.kind, as: UInt8.self)) }
+  @inlinable @inline(always) public var kind: EntryKind? { EntryKind(rawValue: load(RecordLayout.kind, as: UInt8.self)) }
   @inlinable public var flags: RecordFlags { RecordFlags(rawValue: load(RecordLayout.flags, as: UInt8.self)) }
   @inlinable public var offset: Offset { Offset(load(RecordLayout.offset, as: UInt64.self)) }
   @inlinable public var previous: Offset { Offset(load(RecordLayout.previous, as: UInt64.self)) }

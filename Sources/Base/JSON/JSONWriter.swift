@@ -3,62 +3,59 @@ public import Core
 /// Writes JSON to a buffer and adds the commas and colons.
 ///
 /// Write values with the methods of this type, or call `beginValue(into:)` and append the value to the buffer yourself.
-/// The state is two integers, and nothing is allocated: one bit for each open bracket records whether a comma is
-/// needed.
+/// Nothing is allocated.
 public struct JSONWriter {
-  private var depth = 0
-  private var nonEmptyLevels: UInt128 = 0
-  private var followsName = false
+  @usableFromInline var depth = 0
+  @usableFromInline var needsComma = false
+  @usableFromInline var followsName = false
 
-  public init() {}
+  @inlinable public init() {}
 
   /// Whether all brackets are closed.
   public var isComplete: Bool { depth == 0 }
 
   /// Writes a comma if the next value needs one. The caller then appends exactly one value to the buffer.
-  @inline(__always) public mutating func beginValue(into buffer: inout ByteBuffer) {
-    if followsName {
-      followsName = false
-    } else if depth > 0 {
-      if nonEmptyLevels & 1 == 1 { buffer.append(UInt8(ascii: ",")) }
-      nonEmptyLevels |= 1
-    }
+  @inlinable @inline(__always) public mutating func beginValue(into buffer: inout ByteBuffer) {
+    if needsComma { buffer.append(UInt8(ascii: ",")) }
+    (needsComma, followsName) = (depth > 0, false)
   }
 
-  public mutating func beginObject(into buffer: inout ByteBuffer) { open(UInt8(ascii: "{"), into: &buffer) }
-  public mutating func endObject(into buffer: inout ByteBuffer) { close(UInt8(ascii: "}"), into: &buffer) }
+  @inlinable @inline(__always) public mutating func beginObject(into buffer: inout ByteBuffer) { open(UInt8(ascii: "{"), into: &buffer) }
+  @inlinable @inline(__always) public mutating func endObject(into buffer: inout ByteBuffer) { close(UInt8(ascii: "}"), into: &buffer) }
   public mutating func beginArray(into buffer: inout ByteBuffer) { open(UInt8(ascii: "["), into: &buffer) }
   public mutating func endArray(into buffer: inout ByteBuffer) { close(UInt8(ascii: "]"), into: &buffer) }
 
   /// Writes a member's name, which must not contain characters that need escapes. Write the value next.
-  @inline(__always) public mutating func name(_ name: StaticString, into buffer: inout ByteBuffer) {
-    beginValue(into: &buffer)
-    buffer.append(UInt8(ascii: "\""))
-    buffer.append(name)
-    buffer.append("\":")
-    followsName = true
+  @inlinable @inline(__always) public mutating func name(_ name: StaticString, into buffer: inout ByteBuffer) {
+    let (start, length) = (needsComma ? 2 : 1, name.utf8CodeUnitCount)
+    let target = buffer.reserve(start + length + 2)
+    target.storeBytes(of: UInt8(ascii: ","), as: UInt8.self)
+    target.storeBytes(of: UInt8(ascii: "\""), toByteOffset: start - 1, as: UInt8.self)
+    (target + start).copyMemory(from: name.utf8Start, byteCount: length)
+    target.storeBytes(of: (UInt8(ascii: "\""), UInt8(ascii: ":")), toByteOffset: start + length, as: (UInt8, UInt8).self)
+    buffer.advance(start + length + 2)
+    (needsComma, followsName) = (false, true)
   }
 
   public mutating func name(text name: String, into buffer: inout ByteBuffer) {
     beginValue(into: &buffer)
     buffer.append(jsonText: name)
     buffer.append(UInt8(ascii: ":"))
-    followsName = true
+    (needsComma, followsName) = (false, true)
   }
 
-  private mutating func open(_ bracket: UInt8, into buffer: inout ByteBuffer) {
-    precondition(depth < UInt128.bitWidth, "JSON can be nested at most 128 levels deep")
+  @inlinable @inline(__always) mutating func open(_ bracket: UInt8, into buffer: inout ByteBuffer) {
     beginValue(into: &buffer)
     buffer.append(bracket)
     depth += 1
-    nonEmptyLevels <<= 1
+    needsComma = false
   }
 
-  private mutating func close(_ bracket: UInt8, into buffer: inout ByteBuffer) {
+  @inlinable @inline(__always) mutating func close(_ bracket: UInt8, into buffer: inout ByteBuffer) {
     precondition(depth > 0 && !followsName, "close only an open bracket, and write a value after each name")
     buffer.append(bracket)
     depth -= 1
-    nonEmptyLevels >>= 1
+    needsComma = depth > 0
   }
 }
 

@@ -59,7 +59,7 @@ public struct IdempotencyKeys {
   func use(_ name: [UInt8], at now: WallTime) -> Use? { publishers.use(name, at: now) }
 
   /// Adds the key of a record, if it has one, and removes the keys that have expired at its time. `name` is memory for the key's name.
-  @inline(__always) mutating func apply(_ record: RecordView, name: inout [UInt8]) {
+  @inline(always) mutating func apply(_ record: RecordView, name: inout [UInt8]) {
     let (key, use) = (record.messageKey, Use(offset: record.offset, time: record.time))
     if let key = EdgeKey.parts(of: key) {
       // The previous record had the same time, so nothing has expired since.

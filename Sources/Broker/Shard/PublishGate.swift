@@ -122,7 +122,7 @@ public struct PublishGate {
     return .accept(previous: previous)
   }
 
-  @inline(__always) private mutating func earlierUse(
+  @inline(always) private mutating func earlierUse(
     of key: UnsafeRawBufferPointer, on topic: UnsafeRawBufferPointer, at time: WallTime, over state: inout ShardState
   ) -> IdempotencyKeys.Use? {
     if let key = EdgeKey.parts(of: key) {
@@ -136,7 +136,7 @@ public struct PublishGate {
   }
 
   /// `earlierUse` has encoded the name of a publisher's key.
-  @inline(__always) private mutating func note(_ key: UnsafeRawBufferPointer, at offset: Offset, _ time: WallTime) {
+  @inline(always) private mutating func note(_ key: UnsafeRawBufferPointer, at offset: Offset, _ time: WallTime) {
     let use = IdempotencyKeys.Use(offset: offset, time: time)
     if let key = EdgeKey.parts(of: key) {
       retryKeys.insert(key, use)

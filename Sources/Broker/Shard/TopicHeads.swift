@@ -130,7 +130,7 @@ public struct TopicHeads {
 
   public func areClosed(_ filters: [Filter]) -> Bool { closedCount > 0 && filters.allSatisfy { isClosed($0) } }
 
-  mutating func apply(_ record: RecordView) {
+  @inline(always) mutating func apply(_ record: RecordView) {
     let index = insert(record.topic, Head(newest: .zero, time: record.time, count: 0, bytes: 0)).index
     table[at: index].add(record)
     let flags = record.flags

@@ -46,7 +46,7 @@ open class ClientState {
     set { connectedTime = newValue?.milliseconds ?? .min }
   }
 
-  /// Append to it, and call `scheduleWrite`.
+  /// Append to it, and call `scheduleWrite`. Do not send or close during an access, because that can return the queue to its pool.
   @inlinable public final var output: OutputQueue {
     @inline(__always) _read {
       let queue = borrowedOutput ?? emptyOutput()

@@ -3,11 +3,9 @@ public import JSON
 public import Reading
 
 /// Renders what several protocols have in common: cursors, and the JSON members of events.
-///
-/// This runs for each message, so it appends fixed pieces of JSON instead of using a `JSONBuilder`.
 public final class EventRenderer {
   /// The prefix `v1~CLUSTER` of every cursor.
-  private let cursorPrefix: Bytes
+  private let cursorPrefix: ByteBuffer
   private var cursorText = ByteBuffer()
   private var cursorPositions: [Position] = []
   /// The messages of a batch have the same time, which is formatted once.
@@ -17,7 +15,7 @@ public final class EventRenderer {
   package init(cluster: ClusterID) {
     var buffer = ByteBuffer(capacity: 16)
     Cursor.writePrefix(cluster, into: &buffer)
-    cursorPrefix = buffer.freeze()
+    cursorPrefix = buffer
   }
 
   // MARK: Cursors
@@ -27,7 +25,7 @@ public final class EventRenderer {
   /// a shard without messages so far from one that it does not read.
   public func text(of positions: [Position], namingAll: Bool = false) -> Bytes {
     var buffer = ByteBuffer(capacity: 64)
-    buffer.append(cursorPrefix)
+    buffer.append(contentsOf: cursorPrefix)
     Cursor.write(namingAll ? positions : positions.filter { $0.offset > .zero }, into: &buffer)
     return buffer.freeze()
   }
@@ -35,7 +33,7 @@ public final class EventRenderer {
   /// Returns the cursor that is sent with a message. It is valid until the next call.
   @inline(__always) public func cursor(shards count: Int, _ position: (Int) -> Position) -> UnsafeRawBufferPointer {
     cursorText.removeAll()
-    cursorText.append(cursorPrefix)
+    cursorText.append(contentsOf: cursorPrefix)
     if count == 1 {
       let position = position(0)
       if position.offset > .zero { Cursor.write(position.shard, position.offset, into: &cursorText) }
@@ -51,41 +49,27 @@ public final class EventRenderer {
 
   // MARK: Events
 
-  /// Appends the members of an event, on one line and without the braces.
+  /// Appends an event as an object, on one line.
   public func appendEvent(_ kind: EventKind, _ record: RecordView, _ shard: ShardID, into buffer: inout ByteBuffer) {
-    let flags = record.flags
-    buffer.append("\"topic\":")
-    buffer.append(jsonString: record.topic)
-    appendPosition(shard, record.offset, record.time, into: &buffer)
-    if flags.contains(.sender) {
-      buffer.append(",\"sender\":")
-      buffer.append(jsonString: record.sender)
-    }
-    if let type = kind.reservedType {
-      buffer.append(",\"type\":\"")
-      buffer.append(type)
-      return buffer.append(UInt8(ascii: "\""))
-    }
-    if !record.type.isEmpty {
-      buffer.append(",\"type\":")
-      buffer.append(jsonString: record.type)
-    }
-    if !record.contentType.isEmpty {
-      buffer.append(",\"datacontenttype\":")
-      buffer.append(jsonString: record.contentType)
-    }
-    if kind == .currentValue { buffer.append(",\"retained\":true") }
+    buffer.appendObject { addEvent(kind, record, shard, to: &$0) }
+  }
+
+  /// Adds the members of an event.
+  public func addEvent(_ kind: EventKind, _ record: RecordView, _ shard: ShardID, to json: inout JSONBuilder) {
+    let (flags, payload) = (record.flags, record.payload)
+    json.member("topic", text: record.topic)
+    addPosition(shard, record.offset, record.time, to: &json)
+    if flags.contains(.sender) { json.member("sender", text: record.sender) }
+    if let type = kind.reservedType { return json.plainText("type") { $0.append(type) } }
+    if !record.type.isEmpty { json.member("type", text: record.type) }
+    if !record.contentType.isEmpty { json.member("datacontenttype", text: record.contentType) }
+    if kind == .currentValue { json.member("retained", true) }
     if flags.contains(.json) {
-      buffer.append(",\"data\":")
-      let payload = record.payload
-      buffer.append(compacting: payload.bytes)
-    } else if flags.contains(.text) || record.payload.isEmpty {
-      buffer.append(",\"data\":")
-      buffer.append(jsonString: record.payload)
+      json.value("data") { $0.append(compacting: payload.bytes) }
+    } else if flags.contains(.text) || payload.isEmpty {
+      json.member("data", text: payload)
     } else {
-      buffer.append(",\"data_base64\":\"")
-      Base64.append(encoded: record.payload, into: &buffer)
-      buffer.append(UInt8(ascii: "\""))
+      json.plainText("data_base64") { Base64.append(encoded: payload, into: &$0) }
     }
   }
 
@@ -93,38 +77,35 @@ public final class EventRenderer {
   public func appendPublished(
     _ topic: UnsafeRawBufferPointer, _ shard: ShardID, _ offset: Offset, _ time: WallTime, isDuplicate: Bool, into buffer: inout ByteBuffer
   ) {
-    buffer.append("{\"topic\":")
-    buffer.append(jsonString: topic)
-    guard offset > .zero else {
-      appendPosition(shard, offset, time, into: &buffer)
-      return buffer.append(UInt8(ascii: "}"))
+    buffer.appendObject { json in
+      json.member("topic", text: topic)
+      guard offset > .zero else { return addPosition(shard, offset, time, to: &json) }
+      var position = 0..<0
+      json.plainText("cursor") { text in
+        text.append(contentsOf: cursorPrefix)
+        // The cursor ends with a separator and the position.
+        let start = text.count + 1
+        Cursor.write(shard, offset, into: &text)
+        position = start..<text.count
+      }
+      json.plainText("position") { $0.append(copyOf: position) }
+      json.plainText("time") { appendTimestamp(time, into: &$0) }
+      json.member("duplicate", isDuplicate)
     }
-    buffer.append(",\"cursor\":\"")
-    buffer.append(cursorPrefix)
-    // The cursor ends with a separator and the position.
-    let start = buffer.count + 1
-    Cursor.write(shard, offset, into: &buffer)
-    let position = start..<buffer.count
-    buffer.append("\",\"position\":\"")
-    buffer.append(copyOf: position)
-    buffer.append("\",\"time\":\"")
-    appendTimestamp(time, into: &buffer)
-    if isDuplicate { buffer.append("\",\"duplicate\":true}") } else { buffer.append("\",\"duplicate\":false}") }
   }
 
-  /// Appends the members `position` and `time`, each after a comma. An unstored message has `stored` instead of a position.
-  public func appendPosition(_ shard: ShardID, _ offset: Offset, _ time: WallTime, into buffer: inout ByteBuffer) {
+  /// Adds the members `position` and `time`. An unstored message has `stored` instead of a position.
+  public func addPosition(_ shard: ShardID, _ offset: Offset, _ time: WallTime, to json: inout JSONBuilder) {
     if offset == .zero {
-      buffer.append(",\"stored\":false,\"time\":\"")
+      json.member("stored", false)
     } else {
-      buffer.append(",\"position\":\"")
-      buffer.append(decimal: UInt64(shard.value))
-      buffer.append(UInt8(ascii: "."))
-      buffer.append(decimal: offset.value)
-      buffer.append("\",\"time\":\"")
+      json.plainText("position") { text in
+        text.append(decimal: UInt64(shard.value))
+        text.append(UInt8(ascii: "."))
+        text.append(decimal: offset.value)
+      }
     }
-    appendTimestamp(time, into: &buffer)
-    buffer.append(UInt8(ascii: "\""))
+    json.plainText("time") { appendTimestamp(time, into: &$0) }
   }
 
   @inline(__always) private func appendTimestamp(_ time: WallTime, into buffer: inout ByteBuffer) {
@@ -133,7 +114,7 @@ public final class EventRenderer {
       lastTimestamp.removeAll()
       lastTimestamp.append(timestamp: time)
     }
-    lastTimestamp.withUnsafeBytes { buffer.append($0) }
+    buffer.append(contentsOf: lastTimestamp)
   }
 }
 

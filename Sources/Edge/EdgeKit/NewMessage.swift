@@ -4,8 +4,8 @@ internal import JSON
 public import Security
 
 /// A message that a client publishes. Its parts stay where they are, and need to be valid only during `publish`.
-public struct NewMessage {
-  public var draft = RecordDraft()
+public struct NewMessage: ~Copyable {
+  public var draft: RecordDraft
   public var topic, payload: UnsafeRawBufferPointer
   public var type, contentType, key, properties: UnsafeRawBufferPointer
   /// From `requestNumbers`. Without it, no result follows.
@@ -23,6 +23,7 @@ public struct NewMessage {
   public var owner: Owner?
 
   @inlinable @inline(__always) public init(topic: UnsafeRawBufferPointer, payload: UnsafeRawBufferPointer) {
+    draft = RecordDraft()
     let nothing = UnsafeRawBufferPointer(start: nil, count: 0)
     (self.topic, self.payload, type, contentType, key, properties) = (topic, payload, nothing, nothing, nothing, nothing)
   }

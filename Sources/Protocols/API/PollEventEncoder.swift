@@ -10,9 +10,8 @@ final class PollEventEncoder: EventEncoder {
 
   func appendMessage(_ record: RecordView, _ shard: ShardID, at time: WallTime, isCurrent: Bool, into buffer: inout ByteBuffer) {
     record.forEachEvent(isCurrent: isCurrent) { kind in
-      buffer.append(UInt8(ascii: "{"))
       renderer.appendEvent(kind, record, shard, into: &buffer)
-      buffer.append("},")
+      buffer.append(",")
     }
   }
 }

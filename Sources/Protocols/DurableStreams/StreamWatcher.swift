@@ -177,7 +177,11 @@ final class StreamWatcher: RequestProtocol {
   }
 
   func sendGap(_ client: Client) {
-    client.write(asChunk: isChunked) { $0.append("event: tidings.gap\ndata:{\"reason\":\"expired\"}\n\n") }
+    client.write(asChunk: isChunked) { output in
+      output.append("event: tidings.gap\ndata:")
+      output.appendObject { $0.member("reason", "expired") }
+      output.append("\n\n")
+    }
   }
 
   /// Sends the collected data, if there is any, and the position after it.

@@ -137,7 +137,7 @@ public final class HTTPService {
   }
 
   /// Appends the response to a publish. Most have the same head as the previous one, which is then only copied.
-  func appendPublishResponse(
+  @inline(always) func appendPublishResponse(
     _ topic: UnsafeRawBufferPointer, _ position: Position, _ time: WallTime, isDuplicate: Bool, _ options: ResponseOptions,
     into buffer: inout ByteBuffer
   ) {
@@ -154,7 +154,7 @@ public final class HTTPService {
       lastPublishHead.removeAll()
       appendResponse(.ok, "application/json", body, ResponseOptions(connection: .persistent, isHead: true), into: &lastPublishHead) { _ in }
     }
-    lastPublishHead.withUnsafeBytes { buffer.append($0) }
+    buffer.append(contentsOf: lastPublishHead)
     buffer.append(body)
   }
 

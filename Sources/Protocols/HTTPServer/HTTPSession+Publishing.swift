@@ -35,7 +35,7 @@ extension HTTPSession {
     if index == 0 { sendReadyResponses(client) }
   }
 
-  @inline(__always) func appendPublishResponse(
+  @inline(always) func appendPublishResponse(
     _ response: PendingResponse, _ position: Position, _ time: WallTime, isDuplicate: Bool, _ client: Client
   ) {
     topics.withUnsafeBytes {

@@ -20,9 +20,10 @@ final class WebSocketEventEncoder: EventEncoder {
   func appendMessage(_ record: RecordView, _ shard: ShardID, at time: WallTime, isCurrent: Bool, into buffer: inout ByteBuffer) {
     record.forEachEvent(isCurrent: isCurrent) { kind in
       text.removeAll()
-      text.append("{\"op\":\"event\",")
-      renderer.appendEvent(kind, record, shard, into: &text)
-      text.append(UInt8(ascii: "}"))
+      text.appendObject { json in
+        json.plainText("op") { $0.append("event") }
+        renderer.addEvent(kind, record, shard, to: &json)
+      }
       guard let deflater else { return text.withUnsafeBytes { WebSocketEncoder.append(.text, $0, into: &buffer) } }
       compressed.removeAll()
       text.withUnsafeBytes { deflater.compress($0, into: &compressed) }
@@ -50,7 +51,7 @@ extension ByteBuffer {
   mutating func append(operation: StaticString, _ members: (inout JSONBuilder) -> Void) {
     WebSocketEncoder.append(.text, sizeHint: 200, into: &self) { buffer in
       buffer.appendObject { json in
-        json.member("op", operation.description)
+        json.plainText("op") { $0.append(operation) }
         members(&json)
       }
     }

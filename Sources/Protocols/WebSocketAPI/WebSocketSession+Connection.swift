@@ -138,17 +138,10 @@ extension WebSocketSession: ClientProtocol {
     case .accepted(let offset, let time), .duplicate(let offset, let time):
       var isDuplicate = false
       if case .duplicate = outcome { isDuplicate = true }
-      // This runs for each message, so it appends fixed pieces of JSON.
-      WebSocketEncoder.append(.text, sizeHint: 200, into: &client.output.own) { buffer in
-        buffer.append("{\"op\":\"published\"")
-        if !reference.isEmpty {
-          buffer.append(",\"ref\":")
-          buffer.append(reference)
-        }
-        edge.renderer.appendPosition(shard, offset, time, into: &buffer)
-        buffer.append(isDuplicate ? ",\"duplicate\":true}" : ",\"duplicate\":false}")
+      send("published", reference: reference, client) { json in
+        edge.renderer.addPosition(shard, offset, time, to: &json)
+        json.member("duplicate", isDuplicate)
       }
-      client.scheduleWrite()
     case .refused(let error): sendError(client, OperationError(Problem(ofPublish: error)), reference: reference)
     }
   }

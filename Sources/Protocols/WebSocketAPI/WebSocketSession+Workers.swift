@@ -43,7 +43,7 @@ extension WebSocketSession {
       sendError(client, OperationError(problem), id: id)
     case .message(let record, let shard):
       record.forEachEvent(isCurrent: false) { kind in
-        send("event", id: id, client) { $0.value(nil) { edge.renderer.appendEvent(kind, record, shard, into: &$0) } }
+        send("event", id: id, client) { edge.renderer.addEvent(kind, record, shard, to: &$0) }
       }
     case .gap(let gap): send("gap", id: id, client) { $0.members(of: gap) }
     }

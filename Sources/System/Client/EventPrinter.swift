@@ -58,9 +58,8 @@ public final class EventPrinter: EventSink {
   public func writeGap(_ json: UnsafeRawBufferPointer) throws(ClientError) {
     onNotice(GapNotice.text(json.bytes))
     guard style == .json else { return }
-    buffer.append("{\"gap\":")
-    buffer.append(compacting: json.bytes)
-    buffer.append("}\n")
+    buffer.appendObject { $0.value("gap") { $0.append(compacting: json.bytes) } }
+    buffer.append("\n")
   }
 
   public func writeClosed(_ json: UnsafeRawBufferPointer) throws(ClientError) { if style == .json { try writeEvent(json) } }

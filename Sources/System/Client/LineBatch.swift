@@ -68,16 +68,11 @@ struct LineBatch: ~Copyable {
       }
     } catch { return false }
     guard hasTopic else { return false }
-    // Omit the closing brace, so that a key can be added before it.
-    body.append(UnsafeRawBufferPointer(rebasing: line[start..<end]))
-    if !hasKey, let keyPrefix {
-      var json = JSONWriter()
-      var key = ByteBuffer()
-      json.string("\(keyPrefix)-\(number)", into: &key)
-      body.append(",\"key\":")
-      body.append(key.freeze())
+    body.appendObject { json in
+      json.members(of: Bytes(copying: UnsafeRawBufferPointer(rebasing: line[start...end])))
+      if !hasKey, let keyPrefix { json.member("key", "\(keyPrefix)-\(number)") }
     }
-    body.append("}\n")
+    body.append("\n")
     return true
   }
 

@@ -93,9 +93,13 @@ public final class LinePublisher {
     repeat {
       guard ClientClock.now >= renewalDue else { continue }
       var body = ByteBuffer()
-      body.append("[{\"topic\":")
-      Bytes(topic).withUnsafeBytes { body.append(jsonString: $0) }
-      body.append(text: ",\"lease\":\"\(Lease.standard.span.text)\"}]")
+      var json = JSONWriter()
+      json.beginArray(into: &body)
+      json.beginObject(into: &body)
+      json.member("topic", topic, into: &body)
+      json.member("lease", Lease.standard.span.text, into: &body)
+      json.endObject(into: &body)
+      json.endArray(into: &body)
       var request = ClientRequest(.post, "/v1/publish")
       request.body = body.freeze()
       // If the node refuses the lease, it also refuses the lines, which are reported.

@@ -35,9 +35,7 @@ extension WebhookPost {
     var posts: [WebhookPost] = []
     record.forEachEvent(isCurrent: false) { kind in
       var body = ByteBuffer(capacity: record.length + 128)
-      body.append(UInt8(ascii: "{"))
       renderer.appendEvent(kind, record, shard, into: &body)
-      body.append(UInt8(ascii: "}"))
       let id = "\(kind == .closed ? "end" : "msg")_\(cursor.cluster)_\(shard.value)_\(record.offset.value)"
       posts.append(WebhookPost(id: id, body: body.freeze(), time: record.time, cursor: cursor))
     }

@@ -18,9 +18,8 @@ final class JSONLineEncoder: EventEncoder {
   func appendMessage(_ record: RecordView, _ shard: ShardID, at time: WallTime, isCurrent: Bool, into buffer: inout ByteBuffer) {
     buffer.append(asChunk: isChunked) { buffer in
       record.forEachEvent(isCurrent: isCurrent) { kind in
-        buffer.append(UInt8(ascii: "{"))
         renderer.appendEvent(kind, record, shard, into: &buffer)
-        buffer.append("}\n")
+        buffer.append("\n")
       }
     }
   }

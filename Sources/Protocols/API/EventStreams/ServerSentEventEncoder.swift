@@ -74,9 +74,9 @@ final class ServerSentEventEncoder: EventEncoder {
       buffer.append(UInt8(ascii: "\n"))
     }
     if isJSON {
-      buffer.append("data: {")
+      buffer.append("data: ")
       renderer.appendEvent(kind, record, shard, into: &buffer)
-      buffer.append("}\n\n")
+      buffer.append("\n\n")
     } else if kind == .closed {
       SSEEncoder.append(data: record.topic, into: &buffer)
     } else if record.flags.contains(.text) || record.payload.isEmpty {

@@ -99,7 +99,7 @@ extension TraceService: ClientObserver {
     }
   }
 
-  func published(_ client: Client, _ message: NewMessage) {
+  func published(_ client: Client, _ message: borrowing NewMessage) {
     for trace in running where trace.selects(topic: message.topic) && trace.selects(client) {
       trace.add(TraceEvent(.published, ClientDescription(client), message.topic, message.payload, message.draft.flags), edge)
     }

@@ -20,7 +20,7 @@ struct UnstoredBatches {
     filling = Array(repeating: nil, count: shardMap.count)
   }
 
-  mutating func append(_ message: NewMessage, _ ticket: Ticket, at time: WallTime) {
+  mutating func append(_ message: borrowing NewMessage, _ ticket: Ticket, at time: WallTime) {
     let parts = message.topic.count + message.type.count + message.contentType.count + message.properties.count + message.payload.count
     let length = RecordLayout.headerSize + parts + EdgeKey.length + message.draft.addedLength
     let batch = batch(for: shardMap.shard(of: message.topic), adding: length)
