@@ -149,6 +149,7 @@ public struct SimulationPlan: Sendable {
     sizes.page = draw(500, 4 << 10, 32 << 10)
     sizes.readerBuffer = draw(500, 4 << 10, 64 << 10)
     sizes.sharedFilters = [64, 0, 2][Int(seed % 3)]
+    sizes.limitsReads = seed % 5 < 2
     sizes.window = draw(500, 4 << 10, 64 << 10)
     sizes.snapshotEveryEntries = draw(50, 300, 2000)
     sizes.groupLog = draw(16 << 10, 40 << 10, 128 << 10)
@@ -306,6 +307,8 @@ struct NodeSizes {
   var readerBuffer = 8 << 10
   var window = 8 << 10
   var sharedFilters = 2
+  /// Whether one page fills a link, and few reads fill the window of a router.
+  var limitsReads = false
   var tail = 16 << 10
   var append = 8 << 10
   var snapshotEveryEntries = 400

@@ -94,6 +94,8 @@ public enum ShardError: Error, Sendable, Equatable {
   case quotaExceeded
   /// An edge has sent a message again, so late that the shard no longer knows whether it has stored it.
   case retryTooLate
+  /// From a broker: the link had no room for the page. From a router: the read has waited too long behind others.
+  case tooManyReads
 }
 
 /// The reply to a read.

@@ -145,11 +145,11 @@ public final class LinkPort {
   @discardableResult
   public func answer(_ message: NodeMessage, on id: ConnectionID) -> Bool {
     guard let connection = connections[id.key], connection.phase == .linked else { return false }
+    if message.lane == .bulk, case let queued = connection.channel!.queued(.bulk), queued < settings.bulkAnswerBytes {
+      return enqueue(queued < settings.pageBytes ? message : message.withoutPage, on: connection)
+    }
     if hasRoom(for: message, on: connection) { return enqueue(message, on: connection) }
     counts.overflows += 1
-    if message.lane == .bulk, connection.channel!.queued(.bulk) < settings.bulkBytes + settings.bulkReserve {
-      return enqueue(message.withoutPage, on: connection)
-    }
     if connection.isAccepted, !message.isUnstored { closeSlow(connection) }
     return false
   }

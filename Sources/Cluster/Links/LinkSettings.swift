@@ -31,8 +31,10 @@ public struct LinkSettings: Sendable {
   public var urgentBytes = 4 << 20
   public var liveBytes = 64 << 20
   public var bulkBytes = 16 << 20
-  /// Beyond `bulkBytes`, there is room for the longest page, and for the answers that are no pages.
-  var bulkReserve: Int { frameLimit + bulkBytes }
+  /// A page is queued only while fewer bytes wait in the bulk lane.
+  public var pageBytes = 16 << 20
+  /// The limit of the bulk lane for answers. The others have room even after the longest page.
+  var bulkAnswerBytes: Int { pageBytes + frameLimit + bulkBytes }
 
   /// The maximum number of connections that have not identified themselves. If there are more, the oldest one is
   /// closed.

@@ -81,14 +81,15 @@ public enum NodeMessage: Sendable {
     }
   }
 
-  /// A page of a log or of a history becomes the refusal `overloaded`. Other messages stay as they are.
+  /// A page of a log or of a history becomes the refusal `tooManyReads`. Other messages stay as they are.
   public var withoutPage: NodeMessage {
     switch self {
     case .reply(let edge, .read(let answer)):
-      .reply(edge: edge, .read(ReadReply(shard: answer.shard, ticket: answer.ticket, result: answer.result.flatMap { _ in .failure(.overloaded) })))
+      .reply(edge: edge, .read(ReadReply(shard: answer.shard, ticket: answer.ticket, result: answer.result.flatMap { _ in .failure(.tooManyReads) })))
     case .reply(let edge, .history(let answer)):
       .reply(
-        edge: edge, .history(HistoryReply(shard: answer.shard, ticket: answer.ticket, result: answer.result.flatMap { _ in .failure(.overloaded) })))
+        edge: edge, .history(HistoryReply(shard: answer.shard, ticket: answer.ticket, result: answer.result.flatMap { _ in .failure(.tooManyReads) }))
+      )
     default: self
     }
   }

@@ -5,6 +5,7 @@ extension ShardError: Coded {
   public static let blanks: [Self] = [
     .headMoved(.zero), .topicClosed(.zero), .incomplete, .diskFull, .retainedFull, .journalFailed(""), .damaged(""), .invalid(""),
     .overloaded, .notLeader(nil), .electing, .noQuorum, .unknownOutcome, .feature(.blank, code: 0), .quotaExceeded, .retryTooLate, .ownerFull,
+    .tooManyReads,
   ]
 
   public func coded(by c: Coder) -> Self {
@@ -26,6 +27,7 @@ extension ShardError: Coded {
     case .quotaExceeded: c.kind(14, self)
     case .retryTooLate: c.kind(15, self)
     case .ownerFull: c.kind(16, self)
+    case .tooManyReads: c.kind(17, self)
     }
   }
 }

@@ -67,6 +67,8 @@ extension Problem {
       self.init(.badRequest, "The request cannot be stored: \(reason). Nothing was changed.")
     case .overloaded:
       self.init(.unavailable, "Too many messages are waiting to be written. Slow down and try again.")
+    case .tooManyReads:
+      self.init(.unavailable, "Too many reads are waiting for this shard. Slow down and try again.")
     case .notLeader, .electing:
       self.init(.unavailable, "The shard is electing a leader. Try again in a moment.")
     case .noQuorum:
@@ -103,7 +105,7 @@ extension ShardError {
   /// `refused` only if the message has certainly not been stored.
   public var outcome: PublishOutcome {
     switch self {
-    case .headMoved, .topicClosed, .incomplete, .diskFull, .overloaded, .notLeader, .electing, .noQuorum, .feature, .quotaExceeded:
+    case .headMoved, .topicClosed, .incomplete, .diskFull, .overloaded, .tooManyReads, .notLeader, .electing, .noQuorum, .feature, .quotaExceeded:
       .refused
     case .invalid, .retainedFull, .ownerFull: .refused
     // A failed write may have reached the disk.

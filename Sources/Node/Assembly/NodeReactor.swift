@@ -81,7 +81,9 @@ final class NodeReactor: EventLoopApplication {
       edge: EdgeReactorID(UInt32(index)), settings: plan.edge, plugins: plan.plugins, host: clientHost, nodeServices: self, shards: self)
     edge.setTimeUsable(false)
     latencyWindow = LatencyWindow(at: loop.now, transports: edge.latencies.count)
-    routing = EdgeRouting(shards: plan.shardCount, seed: plan.seed &+ 77 &* UInt64(index)) { [unowned self] in send($0) }
+    routing = EdgeRouting(shards: plan.shardCount, settings: plan.configuration.router, seed: plan.seed &+ 77 &* UInt64(index)) { [unowned self] in
+      send($0)
+    }
     if broker != nil, !plan.clusterPlan.awaitsBrokers { routing.brokerConnected(plan.node) }
     if index == 0 {
       clusterService = ClusterService(

@@ -7,8 +7,8 @@ final class EdgeRouting {
   private var output = RouterOutput()
   private let send: (RoutedSend) -> Void
 
-  init(shards: Int, seed: UInt64, send: @escaping (RoutedSend) -> Void) {
-    router = ShardRouter(shards: shards, seed: seed)
+  init(shards: Int, settings: RouterSettings, seed: UInt64, send: @escaping (RoutedSend) -> Void) {
+    router = ShardRouter(shards: shards, settings: settings, seed: seed)
     self.send = send
   }
 

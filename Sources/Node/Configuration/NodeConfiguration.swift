@@ -1,7 +1,9 @@
 package import Broker
 public import Core
 package import EdgeKit
+package import Feeds
 internal import HTTPServer
+package import Links
 internal import Replica
 public import Security
 
@@ -106,6 +108,8 @@ public struct NodeConfiguration: Sendable {
   package var adjustEdge: @Sendable (inout EdgeSettings) -> Void = { _ in }
   package var adjustBroker: @Sendable (inout BrokerSettings) -> Void = { _ in }
   package var adjustPlugin: @Sendable (any Plugin) -> any Plugin = { $0 }
+  package var router = RouterSettings()
+  package var links = LinkSettings()
 
   /// The defaults. `name` is the host name, `reactors` the number of processors.
   public init(name: String, reactors: Int) {

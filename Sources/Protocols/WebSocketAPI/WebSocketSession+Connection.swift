@@ -159,7 +159,7 @@ extension ShardError {
     case .journalFailed, .notLeader, .electing, .noQuorum, .unknownOutcome, .retryTooLate: "unavailable"
     case .damaged: "damaged"
     case .invalid: "bad-request"
-    case .overloaded: "overloaded"
+    case .overloaded, .tooManyReads: "overloaded"
     case .quotaExceeded: "quota-exceeded"
     case .noSuchConsumer: "no-such-consumer"
     case .consumerDiffers: "consumer-differs"

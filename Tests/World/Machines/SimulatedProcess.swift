@@ -2,6 +2,7 @@ internal import Broker
 internal import Core
 internal import Disks
 internal import EdgeKit
+internal import Feeds
 internal import Hosting
 internal import Links
 internal import MQTTServer
@@ -54,6 +55,10 @@ final class SimulatedProcess: @unchecked Sendable {
       guard var mqtt = plugin as? MQTTPlugin else { return plugin }
       mqtt.settings.idleSaveInterval = .seconds(20)
       return mqtt
+    }
+    if cluster.plan.sizes.limitsReads {
+      (configuration.router.reads.pages, configuration.router.reads.lists) = (16, 4)
+      configuration.links.pageBytes = cluster.plan.sizes.page
     }
     configuration.adjustEdge = { [sizes = cluster.plan.sizes] in sizes.adjust(&$0) }
     configuration.adjustBroker = { [sizes = cluster.plan.sizes, checker] settings in

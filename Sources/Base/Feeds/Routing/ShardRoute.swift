@@ -2,6 +2,14 @@ internal import Core
 
 /// The unanswered requests of one edge to one shard, and what is known about the shard's leader.
 struct ShardRoute {
+  enum ReadState {
+    case sent
+    /// Some are outside of the `ReadWindow`.
+    case waiting
+    /// The link had no room for a page. The window is narrow until no read waits.
+    case paced
+  }
+
   let shard: ShardID
   var leader: NodeID?
   /// Until this time, the router waits for a connection to the known leader.
@@ -21,8 +29,7 @@ struct ShardRoute {
   var publishes: [RoutedBatch] = []
   var heldBytes = 0
   var requests: [RoutedRequest] = []
-  /// The broker, or the link to it, had no room for a read. So only the oldest reads are sent, until no others wait.
-  var pacesReads = false
+  var reads = ReadState.sent
   var unstored = UnstoredRoute()
   var isScheduled = false
 
@@ -112,10 +119,11 @@ struct ShardRoute {
       if now - publishes[index].requestedAt >= timeout { refused.append(.published(shard, publishes[index].refuseAll())) }
     }
     dropAnswered()
-    let isOverloaded = pacesReads && leaderlessSince == nil
+    let hasLeader = leaderlessSince == nil
     requests.removeAll { pending in
       guard now - pending.requestedAt >= timeout else { return false }
-      refused.append(pending.request.refused(isOverloaded && pending.isRead ? .overloaded : pending.failure, by: shard))
+      let isBehindOthers = hasLeader && pending.hasWaited && pending.failure != .unknownOutcome
+      refused.append(pending.request.refused(isBehindOthers ? .tooManyReads : pending.failure, by: shard))
       return true
     }
     for index in requests.indices where resends && requests[index].sentTo != nil && now - requests[index].sentAt >= settings.brokerTimeout {
@@ -270,13 +278,8 @@ struct RoutedRequest {
   var sentAt = Instant.zero
   /// The attempts that no broker has refused with certainty.
   var openAttempts = 0
-
-  var isRead: Bool {
-    switch request.operation {
-    case .read, .history: true
-    default: false
-    }
-  }
+  /// Whether other reads have delayed it.
+  var hasWaited = false
 
   /// The answer if the router gives up. A client must not believe that a change has failed if it may have been stored. The edge repeats its own
   /// requests in any case.

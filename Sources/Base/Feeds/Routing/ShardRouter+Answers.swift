@@ -122,13 +122,16 @@ extension ShardRouter {
       if refusal != .unknownOutcome { routes[index].requests[position].openAttempts -= 1 }
       return redirect(index, refusal, from: broker, at: now, into: &output)
     }
-    if refusal == .overloaded, routes[index].requests[position].isRead {
+    if refusal == .tooManyReads {
+      guard routes[index].requests[position].sentTo == broker else { return }
       // The next answer or tick sends it again.
-      if routes[index].requests[position].sentTo == broker { (routes[index].requests[position].sentTo, routes[index].pacesReads) = (nil, true) }
+      routes[index].requests[position].sentTo = nil
+      routes[index].requests[position].hasWaited = true
+      routes[index].reads = .paced
       return
     }
     routes[index].requests.remove(at: position)
-    if routes[index].pacesReads { schedule(index) }
+    if routes[index].reads != .sent { schedule(index) }
     if !reply.isFromNonLeader {
       routes[index].clearLeaderless()
     } else if routes[index].leader == broker {
@@ -154,7 +157,7 @@ extension ShardRouter {
       if !routes[index].refusedBy.contains(leader) { routes[index].nextAttemptAt = now }
       remember(broker, index)
       changeLeader(index, to: leader, into: &output)
-    case .electing, .overloaded, .invalid, .retainedFull, .ownerFull: break
+    case .electing, .overloaded, .tooManyReads, .invalid, .retainedFull, .ownerFull: break
     case .noQuorum:
       remember(broker, index)
       // If all connected brokers report this, waiting does not help.
@@ -234,7 +237,7 @@ extension ShardError {
     case .notLeader, .electing, .noQuorum, .unknownOutcome, .journalFailed: true
     case .invalid, .retainedFull, .ownerFull: false
     case .headMoved, .topicClosed, .incomplete, .diskFull, .damaged, .overloaded, .feature: false
-    case .quotaExceeded, .retryTooLate: false
+    case .quotaExceeded, .retryTooLate, .tooManyReads: false
     }
   }
 }

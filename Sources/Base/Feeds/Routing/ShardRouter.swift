@@ -167,12 +167,14 @@ public struct ShardRouter: ~Copyable {
   }
 
   private mutating func flushRequests(_ index: Int, to leader: NodeID, at now: Instant, into output: inout RouterOutput) {
-    var pacedReads = 0
-    defer { routes[index].pacesReads = pacedReads > settings.pacedReads }
+    let isPaced = routes[index].reads == .paced
+    var window = isPaced ? settings.reads.narrowed : settings.reads
+    routes[index].reads = .sent
     for position in routes[index].requests.indices {
-      if routes[index].pacesReads, routes[index].requests[position].isRead {
-        pacedReads += 1
-        if pacedReads > settings.pacedReads { continue }
+      guard window.admit(routes[index].requests[position].request) else {
+        routes[index].requests[position].hasWaited = true
+        routes[index].reads = isPaced ? .paced : .waiting
+        continue
       }
       guard routes[index].requests[position].sentTo == nil else { continue }
       if routes[index].unstored.isWaiting, routes[index].unstored.delays(routes[index].requests[position]) { continue }
@@ -240,8 +242,7 @@ public struct RouterSettings: Sendable {
   public var maximumHeldBytes = 16 << 20
   /// The maximum number of other unanswered requests of one shard.
   public var maximumRequests = 16_384
-  /// How many reads of one shard are in progress at a time, after a broker has had no room for one.
-  public var pacedReads = 16
+  public var reads = ReadWindow()
   /// How long a request may remain unanswered, including elections.
   public var requestTimeout = TimeSpan.seconds(8)
   /// How long publishes wait for a shard without a leader, so that an election can finish. After that they are refused immediately,

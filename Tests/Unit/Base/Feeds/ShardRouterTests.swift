@@ -208,7 +208,7 @@ import Testing
   @Test("Reads for which a broker has no room are asked again, the oldest first and a few at a time", arguments: [true, false])
   func pacedReads(recovers: Bool) {
     var settings = RouterSettings()
-    settings.pacedReads = 2
+    settings.reads.pages = 16
     var fixture = RouterFixture(leader: Self.a, [Self.a], settings: settings)
     let page = ReadReply.Page(pieces: [], upTo: .zero, committed: .zero)
     func read(_ numbers: ClosedRange<UInt64>) {
@@ -224,10 +224,12 @@ import Testing
       return tickets.map(\.value)
     }
     read(1...4)
-    var rounds = [answerAll(.failure(.overloaded)), answerAll(.failure(.overloaded))]
+    var rounds = [answerAll(.failure(.tooManyReads)), answerAll(.failure(.tooManyReads))]
     guard recovers else {
       fixture.advance(settings.requestTimeout)
-      let refused = fixture.takeReplies().count { if case .read(let answer) = $0, case .failure(.overloaded) = answer.result { true } else { false } }
+      let refused = fixture.takeReplies().count {
+        if case .read(let answer) = $0, case .failure(.tooManyReads) = answer.result { true } else { false }
+      }
       #expect(refused == 4)
       return
     }
@@ -237,6 +239,21 @@ import Testing
     rounds.append(answerAll(.success(page)))
     #expect(rounds == [[1, 2, 3, 4], [], [1, 2], [3, 4], [5], [6, 7, 8]])
     #expect(fixture.readAnswers == Array(1...8))
+  }
+
+  @Test("Few histories are in progress at a time, other reads pass them, and a refusal by the shard is final")
+  func readWindow() {
+    var fixture = RouterFixture(leader: Self.a, [Self.a])
+    let history = HistoryRequest(topic: Topic(trusting: Bytes("t")), before: nil, limit: 1)
+    for number in 1...10 { fixture.submit(ShardRequest(edge: EdgeReactorID(0), ticket: Ticket(UInt64(number)), .history(history))) }
+    fixture.submit(ShardRequest(edge: EdgeReactorID(0), ticket: Ticket(11), .read(ReadRequest(filters: [], start: .current, maximumBytes: 1))))
+    fixture.flush()
+    let first = fixture.removeSends().map(\.request.ticket.value)
+    fixture.receive(Self.a, .history(HistoryReply(shard: ShardID(0), ticket: Ticket(3), result: .failure(.overloaded))))
+    fixture.flush()
+    let (next, replies) = (fixture.removeSends().map(\.request.ticket.value), fixture.takeReplies().count)
+    #expect(first == [1, 2, 3, 4, 5, 6, 7, 8, 11])
+    #expect(next == [9] && replies == 1)
   }
 
   @Test("Without a broker, publishes wait for one until they time out")

@@ -96,7 +96,7 @@ struct LaneTests {
   @Test("When the bulk lane is full, pages become refusals, and other answers pass until a reserve is used up")
   func pageBound() throws {
     var settings = LinkSettings()
-    (settings.bulkBytes, settings.frameLimit) = (1000, 4000)
+    (settings.bulkBytes, settings.pageBytes, settings.frameLimit) = (1000, 1000, 4000)
     let (one, two, cluster) = try Self.linked(settings)
     #expect(one.port.send(urgent(1), to: two.id))
     #expect(cluster.turn { two.received.count == 1 })
@@ -105,7 +105,7 @@ struct LaneTests {
     for message in [bulk(1, bytes: 3500), .reply(edge: EdgeReactorID(0), .read(page)), bulk(3)] { #expect(two.port.answer(message, on: connection)) }
     #expect(cluster.turn { one.received.count == 3 })
     let isRefusal = one.received.map {
-      if case .reply(_, .read(let reply)) = $0.message, case .failure(.overloaded) = reply.result { true } else { false }
+      if case .reply(_, .read(let reply)) = $0.message, case .failure(.tooManyReads) = reply.result { true } else { false }
     }
     #expect(isRefusal == [false, true, false] && two.port.counters.tooSlow == 0)
     #expect((0..<3).map { two.port.answer(bulk($0, bytes: 3500), on: connection) } == [true, true, false])

@@ -225,6 +225,7 @@ struct MessageSource {
       .retainedFull,
       .headMoved(offset()), .topicClosed(offset()), .diskFull, .journalFailed(text()), .damaged(text()), .overloaded, .notLeader(node()),
       .notLeader(nil), .electing, .noQuorum, .unknownOutcome, .noSuchConsumer, .consumerDiffers, .sessionLost, .quotaExceeded, .retryTooLate,
+      .tooManyReads,
       .incomplete, StreamRefusal.newerEpoch(random.next()).error,
     ]
   }
