@@ -14,6 +14,8 @@ final class SimulatedConsumer: SimulatedClient {
     /// The stored cursor, if it is known, and how far the messages after it have been read.
     var stored: Cursor?
     var received: Cursor?
+    /// Acknowledgements that are ahead of the stored cursor. Even after an error they can still take effect, for example when a broker restarts.
+    var unconfirmed: [Cursor] = []
   }
 
   let index: Int
@@ -79,6 +81,7 @@ final class SimulatedConsumer: SimulatedClient {
     let isLate = cluster.clientRandom.below(4) == 0
     let cursor = isLate ? Cursor(cluster: received.cluster) : received
     for position in cursor.positions { progress.high.advance(to: position) }
+    progress.unconfirmed.append(cursor)
     cluster.send(HTTPExchange.request("POST", "/v1/consumers/\(name)/ack", body: "{\"cursor\":\"\(cursor)\"}"), through: socket)
   }
 
@@ -98,9 +101,20 @@ final class SimulatedConsumer: SimulatedClient {
     case .show, .acknowledge: try checkStored(cursor)
     case .poll:
       guard let stored = progress.stored else { return }
-      var subscription = SubscriptionProgress(topics: topics, startingAt: stored, shards: cluster.plan.shards, cluster.ledger)
-      try subscription.receiveResponse(body, cluster, by: description)
+      try checkMessages(body, after: stored, orAfter: progress.unconfirmed[...], cluster)
       progress.received = cursor
+    }
+  }
+
+  private func checkMessages(_ body: Bytes, after start: Cursor, orAfter others: ArraySlice<Cursor>, _ cluster: SimulatedCluster) throws(CheckError) {
+    do {
+      var subscription = SubscriptionProgress(topics: topics, startingAt: start, shards: cluster.plan.shards, cluster.ledger)
+      try subscription.receiveResponse(body, cluster, by: description)
+    } catch {
+      guard var next = others.first else { throw error }
+      for position in progress.low.positions { next.advance(to: position) }
+      cluster.log("\(description) does not continue after \(start), so its acknowledgement of \(next) may have been stored")
+      try checkMessages(body, after: next, orAfter: others.dropFirst(), cluster)
     }
   }
 
@@ -114,6 +128,7 @@ final class SimulatedConsumer: SimulatedClient {
       throw CheckError("the cursor of \(description) is at \(position), but it acknowledged only up to offset \(progress.high[position.shard])")
     }
     if progress.stored != cursor || progress.received == cursor { progress.received = nil }
+    progress.unconfirmed.removeAll { $0.positions.allSatisfy { $0.offset <= cursor[$0.shard] } }
     progress.low = cursor
     progress.stored = cursor
   }
