@@ -9,6 +9,8 @@ public struct SafetyCheckQueue<Request: Sendable>: Sendable {
   /// Longer than it takes until a leader notices a silent broker (1 s), reports it (1 s), and the report reaches the
   /// edges (1 s).
   public var confirmationTime = TimeSpan.seconds(4)
+  /// How old the offsets in a report can be. Only a report that arrives this much later has all that was committed at the time of a request.
+  private static var reportAge: TimeSpan { .milliseconds(2250) }
   /// The maximum number of waiting requests. Further ones are refused immediately.
   public static var maximumRequests: Int { 1000 }
 
@@ -56,7 +58,8 @@ public struct SafetyCheckQueue<Request: Sendable>: Sendable {
       let reasons = health.reasons.isEmpty ? ["a shard is changing its members"] : health.reasons
       return now >= entry.deadline ? .unsafe(reasons) : nil
     }
-    let safe = entry.safe ?? (now, health.progress.mapValues(\.committed))
+    var safe = entry.safe ?? (now, [:])
+    if now - safe.since <= Self.reportAge { safe.committed = health.progress.mapValues(\.committed) }
     entry.safe = safe
     // A request that arrives in a safe period gets the full confirmation, even past its deadline.
     guard now - safe.since >= confirmationTime else { return nil }

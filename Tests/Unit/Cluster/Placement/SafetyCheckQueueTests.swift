@@ -55,7 +55,9 @@ import Testing
     var waits = Queue()
     waits.add("patient", until: at(60_000))
     waits.add("hasty", until: at(0))
-    #expect(text(waits.evaluate(health(committed: 100, replicated: 90), at: at(0))) == [])
+    #expect(text(waits.evaluate(health(committed: 90, replicated: 90), at: at(0))) == [])
+    // The report that was made at the time of the request arrives only now.
+    #expect(text(waits.evaluate(health(committed: 100, replicated: 90), at: at(2000))) == [])
     #expect(
       text(waits.evaluate(health(committed: 200, replicated: 99), at: at(4000))) == [#"hasty unsafe(["replicas of 1 shard lack part of the log"])"#])
     #expect(text(waits.evaluate(health(committed: 300, replicated: 100), at: at(5000))) == ["patient safe"])
