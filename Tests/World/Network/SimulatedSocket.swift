@@ -103,6 +103,8 @@ final class SimulatedSocket: Watchable {
   func close(discardsOutput: Bool = false) {
     guard isOpen else { return }
     transmit(discardsOutput || (client == nil && !input.isEmpty) ? .reset : .end)
+    // A node that waits for room sends nothing that could be refused, except for the probes of its kernel.
+    if client != nil, !isSilent, isPeerBlocked, let peer { cluster.after(.seconds(1)) { peer.receive(.reset) } }
     process?.sockets[descriptor.rawValue] = nil
     (isOpen, watcher, client) = (false, nil, nil)
     // Neither end needs the other any longer.
