@@ -34,6 +34,19 @@ struct BrokerScenarios {
     }
   }
 
+  @Test("A new broker gets a snapshot even if sending it takes as long as several intervals between snapshots")
+  func slowSnapshot() {
+    scenario(with: { ($0.shards, $0.publishers, $0.thinkMilliseconds, $0.sizes.snapshotEveryEntries) = (1, 8, 10, 5) }) { cluster in
+      try cluster.wait(until: "the state is large") { cluster.ledger.acknowledgedCount >= 1500 }
+      let broker = cluster.brokers[2]
+      cluster.kill(broker)
+      cluster.replaceDisk(of: broker, atNewAddress: false)
+      cluster.network.conditions.delayMicroseconds = 20_000
+      cluster.start(broker)
+      try cluster.waitUntilVoter(broker)
+    }
+  }
+
   @Test("A broker that returns empty at a new address replaces its predecessor, whether that was killed or stopped", arguments: [true, false])
   func newAddress(isKilled: Bool) {
     scenario { cluster in

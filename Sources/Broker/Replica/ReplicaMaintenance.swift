@@ -56,7 +56,7 @@ final class ReplicaMaintenance {
       finishClosing(into: &output)
       return false
     }
-    if allowance.mayBeginSnapshot, store.snapshots.isDue(at: now) { beginSnapshot(group, at: now) }
+    if allowance.mayBeginSnapshot, store.snapshots.isDue(at: now, isSending: group.isSendingSnapshot) { beginSnapshot(group, at: now) }
     if !store.snapshots.isIdle { continueSnapshot(into: &output.disk) }
     if diskLevel != .ample { store.removeFallbackSnapshot(into: &output.disk) }
     if isClosing {

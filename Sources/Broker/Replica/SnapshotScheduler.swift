@@ -47,10 +47,12 @@ struct SnapshotScheduler: ~Copyable {
 
   var canBegin: Bool { entriesSince > 0 && isIdle }
 
-  func isDue(at now: Instant) -> Bool {
+  /// A new snapshot deletes an old one, and its transfer begins again. In a busy shard it might never end, so meanwhile the growth of the log is
+  /// no reason for a snapshot.
+  func isDue(at now: Instant, isSending: @autoclosure () -> Bool) -> Bool {
     guard canBegin else { return false }
-    return isWanted || entriesSince >= every.entries || bytesSince >= min(every.mostBytes, max(every.leastBytes, lastSize))
-      || now - startedAt >= every.time
+    let hasGrown = entriesSince >= every.entries || bytesSince >= min(every.mostBytes, max(every.leastBytes, lastSize))
+    return isWanted || now - startedAt >= every.time || (hasGrown && !isSending())
   }
 
   mutating func begin(_ state: borrowing ShardState, _ outline: LogMetadata, at now: Instant) {

@@ -10,6 +10,14 @@ struct IncomingSnapshot {
 
 /// Snapshots for a follower that needs entries from before the start of the log (§5.3).
 extension RaftGroup {
+  /// Whether a follower that responds still lacks chunks of a snapshot.
+  public var isSendingSnapshot: Bool {
+    followers.progress.contains { follower in
+      guard case .snapshot(let transfer) = follower.mode else { return false }
+      return transfer.total == nil && clock - follower.heardAt < settings.maximumElectionTimeout
+    }
+  }
+
   /// Handles the result of a read: the bytes from `read.position` on, and whether they are the last ones.
   ///
   /// `bytes` is nil if the snapshot no longer exists. `snapshotTaken` must have reported a newer one.
