@@ -60,12 +60,14 @@ extension SimulatedCluster {
   @discardableResult private func listVisitors(_ expected: [SimulatedVisitor]) throws -> [[String: String]] {
     var (items, after) = ([[String: String]](), String?.some(""))
     while let cursor = after {
-      let page = try Self.page(try require(200, "GET", "/v1/clients?search=visitor-&limit=\(1 + clientRandom.below(4))&after=\(cursor)"))
+      let page = try completePage("/v1/clients?search=visitor-&limit=\(1 + clientRandom.below(4))&after=\(cursor)")
       (items, after) = (items + page.items, page.next)
       guard items.count <= expected.count else { break }
     }
     let listed = items.map { "\($0["clientId"] ?? "") at \($0["node"] ?? "")" }.sorted()
-    guard listed == expected.map(\.description).sorted() else { throw CheckError("the operator sees \(listed) instead of \(expected)") }
+    guard listed == expected.map(\.description).sorted() else {
+      throw CheckError("the operator sees \(listed) instead of \(expected.map(\.description))")
+    }
     return items
   }
 

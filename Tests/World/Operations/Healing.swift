@@ -176,12 +176,15 @@ extension SimulatedCluster {
     }
   }
 
-  /// The items of a list that no shard is missing from.
-  func list(_ target: String) throws -> [[String: String]] {
+  func list(_ target: String) throws -> [[String: String]] { try completePage(target).items }
+
+  /// A page that names no shard or node as missing. One that has just returned is missing until gossip has spread that.
+  func completePage(_ target: String) throws -> (items: [[String: String]], next: String?) {
     let deadline = now + .seconds(30)
     while true {
-      let page = try ReceivedJSON.members(of: require(200, "GET", target))
-      guard let missing = page["missing"] else { return try ReceivedJSON.elements(of: page["items"] ?? "").map { try ReceivedJSON.members(of: $0) } }
+      let body = try require(200, "GET", target)
+      guard let missing = try ReceivedJSON.members(of: body)["missing"] else { return try Self.page(body) }
+      log("\(target) lacks \(missing)")
       guard now < deadline else { throw CheckError("\(target) lacks \(missing)") }
       try wait(.milliseconds(500))
     }
