@@ -1,6 +1,7 @@
 """The patches with which Tests/Long/bugs/run adds bugs must follow the changes of the sources."""
 
 import pathlib
+import re
 import subprocess
 
 ROOT = pathlib.Path(__file__).resolve().parents[3]
@@ -12,6 +13,7 @@ def test_patches_apply():
     assert patches
     for patch in patches:
         assert patch.read_text().splitlines()[0].endswith("."), f"{patch.name} must begin with a sentence"
+        assert not re.search(r"^@@ -\d+,0 ", patch.read_text(), re.M), f"{patch.name} only inserts, which applies anywhere; let it replace a line too"
         command = ["patch", "--strip=1", "--batch", "--forward", "--dry-run", "--input", patch]
         result = subprocess.run(command, cwd=ROOT, capture_output=True, text=True)
         assert result.returncode == 0, f"Update {patch.name}:\n{result.stdout}{result.stderr}"
