@@ -171,6 +171,30 @@ struct ClientScenarios {
     }
   }
 
+  @Test("A change that is requested during an election waits for the new leader")
+  func changeDuringElection() {
+    scenario(with: { ($0.shards, $0.hasAccessRules) = (1, true) }) { cluster in
+      let node = "/v1/cluster/nodes/\(cluster.machines[4].name)"
+      let changes = [
+        ("POST", "\(node)/drain", "", 202), ("POST", "/v1/topics/h/x", "x", 200), ("PUT", "/v1/streams/h/s", "", 201),
+        ("POST", "/v1/revocations", "{\"user\":\"eve\"}", 200), ("POST", "/v1/devices", "{\"names\":[\"lamp\"]}", 201),
+      ]
+      cluster.kill(try cluster.requireLeader())
+      // The election lasts until the votes are saved.
+      for broker in cluster.brokers { broker.diskStalledUntil = cluster.now + .milliseconds(1500) }
+      try cluster.wait(.seconds(1))
+      var answered = 0
+      for (method, target, body, status) in changes {
+        cluster.request(method, target, body: body, to: cluster.machines[3]) { response in
+          #expect(response?.status == status, "\(target): \(response?.body.text ?? "")")
+          answered += 1
+        }
+      }
+      try cluster.wait(until: "all are answered") { answered == changes.count }
+      try cluster.require(202, "POST", "\(node)/resume")
+    }
+  }
+
   enum Trouble: CaseIterable { case edgeDies, edgeHangs, leaderDies, leaderDiesWhileEdgeHangs }
 
   @Test("Workers that share a subscription move to another edge, and neither lose nor repeat a message", arguments: Trouble.allCases)

@@ -10,8 +10,8 @@ public import Core
 /// ```
 public struct MembershipStore: Sendable {
   public static let readInterval = TimeSpan.seconds(2)
-  /// How many conflicts with other nodes a command survives before it fails.
-  static let maximumAttempts = 8
+  /// How long a command is tried again after a failed read or a conflict. An election takes less.
+  static let commandTimeout = TimeSpan.seconds(8)
   /// The maximum number of waiting commands.
   static let maximumPending = 256
 
@@ -38,7 +38,7 @@ public struct MembershipStore: Sendable {
   private struct PendingCommand: Sendable {
     let command: MembershipCommand
     let tag: UInt64
-    var attemptsLeft = MembershipStore.maximumAttempts
+    let deadline: Instant
   }
 
   public private(set) var state = MembershipState()
@@ -56,9 +56,9 @@ public struct MembershipStore: Sendable {
   public init() {}
 
   /// Submits a command. Its result is returned with `tag`. Returns false if too many commands wait.
-  public mutating func submit(_ command: MembershipCommand, tag: UInt64) -> Bool {
+  public mutating func submit(_ command: MembershipCommand, tag: UInt64, at now: Instant) -> Bool {
     guard pending.count < Self.maximumPending else { return false }
-    pending.append(PendingCommand(command: command, tag: tag))
+    pending.append(PendingCommand(command: command, tag: tag, deadline: now + Self.commandTimeout))
     return true
   }
 
@@ -76,7 +76,7 @@ public struct MembershipStore: Sendable {
   ) {
     hasRequestInFlight = false
     switch value {
-    case .failure(let reason): return (nil, failPending(reason.text))
+    case .failure(let reason): return (nil, failExpired(reason.text))
     case .success(let value):
       guard let value else {
         (state, headOffset, currentAsOf) = (MembershipState(), .zero, requestedAt)
@@ -85,7 +85,7 @@ public struct MembershipStore: Sendable {
       do throws(PlacementDecodingError) {
         state = try MembershipState(decoding: value.bytes.bytes)
       } catch {
-        return (nil, failPending("this version cannot read the cluster's membership state: \(error)"))
+        return (nil, failExpired("this version cannot read the cluster's membership state: \(error)"))
       }
       (headOffset, currentAsOf) = (value.offset, requestedAt)
       return processPending()
@@ -101,10 +101,7 @@ public struct MembershipStore: Sendable {
       (state, headOffset) = (written, offset)
       // The command is now in effect, so applying it again changes nothing and gives its result.
       return processPending()
-    case .conflict:
-      pending[0].attemptsLeft -= 1
-      guard pending[0].attemptsLeft == 0 else { return (nil, []) }
-      return (nil, [(pending.removeFirst().tag, .failed("other nodes keep changing the cluster's membership state; try again"))])
+    case .conflict: return (nil, failExpired("other nodes keep changing the cluster's membership state; try again"))
     case .failed(let reason): return (nil, [(pending.removeFirst().tag, .failed(reason))])
     }
   }
@@ -133,9 +130,11 @@ public struct MembershipStore: Sendable {
     return (nil, answers)
   }
 
-  private mutating func failPending(_ reason: String) -> [(tag: UInt64, answer: CommandResult)] {
-    defer { pending = [] }
-    return pending.map { ($0.tag, .failed(reason)) }
+  /// The next tick tries the other commands again.
+  private mutating func failExpired(_ reason: String) -> [(tag: UInt64, answer: CommandResult)] {
+    let expired = pending.prefix { $0.deadline <= requestedAt }
+    pending.removeFirst(expired.count)
+    return expired.map { ($0.tag, .failed(reason)) }
   }
 }
 

@@ -155,7 +155,7 @@ final class MembershipService {
 
   func submit(_ command: MembershipCommand, for entry: PendingAdminCommands.Entry?) {
     let tag = adminCommands.add(entry)
-    guard !store.submit(command, tag: tag) else { return }
+    guard !store.submit(command, tag: tag, at: peers.now) else { return }
     sendResult(.failed("too many commands are waiting; try again later"), to: tag)
   }
 

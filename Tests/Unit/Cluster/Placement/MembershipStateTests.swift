@@ -115,7 +115,7 @@ import Testing
   func changes() {
     var (session, topic) = (MembershipStore(), Topic())
     for (tag, command) in [MembershipCommand.drain(NodeID(1)), .drain(NodeID(1)), .leave(NodeID(2)), .remove(NodeID(3))].enumerated() {
-      let isTaken = session.submit(command, tag: UInt64(tag))
+      let isTaken = session.submit(command, tag: UInt64(tag), at: .zero)
       #expect(isTaken)
     }
     let answers = settle(&session, &topic, at: .zero)
@@ -126,33 +126,39 @@ import Testing
   @Test("If two nodes change the state at the same time, both changes take effect")
   func contended() {
     var (one, other, topic) = (MembershipStore(), MembershipStore(), Topic())
-    _ = one.submit(.drain(NodeID(1)), tag: 1)
+    _ = one.submit(.drain(NodeID(1)), tag: 1, at: .zero)
     var rounds = 0
     let answers = settle(&one, &topic, at: .zero) { topic in
       guard rounds < 3 else { return }
       rounds += 1
-      _ = other.submit(.leave(NodeID(UInt64(10 + rounds))), tag: 2)
+      _ = other.submit(.leave(NodeID(UInt64(10 + rounds))), tag: 2, at: .zero)
       _ = settle(&other, &topic, at: .zero)
     }
     #expect(answers == ["1 done"])
     #expect(one.state.draining == [NodeID(1)] && one.state.leaving.count == 3)
   }
 
-  @Test("A command fails after too many conflicts, or if the state cannot be read")
+  @Test("A command fails if conflicts or failed reads outlast its timeout")
   func failures() {
     var (session, other, topic) = (MembershipStore(), MembershipStore(), Topic())
-    _ = session.submit(.drain(NodeID(1)), tag: 1)
+    _ = session.submit(.drain(NodeID(1)), tag: 1, at: .zero)
     var number: UInt64 = 100
-    let answers = settle(&session, &topic, at: .zero) { topic in
+    let late = Instant.zero + MembershipStore.commandTimeout
+    let answers = settle(&session, &topic, at: late) { topic in
       number += 1
-      _ = other.submit(.leave(NodeID(number)), tag: 2)
+      _ = other.submit(.leave(NodeID(number)), tag: 2, at: .zero)
       _ = settle(&other, &topic, at: .zero)
     }
     #expect(answers.count == 1 && answers[0].hasPrefix("1 failed"))
-    _ = session.submit(.drain(NodeID(1)), tag: 3)
+    _ = session.submit(.drain(NodeID(1)), tag: 3, at: .zero)
     _ = session.tick(at: .zero)
+    let early = session.handleRead(.failure(MembershipReadError("no leader")))
+    #expect(early.answers.isEmpty)
+    _ = session.submit(.drain(NodeID(2)), tag: 4, at: late)
+    _ = session.tick(at: late)
     let failed = session.handleRead(.failure(MembershipReadError("no leader")))
     #expect(failed.want == nil && failed.answers.map(\.answer) == [.failed("no leader")])
+    #expect(settle(&session, &topic, at: late) == ["4 done"])
   }
 
   @Test("The state is read every two seconds, with one request at a time")
