@@ -1,4 +1,3 @@
-// modules: Core
 // max_len: 256
 import Core
 

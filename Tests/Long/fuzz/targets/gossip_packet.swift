@@ -1,4 +1,3 @@
-// modules: Gossip
 // with: Tests/Long/fuzz/GossipScene.swift
 // max_len: 1400
 import Core

@@ -1,4 +1,3 @@
-// modules: GroupLogs
 // with: Tests/Unit/Broker/GroupLogs/PowerLossDisk.swift
 // max_len: 4097
 import Core

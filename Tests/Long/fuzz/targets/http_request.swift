@@ -1,4 +1,3 @@
-// modules: HTTP
 // max_len: 1024
 import Core
 import HTTP

@@ -1,4 +1,3 @@
-// modules: Journal
 // with: Tests/Unit/Broker/Journal/SimulatedDisk.swift
 // max_len: 4096
 import Core

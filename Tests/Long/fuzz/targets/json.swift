@@ -1,4 +1,3 @@
-// modules: JSON
 // max_len: 512
 import Core
 import JSON

@@ -1,4 +1,3 @@
-// modules: MQTT
 // max_len: 512
 import Core
 import MQTT

@@ -1,4 +1,3 @@
-// modules: Wire Consumers Presence Sessions SharedSubscriptions Streams SubscriberCounts
 // with: Tests/Unit/Cluster/Wire/MessageSource.swift Tests/Unit/Cluster/Wire/MessageSource+Groups.swift Tests/Unit/Cluster/Wire/MessageSource+Sessions.swift
 // max_len: 2048
 import Consumers

@@ -1,4 +1,3 @@
-// modules: Placement
 // max_len: 2048
 import Core
 import Placement

@@ -1,4 +1,3 @@
-// modules: Raft Wire Consumers Presence Sessions SharedSubscriptions Streams
 // with: Tests/Unit/Cluster/Wire/MessageSource.swift Tests/Unit/Cluster/Wire/MessageSource+Groups.swift Tests/Unit/Cluster/Wire/MessageSource+Sessions.swift
 // max_len: 2048
 import Core

@@ -1,4 +1,3 @@
-// modules: Redis
 // max_len: 512
 import Core
 import SubscriberCounts

@@ -1,4 +1,3 @@
-// modules: API Admin DurableStreams Edge MQTTServer Replica SubscriberCounts WebSocketAPI Wire
 // with: Tests/Long/fuzz/requests/FuzzedNode.swift Tests/Long/fuzz/requests/Script.swift Tests/Long/fuzz/requests/Examples.swift
 // max_len: 4096
 import Core

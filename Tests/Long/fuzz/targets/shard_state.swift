@@ -1,4 +1,3 @@
-// modules: Shard Consumers Sessions SharedSubscriptions Streams
 // max_len: 2048
 import Consumers
 import Core

@@ -1,4 +1,3 @@
-// modules: Core
 // max_len: 128
 import Core
 

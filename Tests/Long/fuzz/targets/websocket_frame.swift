@@ -1,4 +1,3 @@
-// modules: WebSocket
 // max_len: 1024
 import Core
 import WebSocket

@@ -1,8 +1,10 @@
-"""The patches with which Tests/Long/bugs/run adds bugs must follow the changes of the sources."""
+"""What Tests/Long compiles is not part of the package. These tests notice when a change leaves it behind."""
 
 import pathlib
 import re
 import subprocess
+
+from harness.node import BINARY
 
 ROOT = pathlib.Path(__file__).resolve().parents[3]
 
@@ -17,3 +19,9 @@ def test_patches_apply():
         command = ["patch", "--strip=1", "--batch", "--forward", "--dry-run", "--input", patch]
         result = subprocess.run(command, cwd=ROOT, capture_output=True, text=True)
         assert result.returncode == 0, f"Update {patch.name}:\n{result.stdout}{result.stderr}"
+
+
+def test_fuzz_targets_compile():
+    """The fuzz targets fit the modules"""
+    result = subprocess.run([ROOT / "Tests/Long/fuzz/run", "--check", BINARY.parent / "Modules"], capture_output=True, text=True)
+    assert result.returncode == 0, result.stderr
