@@ -66,7 +66,7 @@ extension Problem {
     case .invalid(let reason):
       self.init(.badRequest, "The request cannot be stored: \(reason). Nothing was changed.")
     case .overloaded:
-      self.init(.unavailable, "Too many messages are waiting to be written. Slow down and try again.")
+      self.init(.unavailable, "Too many requests are waiting for this shard. Slow down and try again.")
     case .tooManyReads:
       self.init(.unavailable, "Too many reads are waiting for this shard. Slow down and try again.")
     case .notLeader, .electing:
