@@ -20,15 +20,12 @@ enum SimulatedUsers {
 
 /// A user whose grant comes and goes. It reads one topic in every way there is, often slowly, and must receive nothing that was published after its
 /// node had time to load the rules without it.
-final class SimulatedGuest: SimulatedClient {
+final class SimulatedGuest {
   /// A node looks at its files once a second.
   private static let revocationTime = TimeSpan.milliseconds(2500)
 
-  let description = "the guest"
-  private(set) var stalledUntil = Instant.zero
-  private var connection: (socket: SimulatedSocket, machine: SimulatedMachine)?
-  /// The last digits that have arrived. In every format, a message is eight digits and a letter.
-  private var digits: [UInt8] = []
+  private var stalledUntil = Instant.zero
+  private var sockets: [SimulatedSocket] = []
   private var isAdmitted = true
   private var idleUntil = Instant.zero
   private var changeCount = 0
@@ -45,7 +42,7 @@ final class SimulatedGuest: SimulatedClient {
     case 3, 4: stalledUntil = cluster.now + .milliseconds(cluster.clientRandom.below(8000))
     default: break
     }
-    if connection == nil { connect(cluster) }
+    if !sockets.contains(where: \.isOpen) { connect(cluster) }
   }
 
   private func changeRules(_ cluster: SimulatedCluster) {
@@ -69,8 +66,6 @@ final class SimulatedGuest: SimulatedClient {
 
   private func connect(_ cluster: SimulatedCluster) {
     guard let machine = cluster.randomEdge else { return }
-    let socket = cluster.connect(self, to: machine)
-    connection = (socket, machine)
     let isAmbush = isAdmitted && cluster.clientRandom.below(3) == 0
     let since = isAmbush || cluster.clientRandom.below(2) == 0 ? "earliest" : "latest"
     let ways = [
@@ -83,31 +78,54 @@ final class SimulatedGuest: SimulatedClient {
       (stalledUntil, idleUntil) = (cluster.now + .seconds(6), cluster.now + .seconds(7))
       cluster.after(.milliseconds(300)) { if self.isAdmitted, !cluster.isHealing { self.changeRules(cluster) } }
     }
-    let choice = cluster.clientRandom.below(ways.count + 1)
-    cluster.log("the guest connects to \(machine.name): \(choice < ways.count ? ways[choice].0 : "WebSocket")")
-    guard choice == ways.count else {
-      return cluster.send(
-        HTTPExchange.request("GET", ways[choice].0, ["Accept: \(ways[choice].1)", "Connection: close"], as: "guest"), through: socket)
+    let choices = isAmbush ? Array(0...ways.count) : [cluster.clientRandom.below(ways.count + 1)]
+    sockets = choices.map { choice in
+      let reader = Reader(of: self, at: machine, way: choice < ways.count ? ways[choice].0 : "WebSocket")
+      cluster.log("\(reader.description) connects to \(machine.name)")
+      let socket = cluster.connect(reader, to: machine)
+      reader.socket = socket
+      if isAmbush { socket.capacity = 100 }
+      if choice < ways.count {
+        cluster.send(HTTPExchange.request("GET", ways[choice].0, ["Accept: \(ways[choice].1)", "Connection: close"], as: "guest"), through: socket)
+      } else {
+        cluster.send(WebSocketInput.upgrade(to: "/v1/ws", protocol: "tidings.v1", as: "guest"), through: socket)
+        cluster.send(WebSocketInput.frame("{\"op\":\"subscribe\",\"id\":1,\"topics\":[\"t0\"],\"since\":\"\(since)\"}"), through: socket)
+      }
+      return socket
     }
-    cluster.send(WebSocketInput.upgrade(to: "/v1/ws", protocol: "tidings.v1", as: "guest"), through: socket)
-    cluster.send(WebSocketInput.frame("{\"op\":\"subscribe\",\"id\":1,\"topics\":[\"t0\"],\"since\":\"\(since)\"}"), through: socket)
   }
 
-  private func disconnect() { connection.take()?.socket.close() }
+  private func disconnect() { for socket in exchange(&sockets, with: []) { socket.close() } }
 
-  func connectionEnded(_ cluster: SimulatedCluster) { connection = nil }
+  /// One connection of the guest.
+  private final class Reader: SimulatedClient {
+    let description: String
+    weak var socket: SimulatedSocket?
+    private let guest: SimulatedGuest
+    private let machine: SimulatedMachine
+    /// The last digits that have arrived. In every format, a message is eight digits and a letter.
+    private var digits: [UInt8] = []
 
-  func receive(_ bytes: Bytes, _ cluster: SimulatedCluster) throws(CheckError) {
-    // With HTTP/2, the connection would stay open after a refusal, and the guest would wait there for nothing.
-    if ["HTTP/1.1 4", "HTTP/1.1 5"].contains(where: bytes.text.hasPrefix) { return disconnect() }
-    for byte in bytes.array {
-      let before = digits
-      digits = (UInt8(ascii: "0")...UInt8(ascii: "9")).contains(byte) ? before.suffix(7) + [byte] : []
-      guard byte == UInt8(ascii: "Z"), before.count == 8, let machine = connection?.machine else { continue }
-      cluster.report.guestDeliveries += 1
-      let message = SimulatedMessage.number(in: String(decoding: before, as: UTF8.self))
-      if let first = firstForbidden[machine.index], message >= first, cluster.ledger.isCommitted(message) {
-        throw CheckError("the guest received message \(message) from \(machine.name), although it had lost its grant before message \(first)")
+    init(of guest: SimulatedGuest, at machine: SimulatedMachine, way: String) {
+      (self.guest, self.machine, description) = (guest, machine, "the guest (\(way))")
+    }
+
+    var stalledUntil: Instant { guest.stalledUntil }
+
+    func connectionEnded(_ cluster: SimulatedCluster) {}
+
+    func receive(_ bytes: Bytes, _ cluster: SimulatedCluster) throws(CheckError) {
+      // With HTTP/2, the connection would stay open after a refusal, and the guest would wait there for nothing.
+      if ["HTTP/1.1 4", "HTTP/1.1 5"].contains(where: bytes.text.hasPrefix) { socket?.close() }
+      for byte in bytes.array {
+        let before = digits
+        digits = (UInt8(ascii: "0")...UInt8(ascii: "9")).contains(byte) ? before.suffix(7) + [byte] : []
+        guard byte == UInt8(ascii: "Z"), before.count == 8 else { continue }
+        cluster.report.guestDeliveries += 1
+        let message = SimulatedMessage.number(in: String(decoding: before, as: UTF8.self))
+        if let first = guest.firstForbidden[machine.index], message >= first, cluster.ledger.isCommitted(message) {
+          throw CheckError("\(description) received message \(message) from \(machine.name), although it had lost its grant before message \(first)")
+        }
       }
     }
   }

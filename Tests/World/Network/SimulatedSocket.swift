@@ -51,7 +51,7 @@ final class SimulatedSocket: Watchable {
   private var isReadScheduled = false
   /// What was sent to this end and not read yet, and its limit.
   private var unreadBytes = 0
-  private var capacity = Int.max
+  var capacity = Int.max
   private var isPeerBlocked = false
 
   private init(on machine: SimulatedMachine?, to peerAddress: SocketAddress, _ cluster: SimulatedCluster) {
