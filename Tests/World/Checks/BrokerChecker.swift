@@ -53,6 +53,7 @@ final class BrokerChecker: BrokerObserver, @unchecked Sendable {
     do throws(CheckError) {
       for bytes in output.commits { try cluster.ledger.checkCommit(bytes, shard: shard.index, by: machine.name, knows: clockConfirmedAt) }
       for fact in output.facts { try check(fact, of: shard) }
+      for addressed in output.messages { machine.disk.promises.record(addressed.message, of: shard) }
       for addressed in output.replies {
         guard let reply = SessionReply(addressed.reply) else { continue }
         try check(reply, to: sessionRequests.removeValue(forKey: Request(shard: shard, edge: addressed.edge, ticket: reply.ticket)))
@@ -61,6 +62,13 @@ final class BrokerChecker: BrokerObserver, @unchecked Sendable {
         throw CheckError("\(machine.name) moved the committed offset of shard \(shard) back from \(before) to \(offset)")
       }
     } catch { cluster.fail(error.text) }
+  }
+
+  /// The status of a replica can be read when its broker has finished the turn.
+  private func checkPromises(of shard: ShardID) {
+    cluster.after(.zero) { [self, process] () throws(CheckError) in
+      if process.isAlive, let status = status(of: shard.index) { try machine.disk.promises.check(status, of: shard, on: machine.name) }
+    }
   }
 
   private func mayBeDamaged(_ shard: ShardID) -> Bool { machine.disk.isDamaged || excused.contains(shard) }
@@ -72,6 +80,7 @@ final class BrokerChecker: BrokerObserver, @unchecked Sendable {
     case .becameLeader(let term): try cluster.ledger.recordLeader(name, shard: shard.index, term: term)
     case .opened(let verdict, _, _):
       committed[shard] = nil
+      if verdict == .fresh { machine.disk.promises.remove(shard) } else { checkPromises(of: shard) }
       if verdict == .fresh { cluster.ambush(machine, percent: cluster.plan.ambushPercent) }
       if verdict == .corrupt(.unfinishedReset), machine.disk.resetShards.contains(shard) { excused.insert(shard) }
     case .damaged(let reason):

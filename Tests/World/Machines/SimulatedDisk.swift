@@ -20,6 +20,7 @@ final class SimulatedDisk: @unchecked Sendable {
   /// The shards whose log was reset. If that is interrupted, the files contain neither the old log nor the new one.
   var resetShards: Set<ShardID> = []
   var isDamaged = false
+  var promises = DiskPromises()
   /// The number of operations until the process or the power stops, in the middle of the next one.
   private var operationsLeft: Int?
   fileprivate var random = SeededGenerator(seed: 0)

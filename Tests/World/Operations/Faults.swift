@@ -163,14 +163,19 @@ extension SimulatedCluster {
   /// loss, and the other brokers could not repair it.
   private var damageableBroker: SimulatedMachine? {
     guard ledger.acknowledgedCount > 0, let broker = pick(plan.damageableBrokers.map { machines[$0] }) else { return nil }
+    broker.disk.promises = DiskPromises()
     return exchange(&broker.disk.isDamaged, with: true) && plan.damagesMajority ? nil : broker
   }
 
   /// Damages a file of one shard while its broker is stopped. The broker detects the damage when it opens the shard, or when it reads the file.
   private func damageFile(_ kind: FaultKind) -> Bool {
     guard let broker = damageableBroker else { return false }
+    let shard = random.below(plan.shards)
+    if let status = broker.process?.checker.status(of: shard), status.condition == .ok {
+      broker.disk.promises.record(status.raft, of: ShardID(shard))
+    }
     _ = crash(broker)
-    let path = "\(SimulationPlan.dataPath)/shards/\(random.below(plan.shards))"
+    let path = "\(SimulationPlan.dataPath)/shards/\(shard)"
     return damage(kind, in: path, of: broker) { name in
       switch (kind, JournalFileName(name)) {
       case (.shortFile, .segment), (.damagedSnapshot, .snapshot), (.lostVote, .hardState), (.bitRot, .some), (.missingFile, .some): true
