@@ -158,6 +158,27 @@ struct BrokerScenarios {
     }
   }
 
+  @Test("A node that stops in the middle of a write, and again while it recovers, finds no damage")
+  func interruptedRecovery() {
+    scenario(with: {
+      $0.makeStandalone()
+      ($0.publishers, $0.subscribers, $0.thinkMilliseconds, $0.payloadBytes) = (4, 1, 10, 1000)
+    }) { cluster in
+      let node = cluster.brokers[0]
+      // A slow disk gets the writes of several shards at once, so they go through the group log.
+      node.diskTimeTenths = 100
+      for round in 0..<150 {
+        try cluster.waitForAcknowledgements()
+        for operations in [1 + round % 2, 8 + round % 13] {
+          node.disk.scheduleStop(after: operations, seed: UInt64(round))
+          cluster.start(node)
+          try cluster.wait(until: "the node stops") { !node.isUp }
+        }
+        cluster.start(node)
+      }
+    }
+  }
+
   @Test("A broker that is killed in its first start keeps its directory in a later power cut", arguments: 0..<4)
   func killedFirstStart(operations: Int) {
     scenario { cluster in

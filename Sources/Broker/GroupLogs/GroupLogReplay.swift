@@ -4,7 +4,7 @@ package import Journal
 /// Applies the writes in group logs to the files of the shards, before any journal is opened.
 ///
 /// ```
-/// read all logs ─▶ mark shards in doubt ─▶ write and sync the files ─▶ remove the mark ─▶ remove or quarantine the log
+/// read all logs ─▶ mark shards in doubt ─▶ sync the log ─▶ write and sync the files ─▶ remove the mark ─▶ remove or quarantine the log
 /// ```
 ///
 /// It can be interrupted at any point and run again. From a damaged log, all readable writes are applied. Shards that
@@ -33,7 +33,11 @@ package struct GroupLogReplay<Files: GroupLogFiles> {
       if let damage = contents?.damage ?? (contents == nil ? .missing : nil) {
         try reportDamage(damage, thread, contents?.affectedShards ?? .all)
       }
-      if let contents { try apply(contents) }
+      if let contents {
+        // A killed process may not have synced its last round. A power cut must not take it from the log while the files have a part of it.
+        try files.open(.log(thread)).sync()
+        try apply(contents)
+      }
       // Everything is now durable in the files. After the mark is removed, a missing log does not count as a loss.
       try files.remove(.mark(thread))
       guard let contents else { return }

@@ -65,6 +65,21 @@ private struct CrashedLog {
     #expect(try scene.virtualDisk.list().isEmpty)
   }
 
+  @Test("If a killed node has not synced its last round, a power cut during the replay leaves all of that round or nothing")
+  func unsyncedLastRound() throws {
+    let longer = try #require(try CrashedLog().virtualDisk.contents(CrashedLog.log))
+    for operation in 1...14 {
+      let scene = try CrashedLog(rounds: 2)
+      try scene.virtualDisk.write(CrashedLog.log, longer, at: 0)
+      scene.virtualDisk.powerCutAt = scene.virtualDisk.operations + operation
+      #expect(throws: GroupLogError.disk(PowerLossDisk.off)) { try scene.replay() }
+      scene.virtualDisk.discardUnsynced()
+      scene.virtualDisk.cutPower()
+      _ = try scene.replay()
+      #expect(Set(CrashedLog.shards.map { scene.contains(2, $0) }).count == 1, "power cut at operation \(operation)")
+    }
+  }
+
   @Test("An incomplete last round, with any mix of written and missing sectors, is discarded and does not count as damage")
   func incompleteLastRound() throws {
     let sectors = try CrashedLog(rounds: 1).sectors
