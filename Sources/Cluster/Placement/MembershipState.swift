@@ -26,9 +26,10 @@ public struct MembershipState: Sendable, Hashable {
     case .resume(let node):
       try checkCanDrain(node)
       draining.removeAll { $0 == node }
-    case .leave(let node):
+    case .leave(let node, let successors):
       guard !removed.contains(node) else { throw .wasRemoved(node) }
       guard !leaving.contains(node) else { return }
+      if let successors, successors.allSatisfy({ leaving.contains($0) || removed.contains($0) }) { throw .isLastBroker(node) }
       guard leaving.count < PlacementLimits.drainingOrLeaving else { throw .tooMany }
       draining.removeAll { $0 == node }
       leaving = (leaving + [node]).sorted()
@@ -54,8 +55,8 @@ public enum MembershipCommand: Sendable, Hashable {
   case drain(NodeID)
   /// The node takes part again.
   case resume(NodeID)
-  /// The node gives up all its replicas. It is removed when it holds none.
-  case leave(NodeID)
+  /// The node gives up all its replicas. It is removed when it holds none. A broker can leave only if one of its `successors` stays.
+  case leave(NodeID, successors: [NodeID]? = nil)
   /// Removes a leaving node that holds no replica.
   case remove(NodeID)
 }
@@ -64,6 +65,7 @@ public enum MembershipError: Error, Sendable, Hashable, CustomStringConvertible 
   case wasRemoved(NodeID)
   case isLeaving(NodeID)
   case isNotLeaving(NodeID)
+  case isLastBroker(NodeID)
   case tooMany
 
   public var description: String { describe { "node \($0)" } }
@@ -75,6 +77,7 @@ public enum MembershipError: Error, Sendable, Hashable, CustomStringConvertible 
     case .isLeaving(let id):
       "\(name(id)) is leaving the cluster, which cannot be undone; afterwards you can start it again with an empty data directory"
     case .isNotLeaving(let id): "\(name(id)) is not leaving"
+    case .isLastBroker(let id): "\(name(id)) is the only remaining broker, so no other can store its messages; add another broker first"
     case .tooMany: "more than \(PlacementLimits.drainingOrLeaving) nodes are draining or leaving"
     }
   }

@@ -38,7 +38,7 @@ public struct MembershipStore: Sendable {
   private struct PendingCommand: Sendable {
     let command: MembershipCommand
     let tag: UInt64
-    let deadline: Instant
+    let submittedAt: Instant
   }
 
   public private(set) var state = MembershipState()
@@ -58,7 +58,7 @@ public struct MembershipStore: Sendable {
   /// Submits a command. Its result is returned with `tag`. Returns false if too many commands wait.
   public mutating func submit(_ command: MembershipCommand, tag: UInt64, at now: Instant) -> Bool {
     guard pending.count < Self.maximumPending else { return false }
-    pending.append(PendingCommand(command: command, tag: tag, deadline: now + Self.commandTimeout))
+    pending.append(PendingCommand(command: command, tag: tag, submittedAt: now))
     return true
   }
 
@@ -109,7 +109,8 @@ public struct MembershipStore: Sendable {
   /// Completes commands that change nothing, up to the first one that needs a write.
   private mutating func processPending() -> (want: Request?, answers: [(tag: UInt64, answer: CommandResult)]) {
     var answers: [(tag: UInt64, answer: CommandResult)] = []
-    while let first = pending.first {
+    // A read that began before a command can lack the operator's previous command to another node.
+    while let first = pending.first, first.submittedAt <= requestedAt {
       var changed = state
       do throws(MembershipError) {
         try changed.apply(first.command)
@@ -132,7 +133,7 @@ public struct MembershipStore: Sendable {
 
   /// The next tick tries the other commands again.
   private mutating func failExpired(_ reason: String) -> [(tag: UInt64, answer: CommandResult)] {
-    let expired = pending.prefix { $0.deadline <= requestedAt }
+    let expired = pending.prefix { $0.submittedAt + Self.commandTimeout <= requestedAt }
     pending.removeFirst(expired.count)
     return expired.map { ($0.tag, .failed(reason)) }
   }

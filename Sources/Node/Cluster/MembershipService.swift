@@ -138,17 +138,11 @@ final class MembershipService {
       let choices = matches.map { "\($0.id) (\($0.isLive ? "running" : "not running"))" }.joined(separator: ", ")
       return refuse(.conflict, "The name '\(name)' can mean \(matches.count) nodes, so nothing was changed. Use an identity instead: \(choices).")
     }
-    if request == .leave, node.isBroker {
-      let staying = known.filter { $0.isBroker && $0.isLive && $0.id != node.id && !state.leaving.contains($0.id) }
-      guard !staying.isEmpty else {
-        return refuse(.conflict, "'\(node.name)' is the only remaining broker, so no other can store its messages. Add another broker first.")
-      }
-    }
     let command: MembershipCommand =
       switch request {
       case .drain: .drain(node.id)
       case .resume: .resume(node.id)
-      case .leave: .leave(node.id)
+      case .leave: .leave(node.id, successors: node.isBroker ? known.filter { $0.isBroker && $0.isLive && $0.id != node.id }.map(\.id) : nil)
       }
     submit(command, for: PendingAdminCommands.Entry(page: page, command: request, node: node.id, name: node.name))
   }

@@ -161,6 +161,29 @@ import Testing
     #expect(settle(&session, &topic, at: late) == ["4 done"])
   }
 
+  @Test("A command is not judged by a read that began before it")
+  func staleRead() {
+    var (session, other, topic) = (MembershipStore(), MembershipStore(), Topic())
+    let later = Instant.zero + .seconds(1)
+    _ = session.tick(at: .zero)
+    _ = other.submit(.drain(NodeID(1)), tag: 1, at: .zero)
+    _ = settle(&other, &topic, at: .zero)
+    _ = session.submit(.resume(NodeID(1)), tag: 2, at: later)
+    let stale = session.handleRead(.success(nil))
+    #expect(stale.answers.isEmpty)
+    #expect(settle(&session, &topic, at: later) == ["2 done"] && session.state.draining.isEmpty)
+  }
+
+  @Test("The last broker stays, also if the others were told to leave through another node")
+  func lastBroker() {
+    var (session, other, topic) = (MembershipStore(), MembershipStore(), Topic())
+    _ = session.submit(.leave(NodeID(1), successors: [NodeID(2)]), tag: 1, at: .zero)
+    _ = other.submit(.leave(NodeID(2), successors: [NodeID(1)]), tag: 2, at: .zero)
+    let answers = settle(&session, &topic, at: .zero) { _ = settle(&other, &$0, at: .zero) }
+    #expect(answers == ["1 \(MembershipStore.CommandResult.refused(.isLastBroker(NodeID(1))))"])
+    #expect(session.state.leaving == [NodeID(2)])
+  }
+
   @Test("The state is read every two seconds, with one request at a time")
   func pace() {
     var session = MembershipStore()
