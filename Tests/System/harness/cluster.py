@@ -47,9 +47,6 @@ class ClusterNode(Node):
         if self.is_running:
             self.kill()
 
-    def whole_log(self):
-        return self.log_path.read_text(errors="replace")
-
     def status(self):
         return self.json("/v1/cluster")
 
@@ -167,6 +164,14 @@ class Cluster:
         except AssertionError as error:
             raise AssertionError(f"{error}; {why}") from error
         return time.monotonic() - began
+
+    def wait_for_leaders(self):
+        """Waits until a running broker leads each shard. Right after a kill, the status still names the old leaders."""
+        def are_elected():
+            status, names = self.edges[0].status(), [node.name for node in self.running(self.brokers + self.extra)]
+            running = [node["id"] for node in status["nodes"] if node["name"] in names]
+            return all(shard.get("leader") in running for shard in status["shards"])
+        until(are_elected, 30, "a leader for each shard")
 
     def leader_of(self, shard):
         """Returns the shard's leader. If the running brokers disagree, the one with the highest term counts."""

@@ -123,8 +123,11 @@ class Node:
             shutil.rmtree(self.data, ignore_errors=True)
         self.log_path.unlink(missing_ok=True)
 
+    def whole_log(self):
+        return self.log_path.read_text(errors="replace")
+
     def log(self):
-        return self.log_path.read_text(errors="replace")[-4000:]
+        return self.whole_log()[-4000:]
 
     def __enter__(self):
         return self.start()

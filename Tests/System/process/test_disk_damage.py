@@ -117,8 +117,9 @@ class StandaloneTests(unittest.TestCase):
             node.kill()
             GroupLog(node.data).flip_bit_of_last_message()
             for _ in range(2):  # The restriction persists after a restart.
+                reports = node.whole_log().count("group-0.log")
                 node.start(wait=False)
-                until(lambda: "group-0.log" in node.log(), 10, "the broker to report the damage")
+                until(lambda: node.whole_log().count("group-0.log") > reports, 10, "the broker to report the damage")
                 responses = until(lambda: self.publish_each(node), 10, "responses from the node")
                 self.assertEqual(set(responses), {200, 503}, "some shards must accept publishes, and some must refuse them")
                 # The node was only killed, so its files contain everything.

@@ -59,7 +59,7 @@ class DeletionTests(unittest.TestCase):
             until(lambda: is_balanced(edge, ["broker-1", "broker-2", "broker-3"]), 60, "broker-1 to store all its replicas again")
             cluster.wait_healthy()
             cluster.brokers[1].kill()
-            until(lambda: edge.status()["cluster"]["state"] != "unavailable", 30, "a majority of two brokers")
+            cluster.wait_for_leaders()
             until(lambda: cluster.read_all("kept/#") == kept, 20, "all messages to be readable")
             edge.publish("kept/new", "works")
 

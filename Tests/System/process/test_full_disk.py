@@ -121,5 +121,6 @@ class ClusterTests(unittest.TestCase):
         until(lambda: max(log_bytes(broker) for broker in cluster.brokers) < 6 << 20, 60, "the space to be free")
         cluster.wait_healthy()
         cluster.brokers[1].kill()
+        cluster.wait_for_leaders()
         wait_for_space(edge)
         self.assertEqual(cluster.read_all("kept"), [("kept", "1")])

@@ -56,6 +56,7 @@ class GrowthTests(unittest.TestCase):
                 other.start(wait=False)
             until(lambda: is_balanced(edge, ["broker-1", "broker-2", "broker-3"]), 60, "every broker to store all replicas")
             first.kill()
+            cluster.wait_for_leaders()
             until(lambda: len(edge.json("/v1/events?topic=before/%23&since=earliest")["events"]) == 20, 30, "all messages to be readable")
 
 

@@ -72,8 +72,9 @@ class LeavingTests(RestartTestCase):
             new.start(wait=False)
             until(lambda: is_balanced(edge, ["broker-1", "broker-2", "broker-3", "broker-4"]), 90, "an even distribution over all brokers")
             with subprocess.Popen([str(BINARY), "leave", new.name, "--url", edge.url], stderr=subprocess.PIPE, text=True) as leave:
-                # Balancing can also remove a replica, before the command has arrived.
-                until(lambda: "replica-removed" in new.whole_log().partition("An operator removes this node")[2], 40, "broker-4 to delete a replica")
+                until(lambda: "An operator removes this node" in new.whole_log(), 40, "broker-4 to begin to leave")
+                # Its share is 12 of the 48 replicas.
+                until(lambda: len(os.listdir(f"{new.data}/shards")) < 12, 40, "broker-4 to delete a replica")
                 new.kill()
                 new.start(wait=False)
                 self.assertIn("'broker-4' has left", leave.communicate(timeout=90)[1])
