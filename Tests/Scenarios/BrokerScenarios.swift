@@ -170,9 +170,10 @@ struct BrokerScenarios {
       for round in 0..<150 {
         try cluster.waitForAcknowledgements()
         for operations in [1 + round % 2, 8 + round % 13] {
+          let stops = cluster.report.interruptedStarts
           node.disk.scheduleStop(after: operations, seed: UInt64(round))
           cluster.start(node)
-          try cluster.wait(until: "the node stops") { !node.isUp }
+          try cluster.wait(until: "the node stops") { cluster.report.interruptedStarts > stops }
         }
         cluster.start(node)
       }
