@@ -22,7 +22,7 @@ struct DurableMark: Equatable {
   ///
   /// The reset installed a snapshot at this offset, so the snapshot does not prove that the log reached it.
   var fillTarget = Offset.zero
-  /// Whether the log is being reset. If so, no other file in the directory counts.
+  /// Whether the log is being reset. If so, the other fields describe the new log, or are 0 if no file in the directory counts.
   var isResetting = false
 
   var position: Int { sequence.isMultiple(of: 2) ? 0 : Self.slotSpacing }
@@ -62,15 +62,11 @@ struct DurableMark: Equatable {
     isResetting = body.number(48) & 1 == 1
   }
 
-  /// Reads the newer intact mark from the whole file.
-  init?(file: UnsafeRawBufferPointer) {
-    var newest: DurableMark?
-    for start in [0, Self.slotSpacing] where start + Self.size <= file.count {
-      guard let mark = DurableMark(slot: UnsafeRawBufferPointer(rebasing: file[start...])), mark.position == start
-      else { continue }
-      if newest.map({ $0.sequence < mark.sequence }) ?? true { newest = mark }
+  /// Reads the intact marks from the whole file, the older one first.
+  static func slots(of file: UnsafeRawBufferPointer) -> [DurableMark] {
+    let marks = [0, slotSpacing].compactMap { start in
+      DurableMark(slot: UnsafeRawBufferPointer(rebasing: file.dropFirst(start))).flatMap { $0.position == start ? $0 : nil }
     }
-    guard let newest else { return nil }
-    self = newest
+    return marks.sorted { $0.sequence < $1.sequence }
   }
 }

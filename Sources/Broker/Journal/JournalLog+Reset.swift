@@ -5,6 +5,9 @@ public import Core
 /// The steps on disk, in this order: write a mark which makes all other files invalid; delete all files of the log and all
 /// snapshots; write the term and vote, the snapshot and the first segment; write a mark with the new start of the log. After
 /// a crash before the last step, `open` reports `unfinishedReset`, and the log must be reset again.
+///
+/// That would cost an intact replica its vote. So if there is space for the snapshot beside the old log, it is written before anything is
+/// deleted, and the first mark describes the new log. `open` completes the reset if it finds the snapshot, and otherwise uses the old log.
 extension JournalLog {
   /// Permanently deletes the whole log and starts a new one after `base`, with this term and vote and an optional snapshot.
   ///
@@ -15,24 +18,31 @@ extension JournalLog {
   /// that. Resetting a damaged journal repairs it, but a failed journal cannot be reset. A snapshot that is being written
   /// fails. Read plans from before the reset are invalid, see `JournalCounters.cuts`.
   public mutating func reset(
-    after base: Offset, snapshot: Snapshot?, hardState: HardState, into output: inout JournalOutput
+    after base: Offset, snapshot: Snapshot?, hardState: HardState, freeBytes: Int = 0, into output: inout JournalOutput
   ) {
     precondition(failure == nil && !isResetting, "the journal has failed or is already being reset")
     precondition(snapshot.map { $0.offset >= base } ?? true, "the snapshot is below the start of the log")
-    // Two pending marks could both be damaged by a crash. This barrier waits for the earlier ones and changes nothing.
-    var operations: [DiskOperation] = marksInFlight > 0 ? [.truncate(.mark, to: DurableMark.fileSize)] : []
+    let keepsOldLog = damage == nil && settings.claimsDurability && snapshot.map { $0.body.count < freeBytes / 2 } == true
     let removed = allFiles
     let stored = snapshot.map { StoredSnapshot($0) }
     discardLog(into: &output)
     startEmptyLog(after: base, snapshot: stored)
 
-    let begun = DurableMark(restartingAt: mark.sequence + 1)
+    var begun = keepsOldLog ? DurableMark(of: self, sequence: 0) : DurableMark()
+    (begun.sequence, begun.isResetting) = (mark.sequence + 1, true)
     let whole = DurableMark(of: self, sequence: mark.sequence + 2)
-    operations += hasMark ? begun.slotWrite : begun.fileReplacement
-    operations += removed.map { .delete($0) }
     // Always write this file: the old one can contain a committed offset that the new log does not reach yet.
-    operations.append(.replace(.hardState, header: HardStateFile.encode(hardState), body: Bytes()))
-    if let snapshot { operations.append(.replace(.snapshot(snapshot.offset), header: SnapshotFile.header(of: snapshot), body: snapshot.body)) }
+    let vote = [DiskOperation.replace(.hardState, header: HardStateFile.encode(hardState), body: Bytes())]
+    let state = snapshot.map { [DiskOperation.replace(.snapshot($0.offset), header: SnapshotFile.header(of: $0), body: $0.body)] } ?? []
+    // Two pending marks could both be damaged by a crash. This barrier waits for the earlier ones and changes nothing.
+    var operations: [DiskOperation] = marksInFlight > 0 ? [.truncate(.mark, to: DurableMark.fileSize)] : []
+    if keepsOldLog {
+      operations += vote + begun.slotWrite + state
+      operations += removed.filter { $0 != state[0].file }.map { .delete($0) }
+    } else {
+      operations += hasMark ? begun.slotWrite : begun.fileReplacement
+      operations += removed.map { .delete($0) } + vote + state
+    }
     operations.append(.create(segments[0].file, reserve: segments[0].reserved))
     operations += hasMark ? whole.slotWrite : whole.fileReplacement
     leftovers = removed + operations.map(\.file).filter { $0 != .mark && $0 != .hardState && !removed.contains($0) }
@@ -113,11 +123,31 @@ struct LogReset: Sendable {
   var replacesMark: Bool
 }
 
-extension DurableMark {
-  fileprivate init(restartingAt sequence: UInt64) {
-    self.sequence = sequence
-    isResetting = true
-  }
+extension Recovery {
+  /// Reads the mark. If it belongs to a reset that has kept the old log, this completes that reset or returns to the mark before it.
+  mutating func readMark(_ disk: inout some Disk & ~Copyable) throws(DiskError) {
+    guard let bytes = try readFile(.mark, &disk) else { return }
+    let slots = bytes.withUnsafeBytes { DurableMark.slots(of: $0) }
+    mark = slots.last
+    guard var begun = mark else { return replacedFiles.append(.mark) }
+    // If the other slot is not the previous mark, it may have been the next one, and the new log may have entries.
+    guard begun.isResetting, begun.first > .zero, slots[0].sequence &+ 1 == begun.sequence, files[.doubt] == nil else { return }
+    let offset = max(begun.durable, begun.fillTarget)
+    guard let state = try readFile(.snapshot(offset), &disk), SnapshotFile.decode(state, offset: offset) != nil else { return mark = slots[0] }
 
+    try disk.perform(.sync(.mark))
+    for name in allLogFiles where name != .snapshot(offset) {
+      try disk.perform(.delete(name))
+      files[name] = nil
+    }
+    try disk.perform(.create(.segment(begun.first), reserve: JournalLog.reserveUnit))
+    files[.segment(begun.first)] = JournalLog.reserveUnit
+    (begun.sequence, begun.isResetting) = (begun.sequence + 1, false)
+    for operation in begun.slotWrite { try disk.perform(operation) }
+    mark = begun
+  }
+}
+
+extension DurableMark {
   fileprivate var fileReplacement: [DiskOperation] { [.replace(.mark, header: encodedFile(), body: Bytes())] }
 }

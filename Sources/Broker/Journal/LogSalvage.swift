@@ -39,7 +39,7 @@ public struct LogSalvage {
         segmentFiles[first] = (version, file)
       case .snapshot(let offset): snapshots.append(offset)
       case .mark:
-        let mark = try Self.readFile(file, &disk).withUnsafeBytes { DurableMark(file: $0) }
+        let mark = try Self.readFile(file, &disk).withUnsafeBytes { DurableMark.slots(of: $0).last }
         if let mark, !mark.isResetting { provenDurable = max(provenDurable, mark.durable) }
       case .hardState:
         let found = try Self.readFile(file, &disk).withUnsafeBytes { HardStateFile.decode($0) }

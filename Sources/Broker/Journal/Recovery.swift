@@ -40,6 +40,7 @@ struct Recovery {
 
   mutating func readDirectory(_ disk: inout some Disk & ~Copyable) throws(DiskError) {
     for file in try disk.list() { files[file.name] = file.size }
+    try readMark(&disk)
     for (name, size) in files {
       if case .segment(let first, let version) = name {
         if version > 0 { segmentVersions[first] = max(version, segmentVersions[first] ?? 0) }
@@ -49,10 +50,6 @@ struct Recovery {
     }
     segmentOffsets = Set(segmentOffsets).sorted()
     snapshots.sort { $0.offset < $1.offset }
-    if let bytes = try readFile(.mark, &disk) {
-      mark = bytes.withUnsafeBytes { DurableMark(file: $0) }
-      if mark == nil { replacedFiles.append(.mark) }
-    }
     if let bytes = try readFile(.hardState, &disk), let found = bytes.withUnsafeBytes({ HardStateFile.decode($0) }) {
       hardState = .found(found.state)
       committed = found.committed

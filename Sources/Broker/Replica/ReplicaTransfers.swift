@@ -42,7 +42,8 @@ final class ReplicaTransfers {
 
   /// Begins the transfers that consensus has requested in `step`.
   func begin(
-    _ step: borrowing RaftOutput, of group: inout RaftGroup, _ settings: ReplicaSettings, at now: Instant, _ consensus: inout RaftOutput,
+    _ step: borrowing RaftOutput, of group: inout RaftGroup, _ settings: ReplicaSettings, freeBytes: Int, at now: Instant,
+    _ consensus: inout RaftOutput,
     into output: inout ReplicaOutput
   ) {
     for fetch in step.fetches {
@@ -60,7 +61,7 @@ final class ReplicaTransfers {
       }
     }
     for piece in step.snapshotWrites {
-      if !receive(piece, hardState: group.hardState, settings, into: &output.disk) { group.snapshotInstallFailed(piece.mark) }
+      if !receive(piece, hardState: group.hardState, settings, freeBytes: freeBytes, into: &output.disk) { group.snapshotInstallFailed(piece.mark) }
     }
   }
 
@@ -85,7 +86,9 @@ final class ReplicaTransfers {
   func cancelReads() { reads.removeAll() }
 
   /// Adds a piece of the leader's snapshot. The last one replaces the log. Returns false if the snapshot cannot be used.
-  private func receive(_ piece: SnapshotWrite, hardState: HardState, _ settings: ReplicaSettings, into output: inout JournalOutput) -> Bool {
+  private func receive(_ piece: SnapshotWrite, hardState: HardState, _ settings: ReplicaSettings, freeBytes: Int, into output: inout JournalOutput)
+    -> Bool
+  {
     let mark = piece.mark
     if piece.position == 0 {
       incoming = mark
@@ -100,7 +103,8 @@ final class ReplicaTransfers {
       return false
     }
     (installing, isInstalling) = ((mark, known.state), true)
-    store.log.reset(after: mark.base.offset, snapshot: Snapshot(offset: mark.state, body: body), hardState: hardState, into: &output)
+    store.log.reset(
+      after: mark.base.offset, snapshot: Snapshot(offset: mark.state, body: body), hardState: hardState, freeBytes: freeBytes, into: &output)
     return true
   }
 

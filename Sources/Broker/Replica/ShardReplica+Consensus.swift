@@ -121,7 +121,7 @@ extension ShardReplica {
       commit(upTo: committed, into: &output)
     }
     if !step.fetches.isEmpty || !step.snapshotReads.isEmpty || !step.snapshotWrites.isEmpty {
-      transfers.begin(step, of: &group, settings, at: clock, &consensus, into: &output)
+      transfers.begin(step, of: &group, settings, freeBytes: space.disk.freeBytes, at: clock, &consensus, into: &output)
     }
   }
 

@@ -49,7 +49,7 @@ final class BrokerChecker: BrokerObserver, @unchecked Sendable {
   func produced(_ output: borrowing ReplicaOutput, by shard: ShardID, committed offset: Offset) {
     guard process.isAlive else { return }
     if clockConfirmedAt == nil, process.node?.isClockSettled == true { clockConfirmedAt = SimulatedMachine.correctTime(cluster.now) }
-    if output.disk.batches.contains(where: \.resetsLog) { machine.disk.resetShards.insert(shard) }
+    if output.disk.batches.contains(where: \.deletesLogFirst) { machine.disk.resetShards.insert(shard) }
     do throws(CheckError) {
       for bytes in output.commits { try cluster.ledger.checkCommit(bytes, shard: shard.index, by: machine.name, knows: clockConfirmedAt) }
       for fact in output.facts { try check(fact, of: shard) }
@@ -132,9 +132,9 @@ final class BrokerChecker: BrokerObserver, @unchecked Sendable {
 }
 
 extension DiskBatch {
-  /// Whether the batch resets the log. Only a reset writes the term and vote together with other files.
-  fileprivate var resetsLog: Bool {
-    operations.count > 1 && operations.contains { if case .replace(.hardState, _, _) = $0 { true } else { false } }
+  /// Whether the batch resets the log without keeping the old one. Only such a reset writes the term and vote after a deletion.
+  fileprivate var deletesLogFirst: Bool {
+    operations.drop { if case .delete = $0 { false } else { true } }.contains { $0.file == .hardState }
   }
 }
 

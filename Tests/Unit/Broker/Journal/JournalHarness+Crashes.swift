@@ -31,11 +31,11 @@ extension JournalHarness {
   }
 
   /// Resets the log.
-  mutating func restart(after base: UInt64, snapshot: Snapshot?, hardState: HardState = HardState()) {
+  mutating func restart(after base: UInt64, snapshot: Snapshot?, hardState: HardState = HardState(), freeBytes: Int = 0) {
     let durable = log.durable.value
     var damage: JournalDamage?
     if case .damaged(let found) = log.admission { damage = found }
-    log.reset(after: Offset(base), snapshot: snapshot, hardState: hardState, into: &output)
+    log.reset(after: Offset(base), snapshot: snapshot, hardState: hardState, freeBytes: freeBytes, into: &output)
     let ticket = output.batches.last!.ticket
     // The states that an earlier truncation allows remain possible until the reset is completed.
     alternatives.append(

@@ -122,7 +122,7 @@ struct RandomOperations: ~Copyable {
     writing = 0
     lastDurable = base
     wasRefused = false
-    bench.restart(after: base, snapshot: snapshot, hardState: state)
+    bench.restart(after: base, snapshot: snapshot, hardState: state, freeBytes: generator.below(2) << 20)
   }
 
   var isRestarting: Bool { bench.alternatives.contains { $0.damage == .unfinishedReset } && !wasRefused }

@@ -50,7 +50,8 @@ import Testing
 
   /// Resets the log, fills it, and simulates a crash after every operation. Returns what is wrong.
   func check(
-    _ bench: inout JournalHarness, inRounds: Bool, seeds: ClosedRange<UInt64> = 1...3, sabotage: ((inout DiskBatch) -> Void)? = nil
+    _ bench: inout JournalHarness, inRounds: Bool, freeBytes: Int = 0, seeds: ClosedRange<UInt64> = 1...3,
+    sabotage: ((inout DiskBatch) -> Void)? = nil
   ) throws -> [String] {
     bench.disk.defersSyncs = inRounds
     bench.sabotage = sabotage
@@ -64,7 +65,7 @@ import Testing
         problems.append("step \(step) seed \(seed): \(problem)")
       }
     }
-    bench.restart(after: 60, snapshot: Self.snapshot, hardState: Self.voted)
+    bench.restart(after: 60, snapshot: Self.snapshot, hardState: Self.voted, freeBytes: freeBytes)
     look(bench)
     while !bench.waiting.isEmpty, problems.isEmpty { bench.runRound(of: inRounds ? .max : 1, afterEach: look) }
     guard problems.isEmpty else { return problems }
@@ -94,14 +95,47 @@ import Testing
     return problems
   }
 
-  @Test("In every situation, a reset creates a complete new log, or reports that it did not", arguments: TruncationCase.allCases)
-  func healthy(scene: TruncationCase) throws {
+  @Test("In every situation, a reset creates a complete new log, or reports that it did not", arguments: TruncationCase.allCases, [0, 1 << 20])
+  func healthy(scene: TruncationCase, freeBytes: Int) throws {
     for inRounds in [false, true] {
       var bench = try JournalHarness()
       _ = try scene.prepare(&bench)
       bench.disk.capacity = .max
-      let problems = try check(&bench, inRounds: inRounds)
+      let problems = try check(&bench, inRounds: inRounds, freeBytes: freeBytes)
       #expect(problems.isEmpty, "\(problems.prefix(5))")
+    }
+  }
+
+  @Test("With space for the snapshot, a process that is killed during a reset finds the old log or the new one")
+  func interrupted() throws {
+    var bench = try JournalHarness()
+    bench.append(count: 30, size: 300)
+    bench.runUntilIdle()
+    bench.restart(after: 60, snapshot: Self.snapshot, hardState: Self.voted, freeBytes: 1 << 20)
+    var disks: [SimulatedDisk] = []
+    while !bench.waiting.isEmpty { bench.runRound(of: 1) { disks.append($0.disk) } }
+    var ends: [UInt64] = []
+    for disk in disks {
+      let found = try JournalHarness(disk: disk)
+      #expect(found.verdict == .clean && found.hardState == .found(Self.voted))
+      #expect(found.foundSnapshot == (found.log.durable == Offset(60) ? Self.snapshot : nil))
+      ends.append(found.log.durable.value)
+    }
+    #expect(Set(ends) == [30, 60] && ends == ends.sorted())
+  }
+
+  @Test("Damage to the mark that has completed a reset does not make the next start delete the new entries")
+  func lastMarkDamaged() throws {
+    var bench = try JournalHarness()
+    bench.restart(after: 60, snapshot: Self.snapshot, freeBytes: 1 << 20)
+    bench.run()
+    bench.append(count: 3)
+    bench.run()
+    for slot in [0, 4096] {
+      var disk = bench.disk
+      disk.flip(.mark, bit: (slot + 20) * 8)
+      let found = try JournalHarness(disk: disk)
+      #expect(found.verdict == .corrupt(.unfinishedReset) || found.log.durable == Offset(63))
     }
   }
 
