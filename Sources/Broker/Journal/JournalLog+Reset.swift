@@ -6,7 +6,7 @@ public import Core
 /// snapshots; write the term and vote, the snapshot and the first segment; write a mark with the new start of the log. After
 /// a crash before the last step, `open` reports `unfinishedReset`, and the log must be reset again.
 ///
-/// That would cost an intact replica its vote. So if there is space for the snapshot beside the old log, it is written before anything is
+/// That would cost an intact replica its vote. So if the old log ends before `base` and there is space, the snapshot is written before anything is
 /// deleted, and the first mark describes the new log. `open` completes the reset if it finds the snapshot, and otherwise uses the old log.
 extension JournalLog {
   /// Permanently deletes the whole log and starts a new one after `base`, with this term and vote and an optional snapshot.
@@ -22,7 +22,8 @@ extension JournalLog {
   ) {
     precondition(failure == nil && !isResetting, "the journal has failed or is already being reset")
     precondition(snapshot.map { $0.offset >= base } ?? true, "the snapshot is below the start of the log")
-    let keepsOldLog = damage == nil && settings.claimsDurability && snapshot.map { $0.body.count < freeBytes / 2 } == true
+    // If the old log reached the snapshot, a damaged mark would make the two look like one intact log.
+    let keepsOldLog = damage == nil && next <= base && settings.claimsDurability && snapshot.map { $0.body.count < freeBytes / 2 } == true
     let removed = allFiles
     let stored = snapshot.map { StoredSnapshot($0) }
     discardLog(into: &output)
@@ -133,15 +134,19 @@ extension Recovery {
     // If the other slot is not the previous mark, it may have been the next one, and the new log may have entries.
     guard begun.isResetting, begun.first > .zero, slots[0].sequence &+ 1 == begun.sequence, files[.doubt] == nil else { return }
     let offset = max(begun.durable, begun.fillTarget)
-    guard let state = try readFile(.snapshot(offset), &disk), SnapshotFile.decode(state, offset: offset) != nil else { return mark = slots[0] }
+    guard let state = try readFile(.snapshot(offset), &disk) else { return mark = slots[0] }
+    guard SnapshotFile.decode(state, offset: offset) != nil else { return }
 
     try disk.perform(.sync(.mark))
-    for name in allLogFiles where name != .snapshot(offset) {
-      try disk.perform(.delete(name))
-      files[name] = nil
+    let hasNewLog = files.keys.contains { if case .segment(let first, _) = $0 { first >= begun.first } else { false } }
+    if !hasNewLog {
+      for name in allLogFiles where name != .snapshot(offset) {
+        try disk.perform(.delete(name))
+        files[name] = nil
+      }
+      guard try performIfSpace(.create(.segment(begun.first), reserve: JournalLog.reserveUnit), &disk) else { return }
+      files[.segment(begun.first)] = JournalLog.reserveUnit
     }
-    try disk.perform(.create(.segment(begun.first), reserve: JournalLog.reserveUnit))
-    files[.segment(begun.first)] = JournalLog.reserveUnit
     (begun.sequence, begun.isResetting) = (begun.sequence + 1, false)
     for operation in begun.slotWrite { try disk.perform(operation) }
     mark = begun

@@ -108,7 +108,7 @@ extension Recovery {
 
   /// Performs the operation. Returns false if the disk is full.
   @discardableResult
-  private func performIfSpace(
+  func performIfSpace(
     _ operation: DiskOperation, _ disk: inout some Disk & ~Copyable
   ) throws(DiskError) -> Bool {
     do throws(DiskError) {

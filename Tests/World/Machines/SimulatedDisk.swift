@@ -17,7 +17,7 @@ final class SimulatedDisk: @unchecked Sendable {
   var failsSync = false
   private(set) var hasFailedSync = false
   private(set) var isOff = false
-  /// The shards whose log was deleted for a repair, or for lack of space. If that is interrupted, the files contain neither the old log nor the new one.
+  /// The shards whose log was deleted before the new one was written. If that is interrupted, the files contain neither the old log nor the new one.
   var resetShards: Set<ShardID> = []
   var isDamaged = false
   var promises = DiskPromises()

@@ -124,6 +124,40 @@ import Testing
     #expect(Set(ends) == [30, 60] && ends == ends.sorted())
   }
 
+  @Test("A second fault after an interrupted reset neither mixes the two logs nor prevents the start", arguments: [30, 100])
+  func secondFault(oldEntries: Int) throws {
+    var bench = try JournalHarness()
+    bench.append(count: oldEntries, size: 40)
+    bench.runUntilIdle()
+    bench.restart(after: 60, snapshot: Self.snapshot, freeBytes: 1 << 20)
+    var disks: [SimulatedDisk] = []
+    while !bench.waiting.isEmpty { bench.runRound(of: 1) { disks.append($0.disk) } }
+    for disk in disks where disk.files[.snapshot(Offset(75))] != nil {
+      var (withoutMark, rotten, full) = (disk, disk, disk)
+      withoutMark.files[.mark] = nil
+      rotten.flip(.snapshot(Offset(75)), bit: 8 * 33)
+      full.capacity = 0
+      for faulty in [withoutMark, rotten, full] {
+        let found = try JournalHarness(disk: faulty)
+        if case .corrupt = found.verdict { continue }
+        #expect(found.log.first == Offset(61))
+      }
+    }
+  }
+
+  @Test("If the disk loses the mark that has completed a reset, the new entries remain")
+  func lastMarkLost() throws {
+    var bench = try JournalHarness()
+    bench.restart(after: 60, snapshot: Self.snapshot, freeBytes: 1 << 20)
+    var before = bench.disk
+    while !bench.waiting.isEmpty { bench.runRound(of: 1) { if $0.disk.files[.segment(Offset(61))] == nil { before = $0.disk } } }
+    bench.append(count: 3)
+    bench.run()
+    bench.disk.files[.mark] = before.files[.mark]
+    try bench.reopen()
+    #expect(bench.verdict == .clean && bench.log.durable == Offset(63))
+  }
+
   @Test("Damage to the mark that has completed a reset does not make the next start delete the new entries")
   func lastMarkDamaged() throws {
     var bench = try JournalHarness()
