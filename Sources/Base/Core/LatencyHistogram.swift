@@ -1,16 +1,22 @@
-/// Counts latencies in 15 fixed buckets. It is small enough to be sent to other nodes every second.
+/// Counts latencies in fixed buckets. All values have the unit of the bounds.
 public struct LatencyHistogram: Sendable {
-  /// The upper bounds of the buckets in milliseconds. The last bucket has no upper bound.
-  public static let bounds: [Int64] = [1, 2, 5, 10, 25, 50, 100, 250, 500, 1000, 2500, 5000, 10_000, 30_000]
+  /// The bounds that nodes use. They are few, because the counts are sent to other nodes every second.
+  public static let millisecondBounds: [Int64] = [1, 2, 5, 10, 25, 50, 100, 250, 500, 1000, 2500, 5000, 10_000, 30_000]
 
-  public private(set) var counts = [UInt64](repeating: 0, count: LatencyHistogram.bounds.count + 1)
-  public private(set) var sumMilliseconds: Int64 = 0
+  /// A bucket counts the values below its bound. The last bucket has no bound.
+  public let bounds: [Int64]
+  public private(set) var counts: [UInt64]
+  public private(set) var sum: Int64 = 0
   public private(set) var total: UInt64 = 0
 
-  public init() {}
+  public init(bounds: [Int64] = millisecondBounds) {
+    self.bounds = bounds
+    counts = [UInt64](repeating: 0, count: bounds.count + 1)
+  }
 
   /// Creates a histogram from the bucket counts of another node. Counts beyond the known buckets are ignored.
   public init(counts: [UInt32]) {
+    self.init()
     for (bucket, count) in counts.prefix(self.counts.count).enumerated() {
       self.counts[bucket] = UInt64(count)
       total += UInt64(count)
@@ -19,26 +25,26 @@ public struct LatencyHistogram: Sendable {
 
   /// Returns what was recorded after `earlier`, an older state of the same histogram.
   public func subtracting(_ earlier: LatencyHistogram) -> LatencyHistogram {
-    var difference = LatencyHistogram()
+    var difference = self
     for index in counts.indices { difference.counts[index] = counts[index] - min(earlier.counts[index], counts[index]) }
     difference.total = difference.counts.reduce(0, +)
-    difference.sumMilliseconds = sumMilliseconds - min(earlier.sumMilliseconds, sumMilliseconds)
+    difference.sum = sum - min(earlier.sum, sum)
     return difference
   }
 
-  public mutating func record(milliseconds: Int64, times: Int = 1) {
-    let value = max(0, milliseconds)
-    var bucket = 0
-    while bucket < Self.bounds.count, value >= Self.bounds[bucket] { bucket += 1 }
+  public mutating func record(_ latency: Int64, times: Int = 1) {
+    let value = max(0, latency)
+    let bucket = bounds.lowerBound { $0 <= value }
     counts[bucket] += UInt64(times)
     total += UInt64(times)
-    sumMilliseconds += value * Int64(times)
+    sum += value * Int64(times)
   }
 
+  /// Adds the counts of a histogram with the same bounds.
   public mutating func merge(_ other: LatencyHistogram) {
     for index in counts.indices { counts[index] += other.counts[index] }
     total += other.total
-    sumMilliseconds += other.sumMilliseconds
+    sum += other.sum
   }
 
   /// Returns the upper bound of the bucket that contains the percentile, or nil if nothing was recorded.
@@ -48,7 +54,7 @@ public struct LatencyHistogram: Sendable {
     var seen: UInt64 = 0
     for index in counts.indices {
       seen += counts[index]
-      if seen >= target { return index < Self.bounds.count ? Self.bounds[index] : Self.bounds[Self.bounds.count - 1] }
+      if seen >= target { return bounds[min(index, bounds.count - 1)] }
     }
     return nil
   }

@@ -93,7 +93,7 @@ struct MetricsPage {
       for report in reports { merged.merge(report.edge.transports[index].latency) }
       writer.write(
         .histogram("tidings_delivery_latency_seconds", "Time from when the shard's leader accepted a message until it was written to a socket."),
-        millisecondBounds: LatencyHistogram.bounds, counts: merged.counts, sum: Double(merged.sumMilliseconds) / 1000,
+        millisecondBounds: merged.bounds, counts: merged.counts, sum: Double(merged.sum) / 1000,
         ["transport": transport.name])
     }
   }

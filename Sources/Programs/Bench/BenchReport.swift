@@ -12,19 +12,16 @@ public struct BenchReport: Sendable {
     public let p999: Double
     public let maximum: Double
 
-    init(_ histogram: Histogram) {
-      count = histogram.count
-      mean = histogram.mean / 1e3
-      p50 = histogram.percentile(0.5) / 1e3
-      p90 = histogram.percentile(0.9) / 1e3
-      p99 = histogram.percentile(0.99) / 1e3
-      p999 = histogram.percentile(0.999) / 1e3
-      maximum = Double(histogram.maximum) / 1e3
+    init(_ histogram: LatencyHistogram) {
+      func percentile(_ share: Double) -> Double { Double(histogram.percentile(share) ?? 0) }
+      count = histogram.total
+      mean = Double(histogram.sum) / Double(max(1, count))
+      (p50, p90, p99, p999, maximum) = (percentile(0.5), percentile(0.9), percentile(0.99), percentile(0.999), percentile(1))
     }
   }
 
   /// The results of a reconnect storm. A time is nil if the storm had not ended when the benchmark did.
-  public struct RandomRouterTest: Sendable {
+  public struct Storm: Sendable {
     public var closeSeconds = 0.0
     public var allOpenSeconds: Double?
     public var allCaughtUpSeconds: Double?
@@ -35,7 +32,7 @@ public struct BenchReport: Sendable {
   public var server = ""
   public var connected = 0
   public var connectSeconds = 0.0
-  public var opening = LatencySummary(Histogram())
+  public var opening = LatencySummary(.microseconds)
 
   public var published = 0
   public var acknowledged = 0
@@ -49,8 +46,8 @@ public struct BenchReport: Sendable {
   public var disconnects = 0
   public var connectFailures = 0
   public var badAnswers = 0
-  public var delivery = LatencySummary(Histogram())
-  public var acknowledgement = LatencySummary(Histogram())
+  public var delivery = LatencySummary(.microseconds)
+  public var acknowledgement = LatencySummary(.microseconds)
   /// The time from the start of the measurement to the last delivery or, without deliveries, to its end.
   public var seconds = 0.0
 
@@ -66,7 +63,7 @@ public struct BenchReport: Sendable {
   public var residentBytesBefore = 0
   public var residentBytesOpen = 0
   public var residentBytesEnd = 0
-  public var storm: RandomRouterTest?
+  public var storm: Storm?
   public var complaints: [String] = []
 
   init(_ plan: BenchPlan) { self.plan = plan }

@@ -114,7 +114,7 @@ public enum BenchRun {
     }
   }
 
-  private static func runStorm(_ generator: LoadGenerator, _ progress: (String) -> Void) -> BenchReport.RandomRouterTest {
+  private static func runStorm(_ generator: LoadGenerator, _ progress: (String) -> Void) -> BenchReport.Storm {
     generator.nextSend = LoadGenerator.now()
     generator.isPublishing = true
     generator.runLoop(for: generator.plan.stormAfter)
@@ -128,7 +128,7 @@ public enum BenchRun {
     generator.isPublishing = false
     waitForDeliveries(generator)
     func seconds(_ time: UInt64) -> Double { Double(time - generator.stormStart) / 1e9 }
-    return BenchReport.RandomRouterTest(
+    return BenchReport.Storm(
       closeSeconds: seconds(closed), allOpenSeconds: generator.allOpenAt > 0 ? seconds(generator.allOpenAt) : nil,
       allCaughtUpSeconds: isOver ? seconds(ended) : nil, catchUp: BenchReport.LatencySummary(generator.counters.catchUp))
   }

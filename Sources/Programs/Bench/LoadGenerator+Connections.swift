@@ -90,7 +90,7 @@ extension LoadGenerator {
     openingCount -= 1
     subscribedCount += 1
     let now = LoadGenerator.now()
-    counters.opening.record(now - subscriber.openedAt)
+    counters.opening.record(nanoseconds: now - subscriber.openedAt)
     if subscribedCount == subscribers.count { allOpenAt = now }
     if subscriber.hasSubscribedBefore, !subscriber.isCaughtUp {
       subscriber.catchUpTarget = publishedByTopic[subscriber.topic]
@@ -102,7 +102,7 @@ extension LoadGenerator {
   func markCaughtUp(_ subscriber: LoadSubscriber, at now: UInt64) {
     subscriber.isCaughtUp = true
     caughtUpCount += 1
-    counters.catchUp.record(now - stormStart)
+    counters.catchUp.record(nanoseconds: now - stormStart)
   }
 
   func handleDisconnect(_ subscriber: LoadSubscriber, _ reason: String?) {

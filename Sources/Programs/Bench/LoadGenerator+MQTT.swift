@@ -74,7 +74,7 @@ extension LoadGenerator {
         else { return handleInvalidPacket(publisher, "a message was acknowledged out of order") }
         publisher.nextAcknowledgedIdentifier = LoadGenerator.identifier(after: publisher.nextAcknowledgedIdentifier)
         counters.acknowledged += 1
-        if isMeasuring { counters.acknowledgement.record(now - sentAt) }
+        if isMeasuring { counters.acknowledgement.record(nanoseconds: now - sentAt) }
       case .publish, .subscribeAcknowledgement, .other: break
       }
       at += packet.length

@@ -81,7 +81,7 @@ extension LoadGenerator {
         } else {
           counters.acknowledged += 1
         }
-        if let sentAt = publisher.recordResponse(), isMeasuring { counters.acknowledgement.record(now - sentAt) }
+        if let sentAt = publisher.recordResponse(), isMeasuring { counters.acknowledgement.record(nanoseconds: now - sentAt) }
         at += length
         if head.closesConnection {
           handleDisconnect(publisher, "the server closed the connection after a response")
@@ -111,7 +111,7 @@ extension LoadGenerator {
     }
     counters.delivered += 1
     counters.lastDelivery = now
-    if isMeasuring { counters.delivery.record(now > marker.nanoseconds ? now - marker.nanoseconds : 0) }
+    if isMeasuring { counters.delivery.record(nanoseconds: now > marker.nanoseconds ? now - marker.nanoseconds : 0) }
     if !subscriber.isCaughtUp, subscriber.state == .subscribed, subscriber.windows[0].last >= subscriber.catchUpTarget {
       markCaughtUp(subscriber, at: now)
     }

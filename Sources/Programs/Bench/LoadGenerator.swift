@@ -58,7 +58,7 @@ final class LoadGenerator {
 
   var randomGenerator: SeededGenerator
 
-  // RandomRouterTest.
+  // Storm.
   var stormStart: UInt64 = 0
   var caughtUpCount = 0
   var allOpenAt: UInt64 = 0

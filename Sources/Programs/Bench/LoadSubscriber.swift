@@ -93,9 +93,8 @@ struct BenchCounters {
   var disconnects = 0
   var abandonedSubscribers = 0
   var lastDelivery: UInt64 = 0
-  /// Histograms are in nanoseconds.
-  var delivery = Histogram(precision: 6)
-  var acknowledgement = Histogram(precision: 6)
-  var opening = Histogram(precision: 6)
-  var catchUp = Histogram(precision: 6)
+  var delivery = LatencyHistogram.microseconds
+  var acknowledgement = LatencyHistogram.microseconds
+  var opening = LatencyHistogram.microseconds
+  var catchUp = LatencyHistogram.microseconds
 }

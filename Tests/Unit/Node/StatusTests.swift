@@ -8,7 +8,7 @@ import Testing
 @Suite("Cluster status") struct StatusTests {
   private func histogram(_ milliseconds: [Int64]) -> LatencyHistogram {
     var histogram = LatencyHistogram()
-    for value in milliseconds { histogram.record(milliseconds: value) }
+    for value in milliseconds { histogram.record(value) }
     return histogram
   }
 
@@ -22,13 +22,13 @@ import Testing
     for _ in 0..<24 {
       now = now + .seconds(1)
       window.sample([all], at: now)
-      all.record(milliseconds: 3)
+      all.record(3)
       #expect(median() == 1000)
     }
     for second in 25..<60 {
       now = now + .seconds(1)
       window.sample([all], at: now)
-      all.record(milliseconds: 3)
+      all.record(3)
       let recent = window.recent(of: [all])[0]
       #expect(second < 31 || recent.percentile(0.99) == 5, "in second \(second)")
       #expect(second < 31 || (25...31).contains(recent.total))
@@ -102,7 +102,7 @@ import Testing
   func oldStamp() {
     var histogram = LatencyHistogram()
     histogram.record(from: WallTime(milliseconds: -(1 << 60)), to: WallTime(milliseconds: 0), times: 100)
-    #expect(histogram.sumMilliseconds == 100 * 24 * 3600 * 1000)
+    #expect(histogram.sum == 100 * 24 * 3600 * 1000)
   }
 
   @Test("Buckets that only another version knows do not change the known ones")

@@ -5,6 +5,6 @@ extension LatencyHistogram {
 
   /// Counts deliveries of a message. Another node can have stamped it, so it counts as at most a day old, or the sum could overflow.
   mutating func record(from stamp: WallTime, to now: WallTime, times: Int) {
-    record(milliseconds: min(now.milliseconds - stamp.milliseconds, Self.longestMilliseconds), times: times)
+    record(min(now.milliseconds - stamp.milliseconds, Self.longestMilliseconds), times: times)
   }
 }
