@@ -41,14 +41,9 @@ extension JournalLog {
   /// Returns the segment that contains `offset`, and its last index point at or before it.
   private func locate(_ offset: Offset) -> (segment: Int, point: Int)? {
     guard offset >= first, offset <= durable else { return nil }
-    var low = 0
-    var high = segments.count
-    while low < high {
-      let middle = (low + high) / 2
-      if segments[middle].first <= offset { low = middle + 1 } else { high = middle }
-    }
-    guard low > 0, let point = segments[low - 1].lastPoint(where: { $0.offset <= offset }) else { return nil }
-    return (low - 1, point)
+    let index = segments.lowerBound { $0.first <= offset } - 1
+    guard index >= 0, let point = segments[index].lastPoint(where: { $0.offset <= offset }) else { return nil }
+    return (index, point)
   }
 
   private func plan(

@@ -76,13 +76,8 @@ struct Segment: Sendable {
 
   /// Returns the index of the last point for which `isBefore` is true. Those points must come first. O(log points).
   func lastPoint(where isBefore: (IndexPoint) -> Bool) -> Int? {
-    var low = 0
-    var high = points.count
-    while low < high {
-      let middle = (low + high) / 2
-      if isBefore(points[middle]) { low = middle + 1 } else { high = middle }
-    }
-    return low == 0 ? nil : low - 1
+    let count = points.lowerBound(isBefore)
+    return count == 0 ? nil : count - 1
   }
 
   /// Returns the position of the next indexed entry after point `number`, but not more than the durable end.

@@ -69,15 +69,7 @@ struct EntryCache {
     return (joined.freeze(), last)
   }
 
-  private func chunkIndex(of offset: Offset) -> Int {
-    var low = 0
-    var high = chunks.count
-    while low < high {
-      let middle = (low + high) / 2
-      if chunks[middle].first <= offset { low = middle + 1 } else { high = middle }
-    }
-    return low - 1
-  }
+  private func chunkIndex(of offset: Offset) -> Int { chunks.lowerBound { $0.first <= offset } - 1 }
 }
 
 extension EntryCache.Chunk {

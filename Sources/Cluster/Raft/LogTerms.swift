@@ -86,13 +86,5 @@ struct LogTerms {
   mutating func reset(to base: LogPosition) { self = LogTerms(base: base) }
 
   /// Returns the index of the first range that begins after `offset`.
-  private func firstStart(after offset: Offset) -> Int {
-    var low = 0
-    var high = starts.count
-    while low < high {
-      let middle = (low + high) / 2
-      if starts[middle].first <= offset { low = middle + 1 } else { high = middle }
-    }
-    return low
-  }
+  private func firstStart(after offset: Offset) -> Int { starts.lowerBound { $0.first <= offset } }
 }

@@ -228,15 +228,7 @@ struct Ledger {
   }
 
   /// The index of the first record after `offset`.
-  static func index(after offset: Offset, in records: [LedgerRecord]) -> Int {
-    var low = 0
-    var high = records.count
-    while low < high {
-      let middle = (low + high) / 2
-      if records[middle].offset <= offset { low = middle + 1 } else { high = middle }
-    }
-    return low
-  }
+  static func index(after offset: Offset, in records: [LedgerRecord]) -> Int { records.lowerBound { $0.offset <= offset } }
 
   /// Accounts for the age of a restored backup. If the time of a shard is ahead, because most clocks were wrong, the shard cannot know how long
   /// the backup was stored. Its messages then live longer by that time.
