@@ -1,4 +1,5 @@
 import Core
+import MQTT
 import Replica
 import Testing
 
@@ -37,7 +38,7 @@ struct ClientScenarios {
       cluster.restart(try cluster.requireLeader(of: cluster.plan.shard(ofTopic: 1)))
       let (counted, expected) = (try cluster.subscriberCount(of: 1), cluster.redisSubscriptionCount(of: 1))
       #expect(counted == expected && expected > 0)
-      for edge in cluster.machines where !cluster.brokers.contains(where: { $0 === edge }) { cluster.restart(edge) }
+      for edge in cluster.edges { cluster.restart(edge) }
       try cluster.wait(.milliseconds(1500))
       #expect(try cluster.subscriberCount(of: 1) == 0)
     }
@@ -50,7 +51,7 @@ struct ClientScenarios {
       let visitor = SimulatedVisitor("guest", at: cluster.machines[0], cluster)
       try cluster.wait(.seconds(3))
       #expect(try !cluster.ask(asked, "GET", "/v1/clients").text.contains("missing"))
-      silent.process?.pausedUntil = cluster.now + .seconds(4)
+      cluster.pause(silent, for: .seconds(4))
       let page = try cluster.ask(asked, "GET", "/v1/clients?search=guest").text
       #expect(visitor.isConnected && page.contains(#""clientId":"guest""#) && page.hasSuffix(#""missing":["edge-2"]}"#), "\(page)")
     }
@@ -60,9 +61,15 @@ struct ClientScenarios {
   func webhook() {
     let report = scenario(with: { $0.hasWebhook = true }) { cluster in
       try cluster.wait(.seconds(8))
-      cluster.restart(try cluster.requireLeader())
+      let first = try cluster.requireLeader()
+      cluster.kill(first)
+      let second = try cluster.requireLeader()
+      try cluster.retry(until: "\(second.name) posts") {
+        try cluster.require(200, "GET", "/v1/webhooks/all").text.contains("\"node\":\"\(second.name)\"")
+      }
+      cluster.start(first)
       try cluster.wait(.seconds(5))
-      try cluster.requireLeader().process?.pausedUntil = cluster.now + .seconds(5)
+      cluster.pause(try cluster.requireLeader(), for: .seconds(5))
       try cluster.wait(.seconds(10))
     }
     // Without stored progress, each of the takeovers would post everything again.
@@ -83,7 +90,12 @@ struct ClientScenarios {
   @Test("Unstored messages continue after a leader has died, and slow subscribers with 'newest' end with the last ones")
   func unstored() {
     let report = scenario(with: { $0.hasTicker = true }) { cluster in
-      cluster.restart(try cluster.requireLeader())
+      let device = try ScriptedMQTTClient("device", at: cluster.edges[1], cluster).subscribe("h/typing")
+      cluster.kill(try cluster.requireLeader(ofTopic: "h/typing"))
+      try cluster.retry(until: "a message arrives again") {
+        cluster.request("POST", "/v1/topics/h/typing", headers: ["Tidings-Stored: false"], body: "again", to: cluster.edges[0])
+        return device.payloads.contains("again")
+      }
       try cluster.wait(.seconds(5))
     }
     #expect(report.unstoredDeliveries > 0)
@@ -204,7 +216,7 @@ struct ClientScenarios {
       for edge in cluster.machines[3...] {
         try cluster.waitForAcknowledgements()
         // An edge that hangs has not reported its deliveries, misses the end of its connections, and hears of a new leader late.
-        if trouble == .edgeHangs || trouble == .leaderDiesWhileEdgeHangs { edge.process?.pausedUntil = cluster.now + .seconds(8) }
+        if trouble == .edgeHangs || trouble == .leaderDiesWhileEdgeHangs { cluster.pause(edge, for: .seconds(8)) }
         if trouble == .edgeDies { cluster.restart(edge) }
         if trouble == .leaderDies || trouble == .leaderDiesWhileEdgeHangs { cluster.restart(try cluster.requireLeader()) }
         for worker in cluster.clients where worker.isWorker { cluster.breakConnection(of: worker) }

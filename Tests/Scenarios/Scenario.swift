@@ -1,9 +1,13 @@
 import Core
+import Glibc
 import Raft
 import Replica
 import Testing
 
 @testable import World
+
+/// It decides the timing of networks, disks and elections. `TIDINGS_SCENARIO_SEED` runs the same scripts with another one.
+private let seed = getenv("TIDINGS_SCENARIO_SEED").map { UInt64(String(cString: $0))! } ?? 1
 
 /// Runs a script on three whole brokers and two edges, in virtual time, while clients publish and subscribe. The simulator checks all guarantees
 /// during the script, and afterwards that the cluster recovers and survives a power cut.
@@ -12,7 +16,7 @@ func scenario(
   with change: (inout SimulationPlan) -> Void = { _ in }, sourceLocation: SourceLocation = #_sourceLocation,
   _ script: (SimulatedCluster) throws -> Void
 ) -> SimulationReport {
-  var plan = SimulationPlan(scenario: 1)
+  var plan = SimulationPlan(scenario: seed)
   (plan.publishers, plan.subscribers, plan.thinkMilliseconds) = (2, 2, 300)
   change(&plan)
   var log: [String] = []
@@ -33,6 +37,28 @@ extension SimulationPlan {
 }
 
 extension SimulatedCluster {
+  var edges: [SimulatedMachine] { machines.filter { !$0.isBroker } }
+  var running: [SimulatedMachine] { machines.filter(\.isUp) }
+
+  /// Like `wait(until:)`, for a condition that makes requests.
+  func retry(until goal: String, within limit: TimeSpan = .seconds(30), _ isReached: () throws -> Bool) throws {
+    let end = now + limit
+    while now <= end {
+      if try isReached(), now <= end { return }
+      try wait(.milliseconds(100))
+    }
+    throw CheckError("it took more than \(limit.milliseconds) ms until \(goal)")
+  }
+
+  /// The sum of a metric over its labels.
+  func metric(_ name: String, of machine: SimulatedMachine) throws -> Int {
+    let lines = try ask(machine, "GET", "/metrics").text.split(separator: "\n").filter { $0.hasPrefix(name + " ") || $0.hasPrefix(name + "{") }
+    try #require(!lines.isEmpty)
+    return try lines.reduce(0) { sum, line in try sum + #require(Int(line.split(separator: " ").last ?? "")) }
+  }
+
+  func pause(_ machine: SimulatedMachine, for span: TimeSpan) { machine.process?.pausedUntil = now + span }
+
   func wait(until machine: SimulatedMachine, logs text: String) throws {
     try wait(until: "\(machine.name) logs '\(text)'") { machine.process?.logLines.contains { $0.contains(text) } == true }
   }
@@ -61,6 +87,8 @@ extension SimulatedCluster {
     let before = ledger.acknowledgedCount
     try wait(until: "more messages are acknowledged", within: limit) { ledger.acknowledgedCount >= before + 5 }
   }
+
+  func requireLeader(ofTopic topic: String) throws -> SimulatedMachine { try requireLeader(of: plan.shardMap.shard(of: Bytes(topic)).index) }
 
   func requireLeader(of shard: Int = 0) throws -> SimulatedMachine {
     try wait(until: "shard \(shard) has a leader") { leader(of: shard) != nil }

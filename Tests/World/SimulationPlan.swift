@@ -29,6 +29,8 @@ public struct SimulationPlan: Sendable {
   /// After this time, the others copy the shards of a broker that is down.
   var replaceAfterSeconds = 600
   var diskBytes = 1 << 30
+  /// Further options of the brokers, for a scenario.
+  var brokerOptions = ""
 
   let topics = 6
   var publishers = 4
@@ -280,6 +282,7 @@ public struct SimulationPlan: Sendable {
       --mqtt-max-session-expiry 1h --mqtt-max-inflight 12 --mqtt-receive-maximum 32 --redis \(machine.address(.redis))
       """
     text += hasAccessRules ? " --access \(Self.rulesPath) --jwt-secret-file \(Self.tokenSecretPath)" : " --auth none"
+    if machine.isBroker { text += " " + brokerOptions }
     // Edges learn these from the brokers.
     if machine.isBroker, !shardMap.prefixes.isEmpty { text += " --shard-by " + shardMap.prefixes.map(\.description).joined(separator: ",") }
     if machine.isBroker, !shardMap.pools.isEmpty {

@@ -189,8 +189,8 @@ class AccessTest(unittest.TestCase):
 
 
 class ClusterTest(unittest.TestCase):
-    def test_order_and_a_broker_that_dies(self):
-        """Messages of one connection keep their order across channels and nodes, and subscribers miss nothing when a broker dies"""
+    def test_order_across_nodes(self):
+        """Messages of one connection keep their order across channels and nodes"""
         cluster = Cluster(broker_options=("--shards", "4"))
         ports = cluster.serve_redis()
         with cluster, RedisConnection(ports[0]) as publisher, RedisConnection(ports[1]) as channels, RedisConnection(ports[1]) as pattern:
@@ -204,12 +204,10 @@ class ClusterTest(unittest.TestCase):
             def received(subscriber, count):
                 return [int(reply[-1]) for reply in subscriber.replies(count)]
 
-            leader = cluster.leader_of_topic("@redis/other")
             publish(40)
             self.assertEqual([publisher.replies(40), received(channels, 40), received(pattern, 40)], [[2] * 40, list(range(40)), list(range(40))])
             publish(6000)
             self.assertEqual(publisher.replies(10), [2] * 10)
-            leader.kill()
             publish(100)
             self.assertEqual(publisher.replies(6090), [2] * 6090)
             for subscriber in (channels, pattern):

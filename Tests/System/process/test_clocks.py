@@ -6,7 +6,7 @@ import unittest
 from harness.clock import Clock
 from harness.cluster import Cluster
 from harness.mqtt import TIMEOUT, wire
-from harness.node import Node, free_port, until
+from harness.node import until
 
 HOUR = 3600
 COUNT = 96
@@ -77,58 +77,6 @@ class JumpTests(unittest.TestCase):
             number for number in range(COUNT) if not self.client(port, f"jump-{number}", clean=False, session_expiry=60).connack.present]
         self.assertEqual(missing, [], "lost sessions")
         self.check_expiry(edge, port, "after")
-
-    def test_a_restart_of_all(self):
-        """When all brokers restart with clocks that are hours apart, nothing is lost, and the status reports that the clocks disagree"""
-        cluster = Cluster(edges=1)
-        self.addCleanup(cluster.stop)
-        [port] = cluster.serve_mqtt()
-        clocks = [Clock(cluster.folder, f"clock-{number}") for number in range(3)]
-        for broker, clock in zip(cluster.brokers, clocks):
-            broker.prefix = clock.prefix
-        cluster.start()
-        edge = cluster.edges[0]
-        first = {number: edge.publish(f"restart/key/{number}", "1", {"Idempotency-Key": "one"})["cursor"] for number in range(COUNT)}
-        for number in range(COUNT):
-            self.connect_and_lose(port, f"restart-{number}", f"restart/will/{number}", 1200)
-        for broker in cluster.brokers:
-            broker.kill()
-        # Two brokers can elect leaders before they know the third clock. So only one clock may be ahead.
-        for clock, ahead in zip(clocks, (2 * HOUR, 0, -HOUR)):
-            clock.set(ahead)
-        for broker in cluster.brokers:
-            broker.start(wait=False)
-        until(lambda: any("no majority" in why for why in edge.status()["cluster"]["why"]), 30, "the status to report that the clocks disagree")
-        until(lambda: not any("leader" in why for why in edge.status()["cluster"]["why"]), 30, "a leader for every shard")
-        watcher = self.client(port)
-        watcher.subscribe(("restart/will/#", 1))
-        for number in range(COUNT):
-            edge.publish(f"restart/other/{number}", "x")
-        again = {number: edge.publish(f"restart/key/{number}", "1", {"Idempotency-Key": "one"})["cursor"] for number in range(COUNT)}
-        self.assertEqual([number for number in first if again[number] != first[number]], [], "lost idempotency keys")
-        watcher.expect_nothing()
-        missing = [
-            number for number in range(COUNT) if not self.client(port, f"restart-{number}", clean=False, session_expiry=60).connack.present]
-        self.assertEqual(missing, [], "lost sessions")
-        for clock in clocks:
-            clock.set(0)
-        cluster.wait_healthy()
-
-    def test_messages_from_the_future(self):
-        """If stored messages have timestamps in the future, new values and wills still expire on time"""
-        port = free_port()
-        node = Node("--mqtt", f"127.0.0.1:{port}")
-        clock = Clock(node.log_path.parent, node.log_path.name + ".clock", ahead=HOUR)
-        self.addCleanup(clock.path.unlink)
-        plain = node.command()
-        node.command = lambda: [*clock.prefix, *plain]
-        with node:
-            for number in range(COUNT):
-                node.publish(f"future/{number}", "x")
-            node.terminate()
-            clock.set(0)
-            node.start()
-            self.check_expiry(node, port, "past")
 
 
 if __name__ == "__main__":

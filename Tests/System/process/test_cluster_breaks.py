@@ -55,23 +55,6 @@ class ShortFailureTests(unittest.TestCase):
             self.assertLessEqual(a.metric("tidings_shard_reads_total"), 16 * 2 * 4)
             self.assertGreater(a.metric("tidings_shared_reads_total"), 1000)
 
-    def test_back_after_a_long_time(self):
-        """When a broker is back after a long time, all nodes connect to it as soon as they learn of it"""
-        with Cluster() as cluster:
-            broker = cluster.brokers[2]
-            others = [node for node in cluster.nodes if node is not broker]
-            # Edges connect to the three brokers, and brokers to each other.
-            has_all_links = lambda node: node.metric("tidings_links") == (3 if node in cluster.edges else 6)
-            until(lambda: all(map(has_all_links, others)), 10, "all links")
-            broker.kill()
-            # By then, the delay between two attempts has grown to seconds.
-            until(lambda: all("node-died" in node.whole_log() for node in others), 30, "all nodes to give the broker up")
-            broker.start()
-            # The log may omit these events, because the start of the cluster had many of them.
-            for node in others:
-                until(lambda: node.metric("tidings_members_alive") == 4, 10, f"{node.name} to learn that the broker is back")
-                until(lambda: has_all_links(node), 0.5, f"{node.name} to connect")
-
     def test_paused(self):
         """When a broker hangs for some seconds and resumes, other brokers take over its shards, and no message is lost or duplicated"""
         with Cluster() as cluster:

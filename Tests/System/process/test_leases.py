@@ -10,7 +10,6 @@ import time
 import unittest
 
 from harness.access import create_token
-from harness.cluster import Cluster
 from harness.documents import PYTHON_CLIENT
 from harness.node import BINARY, Node
 from harness.python_client import PATIENCE, tidings
@@ -121,22 +120,3 @@ class LimitTests(LeaseTestCase):
         entries = int(last.position.split(".")[1]) - int(first.position.split(".")[1])
         # Besides the renewals, there are the ends of both topics and a few entries of the node.
         self.assertLess(entries, (last.time - first.time).total_seconds() + 8)
-
-
-class ClusterTests(LeaseTestCase):
-    def test_killed(self):
-        """If the producer's node and the leader are killed together, readers are told, unless the producer continues on another node"""
-        with Cluster(broker_options=("--shards", "1")) as cluster:
-            lost, other = cluster.edges
-            uploads = [self.enterContext(Upload(lost.port, topic, "chunks", LEASE.items())) for topic in ("gone", "moved")]
-            for upload, topic in zip(uploads, ("gone", "moved")):
-                upload.piece("a")
-                next(self.follow(other, topic))
-            leader = cluster.leader_of(0)
-            lost.kill()
-            leader.kill()
-            with Upload(other.port, "moved", "chunks", LEASE.items()) as upload:
-                self.assertEqual(self.read(other, "gone"), ["a", "failed"])
-                upload.piece("b")
-                self.assertEqual(upload.end().status, 200)
-            self.assertEqual(self.read(other, "moved"), ["a", "b"])

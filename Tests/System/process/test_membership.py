@@ -60,25 +60,6 @@ class GrowthTests(unittest.TestCase):
             until(lambda: len(edge.json("/v1/events?topic=before/%23&since=earliest")["events"]) == 20, 30, "all messages to be readable")
 
 
-class LeaveAfterDeathTests(unittest.TestCase):
-    def test_leave_of_dead_broker(self):
-        """A dead broker can be removed with `leave`. The log names the dead broker, and the status no longer mentions it"""
-        with Cluster(shards=16, edges=1, options=("--drain-window", "1s")) as cluster:
-            new_broker = cluster.add("broker-4", "broker")
-            new_broker.start(wait=False)
-            edge = cluster.edges[0]
-            until(lambda: is_balanced(edge, ["broker-1", "broker-2", "broker-3", "broker-4"]), 60, "an even distribution over all brokers")
-            cluster.brokers[2].kill()
-            until(lambda: "node-died" in edge.whole_log(), 20, "the death to be reported")
-            self.assertRegex(edge.whole_log(), r"node-died: .* node=[0-9a-f]{16} name=broker-3 role=broker")
-            self.assertEqual(tidings("leave", "broker-3", "--url", edge.url).returncode, 0)
-            until(lambda: {node["name"]: node["state"] for node in edge.status()["nodes"]}["broker-3"] == "left", 20, "broker-3 to have left")
-            new_broker.pause()
-            why = until(lambda: edge.status()["cluster"]["why"], 20, "the status to report a problem")
-            new_broker.resume()
-            self.assertNotIn("broker-3", " ".join(why))
-
-
 class AdminCommandTests(unittest.TestCase):
     def test_drain_and_undo(self):
         """A drained node leads no shard, reports that it is not ready, disconnects its clients and keeps its replicas. Draining can be undone"""

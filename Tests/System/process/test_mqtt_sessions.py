@@ -1,7 +1,6 @@
 """MQTT sessions in a cluster: clients resume them on any node, also while nodes fail."""
 
 import random
-import select
 import threading
 import time
 import unittest
@@ -137,23 +136,6 @@ class Sessions(ClusterTestCase):
         self.addCleanup(client.close)
         return client
 
-    def test_edge_paused(self):
-        """An edge that hung until the cluster declared it dead disconnects its clients when it resumes, because others may use their names now"""
-        names = {"plain": {}, "kept": PERSISTENT}
-        clients = {name: self.client(0, f"paused-{name}", will=("paused/will", name.encode()), **more) for name, more in names.items()}
-        watcher = self.client(1, "paused-watcher")
-        watcher.subscribe(("paused/will", 1))
-        edge = self.cluster.edges[0]
-        edge.pause()
-        try:
-            self.assertEqual({watcher.receive().payload for _ in names}, {name.encode() for name in names})
-        finally:
-            edge.resume()
-        for client in clients.values():
-            packet = client.packet()
-            self.assertEqual((packet.kind, packet.code), (wire.DISCONNECT, 0x8E))
-        self.cluster.wait_healthy()
-
     def test_any_edge(self):
         """A client resumes its session at another edge, receives what it missed, and can move back"""
         first = self.client(0, "walker", **PERSISTENT)
@@ -191,28 +173,6 @@ class Sessions(ClusterTestCase):
             self.assertEqual(watcher.receive().payload, b"delayed")
             self.client(1).publish("back", "here", 1)
             self.assertEqual(back.receive().payload, b"here")
-            watcher.expect_nothing()
-        finally:
-            edge.start(wait=False)
-            self.cluster.wait_healthy()
-
-    def test_drained(self):
-        """A drained node gives its clients time to reconnect before it sends their wills"""
-        watcher = wire.Client(self.ports[1], timeout=40, keep_alive=0)
-        self.addCleanup(watcher.close)
-        watcher.subscribe(("drained/#", 1))
-        sockets = [self.client(0, name, will=(f"drained/{name}", name, 1)).socket for name in ("stays", "moves")]
-        edge = self.cluster.edges[0]
-        began = time.monotonic()
-        leaving = threading.Thread(target=edge.terminate)
-        leaving.start()
-        try:
-            # If it moved before the node drains, it would take over its own connection, whose will is then due.
-            self.assertTrue(select.select(sockets, [], [], TIMEOUT)[0], "no client was asked to move")
-            self.client(1, "moves")
-            self.assertEqual(watcher.receive().payload, b"stays")
-            self.assertGreater(time.monotonic() - began, 9)
-            leaving.join()
             watcher.expect_nothing()
         finally:
             edge.start(wait=False)

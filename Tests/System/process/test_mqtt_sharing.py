@@ -1,4 +1,4 @@
-"""Shared subscriptions in a cluster: each message goes to one member, also while members, edges and leaders fail."""
+"""Shared subscriptions in a cluster: each message goes to one member, also while members and edges fail."""
 
 import json
 import subprocess
@@ -160,111 +160,12 @@ class ClusterTests(GroupTestCase):
             self.cluster.edges[0].start()
             self.cluster.wait_healthy()
 
-    def test_edge_killed_exactly_once(self):
-        """After its edge is killed, a client with a persistent session completes its QoS 2 messages elsewhere. No other member receives them"""
-        filter, topics, payloads = "$share/once/once/#", [f"once/{number}" for number in range(8)], [str(number) for number in range(200)]
-        session_seconds = {"name": "kept", "clean": False, "session_expiry": 600}
-        first = self.unacknowledging(0, filter, 20, qos=2, **session_seconds)
-        other = self.member(1, filter, qos=2)
-        publish_all(self.cluster.edges[1], topics, payloads)
-        had = [first.message() for _ in range(20)]
-        for message in had[:10]:
-            first.send(wire.ack(wire.PUBREC, message.mid))
-            self.assertEqual(first.packet().kind, wire.PUBREL)
-        until(lambda: len(other.received) == 180, 20, "the other messages")
-        self.cluster.edges[0].kill()
-        try:
-            second = wire.Client(self.ports[1], timeout=20, keep_alive=0, receive_maximum=20, client=session_seconds.pop("name"), **session_seconds)
-            self.addCleanup(second.close)
-            released, again = set(), []
-            while len(released) < 20:
-                packet = second.packet()
-                if packet.kind == wire.PUBLISH:
-                    again.append(packet.payload)
-                    second.send(wire.ack(wire.PUBREC, packet.mid))
-                else:
-                    self.assertEqual(packet.kind, wire.PUBREL)
-                    released.add(packet.mid)
-                    second.send(wire.ack(wire.PUBCOMP, packet.mid))
-            self.assertEqual(released, {message.mid for message in had})
-            self.assertEqual(again, [message.payload for message in had[10:]])
-            # By now, the shards have detected the failure and sent the edge's other messages to other members.
-            time.sleep(8)
-            second.expect_nothing()
-            self.all_of(sorted(set(payloads) - {message.payload.decode() for message in had}), other)
-        finally:
-            self.cluster.edges[0].start()
-            self.cluster.wait_healthy()
-
-    def test_leader_killed(self):
-        """When a leader is killed, no message is lost, and only unacknowledged ones may be delivered again"""
-        cluster = self.cluster
-        topics = [f"leader/{number}" for number in range(16)]
-        victim = cluster.leader_of_topic("leader/0")
-        members = [self.member(edge, "$share/leader/leader/#") for edge in (0, 1, 1)]
-        unacknowledging = self.unacknowledging(0, "$share/leader/leader/#", 30)
-        first = [f"a{number}" for number in range(1000)]
-        publish_all(cluster.edges[0], topics, first)
-        held = [unacknowledging.message().payload.decode() for _ in range(30)]
-        victim.kill()
-        try:
-            later = [f"b{number}" for number in range(1000)]
-            accepted = []
-            for start in range(0, 1000, 100):
-                until(lambda: self.publish_acknowledged(cluster.edges[1], topics, later[start:start + 100], accepted), 20, "a successful publish")
-            received = lambda: [payload for member in members for payload in member.payloads]
-            expected = set(first) | set(later)
-            until(lambda: set(received()) | set(held) >= expected, 30, "all messages")
-            # Members keep their unacknowledged messages under the new leader. All others were delivered once.
-            time.sleep(3)
-            twice = [payload for payload in set(received()) if received().count(payload) > 1]
-            self.assertEqual([payload for payload in held if payload in received()], [])
-            self.assertEqual(twice, [], "duplicates, although no edge failed")
-            for message in range(30):
-                unacknowledging.send(wire.ack(wire.PUBACK, message + 1))
-        finally:
-            victim.start(wait=False)
-            cluster.wait_healthy()
-
-    def publish_acknowledged(self, node, topics, payloads, accepted):
-        lines = [
-            json.dumps({"topic": topics[number % len(topics)], "data": payload, "key": payload}) for number, payload in enumerate(payloads)]
-        code, _, body = node.request("POST", "/v1/publish", "\n".join(lines).encode(), {"Content-Type": "application/x-ndjson"}, timeout=30)[:3]
-        return code == 200 and b'"status"' not in body
-
 
 class EndingTests(GroupTestCase):
     """These tests have their own cluster, because the metrics count all groups."""
 
     def wait_for_end_of_groups(self):
         until(lambda: not any(broker.metric("tidings_shard_groups") for broker in self.cluster.brokers), 20, "the group to end in all shards")
-
-    def test_resumes(self):
-        """A group with a persistent session resumes where it stopped, also after a restart of all brokers. It ends with its last unsubscribe"""
-        filter, topics = "$share/later/later/#", [f"later/{number}" for number in range(16)]
-        first = self.member(0, filter, name="resumes", session_seconds=600)
-        publish_all(self.cluster.edges[0], topics, ["before"] * 16)
-        until(lambda: len(first.received) == 16, what="the first messages")
-        time.sleep(0.5)
-        first.close()
-        payloads = [str(number) for number in range(800)]
-        publish_all(self.cluster.edges[0], topics, payloads)
-        for broker in self.cluster.brokers:
-            broker.kill()
-        for broker in self.cluster.brokers:
-            broker.start(wait=False)
-        self.cluster.wait_healthy()
-        second = self.member(1, filter)
-        self.all_of(payloads, second, seconds=30)
-        second.client.paho.unsubscribe(filter)
-        self.wait_for_end_of_groups()
-        publish_all(self.cluster.edges[0], topics, [f"unsubscribed {number}" for number in range(16)])
-        third = self.member(0, filter)
-        payloads = [f"after {number}" for number in range(16)]
-        publish_all(self.cluster.edges[0], topics, payloads)
-        self.all_of(payloads, third)
-        third.close()
-        self.wait_for_end_of_groups()
 
     def test_ends(self):
         """A group ends with its last session, after a DISCONNECT or a lost connection. Later members do not receive old messages"""

@@ -138,7 +138,7 @@ class NodeTests(NodeTestCase):
 
 class ClusterTests(ClusterTestCase):
     def test_cluster(self):
-        """$SYS/cluster counts the nodes, shards and clients of the whole cluster, and shows the death of a broker"""
+        """$SYS/cluster counts the nodes, shards and clients of the whole cluster"""
         brokers, edges = len(self.cluster.brokers), len(self.cluster.edges)
         clients = [Client(port) for port in self.ports for _ in range(3)]
         self.cluster.edges[0].publish("kept", "x", method="PUT")
@@ -160,11 +160,6 @@ class ClusterTests(ClusterTestCase):
                 until(lambda: int(retained()["$SYS/broker/retained messages/count"]) >= 1, 30, "the number of retained messages")
             names = [values(port, "$SYS/broker/node", seconds=1)["$SYS/broker/node"] for port in self.ports]
             self.assertEqual(names, [edge.name for edge in self.cluster.edges])
-            self.cluster.brokers[0].kill()
-            until(lambda: cluster(self.ports[1])["brokers/alive"] == str(brokers - 1), 40, "the death of a broker")
-            self.cluster.brokers[0].start(wait=False)
-            self.cluster.wait_healthy()
-            until(lambda: (now := cluster(self.ports[1]))["state"] == "healthy" and now["brokers/alive"] == str(brokers), 30, "the return of the broker")
         finally:
             for client in clients:
                 client.close()

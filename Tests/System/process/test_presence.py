@@ -1,4 +1,4 @@
-"""Presence on one node, and in a cluster whose edges and leaders fail."""
+"""Presence on one node, and in a cluster."""
 
 import json
 import threading
@@ -9,10 +9,6 @@ from harness.cluster import Cluster
 from harness.node import Node, until
 from harness.sse import SSEStream
 from harness.websocket import WebSocket
-
-# Longest time in seconds until an edge that fails is detected.
-DETECTION = 10.0
-
 
 class PresenceSubscriber:
     """Receives the presence events of a topic over SSE and maintains the list of members. Reconnects when its node fails."""
@@ -160,114 +156,6 @@ class ClusterTests(unittest.TestCase):
     def complete_list(self, node, topic):
         response = node.json(f"/v1/presence?topic={topic}")
         return None if response.get("partial") else response
-
-    def test_edge_killed(self):
-        """When an edge is killed, its members leave within the detection time. Members that reconnected elsewhere never leave"""
-        with Cluster() as cluster:
-            a, b = cluster.edges
-            subscriber = PresenceSubscriber([b], "room/1")
-            sockets = []
-            for node, name in [(a, "lost"), (a, "back"), (b, "stays"), (a, "both"), (b, "both")]:
-                socket = Socket(node.port)
-                socket.send_operation(op="presence", topic="room/1", member={"id": name})
-                socket.wait_for_operation("entered")
-                sockets.append(socket)
-            until(lambda: subscriber.members == {"lost", "back", "stays", "both"}, what="events for all members")
-            until(lambda: self.complete_list(b, "room/1"), what="a complete list from the leader")
-            a.kill()
-            killed = time.monotonic()
-            time.sleep(1)  # about the time that a client needs to reconnect
-            socket = Socket(b.port)
-            socket.send_operation(op="presence", topic="room/1", member={"id": "back"})
-            socket.wait_for_operation("entered")
-            until(lambda: "lost" not in subscriber.members, DETECTION, "the lost member to leave")
-            print(f"  the lost member left {time.monotonic() - killed:.1f} s after its edge was killed", flush=True)
-            for node in cluster.brokers + [b]:
-                self.assertEqual(ids(node, "room/1"), ["back", "both", "stays"], node.name)
-            time.sleep(DETECTION)
-            self.assertEqual(subscriber.left, ["lost"])
-            subscriber.close()
-
-    def test_edge_paused(self):
-        """When an edge hangs, its members leave within the detection time. They return when it resumes"""
-        with Cluster() as cluster:
-            a, b = cluster.edges
-            subscriber = PresenceSubscriber([b], "room/1")
-            socket = Socket(a.port)
-            socket.send_operation(op="presence", topic="room/1", member={"id": "ann"})
-            socket.wait_for_operation("entered")
-            until(lambda: subscriber.members == {"ann"}, what="an event for the member")
-            until(lambda: self.complete_list(b, "room/1"), what="a complete list from the leader")
-            a.pause()
-            began = time.monotonic()
-            until(lambda: subscriber.members == set(), DETECTION + 2, "the member to leave")
-            print(f"  left {time.monotonic() - began:.1f} s after its edge hung", flush=True)
-            a.resume()
-            until(lambda: subscriber.members == {"ann"}, 15, "the member to return")
-            subscriber.close()
-
-    def test_leader_killed(self):
-        """After the shard's leader is killed, the list becomes complete again, and no false leave is reported"""
-        with Cluster() as cluster:
-            a, b = cluster.edges
-            shard = cluster.shard_of("room/1")
-            subscribers = [PresenceSubscriber([node], "room/1") for node in [a, b]]
-            sockets = []
-            names = {f"member-{number}" for number in range(40)}
-            for number in range(40):
-                socket = Socket([a, b][number % 2].port, timeout=60)
-                socket.send_operation(op="presence", topic="room/1", member={"id": f"member-{number}"})
-                socket.wait_for_operation("entered")
-                sockets.append(socket)
-            until(lambda: all(each.members == names for each in subscribers), what="events for all members")
-            until(lambda: self.complete_list(b, "room/1"), what="a complete list from the leader")
-            # In the first seconds, brokers still transfer leaderships.
-            leader = cluster.leader_of(shard)
-            leader.kill()
-            killed = time.monotonic()
-            others = [node for node in cluster.nodes if node is not leader]
-
-            def is_whole():
-                try:
-                    return all(set(ids(node, "room/1")) == names for node in others)
-                except (AssertionError, OSError):
-                    return False  # no leader yet
-
-            # The edges may announce their members before the new leader answers the first request. It marks its list as partial anyway.
-            cluster.leader_of(shard)
-            self.assertIsNone(self.complete_list(b, "room/1"))
-            until(is_whole, 15, "a complete list")
-            print(f"  complete {time.monotonic() - killed:.1f} s after the leader was killed", flush=True)
-            # The new leader reports changes only when its list is complete.
-            sockets[0].send_operation(op="presence", topic="room/1", leave=True)
-            until(lambda: all(self.complete_list(node, "room/1") for node in others), 20, "a complete list from the new leader")
-            until(lambda: all(each.members == names - {"member-0"} for each in subscribers), what="an event for the leave")
-            for each in subscribers:
-                self.assertEqual(each.left, ["member-0"])
-                self.assertEqual(len(each.joined) - len(set(each.joined)), 0, "a join was reported twice")
-                each.close()
-
-    def test_rolling(self):
-        """While brokers are killed and restarted one after another, a member that stays connected never leaves"""
-        with Cluster() as cluster:
-            a, b = cluster.edges
-            topics = [f"room/{number}" for number in range(8)]
-            socket = Socket(a.port, timeout=120)
-            for topic in topics:
-                socket.send_operation(op="presence", topic=topic, member={"id": "ann"})
-                socket.wait_for_operation("entered")
-            subscribers = [PresenceSubscriber([b], topic) for topic in topics]
-            until(lambda: all(each.members == {"ann"} for each in subscribers), what="an event for the member")
-            for broker in cluster.brokers:
-                broker.kill()
-                time.sleep(1)
-                broker.start()
-                cluster.wait_healthy()
-            until(lambda: all(self.complete_list(b, topic) for topic in topics), 30, "complete lists from all leaders")
-            self.assertEqual([ids(b, topic) for topic in topics], [["ann"]] * len(topics))
-            for each in subscribers:
-                self.assertEqual((each.members, each.left), ({"ann"}, []))
-                each.close()
 
 
 if __name__ == "__main__":

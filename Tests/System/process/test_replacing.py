@@ -3,7 +3,6 @@
 import http.client
 import shutil
 import subprocess
-import time
 import unittest
 
 from harness.cluster import Cluster
@@ -37,32 +36,6 @@ class ReplacingTests(unittest.TestCase):
                 self.assertEqual(result.returncode, 0, result.stderr)
                 self.assertEqual(result.stdout, "safe to continue\n")
             self.assertCountEqual([data for _, data in cluster.read_all("kept/#")], sent)
-
-    def test_never_healthy_too_early(self):
-        """After a broker was emptied, no node reports `healthy` before the broker has all its replicas again"""
-        with Cluster(edges=1) as cluster:
-            for number in range(200):
-                cluster.edges[0].publish(f"kept/{number % 7}", "x" * 1000)
-            replaced = cluster.brokers[0]
-            old = {node["name"]: node["id"] for node in cluster.edges[0].status()["nodes"]}[replaced.name]
-            self.kill_and_empty(replaced)
-            replaced.start(wait=False)
-            deadline = time.monotonic() + 60
-            healthy = set()
-            while len(healthy) < 4 and time.monotonic() < deadline:
-                for node in cluster.running():
-                    try:
-                        status = node.status()
-                    except (OSError, AssertionError):
-                        continue
-                    if status["cluster"]["state"] != "healthy":
-                        continue
-                    healthy.add(node.name)
-                    for shard in status["shards"]:
-                        voters = [replica["node"] for replica in shard["replicas"] if replica["role"] == "voter"]
-                        self.assertNotIn(old, voters, f"{node.name} reports `healthy`, but shard {shard['id']} still uses a lost replica")
-                        self.assertEqual(len(voters), 3, f"{node.name} reports `healthy`, but shard {shard['id']} has {len(voters)} replicas")
-            self.assertEqual(len(healthy), 4, "not all nodes reported `healthy`")
 
     def test_publish_while_edge_stops(self):
         """A publish that waits while its edge begins to drain is answered with `Connection: close`, so that the next one goes elsewhere"""

@@ -16,7 +16,7 @@ from harness.websocket import WebSocket
 
 class UnstoredTests(unittest.TestCase):
     def test_cluster(self):
-        """Unstored messages of every protocol reach every transport on another node, are in no log, and continue after their leader dies"""
+        """Unstored messages of every protocol reach every transport on another node, and are in no log"""
         cluster = Cluster(options=("--unstored", "typing/{7}"))
         ports = cluster.serve_mqtt()
         with cluster:
@@ -41,11 +41,6 @@ class UnstoredTests(unittest.TestCase):
                 self.assertEqual((len(stream.ids), event["stored"], "position" in event, packet.qos), (1, False, False, 0))
             self.assertEqual(far.json("/v1/events?topic=typing/%2B&since=earliest")["events"], [])
             self.assertEqual(near.metric("tidings_unstored_total"), len(publishers))
-
-            # Topics with the same tag have the same shard.
-            cluster.leader_of_topic("stored/{7}").kill()
-            until(lambda: near.request("POST", "/v1/topics/typing/%7B7%7D", b"again") and not device.messages.empty(), 30, "a message arrives again")
-
     def test_redis(self):
         """A Redis channel in --unstored reaches subscribers of the channel and of a pattern in order, with the right count, and no log"""
         port, count = free_port(), 2000

@@ -4,13 +4,11 @@ import contextlib
 import http.server
 import json
 import os
-import random
 import subprocess
 import threading
 
 from harness import tools
 from harness.clients import running, website
-from harness.cluster import Cluster
 from harness.documents import blocks
 from harness.node import BINARY, ROOT, Node, free_port, until
 from harness.users import TestWithUsers, basic
@@ -53,24 +51,6 @@ def receiver(status=lambda: 204):
 def data(accepted):
     """What a receiver processes that ignores known identifiers."""
     return [event["data"] for event in dict(accepted).values()]
-
-
-def test_another_node_takes_over():
-    """The receiver gets every message in order while it fails at random and the node that posts is killed"""
-    chance = random.Random(1)
-    with Cluster(edges=1, shards=2) as cluster, receiver(lambda: 500 if chance.random() < 0.1 else 204) as (url, accepted):
-        edge, sent = cluster.edges[0], [str(number) for number in range(60)]
-        call(edge, "POST", "orders", 201, url=url, topics=["orders/#"])
-        for text in sent[:40]:
-            edge.publish("orders/1", text)
-        until(lambda: len(accepted) >= 20, 20, "the first posts")
-        first = cluster.leader_of(0)
-        first.kill()
-        for text in sent[40:]:
-            until(lambda: edge.request("POST", "/v1/topics/orders/1", text, {"Idempotency-Key": text, "Content-Type": "text/plain"})[0] == 200, 20, "a publish")
-        until(lambda: len(data(accepted)) >= len(sent), 30, "all posts")
-        assert data(accepted) == sent
-        assert wait_for(edge, "orders", lambda shown: shown.get("node") not in (None, first.name))
 
 
 def test_the_receiver_of_the_guide(tmp_path):

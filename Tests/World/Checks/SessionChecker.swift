@@ -67,21 +67,25 @@ struct SessionChecker {
 
   static func clientID(of client: Int) -> Bytes { Bytes("c\(client)") }
 
+  /// The client ID of a scenario's own client ends with this character. The scenario checks that session itself.
+  static let scriptedMark = "!"
+
   /// With access rules, the name of a session begins with its owner.
-  private static func clientIndex(_ name: Bytes) -> Int { Int(name[name.count - 1]) - 48 }
+  private static func clientIndex(_ name: Bytes) -> Int? { name.text.hasSuffix(scriptedMark) ? nil : Int(name[name.count - 1]) - 48 }
 
   mutating func apply(_ change: SessionChange, of shard: Int, at offset: Offset, _ time: WallTime) {
     switch change {
     case .open(let opening):
-      shards[SessionChecker.clientIndex(opening.client)] = shard
-      open(SessionChecker.clientIndex(opening.client), opening, offset, time)
+      guard let client = Self.clientIndex(opening.client) else { return }
+      shards[client] = shard
+      open(client, opening, offset, time)
     case .save(let save): recordSave(save)
     case .close(let closing): close(closing, time)
     case .ownerLost(let owner):
       for client in sessions.indices where shards[client] == shard && sessions[client]?.owner == owner {
         disconnect(client, isNormal: false)
       }
-    case .expire(let claim): expire(SessionChecker.clientIndex(claim.client), claim.epoch, time)
+    case .expire(let claim): if let client = Self.clientIndex(claim.client) { expire(client, claim.epoch, time) }
     case .removeWill: break
     }
   }
@@ -129,13 +133,13 @@ struct SessionChecker {
   }
 
   private mutating func recordSave(_ save: SessionSave) {
-    let client = SessionChecker.clientIndex(save.claim.client)
+    guard let client = Self.clientIndex(save.claim.client) else { return }
     guard let session = sessions[client], session.epoch == save.claim.epoch, session.owner != nil else { return }
     saves[client][save.claim.epoch] = max(save.number, saves[client][save.claim.epoch] ?? 0)
   }
 
   private mutating func close(_ closing: SessionClosing, _ time: WallTime) {
-    let client = SessionChecker.clientIndex(closing.save.claim.client)
+    guard let client = Self.clientIndex(closing.save.claim.client) else { return }
     guard let session = sessions[client], session.epoch == closing.save.claim.epoch, session.owner != nil else { return }
     recordSave(closing.save)
     sessions[client]?.expiry = closing.expiry
@@ -179,15 +183,14 @@ struct SessionChecker {
 
   /// Checks a session that an edge has received for its client.
   func checkOpened(_ opened: SessionOpened, of opening: SessionOpening) throws(CheckError) {
-    guard epochs[opening.nonce] == opened.epoch else {
-      throw CheckError(
-        "MQTT client \(SessionChecker.clientIndex(opening.client)) received a session of epoch \(opened.epoch), which is not committed")
+    if let client = Self.clientIndex(opening.client), epochs[opening.nonce] != opened.epoch {
+      throw CheckError("MQTT client \(client) received a session of epoch \(opened.epoch), which is not committed")
     }
   }
 
   /// Checks the confirmation of a save that an edge has received.
   func checkSaved(_ claim: SessionClaim, number: UInt64) throws(CheckError) {
-    let client = SessionChecker.clientIndex(claim.client)
+    guard let client = Self.clientIndex(claim.client) else { return }
     let newest = saves[client][claim.epoch] ?? 0
     guard newest >= number else {
       let known = sessions[client].map { "is in epoch \($0.epoch) \($0.owner == nil ? "without an owner" : "with an owner")" } ?? "has ended"

@@ -14,7 +14,8 @@ enum SimulatedUsers {
   }
 
   static func rules(admittingGuest: Bool) -> String {
-    "user \(application) subscribe #, publish #, admin\nusers subscribe room, subscribe quiet\n" + (admittingGuest ? "user guest subscribe t0\n" : "")
+    "user \(application) subscribe #, publish #, admin\nusers subscribe room, subscribe quiet, publish u/#\n"
+      + (admittingGuest ? "user guest subscribe t0\n" : "")
   }
 }
 

@@ -1,0 +1,151 @@
+import Core
+import Hosting
+import MQTT
+import Testing
+
+@testable import World
+
+@Suite("MQTT clients while nodes fail")
+struct MQTTScenarios {
+  @Test("When a leader is killed, each message in flight is acknowledged, stored and delivered once")
+  func publishersAtNewLeader() {
+    scenario { cluster in
+      let witness = try ScriptedMQTTClient("witness", at: cluster.edges[1], cluster).subscribe("h/#", .exactlyOnce)
+      let publishers = try [MQTTVersion.v311, .v5].flatMap { version in
+        try [MQTTQoS.atLeastOnce, .exactlyOnce].map {
+          (client: try ScriptedMQTTClient("\(version) \($0)", version, at: cluster.edges[0], cluster), qos: $0)
+        }
+      }
+      func waitUntilAcknowledged(_ count: Int) throws {
+        try cluster.wait(until: "\(count) messages are acknowledged") {
+          publishers.allSatisfy { $0.client.steps[$0.qos == .exactlyOnce ? .complete : .acknowledged, default: []].count >= count }
+        }
+      }
+      var sent: [String] = []
+      for number in 1...150 {
+        try waitUntilAcknowledged(number - 8)
+        if number == 50 { cluster.kill(try cluster.requireLeader(ofTopic: "h/0")) }
+        for (client, qos) in publishers {
+          sent.append("message \(sent.count)")
+          client.publish(sent[sent.count - 1], to: "h/\(number % 4)", qos, identifier: UInt16(number))
+        }
+      }
+      try waitUntilAcknowledged(150)
+      try cluster.wait(.seconds(2))
+      #expect(try cluster.stored("h/#").sorted() == sent.sorted() && witness.payloads.sorted() == sent.sorted())
+    }
+  }
+
+  @Test("Without brokers, subscribers stay connected, and their new subscriptions are confirmed when the brokers are back")
+  func subscribersWithoutBrokers() {
+    scenario { cluster in
+      try cluster.require(200, "PUT", "/v1/topics/h/value", body: "kept")
+      let clients = try [MQTTVersion.v31, .v311, .v5].map { try ScriptedMQTTClient("\($0)", $0, at: cluster.edges[1], cluster).subscribe("h/live") }
+      for broker in cluster.brokers { cluster.kill(broker) }
+      try cluster.require(503, "GET", "/v1/topics/h/value")
+      let ping = Bytes([0xc0, 0])
+      for client in clients {
+        client.send(MQTTSubscribe(9, [MQTTSubscription(Bytes("h/value"), .atLeastOnce)]))
+        client.send(ping)
+      }
+      try cluster.wait(.seconds(20))
+      for client in clients { #expect(client.packets.dropFirst(2) == [.pingResponse] && client.payloads == []) }
+      for broker in cluster.brokers { cluster.start(broker) }
+      try cluster.wait(until: "the value arrives") { clients.allSatisfy { $0.subscriptions == 2 && $0.payloads == ["kept"] } }
+      try cluster.require(200, "POST", "/v1/topics/h/live", body: "again")
+      try cluster.wait(until: "the message arrives") { clients.allSatisfy { $0.payloads == ["kept", "again"] } }
+    }
+  }
+
+  @Test("An edge that hung until its clients' wills were sent disconnects them, because others may use their names now")
+  func sessionsOfHangingEdge() {
+    scenario { cluster in
+      let clients = try ["plain", "kept"].map { try ScriptedMQTTClient($0, at: cluster.edges[0], isPersistent: $0 == "kept", willDelay: 0, cluster) }
+      let wills = try cluster.watchWills()
+      cluster.pause(cluster.edges[0], for: .seconds(15))
+      try cluster.wait(.seconds(15))
+      #expect(wills.payloads.sorted() == ["kept", "plain"])
+      try cluster.wait(until: "both are disconnected", within: .seconds(10)) { clients.allSatisfy { $0.disconnectReason == .sessionTakenOver } }
+    }
+  }
+
+  @Test("A node that is stopped gives its clients time to reconnect before their wills are sent")
+  func willsOfStoppedEdge() {
+    scenario { cluster in
+      let clients = try ["stays", "moves"].map { try ScriptedMQTTClient($0, at: cluster.edges[0], willDelay: 0, cluster) }
+      let (wills, began) = (try cluster.watchWills(), cluster.now)
+      cluster.edges[0].process?.signal(.terminate)
+      try cluster.wait(until: "a client is asked to move") { clients.contains { $0.disconnectReason != nil } }
+      _ = try ScriptedMQTTClient("moves", at: cluster.edges[1], cluster)
+      try cluster.wait(until: "a will is sent", within: .seconds(40)) { wills.payloads != [] }
+      #expect(cluster.now - began > .seconds(9))
+      try cluster.wait(.seconds(10))
+      #expect(wills.payloads == ["stays"])
+    }
+  }
+
+  @Test("$SYS shows the death of a broker, and its return")
+  func systemTopics() {
+    scenario { cluster in
+      let alive = try ScriptedMQTTClient("alive", at: cluster.edges[1], cluster).subscribe("$SYS/cluster/brokers/alive")
+      let state = try ScriptedMQTTClient("state", at: cluster.edges[1], cluster).subscribe("$SYS/cluster/state")
+      try cluster.wait(until: "three brokers are alive") { alive.payloads.last == "3" }
+      cluster.kill(cluster.brokers[0])
+      try cluster.wait(until: "two are alive", within: .seconds(40)) { alive.payloads.last == "2" && state.payloads.last != "healthy" }
+      cluster.start(cluster.brokers[0])
+      try cluster.wait(until: "all are back", within: .seconds(30)) { alive.payloads.last == "3" && state.payloads.last == "healthy" }
+    }
+  }
+
+  @Test("When all brokers restart with clocks that are hours apart, the status says so, and no key, session or will expires")
+  func clocksApart() {
+    scenario(with: { $0.shards = 4 }) { cluster in
+      let names = (0..<32).map { "device-\($0)" }
+      try cluster.publish(names)
+      for name in names { try ScriptedMQTTClient(name, at: cluster.edges[0], isPersistent: true, willDelay: 1200, cluster).close() }
+      try cluster.wait(.seconds(1))
+      // Two brokers can elect leaders before they know the third clock. So only one clock may be ahead.
+      for (broker, hours) in zip(cluster.brokers, [2, 0, -1] as [Int64]) {
+        broker.clockError = hours * 3_600_000
+        cluster.restart(broker)
+      }
+      try cluster.retry(until: "the status reports the clocks") { try cluster.require(200, "GET", "/v1/cluster").text.contains("no majority") }
+      // Publishing makes a shard delete what has expired.
+      let later = names.map { "after \($0)" }
+      try cluster.publish(later)
+      try cluster.publish(names)
+      #expect(try cluster.stored("h/#").sorted() == (names + later).sorted())
+      #expect(try cluster.stored("w/#") == [])
+      for name in names { #expect(try ScriptedMQTTClient(name, at: cluster.edges[1], isPersistent: true, cluster).isSessionPresent) }
+    }
+  }
+
+  @Test("If stored messages have times in the future, new values and wills still expire on time")
+  func messagesFromTheFuture() {
+    scenario(with: {
+      $0.makeStandalone()
+      $0.clocksStartAhead = 3_600_000
+    }) { cluster in
+      let (node, names) = (cluster.brokers[0], (0..<8).map { "device-\($0)" })
+      node.process?.signal(.terminate)
+      try cluster.wait(until: "it has ended") { !node.isUp }
+      node.clockError = 0
+      try cluster.require(200, "GET", "/readyz")
+      let wills = try cluster.watchWills()
+      for name in names {
+        try cluster.require(200, "PUT", "/v1/topics/h/\(name)", headers: ["Tidings-TTL: 4s"], body: name)
+        try ScriptedMQTTClient(name, at: node, isPersistent: true, willDelay: 4, cluster).close()
+      }
+      try cluster.wait(.milliseconds(3500))
+      #expect(try cluster.stored("h/#").sorted() == names && wills.payloads == [])
+      try cluster.wait(.seconds(2))
+      #expect(try cluster.stored("h/#") == [] && wills.payloads.sorted() == names)
+    }
+  }
+}
+
+extension SimulatedCluster {
+  fileprivate func watchWills() throws -> ScriptedMQTTClient {
+    try ScriptedMQTTClient("watcher", at: machines[machines.count - 1], self).subscribe("w/#")
+  }
+}

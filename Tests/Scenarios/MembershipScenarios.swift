@@ -1,0 +1,92 @@
+import Core
+import Raft
+import Replica
+import Testing
+
+@testable import World
+
+@Suite("What nodes know about brokers that come and go")
+struct MembershipScenarios {
+  @Test("After a broker was emptied, no node reports 'healthy' before the broker has all its replicas again")
+  func neverHealthyTooEarly() {
+    scenario(with: { $0.shards = 4 }) { cluster in
+      let broker = cluster.brokers[0]
+      let old = try #require(broker.disk.nodeID).description
+      cluster.kill(broker)
+      cluster.replaceDisk(of: broker, atNewAddress: false)
+      cluster.start(broker)
+      try cluster.wait(until: broker, logs: "The node accepts clients")
+      try cluster.retry(until: "all nodes report 'healthy'", within: .seconds(60)) {
+        let healthy = try cluster.machines.map { try cluster.ask($0, "GET", "/v1/cluster").text }.filter { $0.contains(#""state":"healthy""#) }
+        for shard in try healthy.flatMap({ try SimulatedCluster.list("shards", in: $0) }) {
+          let voters = try ReceivedJSON.elements(of: shard["replicas"] ?? "").map(ReceivedJSON.members).filter { $0["role"] == "voter" }
+          #expect(voters.count == 3 && !voters.contains { $0["node"] == old }, "\(shard)")
+        }
+        return healthy.count == cluster.machines.count
+      }
+    }
+  }
+
+  @Test("When a broker is back after a long time, all nodes connect to it as soon as they learn of it")
+  func backAfterLongTime() {
+    scenario { cluster in
+      try cluster.wait(.seconds(3))
+      let others = try cluster.machines[1...].map { (node: $0, links: try cluster.metric("tidings_links", of: $0)) }
+      cluster.kill(cluster.brokers[0])
+      // By then, the delay between two attempts has grown to seconds.
+      for (node, _) in others { try cluster.wait(until: node, logs: "node-died") }
+      cluster.start(cluster.brokers[0])
+      for (node, links) in others {
+        try cluster.retry(until: "\(node.name) learns of it", within: .seconds(10)) { try cluster.metric("tidings_members_alive", of: node) == 4 }
+        try cluster.retry(until: "\(node.name) connects", within: .milliseconds(500)) { try cluster.metric("tidings_links", of: node) == links }
+      }
+    }
+  }
+
+  @Test("A dead broker is named in the log and can be told to leave, after which the status no longer complains of it")
+  func leaveOfDeadBroker() {
+    scenario(with: { ($0.brokers, $0.shards) = (4, 4) }) { cluster in
+      let dead = cluster.brokers[2]
+      let identity = try #require(dead.disk.nodeID)
+      func status() throws -> String { try cluster.ask(cluster.edges[0], "GET", "/v1/cluster").text }
+      func complaints() throws -> String {
+        try #require(ReceivedJSON.members(of: Bytes(ReceivedJSON.members(of: Bytes(status()))["cluster"] ?? ""))["why"])
+      }
+      cluster.kill(dead)
+      try cluster.wait(until: cluster.edges[0], logs: "operations.md. node=\(identity) name=broker-3 role=broker")
+      try cluster.require(202, "POST", "/v1/cluster/nodes/broker-3/leave")
+      try cluster.retry(until: "it has left") {
+        try SimulatedCluster.list("nodes", in: status()).contains { $0["name"] == "broker-3" && $0["state"] == "left" }
+      }
+      cluster.pause(cluster.brokers[3], for: .seconds(10))
+      try cluster.retry(until: "the status reports another problem") { try complaints().contains("broker-4") }
+      #expect(try !complaints().contains("broker-3"))
+      cluster.replaceDisk(of: dead, atNewAddress: false)
+    }
+  }
+
+  @Test("A broker that is killed when it has just got its first vote, and again while it leaves, loses no message")
+  func killedWhilePromotedAndLeaving() {
+    scenario(with: { ($0.brokers, $0.shards) = (4, 8) }) { cluster in
+      let broker = try cluster.requireLeader()
+      var replicas: Int { broker.disk.folder(at: "\(SimulationPlan.dataPath)/shards")?.entries.count ?? 0 }
+      cluster.kill(broker)
+      cluster.replaceDisk(of: broker, atNewAddress: false)
+      cluster.start(broker)
+      try cluster.wait(until: "it has its first vote") {
+        (0..<8).contains { shard in broker.disk.nodeID.flatMap { cluster.leader(of: shard)?.status.raft.membership.isVoter($0) } == true }
+      }
+      cluster.restart(broker)
+      try cluster.wait(until: "it has its share") { replicas == 6 }
+      try cluster.require(200, "GET", "/readyz/cluster")
+      let identity = try #require(broker.disk.nodeID)
+      broker.isLeaving = true
+      try cluster.require(202, "POST", "/v1/cluster/nodes/\(identity)/leave")
+      try cluster.wait(until: "it has deleted a replica") { replicas < 6 }
+      cluster.restart(broker)
+      try cluster.wait(until: "it has left") { broker.hasLeft }
+      cluster.replaceDisk(of: broker, atNewAddress: false)
+      broker.isHeld = false
+    }
+  }
+}

@@ -1,0 +1,132 @@
+import Core
+import Testing
+
+@testable import World
+
+@Suite("Topics while nodes fail")
+struct TopicScenarios {
+  @Test("A topic is closed while its leader and an edge are killed. Subscribers get all of it once, and then the end")
+  func closing() {
+    scenario { cluster in
+      let readers = [cluster.edges, cluster.edges.reversed()].map { ScriptedEventSource("topic=h/run&since=earliest", at: $0, cluster) }
+      for number in 0..<400 {
+        let headers = ["Idempotency-Key: \(number)", "Tidings-Close: \(number == 399)"]
+        try cluster.require(200, "POST", "/v1/topics/h/run", headers: headers, body: "\(number)")
+        if number == 100 { cluster.restart(cluster.edges[1]) }
+        if number == 200 || number == 398 { cluster.restart(try cluster.requireLeader(ofTopic: "h/run")) }
+      }
+      try cluster.wait(until: "the readers know of the end", within: .seconds(30)) { readers.allSatisfy(\.hasEnded) }
+      for reader in readers { #expect(reader.events.map { "\($0) \($1)" } == (0..<400).map { "message \($0)" } + ["tidings.closed h/run"]) }
+      let late = try cluster.ask(cluster.edges[1], "POST", "/v1/topics/h/run", body: "too late")
+      #expect(late.status == 409 && late.text.contains(#""outcome":"refused""#))
+    }
+  }
+
+  @Test("If a producer's node and the leader are killed together, its lease ends, unless it continues on another node")
+  func leases() {
+    scenario(with: { $0.shards = 1 }) { cluster in
+      func upload(to topic: String, at node: SimulatedMachine) -> ScriptedConnection {
+        let upload = ScriptedConnection(to: node, cluster)
+        upload.send(
+          HTTPExchange.request("POST", "/v1/topics/\(topic)", ["Transfer-Encoding: chunked", "Tidings-Split: chunks", "Tidings-Lease: 5s"]))
+        return upload
+      }
+      let (lost, other, topics) = (cluster.edges[0], cluster.edges[1], ["h/gone", "h/moved"])
+      let readers = topics.map { ScriptedEventSource("topic=\($0)&since=earliest", at: [other], cluster) }
+      for topic in topics { upload(to: topic, at: lost).send(Bytes("1\r\na\r\n")) }
+      try cluster.wait(until: "the first pieces arrive") { readers.allSatisfy { $0.events.count == 1 } }
+      cluster.kill(try cluster.requireLeader())
+      cluster.kill(lost)
+      let moved = upload(to: "h/moved", at: other)
+      try cluster.wait(until: "a lease ends", within: .seconds(15)) { readers[0].hasEnded }
+      try moved.call(Bytes("1\r\nb\r\n0\r\n\r\n"), until: "HTTP/1.1 200")
+      try cluster.wait(until: "the other topic ends") { readers[1].hasEnded }
+      let received = readers.map { $0.events.map { $0.type == "message" ? $0.data : $0.type } }
+      #expect(received == [["a", "failed", "tidings.closed"], ["a", "b", "tidings.closed"]])
+    }
+  }
+
+  @Test("Without a majority, the outcome of a publish is 'unknown' or 'refused', and a refused message is never stored", arguments: [true, false])
+  func outcomes(leaderSurvives: Bool) {
+    scenario { cluster in
+      try cluster.require(200, "POST", "/v1/topics/h/0", body: "before")
+      let leader = try cluster.requireLeader(ofTopic: "h/0")
+      let survivor = cluster.brokers.first { ($0 === leader) == leaderSurvives }
+      for broker in cluster.brokers where broker !== survivor { cluster.kill(broker) }
+      let refused = try (0..<12).map { "message \($0)" }.filter { text in
+        let response = try ScriptedConnection(to: cluster.edges[0], cluster).call(
+          HTTPExchange.request("POST", "/v1/topics/h/0", body: text), until: "}")
+        let outcome = ["unknown", "refused"].first { response.contains("Tidings-Outcome: \($0)") && response.contains("\"outcome\":\"\($0)\"") }
+        #expect(response.hasPrefix("HTTP/1.1 503") && outcome != nil, "\(response)")
+        return outcome == "refused"
+      }
+      for broker in cluster.brokers { cluster.start(broker) }
+      try cluster.publish(["after"])
+      let stored = try cluster.stored("h/0")
+      #expect(stored.count { $0 == "before" } == 1 && !refused.isEmpty && Set(refused).isDisjoint(with: stored))
+    }
+  }
+
+  @Test("A new leader knows whose the current values are")
+  func valueQuota() {
+    scenario(with: { ($0.shards, $0.hasAccessRules, $0.brokerOptions) = (1, true, "--max-retained 50KiB") }) { cluster in
+      func put(_ number: Int, as user: String) throws -> Int {
+        let headers = ["Authorization: Bearer \(SimulatedUsers.token(of: user))"]
+        return try cluster.ask(cluster.edges[0], "PUT", "/v1/topics/u/\(user)/\(number)", headers: headers, body: String(repeating: "x", count: 2000))
+          .status
+      }
+      #expect(try (0..<3).map { try put($0, as: "greedy") } == [200, 200, 507])
+      cluster.kill(try cluster.requireLeader())
+      #expect(try [put(0, as: "modest"), put(3, as: "greedy")] == [200, 507])
+    }
+  }
+
+  @Test("The subscribers of an edge stop counting soon after it hangs or is killed, and no count is too low at a new leader")
+  func countsOfFailingEdge() {
+    scenario { cluster in
+      let (near, far) = (cluster.edges[0], cluster.edges[1])
+      func call(_ command: String, at node: SimulatedMachine, expecting reply: String) throws {
+        try ScriptedConnection(to: node, speaking: .redis, cluster).call(Bytes(command + "\r\n"), until: reply + "\r\n")
+      }
+      func waitForCount(_ count: Int, within seconds: Int) throws {
+        try cluster.retry(until: "the count is \(count)", within: .seconds(seconds)) {
+          try cluster.ask(near, "GET", "/v1/subscribers?topic=h/room").text.contains("\"count\":\(count)")
+        }
+      }
+      for (command, edge) in [("SUBSCRIBE h/room", near), ("PSUBSCRIBE h/r*", near), ("SUBSCRIBE h/room", far)] {
+        try call(command, at: edge, expecting: ":1")
+      }
+      cluster.kill(try cluster.requireLeader(ofTopic: "h/room"))
+      _ = try cluster.requireLeader(ofTopic: "h/room")
+      try call("PUBSUB NUMSUB h/room", at: near, expecting: ":2")
+      try call("PUBLISH h/room x", at: near, expecting: ":3")
+      // Both limits are below the 10 s after which missing heartbeats alone would remove the edge.
+      cluster.pause(far, for: .seconds(8))
+      try waitForCount(2, within: 8)
+      try waitForCount(3, within: 20)
+      cluster.kill(far)
+      try waitForCount(2, within: 4)
+    }
+  }
+
+  @Test("A long pipeline of Redis publishes keeps its order across channels and its counts while a leader is killed")
+  func redisPipeline() {
+    scenario(with: { $0.shards = 4 }) { cluster in
+      let channels = (0..<8).map { "h/room.\($0)" }
+      let subscribers = try [("SUBSCRIBE " + channels.joined(separator: " "), 8), ("PSUBSCRIBE h/room.*", 1)].map { command, count in
+        let subscriber = ScriptedConnection(to: cluster.edges[1], speaking: .redis, cluster)
+        try subscriber.call(Bytes(command + "\r\n"), until: ":\(count)\r\n")
+        return subscriber
+      }
+      let (publisher, payloads) = (ScriptedConnection(to: cluster.edges[0], speaking: .redis, cluster), (0..<6000).map { "#\($0)" })
+      publisher.send(Bytes(payloads.enumerated().map { "PUBLISH \(channels[$0 % 8]) \($1)\r\n" }.joined()))
+      try cluster.wait(until: "the first replies arrive") { !publisher.text.isEmpty }
+      let replies = String(repeating: ":2\r\n", count: payloads.count)
+      #expect(publisher.text != replies)
+      cluster.kill(try cluster.requireLeader(ofTopic: channels[0]))
+      try cluster.wait(until: "the last message arrives") { subscribers.allSatisfy { $0.text.hasSuffix("#5999\r\n") } }
+      try cluster.wait(until: "each publish has counted two subscribers") { publisher.text == replies }
+      for subscriber in subscribers { #expect(subscriber.text.split(separator: "\r\n").filter { $0.hasPrefix("#") }.map(String.init) == payloads) }
+    }
+  }
+}
