@@ -23,14 +23,22 @@ struct BrokerScenarios {
 
   @Test("A new broker that is restarted while it copies never leads alone", arguments: [0, 20])
   func restartWhileCopying(milliseconds: Int) {
-    scenario { cluster in
+    scenario(with: { $0.payloadBytes = 10_000 }) { cluster in
+      for number in 0..<100 {
+        try cluster.require(200, "POST", "/v1/topics/h/\(number)", body: String(repeating: "x", count: cluster.plan.payloadBytes))
+      }
       let broker = cluster.brokers[2]
       cluster.kill(broker)
       cluster.replaceDisk(of: broker, atNewAddress: false)
+      let entries = cluster.ledger.shards[0].entries.count
+      cluster.network.conditions.delayMicroseconds = 3000
       cluster.start(broker)
       try cluster.wait(until: "the broker has a replica") { broker.process?.checker.status(of: 0) != nil }
       try cluster.wait(.milliseconds(milliseconds))
+      #expect(try #require(broker.process?.checker.status(of: 0)).raft.durable.value < entries)
       cluster.restart(broker)
+      try cluster.waitUntilVoter(broker)
+      #expect(try cluster.stored("h/#").count == 100)
     }
   }
 

@@ -12,6 +12,23 @@ struct GroupScenarios {
 
   private func jobs(_ numbers: Range<Int>) -> [String] { numbers.map { "job \($0)" }.sorted() }
 
+  @Test("The unacknowledged messages of a killed edge go to a member at another edge, once each")
+  func groupAtKilledEdge() {
+    scenario { cluster in
+      let members = try [0, 0, 1].enumerated().map {
+        try ScriptedMQTTClient("member-\($0)", at: cluster.edges[$1], window: 10, cluster).subscribe(Self.filter)
+      }
+      let (holding, dying, other) = (members[0], members[1], members[2])
+      holding.workTime = nil
+      try cluster.publish(jobs(0..<400))
+      try cluster.wait(until: "all have messages") { members.allSatisfy { $0.messages.count >= 10 } }
+      cluster.kill(cluster.edges[0])
+      try cluster.wait(Self.detection)
+      #expect(Set(dying.payloads + other.payloads) == Set(jobs(0..<400)))
+      #expect(Set(other.payloads).isSuperset(of: holding.payloads) && Set(other.payloads).count == other.payloads.count)
+    }
+  }
+
   @Test("After its edge is killed, a persistent member completes its QoS 2 messages elsewhere, and no other member receives them")
   func memberCompletesElsewhere() {
     scenario { cluster in
@@ -106,6 +123,7 @@ struct GroupScenarios {
       #expect(Set(received(.atLeastOnce)) == Set(jobs(0..<2000)))
       // A client's acknowledgements of QoS 2 messages are lost with its session.
       let elsewhere = received(.exactlyOnce, at: 1..<3)
+      #expect(Set(received(.exactlyOnce)).isSuperset(of: jobs(1000..<2000)))
       #expect(isEdgeKilled ? Set(elsewhere).count == elsewhere.count : received(.exactlyOnce) == jobs(0..<2000))
     }
   }

@@ -27,7 +27,7 @@ struct MQTTScenarios {
         if number == 50 { cluster.kill(try cluster.requireLeader(ofTopic: "h/0")) }
         for (client, qos) in publishers {
           sent.append("message \(sent.count)")
-          client.publish(sent[sent.count - 1], to: "h/\(number % 4)", qos, identifier: UInt16(number))
+          client.publish(sent[sent.count - 1], to: "h/\(number % 4)", MQTTPublishHead(qos: qos, packetIdentifier: UInt16(number)))
         }
       }
       try waitUntilAcknowledged(150)
@@ -109,7 +109,7 @@ struct MQTTScenarios {
         broker.clockError = hours * 3_600_000
         cluster.restart(broker)
       }
-      try cluster.retry(until: "the status reports the clocks") { try cluster.require(200, "GET", "/v1/cluster").text.contains("no majority") }
+      try cluster.waitForStatus("no majority")
       // Publishing makes a shard delete what has expired.
       let later = names.map { "after \($0)" }
       try cluster.publish(later)
@@ -117,6 +117,8 @@ struct MQTTScenarios {
       #expect(try cluster.stored("h/#").sorted() == (names + later).sorted())
       #expect(try cluster.stored("w/#") == [])
       for name in names { #expect(try ScriptedMQTTClient(name, at: cluster.edges[1], isPersistent: true, cluster).isSessionPresent) }
+      for broker in cluster.brokers { broker.clockError = 0 }
+      try cluster.waitForStatus(#""state":"healthy""#)
     }
   }
 
@@ -127,9 +129,10 @@ struct MQTTScenarios {
       $0.clocksStartAhead = 3_600_000
     }) { cluster in
       let (node, names) = (cluster.brokers[0], (0..<8).map { "device-\($0)" })
-      node.process?.signal(.terminate)
-      try cluster.wait(until: "it has ended") { !node.isUp }
+      for name in names { #expect(try cluster.stampsMessage(to: "f/\(name)", ahead: 3_600_000)) }
+      try cluster.stop(node)
       node.clockError = 0
+      cluster.start(node)
       try cluster.require(200, "GET", "/readyz")
       let wills = try cluster.watchWills()
       for name in names {

@@ -15,15 +15,21 @@ struct MembershipScenarios {
       cluster.kill(broker)
       cluster.replaceDisk(of: broker, atNewAddress: false)
       cluster.start(broker)
-      try cluster.wait(until: broker, logs: "The node accepts clients")
-      try cluster.retry(until: "all nodes report 'healthy'", within: .seconds(60)) {
-        let healthy = try cluster.machines.map { try cluster.ask($0, "GET", "/v1/cluster").text }.filter { $0.contains(#""state":"healthy""#) }
+      // The end of its connections must reach the others.
+      try cluster.wait(.milliseconds(10))
+      var (rounds, healthy) = (0, [String]())
+      let end = cluster.now + .seconds(60)
+      while healthy.count < cluster.machines.count, cluster.now < end {
+        rounds += 1
+        // A node ends its connections when it joins.
+        let nodes = cluster.machines.filter { $0 !== broker || $0.process?.checker.hasStarted == true }
+        healthy = try nodes.map { try cluster.ask($0, "GET", "/v1/cluster").text }.filter { $0.contains(#""state":"healthy""#) }
         for shard in try healthy.flatMap({ try SimulatedCluster.list("shards", in: $0) }) {
           let voters = try ReceivedJSON.elements(of: shard["replicas"] ?? "").map(ReceivedJSON.members).filter { $0["role"] == "voter" }
           #expect(voters.count == 3 && !voters.contains { $0["node"] == old }, "\(shard)")
         }
-        return healthy.count == cluster.machines.count
       }
+      #expect(rounds > 1 && healthy.count == cluster.machines.count)
     }
   }
 
@@ -40,6 +46,37 @@ struct MembershipScenarios {
         try cluster.retry(until: "\(node.name) learns of it", within: .seconds(10)) { try cluster.metric("tidings_members_alive", of: node) == 4 }
         try cluster.retry(until: "\(node.name) connects", within: .milliseconds(500)) { try cluster.metric("tidings_links", of: node) == links }
       }
+    }
+  }
+
+  @Test("An edge that was stopped disappears from the status within seconds")
+  func stoppedEdge() {
+    scenario { cluster in
+      let edge = cluster.edges[0]
+      func isListed() throws -> Bool { try cluster.ask(cluster.brokers[0], "GET", "/v1/cluster").text.contains(edge.name) }
+      try cluster.retry(until: "it is listed", isListed)
+      try cluster.stop(edge)
+      try cluster.retry(until: "it disappears", within: .seconds(15)) { try !isListed() }
+    }
+  }
+
+  @Test("A broker that starts with a wrong clock says so, and leads with the others' time")
+  func wrongClock() {
+    scenario(with: { $0.shards = 3 }) { cluster in
+      let broker = cluster.brokers[1]
+      for (error, complaint) in [(3_600_000 as Int64, "is 60 min ahead of"), (-3_600_000, "is 60 min behind")] {
+        try cluster.stop(broker)
+        broker.clockError = error
+        cluster.start(broker)
+        try cluster.waitForStatus("clock of broker-2 \(complaint)")
+        try cluster.wait(until: broker, logs: complaint)
+        try cluster.wait(until: "it leads a shard") { (0..<3).contains { cluster.leader(of: $0)?.machine === broker } }
+        for number in 0..<40 { #expect(try cluster.stampsMessage(to: "h/\(number)", ahead: 0)) }
+      }
+      try cluster.stop(broker)
+      broker.clockError = 0
+      cluster.start(broker)
+      try cluster.waitForStatus(#""state":"healthy""#)
     }
   }
 

@@ -1,5 +1,6 @@
 import Core
 import Glibc
+import Hosting
 import Raft
 import Replica
 import Testing
@@ -50,6 +51,17 @@ extension SimulatedCluster {
     throw CheckError("it took more than \(limit.milliseconds) ms until \(goal)")
   }
 
+  func waitForStatus(_ text: String) throws {
+    try retry(until: "the status says '\(text)'") { try require(200, "GET", "/v1/cluster").text.contains(text) }
+  }
+
+  /// Publishes a message. Returns whether its time is so many milliseconds ahead of the correct one, give or take five seconds.
+  func stampsMessage(to topic: String, ahead: Int64) throws -> Bool {
+    let time = try #require(ReceivedJSON.members(of: require(200, "POST", "/v1/topics/\(topic)", body: "x"))["time"])
+    let expected = SimulatedMachine.correctTime(now).milliseconds + ahead
+    return (WallTime(milliseconds: expected - 5000).timestamp...WallTime(milliseconds: expected + 5000).timestamp).contains(time)
+  }
+
   /// The sum of a metric over its labels.
   func metric(_ name: String, of machine: SimulatedMachine) throws -> Int {
     let lines = try ask(machine, "GET", "/metrics").text.split(separator: "\n").filter { $0.hasPrefix(name + " ") || $0.hasPrefix(name + "{") }
@@ -76,6 +88,16 @@ extension SimulatedCluster {
     try wait(until: "the request ends") { result != nil }
     let response = try #require(result ?? nil)
     return (response.status, response.body.text)
+  }
+
+  /// Sends SIGTERM. The node stays down until it is started.
+  func stop(_ machine: SimulatedMachine) throws {
+    machine.isHeld = true
+    machine.process?.signal(.terminate)
+    try wait(until: "\(machine.name) has ended") { !machine.isUp }
+    // The service manager tries to start it again within this time.
+    try wait(.seconds(3))
+    machine.isHeld = false
   }
 
   func restart(_ machine: SimulatedMachine, cuttingPower: Bool = false) {

@@ -99,7 +99,7 @@ final class ScriptedMQTTClient: ScriptedConnection {
   /// Returns when the client is connected. Its will has its name as the payload.
   init(
     _ name: String, _ version: MQTTVersion = .v5, at node: SimulatedMachine, isPersistent: Bool = false, window: UInt16? = nil,
-    willDelay: UInt32? = nil, _ cluster: SimulatedCluster
+    willDelay: UInt32? = nil, _ cluster: SimulatedCluster, with change: (inout MQTTConnect) -> Void = { _ in }
   ) throws {
     self.version = version
     decoder = MQTTDecoder(client: version)
@@ -113,6 +113,7 @@ final class ScriptedMQTTClient: ScriptedConnection {
       connect.will?.qos = .atLeastOnce
       connect.will?.properties.willDelay = willDelay
     }
+    change(&connect)
     send(connect)
     try cluster.wait(until: "\(name) is connected") { !packets.isEmpty }
     guard case .connectAck(let ack) = packets[0], ack.reasonCode == .success else { throw CheckError("\(name) receives \(packets[0])") }
@@ -135,11 +136,10 @@ final class ScriptedMQTTClient: ScriptedConnection {
     return self
   }
 
-  func publish(_ payload: String, to topic: String, _ qos: MQTTQoS, identifier: UInt16) {
+  func publish(_ payload: String, to topic: String, _ head: MQTTPublishHead) {
     let (topic, payload, nothing) = (Bytes(topic), Bytes(payload), Bytes())
     var bytes = ByteBuffer()
-    MQTTPublishHead(qos: qos, packetIdentifier: identifier).append(
-      version, topic: topic.bytes, properties: nothing.bytes, payload: payload.bytes, into: &bytes)
+    head.append(version, topic: topic.bytes, properties: nothing.bytes, payload: payload.bytes, into: &bytes)
     send(bytes.freeze())
   }
 
@@ -187,7 +187,7 @@ extension SimulatedCluster {
   func stored(_ filter: String) throws -> [String] {
     var (found, start) = ([String](), "since=earliest")
     while true {
-      let body = try require(200, "GET", "/v1/events?topic=\(SimulationPlan.encode(filter))&\(start)")
+      let body = try require(200, "GET", "/v1/events?topic=\(SimulationPlan.encode(filter))&limit=\(plan.eventsPerPoll)&\(start)")
       let events = try Self.list("events", in: body.text)
       guard !events.isEmpty, let cursor = try ReceivedJSON.members(of: body)["cursor"] else { return found }
       found += events.compactMap { $0["data"] }

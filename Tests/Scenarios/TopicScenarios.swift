@@ -1,4 +1,5 @@
 import Core
+import MQTT
 import Testing
 
 @testable import World
@@ -67,17 +68,34 @@ struct TopicScenarios {
     }
   }
 
-  @Test("A new leader knows whose the current values are")
+  @Test("A new leader knows the owners of current values from batches, WebSockets, MQTT and wills")
   func valueQuota() {
     scenario(with: { ($0.shards, $0.hasAccessRules, $0.brokerOptions) = (1, true, "--max-retained 50KiB") }) { cluster in
-      func put(_ number: Int, as user: String) throws -> Int {
-        let headers = ["Authorization: Bearer \(SimulatedUsers.token(of: user))"]
-        return try cluster.ask(cluster.edges[0], "PUT", "/v1/topics/u/\(user)/\(number)", headers: headers, body: String(repeating: "x", count: 2000))
-          .status
+      // An owner has room for two of these.
+      let (value, edge) = (String(repeating: "x", count: 2000), cluster.edges[0])
+      func headers(_ user: String) -> [String] { ["Authorization: Bearer \(SimulatedUsers.token(of: user))"] }
+      func fields(_ topic: String) -> String { #""topic":"\#(topic)","data":"\#(value)","retain":true"# }
+      func connect(_ user: String, _ number: UInt16, will: MQTTWill? = nil) throws -> ScriptedMQTTClient {
+        try ScriptedMQTTClient("\(number)", at: edge, cluster) {
+          ($0.userName, $0.password, $0.will) = (Bytes(user), Bytes(SimulatedUsers.token(of: user)), will)
+        }
       }
-      #expect(try (0..<3).map { try put($0, as: "greedy") } == [200, 200, 507])
+      try cluster.require(200, "GET", "/readyz/cluster")
+      let socket = ScriptedConnection(to: edge, cluster)
+      try socket.call(WebSocketInput.upgrade(to: "/v1/ws", protocol: "tidings.v1", as: "socket"), until: "welcome")
+      for (number, qos) in [(UInt16(1), MQTTQoS.atLeastOnce), (2, .exactlyOnce)] {
+        try cluster.require(200, "POST", "/v1/publish", headers: headers("batch"), body: "[{\(fields("u/batch/\(number)"))}]")
+        socket.send(WebSocketInput.frame(#"{"op":"publish",\#(fields("u/socket/\(number)"))}"#))
+        try connect("device", number).publish(value, to: "u/device/\(number)", MQTTPublishHead(qos: qos, isRetained: true, packetIdentifier: number))
+        var will = MQTTWill(topic: Bytes("u/mortal/\(number)"), payload: Bytes(value))
+        (will.qos, will.isRetained) = (qos, true)
+        try connect("mortal", number, will: will).close()
+      }
+      try cluster.retry(until: "all are stored") { try cluster.stored("u/#").count == 8 }
       cluster.kill(try cluster.requireLeader())
-      #expect(try [put(0, as: "modest"), put(3, as: "greedy")] == [200, 507])
+      let users = ["batch", "socket", "device", "mortal", "modest"]
+      #expect(
+        try users.map { try cluster.ask(edge, "PUT", "/v1/topics/u/more", headers: headers($0), body: value).status } == [507, 507, 507, 507, 200])
     }
   }
 
@@ -97,8 +115,14 @@ struct TopicScenarios {
         try call(command, at: edge, expecting: ":1")
       }
       cluster.kill(try cluster.requireLeader(ofTopic: "h/room"))
-      _ = try cluster.requireLeader(ofTopic: "h/room")
-      try call("PUBSUB NUMSUB h/room", at: near, expecting: ":2")
+      // While the shard has no leader, the reply can be an error.
+      let asker = ScriptedConnection(to: near, speaking: .redis, cluster)
+      var reply = ""
+      try cluster.retry(until: "there is a count") {
+        reply = try asker.call(Bytes("PUBSUB NUMSUB h/room\r\nPING\r\n"), until: "+PONG\r\n")
+        return !reply.hasPrefix("-")
+      }
+      #expect(reply.contains("\r\n:2\r\n"))
       try call("PUBLISH h/room x", at: near, expecting: ":3")
       // Both limits are below the 10 s after which missing heartbeats alone would remove the edge.
       cluster.pause(far, for: .seconds(8))

@@ -204,14 +204,11 @@ class ClusterTest(unittest.TestCase):
             def received(subscriber, count):
                 return [int(reply[-1]) for reply in subscriber.replies(count)]
 
-            publish(40)
-            self.assertEqual([publisher.replies(40), received(channels, 40), received(pattern, 40)], [[2] * 40, list(range(40)), list(range(40))])
-            publish(6000)
-            self.assertEqual(publisher.replies(10), [2] * 10)
-            publish(100)
-            self.assertEqual(publisher.replies(6090), [2] * 6090)
-            for subscriber in (channels, pattern):
-                self.assertEqual(received(subscriber, 6100), [*range(6000), *range(100)])
+            for count in (40, 6000):
+                publish(count)
+                self.assertEqual(publisher.replies(count), [2] * count)
+                for subscriber in (channels, pattern):
+                    self.assertEqual(received(subscriber, count), list(range(count)))
 
     def test_leaving_loses_no_message(self):
         """A publisher that closes without reading its replies loses nothing, nor does a subscriber that unsubscribes right after a message"""

@@ -6,6 +6,7 @@ import unittest
 
 from harness.node import BINARY, Node
 
+
 class ClosingTests(unittest.TestCase):
     def test_command_line(self):
         """`tidings pub --close` closes a topic after the last line, and `tidings sub` ends with its topics, also after a restart of the node"""

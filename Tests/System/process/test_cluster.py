@@ -1,7 +1,5 @@
 """Clusters of real processes: brokers and edges are killed, stopped and restarted under load."""
 
-import datetime
-import glob
 import json
 import os
 import shutil
@@ -218,30 +216,6 @@ class ForeignNodeTests(unittest.TestCase):
                 node.kill()
             cluster.edges[0].publish("mine", "2")
             self.assertEqual([data for _, data in cluster.read_all("mine")], ["1", "2"])
-
-    def test_clocks(self):
-        """A broker whose clock is an hour off reports it and uses the others' time. With a correct clock, it rejoins as the same node"""
-        with Cluster(edges=1) as cluster:
-            edge, wrong = cluster.edges[0], cluster.brokers[1]
-            [faketime] = glob.glob("/usr/lib/*/faketime/libfaketimeMT.so.1")
-            for shift, expected in ("+3600", "60 min ahead of"), ("-3600", "60 min behind"):
-                wrong.terminate()
-                # libfaketime changes the environment and restarts the process. The inner `env` absorbs that, so that the node keeps its
-                # arguments.
-                wrong.prefix = ("env", f"LD_PRELOAD={faketime}", "DONT_FAKE_MONOTONIC=1", f"FAKETIME={shift}s", "env")
-                wrong.start(wait=False)
-                until(lambda: any(f"clock of broker-2 is {expected}" in why for why in edge.status()["cluster"]["why"]), 20, "the broker to report the damage")
-                self.assertIn(f"is {expected}", wrong.whole_log())
-                # It may lead shards, and their timestamps stay correct.
-                until(lambda: any(shard["leader"] == wrong.status()["nodes"][0]["id"] for shard in edge.status()["shards"]), 30, "broker-2 to lead a shard")
-                for number in range(40):
-                    stamp = edge.publish(f"clock/{number}", "tick")["time"]
-                    published_at = datetime.datetime.fromisoformat(stamp.replace("Z", "+00:00")).timestamp()
-                    self.assertLess(abs(published_at - time.time()), 5, f"the timestamp of message {number}")
-            wrong.terminate()
-            wrong.prefix = ()
-            wrong.start(wait=False)
-            cluster.wait_healthy()
 
     def test_waiting(self):
         """Brokers that expect different numbers of brokers do not form a cluster, and report the reason"""

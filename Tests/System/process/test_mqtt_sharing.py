@@ -1,12 +1,10 @@
-"""Shared subscriptions in a cluster: each message goes to one member, also while members and edges fail."""
+"""Shared subscriptions in a cluster: each message goes to one member, also while members fail."""
 
 import json
 import subprocess
 import time
 import unittest
 
-from paho.mqtt.packettypes import PacketTypes
-from paho.mqtt.properties import Properties
 
 from harness.mqtt import V5, V31, V311, Client, ClusterTestCase, wire
 from harness.node import Node, free_port, until
@@ -26,15 +24,11 @@ def publish_all(node, topics, payloads):
 
 
 class Member:
-    """A member that acknowledges every message, as paho does. With `session_seconds`, its session persists after its connection ends."""
+    """A member that acknowledges every message, as paho does."""
 
-    def __init__(self, port, filter, qos=1, version=V5, name="", session_seconds=0):
+    def __init__(self, port, filter, qos=1, version=V5):
         self.received = []
-        more = {}
-        if session_seconds:
-            more = {"clean_start": False, "properties": Properties(PacketTypes.CONNECT)}
-            more["properties"].SessionExpiryInterval = session_seconds
-        self.client = Client(port, name, version, **more)
+        self.client = Client(port, version=version)
         self.client.paho.on_message = lambda client, data, message: self.received.append((message.topic, message.payload.decode()))
         self.client.subscribe(filter, qos)
 
@@ -52,11 +46,11 @@ class GroupTestCase(ClusterTestCase):
         self.addCleanup(member.close)
         return member
 
-    def unacknowledging(self, edge, filter, count, qos=1, name="", **more):
+    def unacknowledging(self, edge, filter, count):
         """A member that receives up to `count` messages and acknowledges none."""
-        client = wire.Client(self.ports[edge], name, timeout=20, keep_alive=0, receive_maximum=count, **more)
+        client = wire.Client(self.ports[edge], timeout=20, keep_alive=0, receive_maximum=count)
         self.addCleanup(client.close)
-        self.assertEqual(client.subscribe((filter, qos))[0], [qos])
+        self.assertEqual(client.subscribe((filter, 1))[0], [1])
         return client
 
     def all_of(self, expected, *members, seconds=20):
@@ -140,25 +134,6 @@ class ClusterTests(GroupTestCase):
                 self.assertFalse(set(had) & set(other.payloads))
                 unacknowledging.close()
                 self.all_of(payloads, other)
-
-    def test_edge_killed(self):
-        """When an edge is killed, its members' unacknowledged messages are delivered to members at other edges"""
-        topics, payloads = [f"edge/{number}" for number in range(8)], [str(number) for number in range(400)]
-        unacknowledging = self.unacknowledging(0, "$share/edge/edge/#", 100)
-        dying = self.member(0, "$share/edge/edge/#")
-        other = self.member(1, "$share/edge/edge/#")
-        publish_all(self.cluster.edges[1], topics, payloads)
-        until(lambda: len(dying.received) > 20 and len(other.received) > 20, 20, "the first messages")
-        had = {unacknowledging.message().payload.decode() for _ in range(50)}
-        acknowledged = set(dying.payloads)
-        self.cluster.edges[0].kill()
-        try:
-            until(lambda: set(other.payloads) | acknowledged >= set(payloads), 20, "all messages")
-            self.assertEqual(len(other.payloads), len(set(other.payloads)))
-            self.assertTrue(had <= set(other.payloads))
-        finally:
-            self.cluster.edges[0].start()
-            self.cluster.wait_healthy()
 
 
 class EndingTests(GroupTestCase):

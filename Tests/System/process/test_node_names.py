@@ -1,4 +1,4 @@
-"""Nodes that have ended: which node a name means, and how long the status lists it."""
+"""Nodes that have ended: which node a name means on the command line."""
 
 import unittest
 
@@ -37,12 +37,6 @@ class NodeNameTests(unittest.TestCase):
                 self.assertIn(f"{new} (running)", output)
             self.assertEqual(run_to_exit([BINARY, "leave", old, "--url", first.url], 60)[0], 0)
             self.assertTrue(namesake.is_running)
-
-    def test_stopped_edge(self):
-        """An edge that was stopped disappears from the status within seconds"""
-        with Cluster(brokers=1, edges=1, options=("--shards", "1")) as cluster:
-            cluster.edges[0].terminate()
-            until(lambda: list(identities(cluster.brokers[0])) == ["broker-1"], 15, "the edge to disappear")
 
 
 if __name__ == "__main__":

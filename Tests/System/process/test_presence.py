@@ -2,7 +2,6 @@
 
 import json
 import threading
-import time
 import unittest
 
 from harness.cluster import Cluster
@@ -10,40 +9,35 @@ from harness.node import Node, until
 from harness.sse import SSEStream
 from harness.websocket import WebSocket
 
-class PresenceSubscriber:
-    """Receives the presence events of a topic over SSE and maintains the list of members. Reconnects when its node fails."""
 
-    def __init__(self, nodes, topic, **query):
-        self.nodes = nodes
-        self.query = {"topic": "nothing/else", "presence": topic, **query}
+class PresenceSubscriber:
+    """Receives the presence events of a topic over SSE and maintains the list of members."""
+
+    def __init__(self, node, topic):
+        self.stream = SSEStream(node.port, {"topic": "nothing/else", "presence": topic}, timeout=60)
         self.members = set()
         self.count = None
         self.left = []
-        self.joined = []
         self.states = 0
         self.is_closed = False
         self.thread = threading.Thread(target=self.run, daemon=True)
         self.thread.start()
 
     def run(self):
-        turn = 0
-        while not self.is_closed:
-            try:
-                self.stream = SSEStream(self.nodes[turn % len(self.nodes)].port, self.query)
-                while True:
-                    _, kind, data = self.stream.message()
-                    if kind == "tidings.presence":
-                        self.apply(json.loads(data))
-            except OSError:
-                turn += 1
-                time.sleep(0.2)
+        try:
+            while True:
+                _, kind, data = self.stream.message()
+                if kind == "tidings.presence":
+                    self.apply(json.loads(data))
+        except OSError:
+            if not self.is_closed:
+                raise
 
     def apply(self, message):
         if "members" in message:
             self.states += 1
             self.members = {member["id"] for member in message["members"]}
         else:
-            self.joined += [member["id"] for member in message["joined"]]
             self.left += [member["id"] for member in message["left"]]
             self.members |= {member["id"] for member in message["joined"]}
             self.members -= {member["id"] for member in message["left"]}
@@ -51,7 +45,7 @@ class PresenceSubscriber:
 
     def close(self):
         self.is_closed = True
-        self.stream.close()
+        self.stream.interrupt()
 
 
 class Socket(WebSocket):
@@ -72,7 +66,7 @@ class NodeTests(unittest.TestCase):
     def test_join_and_leave(self):
         """Members can join and leave over SSE and WebSocket. Subscribers are notified, and the list is correct at any time"""
         with Node() as node:
-            subscriber = PresenceSubscriber([node], "room/1")
+            subscriber = PresenceSubscriber(node, "room/1")
             until(lambda: subscriber.states == 1, what="the initial list")
             ann = SSEStream(node.port, {"topic": "x", "enter": ["room/1", "room/2"], "member": "ann", "memberData": '{"seat":4}'}).wait_for_start()
             bob = Socket(node.port)
@@ -134,7 +128,7 @@ class ClusterTests(unittest.TestCase):
         """Members at different nodes are in one list, which every node returns and reports"""
         with Cluster() as cluster:
             edges, broker = cluster.edges, cluster.brokers[0]
-            subscribers = [PresenceSubscriber([node], "room/1") for node in cluster.nodes]
+            subscribers = [PresenceSubscriber(node, "room/1") for node in cluster.nodes]
             sockets = []
             for node, name in [(edges[0], "ann"), (edges[1], "bob"), (broker, "cid"), (edges[1], "ann")]:
                 socket = Socket(node.port)

@@ -41,6 +41,7 @@ class UnstoredTests(unittest.TestCase):
                 self.assertEqual((len(stream.ids), event["stored"], "position" in event, packet.qos), (1, False, False, 0))
             self.assertEqual(far.json("/v1/events?topic=typing/%2B&since=earliest")["events"], [])
             self.assertEqual(near.metric("tidings_unstored_total"), len(publishers))
+
     def test_redis(self):
         """A Redis channel in --unstored reaches subscribers of the channel and of a pattern in order, with the right count, and no log"""
         port, count = free_port(), 2000
