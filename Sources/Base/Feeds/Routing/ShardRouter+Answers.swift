@@ -130,7 +130,7 @@ extension ShardRouter {
       routes[index].reads = .paced
       return
     }
-    routes[index].requests.remove(at: position)
+    let pending = routes[index].requests.remove(at: position)
     if routes[index].reads != .sent { schedule(index) }
     if !reply.isFromNonLeader {
       routes[index].clearLeaderless()
@@ -138,7 +138,9 @@ extension ShardRouter {
       // The replica knows no leader, and may have been separated from the others for long. The next request tries another broker.
       routes[index].leader = nil
     }
-    output.replies.append(reply)
+    // A broker that has no room has not looked at the request, so it says nothing about an earlier attempt.
+    let isUncertain = (refusal == .diskFull || refusal == .overloaded) && pending.openAttempts > 1 && pending.failure == .unknownOutcome
+    output.replies.append(isUncertain ? pending.request.refused(.unknownOutcome, by: ShardID(index)) : reply)
   }
 
   // MARK: Leaders

@@ -319,11 +319,25 @@ import Testing
     fixture.flush()
     if isRefused { fixture.receive(Self.a, request.refused(.electing, by: ShardID(0))) }
     fixture.advance(.seconds(8))
-    let failures = fixture.takeReplies().map { reply -> ShardError? in
-      guard let answer = FeatureAnswer<Ping>(reply), case .failure(let failure) = answer.result else { return nil }
-      return failure
-    }
-    #expect(failures == [isRefused ? .noQuorum : .unknownOutcome])
+    #expect(fixture.takeReplies().map(failure) == [isRefused ? .noQuorum : .unknownOutcome])
+  }
+
+  @Test(
+    "A change that finds no room has an unknown outcome if an earlier attempt may have been stored",
+    arguments: [ShardError.electing, .unknownOutcome], [ShardError.diskFull, .overloaded])
+  func changeFindsNoRoom(first: ShardError, second: ShardError) {
+    var fixture = RouterFixture(leader: Self.a, [Self.a])
+    let request = ShardRequest(edge: EdgeReactorID(0), ticket: Ticket(5), .feature(FeatureRequest(Ping(), .forClient)))
+    fixture.submit(request)
+    fixture.flush()
+    fixture.receive(Self.a, request.refused(first, by: ShardID(0)))
+    fixture.advance(.seconds(1))
+    fixture.receive(Self.a, request.refused(second, by: ShardID(0)))
+    #expect(fixture.takeReplies().map(failure) == [first == .electing ? second : .unknownOutcome])
+  }
+
+  private func failure(in reply: ShardReply) -> ShardError? {
+    if case .failure(let failure) = FeatureAnswer<Ping>(reply)?.result { failure } else { nil }
   }
 
   @Test("Publishes beyond the limit of a shard are refused")
