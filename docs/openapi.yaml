@@ -402,6 +402,7 @@ paths:
         "431": {$ref: "#/components/responses/HeadTooLarge"}
         "500": {$ref: "#/components/responses/Damaged"}
         "503": {$ref: "#/components/responses/Unavailable"}
+        "507": {$ref: "#/components/responses/DiskFull"}
     post:
       operationId: eventsQuery
       tags: [subscribe]
@@ -1458,6 +1459,7 @@ paths:
         "429": {$ref: "#/components/responses/TooMany"}
         "431": {$ref: "#/components/responses/HeadTooLarge"}
         "503": {$ref: "#/components/responses/Unavailable"}
+        "507": {$ref: "#/components/responses/DiskFull"}
   /v1/consumers/{name}/reset:
     parameters:
       - $ref: "#/components/parameters/consumerInPath"

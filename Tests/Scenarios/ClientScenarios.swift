@@ -29,6 +29,24 @@ struct ClientScenarios {
     }
   }
 
+  @Test("A polling consumer is told when a full disk has no room for its progress, and neither misses nor repeats a message")
+  func consumerOnFullDisk() {
+    scenario(with: { $0.makeStandalone() }) { cluster in
+      let (node, poll) = (cluster.brokers[0], "/v1/events?consumer=billing&topic=h/0&since=earliest&limit=1")
+      for text in ["first", "second", "third"] { try cluster.publish([text]) }
+      #expect(try cluster.require(200, "GET", poll).text.contains("first"))
+      try cluster.stop(node)
+      node.disk.folder(at: SimulationPlan.dataPath)?.change { $0["reserve"] = nil }
+      node.disk.foreignBytes = node.disk.freeBytes - (1 << 20)
+      cluster.start(node)
+      try cluster.require(507, "POST", "/v1/topics/h/probe", body: "x")
+      #expect(try cluster.ask(node, "GET", poll).status == 507)
+      #expect(try cluster.ask(node, "GET", poll + "&ack=explicit").text.contains("second"))
+      node.disk.foreignBytes = 0
+      for text in ["second", "third"] { #expect(try cluster.require(200, "GET", poll).text.contains(text)) }
+    }
+  }
+
   @Test("The first subscriber count of a new leader is right, and the subscribers of killed edges stop counting")
   func subscriberCounts() {
     scenario(with: { ($0.redisClients, $0.brokersServeClients) = (3, false) }) { cluster in

@@ -43,12 +43,18 @@ final class Polls {
   }
 
   /// A response with messages waits for the acknowledgement, which the client's next poll could otherwise overtake on another event loop or node.
-  /// If it fails, it may have been stored nevertheless, so the messages are sent in any case.
+  /// If it fails, it may have been stored nevertheless, so the messages are sent. Only a full disk has certainly refused it, and would make
+  /// every poll repeat the same messages.
   private func acknowledge(_ result: PollResult, _ stored: StoredCursor?, _ request: Request, then: @escaping () -> Void) {
     guard let stored, stored.acknowledgesAutomatically else { return then() }
     let cursor = Cursor(cluster: request.edge.settings.cluster, positions: result.positions)
     let waits = result.count > 0 || result.gap != nil
-    consumers.request(.acknowledge(name: stored.name, cursor: cursor, reset: false), named: stored.name, request.client) { _ in if waits { then() } }
+    consumers.request(.acknowledge(name: stored.name, cursor: cursor, reset: false), named: stored.name, request.client) { answer in
+      guard waits else { return }
+      guard case .failure(let problem) = answer, problem.cause == .diskFull else { return then() }
+      let detail = "The disk has no room for the consumer's progress. Its messages are kept. Try again later, or read them with ack=explicit."
+      request.respond(Problem(.insufficientStorage, detail, cause: .diskFull))
+    }
     if !waits { then() }
   }
 

@@ -17,6 +17,7 @@ final class SimulatedPoller {
         && !cluster.brokers.contains { $0.disk.isFull }
       for event in events {
         let position = try ReceivedJSON.members(of: event)["position"] ?? ""
+        cluster.log("the consumer with ack=auto receives \(position) from \(node.name) after \((cluster.now - start).milliseconds) ms")
         guard !received.contains(position) else { throw CheckError("the consumer with ack=auto received position \(position) twice") }
         if isAcknowledged { received.insert(position) }
       }
