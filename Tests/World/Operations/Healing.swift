@@ -165,13 +165,18 @@ extension SimulatedCluster {
   private func checkLags() throws {
     guard !(0..<plan.shards).contains(where: isStoppedByDamage) else { return }
     for consumer in consumers where consumer.progress.isOpen {
+      // A will can be committed while the request is on its way.
+      let before = ledger.shards.map(\.records)
       guard let item = try list("/v1/consumers?name=consumer-\(consumer.index)").first else { throw CheckError("\(consumer) is not listed") }
       guard let lag = try item["lag"].map({ try ReceivedJSON.members(of: Bytes($0)) }), lag["exact"] == "true" else { continue }
       let cursor = try ReceivedJSON.cursor(item["cursor"] ?? "")
-      let waiting = ledger.shards.enumerated().flatMap { $1.records[Ledger.index(after: cursor[ShardID($0)], in: $1.records)...] }
-      let least = plan.hasShortRetention ? 0 : waiting.count { $0.expiresAt == nil }
-      guard let messages = lag["messages"].flatMap({ Int($0) }), (least...waiting.count).contains(messages) else {
-        throw CheckError("\(least) to \(waiting.count) messages wait for \(consumer), but its lag is \(item["lag"] ?? "")")
+      func waiting(in logs: [[LedgerRecord]]) -> [LedgerRecord] {
+        logs.enumerated().flatMap { $1[Ledger.index(after: cursor[ShardID($0)], in: $1)...] }
+      }
+      let least = plan.hasShortRetention ? 0 : waiting(in: before).count { $0.expiresAt == nil }
+      let most = waiting(in: ledger.shards.map(\.records)).count
+      guard let messages = lag["messages"].flatMap({ Int($0) }), (least...most).contains(messages) else {
+        throw CheckError("\(least) to \(most) messages wait for \(consumer), but its lag is \(item["lag"] ?? "")")
       }
     }
   }
