@@ -105,15 +105,17 @@ struct ClientScenarios {
     #expect(report.redisAcknowledged > 0 && report.redisDeliveries > 0, "\(report)")
   }
 
-  @Test("Unstored messages continue after a leader has died, and slow subscribers with 'newest' end with the last ones")
-  func unstored() {
+  @Test("Unstored messages continue after a leader has died, and slow subscribers with 'newest' end with the last ones", arguments: [true, false])
+  func unstored(isByRule: Bool) {
+    let (topic, headers) = isByRule ? ("n/redis/typing", []) : ("h/typing", ["Tidings-Stored: false"])
     let report = scenario(with: { $0.hasTicker = true }) { cluster in
-      let device = try ScriptedMQTTClient("device", at: cluster.edges[1], cluster).subscribe("h/typing")
-      cluster.kill(try cluster.requireLeader(ofTopic: "h/typing"))
+      let device = try ScriptedMQTTClient("device", at: cluster.edges[1], cluster).subscribe(topic)
+      cluster.kill(try cluster.requireLeader(ofTopic: topic))
       try cluster.retry(until: "a message arrives again") {
-        cluster.request("POST", "/v1/topics/h/typing", headers: ["Tidings-Stored: false"], body: "again", to: cluster.edges[0])
+        cluster.request("POST", "/v1/topics/\(topic)", headers: headers, body: "again", to: cluster.edges[0])
         return device.payloads.contains("again")
       }
+      #expect(try cluster.stored(topic) == [])
       try cluster.wait(.seconds(5))
     }
     #expect(report.unstoredDeliveries > 0)
@@ -155,7 +157,7 @@ struct ClientScenarios {
   @Test("MQTT sessions, wills, presence and durable streams survive the death of every edge")
   func edgesDie() {
     let report = scenario(with: { ($0.clients, $0.workers, $0.members, $0.streamWriters, $0.clientMilliseconds) = (2, 2, 2, 1, 400) }) { cluster in
-      for edge in cluster.machines[3...] {
+      for edge in cluster.edges {
         try cluster.wait(.seconds(3))
         cluster.restart(edge)
       }
@@ -231,7 +233,7 @@ struct ClientScenarios {
   func workersMove(trouble: Trouble) {
     let report = scenario(with: { ($0.clients, $0.workers, $0.hasHTTPWorker, $0.clientMilliseconds) = (1, 4, true, 100) }) { cluster in
       try cluster.wait(until: "the workers have joined") { cluster.clients.allSatisfy { !$0.isWorker || $0.hasJoinedGroup } }
-      for edge in cluster.machines[3...] {
+      for edge in cluster.edges {
         try cluster.waitForAcknowledgements()
         // An edge that hangs has not reported its deliveries, misses the end of its connections, and hears of a new leader late.
         if trouble == .edgeHangs || trouble == .leaderDiesWhileEdgeHangs { cluster.pause(edge, for: .seconds(8)) }

@@ -15,7 +15,7 @@ struct InspectionScenarios {
       }
       let steady = try #require(try rate())
       #expect((9.5...10.5).contains(steady))
-      cluster.kill(try cluster.requireLeader(of: cluster.shard(of: "h/busy")), cuttingPower: false)
+      cluster.kill(try cluster.requireLeader(ofTopic: "h/busy"), cuttingPower: false)
       let afterElection = try #require(try rate())
       try cluster.wait(.seconds(17))
       #expect(try afterElection > 4 && rate() == 0)
@@ -47,7 +47,7 @@ struct InspectionScenarios {
       try cluster.require(200, "POST", "/v1/topics/h/job", body: "before the group")
       cluster.request("GET", work, to: cluster.machines[3])
       try cluster.wait(.seconds(2))
-      cluster.restart(try cluster.requireLeader(of: cluster.shard(of: "h/job")))
+      cluster.restart(try cluster.requireLeader(ofTopic: "h/job"))
       // A request that is already on its way to the dead leader has an unknown outcome.
       try cluster.wait(.milliseconds(200))
       let refusal = try cluster.ask(cluster.machines[4], "POST", reset)
@@ -73,8 +73,4 @@ struct InspectionScenarios {
       }
     }
   }
-}
-
-extension SimulatedCluster {
-  fileprivate func shard(of topic: String) -> Int { plan.shardMap.shard(of: Bytes(topic)).index }
 }

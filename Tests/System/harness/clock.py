@@ -7,8 +7,8 @@ import os
 class Clock:
     """Starts a node's command with libfaketime: `node.prefix = clock.prefix`. Monotonic time stays correct, as on a real machine."""
 
-    def __init__(self, folder, name="clock", ahead=0):
-        self.path = folder / name
+    def __init__(self, folder, ahead=0):
+        self.path = folder / "clock"
         self.set(ahead)
 
     def set(self, ahead):

@@ -26,16 +26,16 @@ class JumpTests(unittest.TestCase):
         """Connects a client with a persistent session and a will, and loses its connection."""
         self.client(port, name, clean=False, session_expiry=1800, will=will(topic, delay)).close()
 
-    def check_expiry(self, node, port, name):
+    def check_expiry(self, node, port):
         """Values and wills with a lifetime of a few seconds last exactly that long, in every shard."""
         watcher = self.client(port)
-        watcher.subscribe((f"{name}/will/#", 1))
+        watcher.subscribe(("after/will/#", 1))
         began = time.monotonic()
         for number in range(COUNT):
-            node.publish(f"{name}/value/{number}", "x", {"Tidings-TTL": "4s"}, method="PUT")
-            self.connect_and_lose(port, f"{name}-{number}", f"{name}/will/{number}", 4)
+            node.publish(f"after/value/{number}", "x", {"Tidings-TTL": "4s"}, method="PUT")
+            self.connect_and_lose(port, f"after-{number}", f"after/will/{number}", 4)
         lost = time.monotonic()
-        count_left = lambda: len(node.json(f"/v1/events?topic={name}/value/%23&since=earliest")["events"])
+        count_left = lambda: len(node.json("/v1/events?topic=after/value/%23&since=earliest")["events"])
         if lost - began < 3.5:
             self.assertEqual(count_left(), COUNT)
         wills = {watcher.receive().payload.decode() for _ in range(COUNT)}
@@ -76,7 +76,7 @@ class JumpTests(unittest.TestCase):
         missing = [
             number for number in range(COUNT) if not self.client(port, f"jump-{number}", clean=False, session_expiry=60).connack.present]
         self.assertEqual(missing, [], "lost sessions")
-        self.check_expiry(edge, port, "after")
+        self.check_expiry(edge, port)
 
 
 if __name__ == "__main__":
