@@ -28,9 +28,8 @@ public struct GossipAddress: Hashable, Sendable, CustomStringConvertible {
     if let ipv4 {
       return "\(ipv4 >> 24).\(ipv4 >> 16 & 255).\(ipv4 >> 8 & 255).\(ipv4 & 255):\(port)"
     }
-    let groups = (0..<8).map { index in
-      String((index < 4 ? high : low) >> UInt64(48 - index % 4 * 16) & 0xffff, radix: 16)
-    }
+    let shifts: [UInt64] = [48, 32, 16, 0]
+    let groups = [high, low].flatMap { half in shifts.map { String(UInt16(truncatingIfNeeded: half >> $0), radix: 16) } }
     return "[\(groups.joined(separator: ":"))]:\(port)"
   }
 }
