@@ -155,6 +155,18 @@ let strict: [SwiftSetting] = [
 let checks = Context.environment["WITH_CHECKS"] == nil ? ["-enforce-exclusivity=unchecked"] : ["-assert-config", "Debug", "-enable-testing"]
 let release: [SwiftSetting] = [.unsafeFlags(checks + ["-cross-module-optimization"], .when(configuration: .release))]
 
+/// Optimising a module takes five times as long as compiling it. With `QUICK_BUILD=1`, which `cluster/up` sets, these modules are not optimised.
+/// They do little or nothing for an ordinary message.
+let skippedByQuickBuild: Set = [
+  "tidings", "Terminal", "Client", "Restore", "Node", "Gossip", "Placement", "Admin", "ClientAdmin", "Inspection", "ManagedAccess", "Presence",
+  "SubscriberCounts", "Sessions", "SharedSubscriptions", "Streams", "DurableStreams", "Webhooks", "WebhookAPI",
+]
+precondition(skippedByQuickBuild.isSubset(of: modules.map(\.name)), "skippedByQuickBuild names a module that does not exist")
+
+/// Without optimisation, the compiler would by default write the module in a second process, which repeats part of the work.
+let unoptimised = ["-Onone", "-no-emit-module-separately-wmo"]
+let quick: [SwiftSetting] = [.unsafeFlags(unoptimised + ["-assert-config", "Release"] + checks, .when(configuration: .release))]
+
 func dependencies(_ names: [String]) -> [Target.Dependency] {
   names.map { .byName(name: $0) }
 }
@@ -178,8 +190,10 @@ func closure(of name: String) -> Set<String> {
 }
 
 let moduleTargets: [Target] = modules.map { module in
+  let isQuick = Context.environment["QUICK_BUILD"] != nil && skippedByQuickBuild.contains(module.name)
+  let settings = strict + (isQuick ? quick : release)
   if module.kind == .program {
-    return .executableTarget(name: module.name, dependencies: dependencies(module.imports), path: module.path, swiftSettings: strict + release)
+    return .executableTarget(name: module.name, dependencies: dependencies(module.imports), path: module.path, swiftSettings: settings)
   }
   return .target(
     name: module.name,
@@ -187,7 +201,7 @@ let moduleTargets: [Target] = modules.map { module in
     path: module.path,
     exclude: module.name == "Admin" ? ["README.md", "Web"] : ["README.md"],
     packageAccess: module.kind != .plugin,
-    swiftSettings: strict + release)
+    swiftSettings: settings)
 }
 
 /// The modules that all tests can import.
@@ -195,8 +209,7 @@ let testSupport = ["Core", "TestSupport"]
 /// The tests of shards, replicas and the wire run with all features.
 let features = ["FeatureKit", "Consumers", "Presence", "Sessions", "SharedSubscriptions", "Streams", "SubscriberCounts"]
 
-/// Optimising the tests themselves only pays if they run long simulations. Without optimisation, the compiler would by default write the module
-/// in a second process, which expands the macro of every test again.
+/// Optimising the tests themselves only pays if they run long simulations.
 ///
 /// The tests of Raft are called AboutRaft. SwiftPM starts targets in descending order of their names, so it builds all tests after the product, and
 /// while a large module occupies only one core.
@@ -206,7 +219,7 @@ func tests(_ folder: String, _ imports: [String], exclude: [String] = [], isOpti
     dependencies: dependencies(imports + testSupport.filter { !imports.contains($0) }),
     path: "Tests/\(folder)",
     exclude: exclude,
-    swiftSettings: strict + (isOptimised ? [] : [.unsafeFlags(["-Onone", "-no-emit-module-separately-wmo"])]))
+    swiftSettings: strict + (isOptimised ? [] : [.unsafeFlags(unoptimised)]))
 }
 
 let testTargets: [Target] =
