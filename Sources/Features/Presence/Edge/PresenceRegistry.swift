@@ -42,6 +42,11 @@ final class PresenceRegistry {
     var watches = Quota(count: PresenceLimits.watchedTopics)
   }
 
+  private struct Watcher: Hashable {
+    let topic: Topic
+    let connection: SlotKey
+  }
+
   static let timerInterval = TimeSpan.milliseconds(100)
   /// How long a member stays after a poll, or after a draining node has disconnected its client.
   static let linger = TimeSpan.seconds(10)
@@ -50,6 +55,8 @@ final class PresenceRegistry {
   /// By shard; nil if no client is present on its topics or watches them.
   private(set) var shardStates: [ShardPresence?]
   private(set) var watchers: [Topic: [SlotKey]] = [:]
+  /// The positions in `watchers`. With a search, a crowd that leaves would take quadratic time.
+  private var watcherIndices: [Watcher: Int] = [:]
   /// A watched topic counts towards the quota of its first watcher.
   private var firstWatchers: [Topic: Owner] = [:]
   private(set) var holders: [PresenceMemberKey: [SlotKey]] = [:]
@@ -149,8 +156,10 @@ final class PresenceRegistry {
   // MARK: Watchers
 
   func watch(_ topic: Topic, _ connection: SlotKey, owner: Owner = .implicit) {
+    let index = watchers[topic]?.count ?? 0
     watchers[topic, default: []].append(connection)
-    guard watchers[topic]?.count == 1 else { return }
+    watcherIndices[Watcher(topic: topic, connection: connection)] = index
+    guard index == 0 else { return }
     firstWatchers[topic] = owner
     update(topic) { shard in
       shard.watches.add(Quota.Amount(count: 1), for: owner)
@@ -160,9 +169,13 @@ final class PresenceRegistry {
   }
 
   func unwatch(_ topic: Topic, _ connection: SlotKey) {
-    guard var keys = watchers[topic], let index = keys.firstIndex(of: connection) else { return }
+    // The array leaves the dictionary, so that changing it does not copy it.
+    guard let index = watcherIndices.removeValue(forKey: Watcher(topic: topic, connection: connection)),
+      var keys = watchers.removeValue(forKey: topic)
+    else { return }
     keys.swapAt(index, keys.count - 1)
     keys.removeLast()
+    if index < keys.count { watcherIndices[Watcher(topic: topic, connection: keys[index])] = index }
     watchers[topic] = keys.isEmpty ? nil : keys
     guard keys.isEmpty, let owner = firstWatchers.removeValue(forKey: topic) else { return }
     update(topic) { shard in

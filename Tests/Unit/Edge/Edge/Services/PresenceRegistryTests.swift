@@ -41,6 +41,20 @@ struct PresenceRegistryTests {
     #expect(connections(after: seconds) == expected)
   }
 
+  @Test("When watchers leave in any order, exactly the others remain, also on another topic")
+  func crowd() {
+    let (all, other) = ((0..<200).map(client), Topic(trusting: Bytes("hall")))
+    for watcher in all { registry.watch(member.topic, watcher) }
+    for watcher in all.reversed() { registry.watch(other, watcher) }
+    var random = SeededGenerator(seed: 1)
+    var remaining = all.shuffled(using: &random)
+    while let watcher = remaining.popLast() {
+      registry.unwatch(member.topic, watcher)
+      #expect(Set(registry.watchers[member.topic] ?? []) == Set(remaining))
+    }
+    #expect(registry.watchers == [other: all.reversed()])
+  }
+
   @Test("A topic is watched once, until its last watcher leaves", arguments: [1, 2] as [UInt32])
   func watching(leaving: UInt32) {
     for number: UInt32 in 1...2 { registry.watch(member.topic, client(number)) }
