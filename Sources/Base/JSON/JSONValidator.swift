@@ -4,11 +4,19 @@ public enum JSONValidator {
   /// includes UTF-8 and allocates nothing.
   public static func validate(_ bytes: RawSpan) -> JSONError? {
     do throws(JSONError) {
-      let end = try JSONScanner.skipValue(bytes, from: JSONScanner.skipSpace(bytes, from: 0))
-      let rest = JSONScanner.skipSpace(bytes, from: end)
-      return rest == bytes.byteCount ? nil : JSONError(.textAfterValue, in: bytes, at: rest)
+      _ = try rangeOfValue(in: bytes)
+      return nil
     } catch {
       return error
     }
+  }
+
+  /// Makes the same check, and returns where the value is, without the whitespace around it.
+  public static func rangeOfValue(in bytes: RawSpan) throws(JSONError) -> Range<Int> {
+    let start = JSONScanner.skipSpace(bytes, from: 0)
+    let end = try JSONScanner.skipValue(bytes, from: start)
+    let rest = JSONScanner.skipSpace(bytes, from: end)
+    guard rest == bytes.byteCount else { throw JSONError(.textAfterValue, in: bytes, at: rest) }
+    return start..<end
   }
 }

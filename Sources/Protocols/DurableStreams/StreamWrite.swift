@@ -58,14 +58,12 @@ struct StreamWrite {
       messages.append(StreamMessage(body, isJSON: false))
       return nil
     }
-    if let error = JSONValidator.validate(body.bytes) { return Problem(.badRequest, "The body is not JSON: \(error.description).") }
-    let start = (0..<body.count).first { body[$0] > 0x20 } ?? 0
-    guard body[start] == UInt8(ascii: "[") else {
-      let end = (0..<body.count).last { body[$0] > 0x20 } ?? start
-      messages.append(StreamMessage(body.slice(start..<end + 1), isJSON: true))
-      return nil
-    }
     do throws(JSONError) {
+      let value = try JSONValidator.rangeOfValue(in: body.bytes)
+      guard body[value.lowerBound] == UInt8(ascii: "[") else {
+        messages.append(StreamMessage(body.slice(value), isJSON: true))
+        return nil
+      }
       var elements = JSONArrayReader(body.bytes)
       while let element = try elements.next() {
         guard messages.count < StreamLimits.messages else { return StreamWrite.tooLarge }

@@ -17,6 +17,13 @@ struct JSONValidatorTests {
     }
   }
 
+  @Test("The range of a value leaves out the whitespace around it", arguments: ["1", "\" a \"", "{ }", "[ 1 ]"])
+  func range(value: String) throws {
+    let text = " \t" + value + "\r\n "
+    let range = try JSONValidator.rangeOfValue(in: text.utf8.span.bytes)
+    #expect(range == 2..<2 + value.count)
+  }
+
   @Test("The validator and the parser report the same error for every invalid text", arguments: JSONExamples.invalid)
   func invalidTexts(text: String) {
     let found = error(text)
