@@ -156,7 +156,7 @@ let checks = Context.environment["WITH_CHECKS"] == nil ? ["-enforce-exclusivity=
 let release: [SwiftSetting] = [.unsafeFlags(checks + ["-cross-module-optimization"], .when(configuration: .release))]
 
 /// Optimising a module takes five times as long as compiling it. With `QUICK_BUILD=1`, which `cluster/up` sets, these modules are not optimised.
-/// They do little or nothing for an ordinary message.
+/// The others do most of the work for an ordinary message. docs/decisions.md says what this costs.
 let skippedByQuickBuild: Set = [
   "tidings", "Terminal", "Client", "Restore", "Node", "Gossip", "Placement", "Admin", "ClientAdmin", "Inspection", "ManagedAccess", "Presence",
   "SubscriberCounts", "Sessions", "SharedSubscriptions", "Streams", "DurableStreams", "Webhooks", "WebhookAPI",
