@@ -62,6 +62,25 @@ struct GroupScenarios {
     }
   }
 
+  @Test("A member receives messages if its leader steps down while it joins, and is elected again")
+  func joinAcrossTerms() {
+    scenario { cluster in
+      let (edge, leader) = (cluster.edges[0], try cluster.requireLeader(ofTopic: "h/0"))
+      let followers = cluster.brokers.filter { $0 !== leader }
+      let member = try ScriptedMQTTClient("member", at: edge, cluster)
+      // The edge can ask nobody else, and only the leader has the longest log.
+      for follower in followers { cluster.kill(follower) }
+      cluster.after(.milliseconds(1500)) {
+        _ = cluster.separate([edge], from: followers, for: .seconds(3))
+        cluster.start(followers[0])
+      }
+      try member.subscribe("$share/group/h/0")
+      try cluster.wait(until: leader, logs: "no longer leads")
+      try cluster.require(200, "POST", "/v1/topics/h/0", body: "job")
+      try cluster.wait(until: "the member has the message", within: Self.detection) { member.payloads == ["job"] }
+    }
+  }
+
   @Test("A group with a persistent session resumes after a restart of all brokers, and ends with its last unsubscribe")
   func groupResumes() {
     scenario { cluster in

@@ -43,6 +43,15 @@ struct ShardRoute {
 
   func broker(attachedTo feature: FeatureTag) -> NodeID? { attachments.first { $0.feature == feature }?.broker }
 
+  /// A leader remembers the edge as soon as it has the request, and can forget it again while the answer waits for the log.
+  func mayBeAttached(_ feature: FeatureTag, at broker: NodeID) -> Bool {
+    if let known = self.broker(attachedTo: feature) { return known == broker }
+    return requests.contains { pending in
+      guard pending.openAttempts > 0, case .feature(let request) = pending.request.operation else { return false }
+      return request.feature == feature && request.routing == .attaching
+    }
+  }
+
   mutating func markLeaderless(at now: Instant) {
     if leaderlessSince == nil { leaderlessSince = now }
   }

@@ -53,7 +53,7 @@ extension ShardRouter {
     // The feature recognises outdated ones.
     case .push: output.replies.append(reply)
     case .ended(let refusal):
-      guard routes[index].broker(attachedTo: feature.feature) == broker else { return }
+      guard routes[index].mayBeAttached(feature.feature, at: broker) else { return }
       detach(feature.feature, index, refusal, into: &output)
       redirect(index, refusal, from: broker, at: now, into: &output)
     }

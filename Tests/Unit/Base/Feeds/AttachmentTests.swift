@@ -71,6 +71,16 @@ struct Ping: FeatureValue {
     #expect(answers(fixture.takeReplies()) == [], "no request waits for this answer")
   }
 
+  @Test("If a leader forgets the edge before it has answered, the edge joins again")
+  func endsBeforeAnswer() {
+    var fixture = RouterFixture(leader: Self.a, [Self.a])
+    fixture.submit(request(1))
+    fixture.flush()
+    fixture.receive(Self.a, reply(.ended(.notLeader(nil))))
+    fixture.receive(Self.a, reply(.answer(Ticket(1), .success(.value(Ping())))))
+    #expect(answers(fixture.takeReplies()) == [0, 1])
+  }
+
   @Test("Only the broker that knows the members can end their membership")
   func ends() {
     var fixture = RouterFixture(leader: Self.a, [Self.a, Self.b])
