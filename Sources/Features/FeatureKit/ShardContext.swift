@@ -66,8 +66,11 @@ public struct ShardContext<Table: FeatureTable> {
   /// Appends a record without a message, whose properties are a `TopicChange`. Only during `maintenance`. Nobody is told if it is refused.
   public func append(change: Bytes, to topic: Bytes) { host.append(change: change, to: topic) }
 
-  /// Calls `then` when the table contains everything that was proposed so far, or with the reason why it may not.
-  public func afterProposals(then: @escaping (ShardError?) -> Void) { host.afterProposals(then: then) }
+  /// Calls `then` when the table contains everything that was proposed so far, or with the reason why it may not. Entries can commit after the
+  /// leader has stepped down. That is a refusal too, because the feature has forgotten what it knew as the leader.
+  public func afterProposals(then: @escaping (ShardError?) -> Void) {
+    host.afterProposals { [self] refusal in then(refusal ?? (meets(.leading) ? nil : .electing)) }
+  }
 
   /// Reads committed messages. `then` is never called before the feature has returned from the current call.
   public func read(_ filters: [Filter], after offset: Offset, maximumBytes: Int, then: @escaping (Result<LogPage, ShardError>) -> Void) {

@@ -64,6 +64,22 @@ import Testing
     #expect([early, late].map(cluster.counts) == [[0], [1]])
   }
 
+  @Test("A leader that has stepped down before the commit does not answer that there are no subscribers")
+  func commitInLaterTerm() throws {
+    let cluster = try Cluster()
+    let (harness, leader) = (cluster.harness, cluster.leader)
+    cluster.reporters[0].change(channel("a"), by: 1)
+    cluster.report(0)
+    harness.stop(try #require(harness.members.first { $0 !== leader }))
+    harness.cut = [leader.node]
+    let ticket = cluster.ask(["a"], awaitsCommit: true)
+    _ = harness.publish("x", at: leader)
+    harness.run { !leader.isServing }
+    harness.cut = []
+    harness.run { cluster.answer(ticket) != nil }
+    #expect(throws: ShardError.electing) { try cluster.answer(ticket)?.get() }
+  }
+
   @Test("The subscriptions of all edges add up. Those of a lost edge count for one more second, and those of a silent one for ten")
   func edges() throws {
     let cluster = try Cluster()
