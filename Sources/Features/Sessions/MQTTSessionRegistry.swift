@@ -121,5 +121,8 @@ public struct MQTTSessionRegistry<Connection: Hashable & Sendable> {
     return shardEntries[shard.index].term != term || now - shardEntries[shard.index].answeredAt > MQTTSessionRegistry.reclaimAfter
   }
 
+  /// The owner asks again after the next heartbeat.
+  public mutating func recordRefusedClaim(_ shard: ShardID) { shardEntries[shard.index].term = nil }
+
   public var isActive: Bool { !closings.isEmpty || !deferredSaves.isEmpty || shardEntries.contains { $0.sessions > 0 } }
 }

@@ -30,9 +30,11 @@ public final class SessionFeature: ShardFeature {
       reply(to: requester, .success(.heartbeat(term: shard.term)), shard)
     case .claim(let owner, let claims):
       ownership.recordContact(owner, from: requester.edge, at: shard.now)
-      // The owner learned of these from entries that this leader has applied.
-      let table = shard.table
-      reply(to: requester, .success(.lost(claims.filter { !table.holds($0, owner) })), shard)
+      // The loss of this owner may be proposed and not applied yet.
+      shard.afterProposals { [self] refusal in
+        let table = shard.table
+        reply(to: requester, refusal.map { .failure($0) } ?? .success(.lost(claims.filter { !table.holds($0, owner) })), shard)
+      }
     case .search(let search): reply(to: requester, .success(shard.table.run(search)), shard)
     case .find(let client):
       let session = shard.table[client]?.summary(of: client, withProgress: true)

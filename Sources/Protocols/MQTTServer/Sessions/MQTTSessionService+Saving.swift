@@ -76,7 +76,9 @@ extension MQTTSessionService {
         scheduleTimer()
       }
     case .heartbeat(let shard): handleHeartbeatReply(shard, reply.result)
-    case .claim: if case .success(.lost(let claims)) = reply.result { for claim in claims { takeOver(claim.client, upTo: claim.epoch) } }
+    case .claim(let shard):
+      guard case .success(.lost(let claims)) = reply.result else { return registry.recordRefusedClaim(shard) }
+      for claim in claims { takeOver(claim.client, upTo: claim.epoch) }
     // The leader sends the will again until it has been forgotten.
     case .will, .removeWill: break
     }

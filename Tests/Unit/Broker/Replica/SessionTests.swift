@@ -140,6 +140,28 @@ import Testing
     #expect(harness.removeSessionReplies().last?.result == .failure(.sessionLost))
   }
 
+  @Test("An owner that returns while its loss is being stored learns that its sessions are lost")
+  func lateReturn() throws {
+    let harness = try Harness()
+    send(harness, opening("a", one, nonce: 1))
+    wait(harness, seconds: 4)
+    for _ in 0..<12 { harness.tick() }
+    #expect(harness.replica.state.sessions.owners == [one: 1])
+    send(harness, .claim(one, [claim("a", 1)]))
+    harness.settle()
+    #expect(harness.replica.state.sessions.owners == [:])
+    #expect(harness.removeSessionReplies().last?.result == .success(.lost([claim("a", 1)])))
+  }
+
+  @Test("An owner asks again which sessions it has if the question was refused")
+  func refusedClaim() {
+    var registry = MQTTSessionRegistry<Int>(owner: one, shards: 1)
+    func asks() -> Bool { registry.recordHeartbeatReply(ShardID(0), 1, at: .zero) }
+    #expect([asks(), asks()] == [true, false])
+    registry.recordRefusedClaim(ShardID(0))
+    #expect(asks())
+  }
+
   @Test("A new leader gives owners that it has not heard from the full timeout")
   func newLeader() throws {
     let harness = try Harness()
