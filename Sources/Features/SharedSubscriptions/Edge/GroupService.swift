@@ -45,7 +45,6 @@ public final class GroupService {
   private struct PendingRequest {
     let group: SharedGroup
     let shardIndex: Int
-    let opening: UInt64
     let operation: GroupOperation
     let then: ((ShardError?) -> Void)?
   }
@@ -151,8 +150,7 @@ public final class GroupService {
   public func send(_ operation: GroupOperation, _ group: SharedGroup, _ shardIndex: Int, then: ((ShardError?) -> Void)? = nil) {
     lastRequest &+= 1
     let ticket = Ticket(.groups, lastRequest)
-    pendingRequests[ticket] = PendingRequest(
-      group: group, shardIndex: shardIndex, opening: group.memberships[shardIndex].opening, operation: operation, then: then)
+    pendingRequests[ticket] = PendingRequest(group: group, shardIndex: shardIndex, operation: operation, then: then)
     group.memberships[shardIndex].pendingRequests += 1
     edge.ask(group.memberships[shardIndex].shard, ticket, .group(group.name, operation))
   }
@@ -203,7 +201,7 @@ public final class GroupService {
     let group = request.group
     group.memberships[request.shardIndex].pendingRequests -= 1
     request.then?(refusal)
-    switch group.handleReply(request.operation, request.shardIndex, opening: request.opening, refusal) {
+    switch group.handleReply(request.operation, request.shardIndex, refusal) {
     case .nothing: break
     case .live: notifyWaitingMembers(of: group, .live)
     case .full: notifyWaitingMembers(of: group, .full)

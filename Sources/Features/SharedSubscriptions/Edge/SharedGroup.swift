@@ -22,6 +22,8 @@ public final class SharedGroup {
     let shard: ShardID
     /// A new number whenever the shard has another leader; 0 until the edge has chosen it.
     var opening: UInt64 = 0
+    /// The opening of the last request to join. A leader that still knows this edge knows it by this number.
+    var reportedOpening: UInt64 = 0
     /// The leader has answered, and assigns messages to this edge.
     var isJoined = false
     /// The numbers that the leader received last.
@@ -42,13 +44,21 @@ public final class SharedGroup {
     /// Memberships that have ended and that the leader still assumes, with the messages that it has assigned to them.
     var obsolete: [(opening: UInt64, offsets: [Offset])] = []
     /// The held messages that each unanswered request to join has named. Repeated requests can overtake each other. If the release of such a message
-    /// came first, the message would stay assigned to this edge forever.
+    /// came first, the message would stay assigned to this edge forever. If a later opening came first, the earlier one would replace it.
     var announced: [[Offset]] = []
     /// The number of unanswered requests.
     var pendingRequests = 0
 
     var hasUnsent: Bool { !acknowledged.isEmpty || !released.isEmpty || !obsolete.isEmpty }
     var isIdle: Bool { reported.members == 0 && held.isEmpty && !hasUnsent && pendingRequests == 0 }
+    var isOpeningNew: Bool { opening != reportedOpening }
+
+    /// Prepares the first request to join with a new opening, which returns all messages that are not held. Returns false if it must wait.
+    mutating func beginOpening() -> Bool {
+      guard announced.isEmpty, !isRefused else { return false }
+      (reportedOpening, reported, released) = (opening, (0, 0), [])
+      return true
+    }
 
     /// Removes the releases that can be sent now.
     mutating func takeReleases() -> [Offset] {
@@ -128,14 +138,13 @@ public final class SharedGroup {
     releaseQueue()
   }
 
-  /// The shard has another leader, which assigns the messages in the queue again.
+  /// The shard's leader may not know this edge any more. It assigns the messages in the queue again.
   func handleLeaderChange(_ index: Int, opening: UInt64) {
     memberships[index].opening = opening
     memberships[index].isJoined = false
-    memberships[index].reported = (0, 0)
     // An administrator may have removed the group, and its expiry with it.
     memberships[index].reportedExpiry = 0
-    memberships[index].released.removeAll()
+    memberships[index].released += queue.filter { $0.shardIndex == index }.map(\.offset)
     queue.removeAll { $0.shardIndex == index }
   }
 
@@ -220,11 +229,12 @@ public final class SharedGroup {
 
   /// The operations to send to the shard's leader now, in this order. `credit` is how many messages the members accept at once, or nil if none.
   func nextOperations(for shardIndex: Int, credit: Int?) -> [GroupOperation] {
-    let opening = memberships[shardIndex].opening
     let credit = min(credit.map { $0 + memberships[shardIndex].leasedToAbsent } ?? memberships[shardIndex].held.count, GroupLimits.credit)
     var operations = parts(of: memberships[shardIndex].acknowledged).map { GroupOperation.acknowledge($0) }
     memberships[shardIndex].acknowledged.removeAll()
     let members = min(self.members.count, GroupLimits.members)
+    if members > 0, memberships[shardIndex].isOpeningNew, !memberships[shardIndex].beginOpening() { return operations }
+    let opening = memberships[shardIndex].reportedOpening
     if members > 0, !memberships[shardIndex].isRefused {
       if memberships[shardIndex].reported != (members, credit) {
         memberships[shardIndex].reported = (members, credit)
@@ -258,15 +268,11 @@ public final class SharedGroup {
   }
 
   /// Handles a leader's reply to an operation. The reply to a claim is handled by the sender of the claim.
-  func handleReply(_ operation: GroupOperation, _ shardIndex: Int, opening: UInt64, _ refusal: ShardError?) -> Answer {
+  func handleReply(_ operation: GroupOperation, _ shardIndex: Int, _ refusal: ShardError?) -> Answer {
     switch operation {
     case .join(let membership):
       memberships[shardIndex].joinAnswered(membership, isAccepted: refusal == nil)
-      if refusal == nil, opening != memberships[shardIndex].opening, memberships[shardIndex].isJoined {
-        // The current request has overtaken this one, which then replaced it at the leader. The edge must join again.
-        handleLeaderChange(shardIndex, opening: 0)
-      }
-      guard opening == memberships[shardIndex].opening, membership.members > 0 else { break }
+      guard membership.opening == memberships[shardIndex].opening, membership.members > 0 else { break }
       guard refusal == nil else {
         memberships[shardIndex].isRefused = true
         return refusal == .quotaExceeded || refusal == .overloaded ? .full : .nothing
@@ -276,8 +282,8 @@ public final class SharedGroup {
     case .acknowledge(let offsets):
       // There was no leader for a long time. The acknowledgement is repeated until a leader receives it.
       if refusal != nil { memberships[shardIndex].acknowledged += offsets }
-    case .release(_, let offsets):
-      if refusal != nil, opening == memberships[shardIndex].opening { memberships[shardIndex].released += offsets }
+    case .release(let opening, let offsets):
+      if refusal != nil, opening == memberships[shardIndex].reportedOpening { memberships[shardIndex].released += offsets }
     case .extendExpiry(let seconds):
       guard refusal == nil else {
         memberships[shardIndex].reportedExpiry = 0
@@ -286,9 +292,9 @@ public final class SharedGroup {
       memberships[shardIndex].confirmedExpiry = max(memberships[shardIndex].confirmedExpiry, seconds)
       return isLive ? .live : .nothing
     case .claim, .finish, .delete, .reset: break
-    case .leave:
+    case .leave(let opening, _):
       // The leave is repeated, unless there are members again.
-      if refusal != nil, opening == memberships[shardIndex].opening, members.isEmpty { memberships[shardIndex].reported = (1, 0) }
+      if refusal != nil, opening == memberships[shardIndex].reportedOpening, members.isEmpty { memberships[shardIndex].reported = (1, 0) }
     }
     return .nothing
   }
@@ -296,7 +302,7 @@ public final class SharedGroup {
   /// Releases messages that no member has accepted for a while, and repeats refused requests. Call this periodically. Returns true if there is
   /// something to send.
   func runMaintenance() -> Bool {
-    var hasOutput = members.isEmpty || memberships.contains(where: \.hasUnsent)
+    var hasOutput = members.isEmpty || memberships.contains { $0.hasUnsent || $0.isOpeningNew }
     for shardIndex in memberships.indices where memberships[shardIndex].isRefused {
       memberships[shardIndex].isRefused = false
       memberships[shardIndex].reported = (0, 0)

@@ -57,7 +57,7 @@ extension SharedGroup {
     group.join(2)
     func confirm() {
       for case .join(let membership) in group.nextOperations(for: 0, credit: 9) {
-        _ = group.handleReply(.join(membership), 0, opening: group.memberships[0].opening, nil)
+        _ = group.handleReply(.join(membership), 0, nil)
       }
     }
     confirm()
@@ -106,20 +106,36 @@ extension SharedGroup {
     group.requeue(message)
     #expect(!releases())
     if hasLeaderChanged { group.handleLeaderChange(0, opening: 2) }
-    _ = group.handleReply(join, 0, opening: 1, nil)
+    _ = group.handleReply(join, 0, nil)
     #expect(releases())
   }
 
-  @Test("The edge joins again if a request from before an election reaches the leader last", arguments: [false, true])
-  func overtakenJoin(isOvertaken: Bool) throws {
+  @Test("The edge joins again only when no earlier request to join can reach the leader later", arguments: [nil, ShardError.noQuorum])
+  func joinsInOrder(refusal: ShardError?) throws {
     let group = makeGroup()
     group.join(1)
     let old = try #require(group.nextOperations(for: 0, credit: 9).first)
     group.handleLeaderChange(0, opening: 2)
+    group.receive(push(5), from: ShardID(0))
+    #expect(group.nextOperations(for: 0, credit: 9).isEmpty)
+    _ = group.handleReply(old, 0, refusal)
+    #expect(!group.isLive && group.runMaintenance())
     let new = try #require(group.nextOperations(for: 0, credit: 9).first)
-    let requests = isOvertaken ? [(new, 2), (old, 1)] : [(old, 1), (new, 2)]
-    for (request, opening) in requests { _ = group.handleReply(request, 0, opening: UInt64(opening), nil) }
-    #expect(group.isLive == !isOvertaken)
-    #expect(reportedCredit(group, 9) == (isOvertaken ? 9 : nil))
+    #expect(group.handleReply(new, 0, nil) == .live)
+  }
+
+  @Test("An edge that does not join again returns its messages under the opening that the leader knows")
+  func releaseWithoutMembers() throws {
+    let group = makeGroup()
+    group.join(1)
+    _ = group.handleReply(try #require(group.nextOperations(for: 0, credit: 9).first), 0, nil)
+    for offset in [5, 6] as [UInt64] { group.receive(push(offset), from: ShardID(0)) }
+    let message = group.queue.removeFirst()
+    // The notice is for all groups of the edge, also if the leader has removed only another one.
+    group.handleLeaderChange(0, opening: 2)
+    group.leave(SlotKey(index: 1, generation: 0), isPermanent: true)
+    group.release(message)
+    let expected: [GroupOperation] = [.release(opening: 1, [Offset(6), Offset(5)]), .leave(opening: 1, isPermanent: true)]
+    #expect("\(group.nextOperations(for: 0, credit: 0))" == "\(expected)")
   }
 }
