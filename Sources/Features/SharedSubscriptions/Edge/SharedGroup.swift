@@ -156,11 +156,12 @@ public final class SharedGroup {
   /// deliver, so they are returned.
   func receive(_ push: GroupPush, from shard: ShardID) {
     guard let shardIndex = shardIndex(of: shard) else { return }
+    // Unlike the messages, the notice is not sent again.
+    if let gap = push.gap { gaps.append((shard, gap)) }
     guard memberships[shardIndex].opening == push.opening else {
       let offsets = push.pieces.flatMap { piece in piece.withUnsafeBytes { RecordSequence(trusting: $0).map(\.offset) } }
       return memberships[shardIndex].obsolete.append((push.opening, offsets))
     }
-    if let gap = push.gap { gaps.append((shard, gap)) }
     let queued = Set(queue.lazy.filter { $0.shardIndex == shardIndex }.map(\.offset))
     for piece in push.pieces {
       var start = 0

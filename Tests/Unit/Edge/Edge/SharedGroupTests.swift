@@ -124,6 +124,17 @@ extension SharedGroup {
     #expect(group.handleReply(new, 0, nil) == .live)
   }
 
+  @Test("The members learn of expired messages, also if the notice arrives while the edge joins again")
+  func gapOfEarlierOpening() {
+    let group = makeGroup()
+    group.join(1)
+    group.handleLeaderChange(0, opening: 2)
+    var late = push(50)
+    late.gap = ReadGap(reason: .expired, from: Offset(3), to: Offset(9), skipped: 6)
+    group.receive(late, from: ShardID(0))
+    #expect(group.gaps.count == 1 && group.queue.isEmpty)
+  }
+
   @Test("An edge that does not join again returns its messages under the opening that the leader knows")
   func releaseWithoutMembers() throws {
     let group = makeGroup()
