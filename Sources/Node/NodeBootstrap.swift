@@ -403,7 +403,7 @@ final class NodeBootstrap {
     settings.heartbeat = configuration.heartbeat
     settings.maximumMessage = configuration.maximumMessageBytes
     settings.maximumConnections = configuration.maximumConnections
-    settings.access = access?.control
+    settings.access = SharedAccess(access?.control)
     configuration.adjustEdge(&settings)
     return settings
   }

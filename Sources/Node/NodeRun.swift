@@ -165,7 +165,8 @@ final class NodeRun {
     accessProblems = problems
     guard isRequested || access.hasChanged else { return }
     do throws(UsageError) {
-      post(.setAccess(try access.reload()))
+      plan.edge.access.replace(try access.reload())
+      post(.accessChanged)
       log.info("access", "The node has loaded the access rules again. They apply to all clients now.")
     } catch {
       log.error("access", "The new access rules cannot be used, so the earlier ones remain: \(error)")

@@ -118,11 +118,8 @@ public final class EdgeReactor: EdgeState {
 
   // MARK: Access
 
-  /// The operator has changed who may do what. Clients lose what they no longer may, a few in each turn.
-  public func setAccess(_ control: AccessControl) { access.setControl(control) }
-
-  /// See `NodeControl.share`.
-  public func setStoredAccess(_ stored: StoredAccess, restricts: Bool) { access.setStored(stored, restricts: restricts) }
+  /// Call this after each change of `settings.access`. Connected clients lose what they no longer may, a few in each turn.
+  public func accessChanged() { access.applyChanges() }
 
   /// The result of `NodeServices.check`.
   public func credentialsChecked(_ number: UInt32, _ result: CredentialResult) { access.credentialsChecked(number, result) }

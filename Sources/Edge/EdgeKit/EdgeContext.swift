@@ -30,7 +30,7 @@ open class EdgeState {
     self.settings = settings
     self.node = node
     renderer = EventRenderer(cluster: settings.cluster)
-    isAccessEnforced = settings.access != nil
+    isAccessEnforced = settings.access.state.control != nil
   }
 
   /// An observer is called for every message, so set one only while it is needed.

@@ -1,4 +1,3 @@
-public import Access
 public import Reading
 public import Core
 
@@ -11,8 +10,8 @@ public struct EdgeSettings: Sendable {
   public var shardMap: ShardMap
   public var fanout = FanoutLimits()
   public var reading = ReadingLimits()
-  /// nil: everybody may do everything.
-  public var access: AccessControl?
+  /// The same object for all event loops.
+  public var access = SharedAccess(nil)
   /// Whether the node is not part of a cluster yet. It then reports what it waits for, and serves nothing else.
   public var isForming = false
 

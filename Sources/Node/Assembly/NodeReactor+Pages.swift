@@ -81,7 +81,8 @@ extension NodeReactor: NodeServices {
   }
 
   func share(_ stored: StoredAccess, restricts: Bool) {
-    for reactor in 0..<plan.reactors { send(.setStoredAccess(stored, restricts: restricts), to: reactor) }
+    plan.edge.access.replace(stored, restricts: restricts)
+    for reactor in 0..<plan.reactors { send(.accessChanged, to: reactor) }
   }
 
   func usage(of user: String) -> (any SharedUserUsage)? { plan.access?.usages.usage(of: user, at: loop.now) }

@@ -39,9 +39,8 @@ enum ReactorMessage: Sendable {
   /// An operator's command for a node, sent to the first reactor, and the result.
   indirect case adminCommand(AdminCommand, String, ResponseTicket)
   indirect case adminResult(ResponseTicket, Result<Bytes, Problem>)
-  /// The operator has changed who may do what.
-  indirect case setAccess(AccessControl)
-  indirect case setStoredAccess(StoredAccess, restricts: Bool)
+  /// The rules, revocations or devices in `SharedAccess` have changed.
+  case accessChanged
   /// The result of a check with this number.
   indirect case credentialsChecked(UInt32, CredentialResult)
   /// A password that waited may be tried now.

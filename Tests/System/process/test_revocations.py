@@ -85,6 +85,18 @@ def test_all_protocols(access):
         until(lambda: signs_in(edge, "ann", ann), 2, "the end of the revocation")
 
 
+def test_reconnecting_at_once(access):
+    """A client that one event loop has disconnected is not admitted by another"""
+    port = free_port()
+    with Node(*access, "--shards", "2", "--redis", f"127.0.0.1:{port}") as node:
+        for user in (f"user-{number}" for number in range(200)):
+            token, connection = create_token(SECRET.encode(), user, 600), RedisConnection(port)
+            assert connection.call("AUTH", user, token) == b"+OK"
+            call(node, "POST", "/v1/revocations", {"user": user})
+            assert (connection.reply()[:7], signs_in(node, user, token)) == (b"-NOPERM", False)
+            connection.close()
+
+
 def test_devices(access):
     """Devices have their own grants, are listed without their secrets, and can use the old secret for a while"""
     port = free_port()

@@ -14,6 +14,7 @@ extension EdgeReactor {
       refuse(socket, from: address, as: listener)
       return sockets.close(socket, discardsOutput: false)
     }
+    access.catchUp()
     var session = served.makeSession()
     if hasProxyHeader, settings.isTrustedProxy(address) { session = ProxyHeaderReader(before: session) }
     let key = connections.insert { Connection(self, key: $0, socket: socket, session: session) }
@@ -69,6 +70,7 @@ extension EdgeReactor {
     for _ in 0..<Self.readsPerTurn where !publishing.isFull {
       switch sockets.receive(from: connection.socket, into: readBuffer) {
       case .bytes(let count, let mayHaveMore):
+        access.catchUp()
         receive(UnsafeMutableRawBufferPointer(rebasing: readBuffer[..<count]), on: connection)
         if connection.isClosed { return }
         // The poller does not report an end of input that arrived together with the bytes.

@@ -89,7 +89,7 @@ final class FuzzedNode: EdgeHost, SocketHost, NodeServices, ShardTransport {
       } catch { insist(false, "shard \(number) cannot be opened: \(error)") }
     }
     var settings = EdgeSettings(cluster: Self.cluster, node: NodeID(1), nodeName: "node", version: "0", shardMap: ShardMap(shards.count))
-    settings.access = access
+    settings.access = SharedAccess(access)
     settings.reading.pageBytes = 8 << 10
     let plugins: [any Plugin] = [
       ConsumerPlugin(), GroupPlugin(), InspectionPlugin(), PresencePlugin(), SubscriberCountPlugin(), HTTPPlugin(HTTPSettings()), APIPlugin(),

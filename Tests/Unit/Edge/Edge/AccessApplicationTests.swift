@@ -15,7 +15,7 @@ private struct Fixture {
     let control =
       try hasPasswords
       ? AccessFixture.control(rules, asksApplication: true) : AccessControl(AccessPolicy(AccessFile(parsing: rules)), asksApplication: true)
-    harness = try EdgeHarness { $0.access = control }
+    harness = try EdgeHarness { $0.access = SharedAccess(control) }
   }
 
   func answer(_ status: Int, _ body: String = "", maximumAge: TimeSpan? = nil) {

@@ -24,7 +24,7 @@ struct AccessFixture {
   init(_ rules: String = AccessFixture.rules) throws {
     let control = try AccessFixture.control(rules)
     harness = try EdgeHarness {
-      $0.access = control
+      $0.access = SharedAccess(control)
       $0.mqtt.channel.sessionExpiryMaximum = 1000
     }
   }
@@ -53,4 +53,17 @@ struct AccessFixture {
 
   /// The status of the response to one request.
   func status(_ request: String) throws -> Int? { try harness.connect(sending: request).responses().first?.status }
+}
+
+/// Changes as the node makes them.
+extension EdgeReactor {
+  func setAccess(_ control: AccessControl) {
+    settings.access.replace(control)
+    accessChanged()
+  }
+
+  func setStoredAccess(_ stored: StoredAccess, restricts: Bool) {
+    settings.access.replace(stored, restricts: restricts)
+    accessChanged()
+  }
 }

@@ -23,7 +23,7 @@ struct EveryProtocolTests {
   init() throws {
     let control = try AccessFixture.control(Self.rules)
     harness = try EdgeHarness(shards: 1) {
-      $0.access = control
+      $0.access = SharedAccess(control)
       ($0.fanout.readerBuffer, $0.fanout.recentCacheBytes) = (16 << 10, 16 << 10)
       ($0.reading.window, $0.reading.pageBytes) = (16 << 10, 16 << 10)
     }

@@ -146,6 +146,29 @@ struct HTTPAccessTests {
     #expect(stream.hasEnded)
   }
 
+  @Test("An event loop refuses a revoked user before it has read its messages, and ends the user's streams afterwards", arguments: [true, false])
+  func revokedOnAnotherLoop(byFile: Bool) throws {
+    let fixture = try AccessFixture()
+    let (harness, bearer) = (fixture.harness, try fixture.bearer("reader"))
+    let stream = try harness.connect(sending: request("/v1/events?topic=orders/1", eventStream, bearer))
+    let proxy = try harness.connect(sending: request("/v1/cluster", bearer))
+    #expect(proxy.responses().map(\.status) == [403])
+    if byFile {
+      harness.edge.settings.access.replace(try AccessFixture.control(AccessFixture.rules + "\nrevoke user reader"))
+    } else {
+      var stored = StoredAccess.empty
+      stored.revocations?.store(StoredRevocation(name: Bytes("user:reader"), issuedBefore: nil, reason: Bytes(), author: Bytes(), time: .blank))
+      harness.edge.settings.access.replace(stored, restricts: true)
+    }
+    proxy.send(request("/v1/cluster", bearer))
+    harness.settle()
+    #expect(proxy.responses().last?.status == 401)
+    #expect(try fixture.status(request("/v1/cluster", bearer)) == 401)
+    harness.edge.accessChanged()
+    harness.settle()
+    #expect(stream.hasEnded)
+  }
+
   @Test("A user is identified by the bytes of its name")
   func similarNames() throws {
     let fixture = try AccessFixture("user Kate admin")

@@ -11,20 +11,29 @@ extension AccessService {
   /// If the turns are so long that changed rules have not reached all clients after this time, the next step takes the rest.
   static let longestRulesSweep = TimeSpan.milliseconds(500)
 
-  /// The operator has changed the rules. They apply at once to clients that sign in, and to the connected ones in the steps of a `Sweep`.
-  func setControl(_ new: AccessControl?) {
-    let stored = control?.policy.stored ?? .empty
-    (control, edge.isAccessEnforced) = (new, new != nil)
+  /// Makes the node's newest rules and lists apply to clients that sign in. It calls no client, so it can run between reading input and handling it.
+  func catchUp() {
+    guard case let count = shared.changeCount, count != copiedChanges else { return }
+    copiedChanges = count
+    let new = shared.state
+    let stored = new.stored ?? control?.policy.stored ?? .empty
+    (control, edge.isAccessEnforced) = (new.control, new.control != nil)
     control?.policy.stored = stored
-    everybody = ClientAccess(.anonymous, new?.policy.permissions(of: .anonymous) ?? .everything)
-    checkAllClients(afterChangedFiles: true)
-    // Each event loop gets the new rules, but the node has changed only once.
-    if id == EdgeReactorID(0) { record(.rulesChanged, "The node uses changed rules, passwords or keys.") }
+    guard exchange(&rulesVersion, with: new.version).ofFiles != new.version.ofFiles else { return }
+    everybody = ClientAccess(.anonymous, control?.policy.permissions(of: .anonymous) ?? .everything)
   }
 
-  func checkAllClients(afterChangedFiles: Bool) {
-    rulesVersion.newest += 1
-    if afterChangedFiles { rulesVersion.ofFiles = rulesVersion.newest }
+  /// Applies the newest rules and lists to the connected clients too, in the steps of a `Sweep`.
+  func applyChanges() {
+    catchUp()
+    let (new, old) = (rulesVersion, exchange(&sweptVersion, with: rulesVersion))
+    if new.newest != old.newest { checkAllClients() }
+    // Each event loop gets the new rules, but the node has changed only once.
+    if new.ofFiles != old.ofFiles, id == EdgeReactorID(0) { record(.rulesChanged, "The node uses changed rules, passwords or keys.") }
+    continueEarlySignIns()
+  }
+
+  private func checkAllClients() {
     // The timer of an unfinished sweep serves the new one.
     let hasTimer = !exchange(&rulesSweep, with: edge.makeSweep()).isFinished
     if !hasTimer {

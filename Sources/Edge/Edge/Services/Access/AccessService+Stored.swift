@@ -16,13 +16,6 @@ extension AccessService {
   private static let longestEarlyWait = TimeSpan.seconds(3)
   private static let listsAreMissing = "The node has not yet received the revocations and devices of its cluster. Try again in a moment."
 
-  /// With `restricts`, connected clients are checked again.
-  func setStored(_ stored: StoredAccess, restricts: Bool) {
-    control?.policy.stored = stored
-    if restricts { checkAllClients(afterChangedFiles: false) }
-    continueEarlySignIns()
-  }
-
   /// Operators must be able to find out why a cluster does not work, so the status needs no revocations.
   func lacksLists(for credentials: Credentials, of connection: Connection) -> Bool {
     guard control?.policy.stored.isComplete == false else { return false }

@@ -13,6 +13,9 @@ internal import Security
 /// ```
 final class AccessService: EdgeService {
   unowned(unsafe) let edge: EdgeReactor
+  let shared: SharedAccess
+  /// The `changeCount` of `shared` when `control` was copied from it.
+  var copiedChanges = 0
   var control: AccessControl?
   /// For clients that have not signed in.
   var everybody = ClientAccess(.anonymous, .everything)
@@ -20,6 +23,8 @@ final class AccessService: EdgeService {
   var known: [CredentialDigest: ClientAccess] = [:]
   /// Counts the changes of the files and the stored lists. An element of `known` can have an older number; see `knownAccess`.
   var rulesVersion = (newest: 0, ofFiles: 0)
+  /// The version for which the last sweep was started.
+  var sweptVersion = (newest: 0, ofFiles: 0)
   /// The connections to which the last change was not applied yet.
   var rulesSweep = Sweep()
   var rulesSweepEnd = Instant.zero
@@ -57,7 +62,8 @@ final class AccessService: EdgeService {
     var key = ByteBuffer(capacity: 32)
     for _ in 0..<4 { key.append(littleEndian: edge.randomNumber()) }
     digestKey = key.freeze()
-    control = edge.settings.access
+    shared = edge.settings.access
+    control = shared.state.control
     if let control { everybody = ClientAccess(.anonymous, control.policy.permissions(of: .anonymous)) }
   }
 

@@ -1,0 +1,43 @@
+public import Access
+internal import Synchronization
+
+/// The rules and stored lists of a node, which change for all its event loops at the same moment.
+///
+/// Each loop works with a copy, and compares `changeCount` before it handles input. A message to each loop would not be enough: a client that one
+/// loop has disconnected could sign in at another before that one has read its messages.
+public final class SharedAccess: Sendable {
+  package struct State {
+    package var control: AccessControl?
+    /// Nil until a plug-in has provided the lists.
+    package var stored: StoredAccess?
+    /// `newest` counts the changes that can take something away from a client. `ofFiles` is the last of them that came from the files.
+    package var version = (newest: 0, ofFiles: 0)
+  }
+
+  private let guarded: Mutex<State>
+  private let changes = Atomic(0)
+
+  /// With nil, everybody may do everything.
+  public init(_ control: AccessControl?) { guarded = Mutex(State(control: control)) }
+
+  package var changeCount: Int { changes.load(ordering: .acquiring) }
+  package var state: State { guarded.withLock { $0 } }
+
+  package func replace(_ control: AccessControl) {
+    change { ($0.control, $0.version) = (control, ($0.version.newest + 1, $0.version.newest + 1)) }
+  }
+
+  package func replace(_ stored: StoredAccess, restricts: Bool) {
+    change {
+      $0.stored = stored
+      if restricts { $0.version.newest += 1 }
+    }
+  }
+
+  private func change(_ apply: (inout State) -> Void) {
+    guarded.withLock {
+      apply(&$0)
+      changes.add(1, ordering: .releasing)
+    }
+  }
+}
