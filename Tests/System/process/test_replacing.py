@@ -43,10 +43,12 @@ class ReplacingTests(unittest.TestCase):
             broker, edge = cluster.brokers[0], cluster.edges[0]
 
             def is_draining():
+                # Each event loop closes its own listener when it begins to drain. /readyz changes earlier.
                 try:
-                    return edge.get("/readyz")[0] == 503
-                except OSError:
-                    return True
+                    edge.get("/readyz")
+                except OSError as error:
+                    return isinstance(error, ConnectionRefusedError)
+                return False
             connection = http.client.HTTPConnection(edge.host, edge.port, timeout=30)
             self.addCleanup(connection.close)
             connection.request("POST", "/v1/topics/kept/1", "first")
