@@ -304,7 +304,10 @@ extension EdgeReactor: EdgeCommands {
   public func requestImmediateTurn() { host.requestImmediateTurn() }
   public func randomNumber() -> UInt64 { host.randomNumber() }
 
-  public var accessControl: AccessControl? { access.control }
+  public var accessControl: AccessControl? {
+    access.catchUp()
+    return access.control
+  }
   public func client(_ key: SlotKey) -> Client? { connections[key] }
   public func client(inSlot slot: Int) -> Client? { connections[slot: slot] }
   public func makeSweep() -> Sweep { Sweep(0..<connections.slotCount, used: connections.count) }

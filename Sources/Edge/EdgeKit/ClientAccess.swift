@@ -64,7 +64,8 @@ public final class ClientAccess {
     withdraw()
   }
 
-  package func allowEverything() { (permissions, limits) = (.everything, UserLimits()) }
+  /// For clients without the limits of a user.
+  package func allow(_ permissions: Permissions) { (self.permissions, limits) = (permissions, UserLimits()) }
 }
 
 /// The answer to a client's credentials.

@@ -14,7 +14,6 @@ extension EdgeReactor {
       refuse(socket, from: address, as: listener)
       return sockets.close(socket, discardsOutput: false)
     }
-    access.catchUp()
     var session = served.makeSession()
     if hasProxyHeader, settings.isTrustedProxy(address) { session = ProxyHeaderReader(before: session) }
     let key = connections.insert { Connection(self, key: $0, socket: socket, session: session) }

@@ -112,6 +112,16 @@ struct RedisTests {
     harness.advance(by: .seconds(30))
     #expect([busy, late, wrong].map(\.hasEnded) == [true, false, true] && late.words() == ["+OK", "+PONG"])
   }
+
+  @Test("A client without a name has lost a removed grant before its event loop has read its messages")
+  func changedOnAnotherLoop() throws {
+    let harness = try AccessFixture("anyone subscribe news").harness
+    let client = try harness.connect(speaking: .redis)
+    harness.edge.settings.access.replace(try AccessFixture.control("anyone subscribe other"))
+    client.send("SUBSCRIBE news\r\n")
+    harness.settle()
+    #expect(harness.edge.counters.requestsRefused == 1)
+  }
 }
 
 extension EdgeHarness {

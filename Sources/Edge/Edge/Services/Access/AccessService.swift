@@ -18,7 +18,7 @@ final class AccessService: EdgeService {
   var copiedChanges = 0
   var control: AccessControl?
   /// For clients that have not signed in.
-  var everybody = ClientAccess(.anonymous, .everything)
+  let everybody = ClientAccess(.anonymous, .everything)
   /// Credentials that were accepted before. Without this, each request would need another check.
   var known: [CredentialDigest: ClientAccess] = [:]
   /// Counts the changes of the files and the stored lists. An element of `known` can have an older number; see `knownAccess`.
@@ -64,7 +64,7 @@ final class AccessService: EdgeService {
     digestKey = key.freeze()
     shared = edge.settings.access
     control = shared.state.control
-    if let control { everybody = ClientAccess(.anonymous, control.policy.permissions(of: .anonymous)) }
+    if let control { everybody.allow(control.policy.permissions(of: .anonymous)) }
   }
 
   /// Whether clients are restricted at all.
@@ -139,6 +139,7 @@ final class AccessService: EdgeService {
 
   /// Handles the result of `NodeServices.check`.
   func credentialsChecked(_ number: UInt32, _ result: CredentialResult) {
+    catchUp()
     guard let entry = pendingChecks.finish(number), let control else { return }
     defer { startChecks() }
     var password: PasswordCheck?
