@@ -159,7 +159,8 @@ let release: [SwiftSetting] = [.unsafeFlags(checks + ["-cross-module-optimizatio
 /// The others do most of the work for an ordinary message. docs/decisions.md says what this costs.
 let skippedByQuickBuild: Set = [
   "tidings", "Terminal", "Client", "Restore", "Node", "Gossip", "Placement", "Admin", "ClientAdmin", "Inspection", "ManagedAccess", "Presence",
-  "SubscriberCounts", "Sessions", "SharedSubscriptions", "Streams", "DurableStreams", "Webhooks", "WebhookAPI",
+  "SubscriberCounts", "Sessions", "SharedSubscriptions", "Streams", "DurableStreams", "Webhooks", "WebhookAPI", "Consumers", "Access", "TLS",
+  "Server", "GroupLogs", "Disks",
 ]
 precondition(skippedByQuickBuild.isSubset(of: modules.map(\.name)), "skippedByQuickBuild names a module that does not exist")
 
