@@ -7,7 +7,6 @@ import signal
 import socket
 import subprocess
 import tempfile
-import time
 import unittest
 
 from harness.node import ROOT, free_port, until
@@ -40,9 +39,22 @@ class Up:
         """The commands that it shows: subscribe with curl, subscribe with tidings, publish."""
         return [line.strip() for line in self.lines if line.strip().startswith(("curl", ".build", "/")) and ("curl" in line or " sub " in line)]
 
-    def interrupt(self, seconds=40):
-        self.process.send_signal(signal.SIGINT)
-        return self.process.wait(seconds)
+    def signal_node(self, name, number):
+        os.kill(next(int(line.split()[-1]) for line in self.lines if line.strip().startswith(name)), number)
+
+    def expect_exit(self, code):
+        """Waits for the end, and returns the errors that it printed."""
+        _, errors = self.process.communicate(timeout=40)
+        assert self.process.returncode == code, errors
+        return errors
+
+    def press_ctrl_c(self):
+        """Like a terminal, signals the script and the command that it is running."""
+        os.killpg(self.process.pid, signal.SIGINT)
+
+    def interrupt(self):
+        self.press_ctrl_c()
+        self.expect_exit(0)
 
     def __exit__(self, *_):
         if self.process.poll() is None:
@@ -129,7 +141,7 @@ class UpTests(unittest.TestCase):
                 second = subprocess.run([UP, "--single", "--http", f"127.0.0.1:{port}"], capture_output=True, text=True)
                 self.assertEqual(second.returncode, 1)
                 self.assertIn(f"127.0.0.1:{port}, 127.0.0.1:{port + 1} are in use", second.stderr)
-                self.assertEqual(up.interrupt(), 0)
+                up.interrupt()
             finally:
                 kill_all(subscribers)
             self.assertEqual(processes_with(folder), [])
@@ -178,15 +190,14 @@ class UpTests(unittest.TestCase):
                     self.assertIn(f"127.0.0.1:{first + 2}, 127.0.0.1:{first + 3}", second.stderr)
                     self.assertIn("are in use", second.stderr)
 
-                    process_id = next(int(line.split()[-1]) for line in up.lines if line.strip().startswith("broker-2"))
-                    os.kill(process_id, signal.SIGKILL)
+                    up.signal_node("broker-2", signal.SIGKILL)
                     until(lambda: up.process.stdout.readline().startswith("broker-2 has stopped (exit code 137)"), 10, "the report of the killed broker")
                     until(lambda: '"position"' in publish(first + 1, "orders/43", "one tea"), 20, "publishing without the killed broker")
                     self.assertEqual(subscribers[1].stdout.readline(), "one tea\n")
                     restart = until(lambda: (line := up.process.stdout.readline().strip()) and " --restart " in line and line, 10, "the command that restarts the broker")
                     self.assertEqual(subprocess.run(restart, shell=True, cwd=ROOT, stdout=subprocess.DEVNULL).returncode, 0)
                     until(lambda: {node["state"] for node in status(first)["nodes"]} == {"alive"}, 30, "the broker to be alive again")
-                    self.assertEqual(up.interrupt(), 0)
+                    up.interrupt()
                 finally:
                     kill_all(subscribers)
             self.assertEqual(processes_with(folder), [])
@@ -197,10 +208,25 @@ class UpTests(unittest.TestCase):
             with Up(*options) as up:
                 events = json.loads(subprocess.run(["curl", "-s", f"http://127.0.0.1:{first}/v1/events?topic=orders/%23&since=earliest"], capture_output=True).stdout)["events"]
                 self.assertEqual(sorted(event["data"] for event in events), ["one tea", "two coffees"])
-                up.process.send_signal(signal.SIGINT)
-                time.sleep(0.05)  # Two simultaneous signals would arrive as one.
-                self.assertEqual(up.interrupt(), 0)
+                # A paused edge cannot drain, so only the second Ctrl-C stops the brokers.
+                up.signal_node("edge-1", signal.SIGSTOP)
+                up.press_ctrl_c()
+                until(lambda: "Press Ctrl-C again" in up.process.stdout.readline(), 10, "the answer to the first Ctrl-C")
+                self.assertEqual(len(processes_with(f"{folder}/data/broker-")), 3)
+                up.press_ctrl_c()
+                until(lambda: len(processes_with(f"{folder}/data/broker-")) == 0, 30, "the brokers to stop without waiting for the edge")
+                up.signal_node("edge-1", signal.SIGCONT)
+                up.expect_exit(0)
             self.assertEqual(processes_with(folder), [])
+
+    def test_failed_node(self):
+        """when cluster/up fails because of a node, it names the node and shows its log"""
+        with tempfile.TemporaryDirectory(prefix="tidings-test-") as folder:
+            with Up("--brokers", "1", "--edges", "0", "--data", folder, "--http", f"127.0.0.1:{free_ports(2)}") as up:
+                up.signal_node("broker-1", signal.SIGKILL)
+                errors = up.expect_exit(1)
+            self.assertIn("broker-1 ended with exit code 137", errors)
+            self.assertIn(pathlib.Path(folder, "broker-1.log").read_text().splitlines()[-1], errors)
 
     def test_misuse(self):
         """cluster/up refuses invalid options before it builds anything"""
