@@ -18,17 +18,17 @@ let help = """
 do {
   let words = Array(CommandLine.arguments.dropFirst(2))
   switch CommandLine.arguments.dropFirst().first {
-  case "bench": exit(try BenchCommand.run(words))
-  case "sim": exit(try SimCommand.run(words))
-  case "scale": exit(try ScaleCommand.run(words))
+  case "bench": _exit(try BenchCommand.run(words))
+  case "sim": _exit(try SimCommand.run(words))
+  case "scale": _exit(try ScaleCommand.run(words))
   case "--help", "-h", "help": Console.print(help)
   case let other:
     throw UsageError(other.map { "unknown command '\($0)'" } ?? "no command given", hint: "run 'tidings-lab --help' to see all commands")
   }
 } catch let error as UsageError {
   Console.show(problem: error.problem, hint: error.hint)
-  exit(ExitCode.usage)
+  _exit(ExitCode.usage)
 } catch {
   Console.show(problem: "\(error)", hint: "")
-  exit(ExitCode.failed)
+  _exit(ExitCode.failed)
 }

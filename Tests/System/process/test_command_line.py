@@ -10,6 +10,7 @@ import subprocess
 import tempfile
 import time
 import unittest
+import unittest.mock
 
 from harness.node import BINARY, Node, free_port, until
 from harness.terminal import VARIABLES, on_terminal
@@ -152,6 +153,17 @@ class StartTests(unittest.TestCase):
             self.assert_refused(expected, *self.options("--config", str(file)), code=2)
         self.assert_refused("nowhere.json5", *self.options("--config", str(self.folder / "nowhere.json5")), code=2)
         self.assert_refused("TIDINGS_SHARDS", *self.options(), environment={"TIDINGS_SHARDS": "many"}, code=2)
+
+    def test_exit_without_closing(self):
+        """a node that exits on a second signal does not clean up libraries, which would crash the threads that still use them"""
+        with unittest.mock.patch.dict(os.environ, LD_DEBUG="files"), Node() as node:
+            node.pause()
+            node.process.send_signal(signal.SIGINT)
+            node.process.send_signal(signal.SIGTERM)
+            node.resume()
+            self.assertEqual(node.process.wait(20), 0)
+            self.assertRegex(node.whole_log(), "calling init: .*libcrypto")
+            self.assertNotRegex(node.whole_log(), "calling fini: .*libcrypto")
 
     def test_stopping(self):
         """SIGTERM drains the node, SIGINT stops it immediately. Both disconnect subscribers, keep the data, and exit with 0"""
