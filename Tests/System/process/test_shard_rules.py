@@ -70,7 +70,10 @@ def test_a_rule_keeps_messages_longer_than_the_default_and_cannot_be_forgotten()
         code, output = run_to_exit(node.command())
         assert (code, "these filters of --topic-retention: chat/#" in output) == (2, True), output
         node.options += ("--topic-retention", "chat/#=30d")
-        assert len(read(node.start(), "#")) == 1
+        node.start()
+        # If the node was killed before the removal had reached the disk, it removes the expired message again.
+        until(lambda: not read(node, "other"), 60)
+        assert [event["topic"] for event in read(node, "#")] == ["chat/1"]
 
 
 def test_a_rule_limits_the_bytes_of_each_user(tmp_path):
