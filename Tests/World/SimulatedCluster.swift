@@ -47,6 +47,8 @@ public final class SimulatedCluster {
   private(set) var outcasts: SimulatedOutcasts?
   let receiver: SimulatedReceiver?
   var nextMessage: UInt32 = 1
+  /// Whether random faults and the operator's procedures may begin.
+  var injectsFaults = true
   /// All faults have ended, and the cluster must recover.
   var isHealing = false
   private var events = PriorityQueue<Event>()
@@ -120,12 +122,13 @@ public final class SimulatedCluster {
     return lastDescriptor
   }
 
-  /// Runs the cluster with random faults for the planned time, then ends the faults and checks that it recovers.
+  /// Runs the cluster with random faults for the planned time. Then it must serve with faults that stay, and recover when they end.
   public func run() throws(Violation) {
     try run {
       if plan.hasOperator { after(.seconds(3)) { self.simulatedOperator.begin(self) } }
       after(.milliseconds(random.below(4000)), injectRandomFault)
       try wait(plan.duration)
+      if let lasting = plan.lasting { try requireService(during: lasting) }
     }
   }
 

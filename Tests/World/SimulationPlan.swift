@@ -88,6 +88,8 @@ public struct SimulationPlan: Sendable {
   var lateThreadsPerThousand = 0
   /// Each fault is drawn from this list, in which a kind can occur several times.
   var faults: [FaultKind] = []
+  /// The faults that follow the random ones, and stay.
+  var lasting: LastingFaults?
   /// The mean time between two faults.
   var meanFaultMilliseconds = 5000
   /// How long faults last, in percent of the usual time.
@@ -120,6 +122,7 @@ public struct SimulationPlan: Sendable {
     drawClients(&draw)
     drawFaults(&draw)
     ambushPercent = draw(0, 10, 40)
+    if seed % 7 < 5 { drawLastingFaults(&draw) }
     if duration >= .seconds(600) {
       // Long runs are like real clusters: quiet most of the time.
       thinkMilliseconds *= 6
@@ -246,6 +249,17 @@ public struct SimulationPlan: Sendable {
     }
   }
 
+  private mutating func drawLastingFaults(_ draw: inout Draw) {
+    // Such clusters need not serve even without further faults.
+    guard !damagesMajority, retentionAge == nil else { return }
+    let kinds = LastingFault.allCases.filter { replicas >= 3 || !$0.needsReplicas }
+    let first = kinds[draw.random.below(kinds.count)]
+    let second = kinds[draw.random.below(kinds.count)]
+    let isPair = first.isCombinable && second.isCombinable && draw.one(in: 2)
+    let milliseconds = first == .restartOfAll ? draw(150, 300) : draw(0, 0, 0, 20, 150)
+    lasting = LastingFaults(kinds: isPair ? [first, second] : [first], syncTime: .milliseconds(milliseconds))
+  }
+
   /// Publishers fill the small disks again and again. Only the expiry of their messages makes room.
   mutating func fillDisks() {
     (diskBytes, retentionAge, payloadBytes, thinkMilliseconds) = ((5 << 20) + (1000 << 10), "15s", 2000, 50)
@@ -261,7 +275,9 @@ public struct SimulationPlan: Sendable {
   func shard(ofTopic topic: Int) -> Int { shardMap.shard(of: Bytes("t\(topic)")).index }
 
   /// The filter for all numbered topics. Those of durable streams and of scripts have several levels, so `+` does not select them.
-  var wildcard: String { duration == .zero || streamWriters > 0 || hasHostileClient || hasPipeliningProducer || hasTicker ? "+" : "#" }
+  var wildcard: String {
+    duration == .zero || lasting != nil || streamWriters > 0 || hasHostileClient || hasPipeliningProducer || hasTicker ? "+" : "#"
+  }
 
   /// A topic filter as it is written in an address.
   static func encode(_ filter: String) -> String { filter.map { $0 == "#" ? "%23" : $0 == "+" ? "%2B" : "\($0)" }.joined() }

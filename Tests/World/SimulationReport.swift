@@ -3,6 +3,8 @@ public import Core
 /// The counters of one run, or the sum of several.
 public struct SimulationReport: Sendable {
   public var faults: [FaultKind: Int] = [:]
+  /// For each kind of fault that stayed: how often, and the longest time until clients were served again on disks of normal speed.
+  public var lastingFaults: [LastingFault: (count: Int, longestPause: TimeSpan)] = [:]
   /// Starts during which the process or the power stopped at an operation of the disk.
   public var interruptedStarts = 0
   public var simulatedTime = TimeSpan.zero
@@ -53,6 +55,7 @@ public struct SimulationReport: Sendable {
 
   public mutating func add(_ other: SimulationReport) {
     faults.merge(other.faults, uniquingKeysWith: +)
+    lastingFaults.merge(other.lastingFaults) { ($0.count + $1.count, max($0.longestPause, $1.longestPause)) }
     simulatedTime = simulatedTime + other.simulatedTime
     recoveryTime = max(recoveryTime, other.recoveryTime)
     let counters: [WritableKeyPath<SimulationReport, Int>] = [

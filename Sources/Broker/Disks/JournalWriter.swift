@@ -19,6 +19,8 @@ final class JournalWriter {
   /// The number of rounds since work last arrived in several parts.
   private var roundsAlone = 0
   private var lastRoundAt = Instant.zero
+  /// When the round began whose results the next step delivers. A simulated disk takes its time between the two steps.
+  private var undeliveredRound: Instant?
   /// The size of the work for which the next round waits, and until when.
   private var expected: (size: Int, until: Instant)?
 
@@ -43,6 +45,7 @@ final class JournalWriter {
   }
 
   func step() -> Sleep {
+    if let start = undeliveredRound.take() { deliverRound(from: start) }
     if let failure = commits.logFailure { onLogFailure.take()?(failure) }
     let now = machine.monotonicTime()
     // A pause for publishers begins only with the first work, because it often ends before any arrives. Its timer would wake this thread for nothing.
@@ -80,6 +83,10 @@ final class JournalWriter {
       }
     }
     commits.finishRound(at: start)
+    undeliveredRound = start
+  }
+
+  private func deliverRound(from start: Instant) {
     let recent = queue.recentWork
     roundsAlone = recent.parts > 1 ? 0 : roundsAlone + 1
     deliverResults()

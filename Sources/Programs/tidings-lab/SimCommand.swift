@@ -121,6 +121,11 @@ enum SimCommand {
       "faults            \(report.faultCount)",
     ]
     for kind in FaultKind.allCases { if let count = report.faults[kind] { lines.append("  \(count) × \(kind.rawValue)") } }
+    lines.append("faults that stay  with the longest time until all clients were served")
+    for kind in LastingFault.allCases {
+      guard let (count, pause) = report.lastingFaults[kind] else { continue }
+      lines.append("  \(count) × \(kind.rawValue): \(formatTenths(Double(pause.milliseconds) / 1000)) s")
+    }
     lines += [
       "starts            \(report.interruptedStarts) interrupted at an operation of the disk",
       "acknowledged      \(report.acknowledged)",

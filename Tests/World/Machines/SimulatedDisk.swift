@@ -21,6 +21,8 @@ final class SimulatedDisk: @unchecked Sendable {
   var resetShards: Set<ShardID> = []
   var isDamaged = false
   var promises = DiskPromises()
+  /// The syncs of files and directories so far. The thread that has made them waits for them.
+  fileprivate(set) var syncCount = 0
   /// The number of operations until the process or the power stops, in the middle of the next one.
   private var operationsLeft: Int?
   fileprivate var random = SeededGenerator(seed: 0)
@@ -78,6 +80,7 @@ final class SimulatedDisk: @unchecked Sendable {
   }
 
   fileprivate func sync(_ file: DiskContent) throws(DiskError) {
+    syncCount += 1
     let fails = exchange(&failsSync, with: false)
     try perform(atomically: { if fails { file.failSync() } else { file.sync() } })
     guard fails else { return }
@@ -162,7 +165,12 @@ private final class OpenFolder: Directory, @unchecked Sendable {
   }
 
   func remove(_ name: String) throws(DiskError) { try disk.perform(atomically: { folder.change { $0[name] = nil } }) }
-  func sync() throws(DiskError) { try disk.perform(atomically: folder.sync) }
+
+  func sync() throws(DiskError) {
+    disk.syncCount += 1
+    try disk.perform(atomically: folder.sync)
+  }
+
   func checkAccess() {}
   func space() -> (capacity: Int, free: Int)? { (disk.capacity, disk.freeBytes) }
 }

@@ -29,6 +29,10 @@ final class SimulatedMachine {
   /// How long disk operations take, in tenths of the normal time.
   var diskTimeTenths = 10
   var diskStalledUntil = Instant.zero
+  /// What each sync takes in addition, as on a throttled volume. The syncs of a thread follow each other.
+  var syncTime = TimeSpan.zero
+  /// No operation of the disk ends while this is set, as on a frozen file system.
+  var isDiskHung = false
   /// What it has sent to other nodes.
   var sent = Traffic()
 
@@ -79,7 +83,7 @@ extension SimulatedCluster {
     guard !machine.isUp, !machine.isHeld else { return }
     log("\(machine.name) starts")
     machine.hasPower = true
-    if machine.isBroker, !isHealing, random.below(100) < plan.interruptedStartPercent {
+    if machine.isBroker, injectsFaults, random.below(100) < plan.interruptedStartPercent {
       machine.disk.scheduleStop(after: random.below([30, 150, 600][random.below(3)]), seed: random.next())
     }
     let process = SimulatedProcess(on: machine, of: self)

@@ -2,7 +2,7 @@ internal import Core
 internal import Hosting
 
 /// A thread of a node. Each of its steps is an event of the simulation, after a random delay, so the threads of a node interleave differently in
-/// each run. A step takes no time; a thread that uses the disk waits for it before the step.
+/// each run. A step takes no time; a thread that uses the disk waits for it before the step, and any thread waits for its syncs after it.
 final class SimulatedThread: Poller, @unchecked Sendable {
   let name: String
   private let process: SimulatedProcess
@@ -14,11 +14,14 @@ final class SimulatedThread: Poller, @unchecked Sendable {
   private var storage = UnsafeMutableBufferPointer<PollEvent>.allocate(capacity: 16)
   private(set) var events = UnsafeBufferPointer<PollEvent>(start: nil, count: 0)
   private let usesDisk: Bool
+  /// When the syncs of the last step end.
+  private var syncsEndAt = Instant.zero
+  private var isWaitingForHungDisk = false
 
   init(named name: String, in process: SimulatedProcess) {
     self.name = name
     self.process = process
-    usesDisk = name.hasPrefix("journal")
+    usesDisk = name.hasPrefix("journal") || name == "disk-probe"
   }
 
   deinit { storage.deallocate() }
@@ -68,7 +71,7 @@ final class SimulatedThread: Poller, @unchecked Sendable {
     } else if cluster.random.below(1000) < cluster.plan.lateThreadsPerThousand {
       microseconds *= 500
     }
-    due = max(due, process.pausedUntil) + TimeSpan(nanoseconds: Int64(microseconds) * 1000)
+    due = max(due, process.pausedUntil, syncsEndAt) + TimeSpan(nanoseconds: Int64(microseconds) * 1000)
     if let dueAt, dueAt <= due { return }
     dueAt = due
     cluster.at(due) { [self, due] in if dueAt == due { run() } }
@@ -77,8 +80,15 @@ final class SimulatedThread: Poller, @unchecked Sendable {
   private func run() {
     dueAt = nil
     guard process.isAlive else { return }
-    guard !process.isPaused else { return wake() }
+    guard !process.isPaused, cluster.now >= syncsEndAt else { return wake() }
+    let computer = process.computer
+    if computer.isDiskHung, usesDisk || isWaitingForHungDisk { return schedule(after: .milliseconds(200)) }
+    let disk = computer.disk
+    let before = disk.syncCount
     runStep()
+    let syncs = Int64(disk.syncCount - before)
+    syncsEndAt = cluster.now + TimeSpan(nanoseconds: syncs * computer.syncTime.nanoseconds)
+    isWaitingForHungDisk = syncs > 0 && computer.isDiskHung
     if process.computer.process === process, process.computer.disk.isOff { cluster.diskStopped(on: process.computer) }
   }
 

@@ -36,7 +36,7 @@ public enum FaultKind: String, CaseIterable, Sendable {
 /// Injects random faults, and ends them after a while.
 extension SimulatedCluster {
   func injectRandomFault() {
-    guard !isHealing, !plan.faults.isEmpty else { return }
+    guard injectsFaults, !plan.faults.isEmpty else { return }
     after(.milliseconds(1 + random.below(2 * plan.meanFaultMilliseconds)), injectRandomFault)
     let kind = plan.faults[random.below(plan.faults.count)]
     if inject(kind) { report.faults[kind, default: 0] += 1 }
@@ -96,7 +96,7 @@ extension SimulatedCluster {
       guard let process = broker.process else { return false }
       broker.disk.failsSync = true
       // An operator notices the failure and restarts the machine.
-      after(.seconds(5) + randomFaultDuration) { if broker.process === process { _ = self.crash(broker, cuttingPower: true) } }
+      after(.seconds(5) + randomFaultDuration) { if broker.process === process { self.crashIfInjecting(broker) } }
     case .bitRot, .missingFile, .shortFile, .damagedSnapshot, .lostVote: return damageFile(kind)
     case .damagedGroupLog: return damageGroupLog()
     }
@@ -111,17 +111,22 @@ extension SimulatedCluster {
     return true
   }
 
+  /// The late part of a fault must not hit a cluster that is expected to serve.
+  private func crashIfInjecting(_ broker: SimulatedMachine) {
+    if injectsFaults { _ = crash(broker, cuttingPower: true) }
+  }
+
   /// Sometimes stops a broker in the next moment. Random faults rarely hit the short steps of joining, copying, repairing and leaving.
   func ambush(_ broker: SimulatedMachine, percent: Int) {
-    guard !isHealing, percent > 0, random.below(100) < percent else { return }
+    guard injectsFaults, percent > 0, random.below(100) < percent else { return }
     after(.milliseconds(random.below([3, 30, 300][random.below(3)]))) { [self] in
-      if !isHealing, crash(broker, cuttingPower: random.below(2) == 0) { report.faults[.kill, default: 0] += 1 }
+      if injectsFaults, crash(broker, cuttingPower: random.below(2) == 0) { report.faults[.kill, default: 0] += 1 }
     }
   }
 
   /// Waits for a broker that has just become a leader and does not serve yet.
   private func crashNewLeader(until end: Instant) {
-    guard !isHealing, now < end else { return }
+    guard injectsFaults, now < end else { return }
     let elected = replicas(of: random.below(plan.shards)).first { $0.status.raft.role == .leader && !$0.status.isServing }
     guard let elected else { return after(.milliseconds(5)) { self.crashNewLeader(until: end) } }
     _ = crash(elected.machine, cuttingPower: random.below(2) == 0)
@@ -212,14 +217,14 @@ extension SimulatedCluster {
     let span = TimeSpan.milliseconds(500 + random.below(4000))
     separate([lagging], from: brokers, for: span)
     after(span) { [self] in
-      guard !isHealing else { return }
+      guard injectsFaults else { return }
       // The broker with the damaged log restarts first, while only the lagging one is running. Half of the time it loses power once more.
       for other in brokers where other !== lagging {
         kill(other, cuttingPower: true)
         after(.milliseconds(other === broker ? 100 : 4000 + random.below(4000))) { self.start(other) }
       }
       _ = corruptGroupLog(of: broker)
-      if random.below(2) == 0 { after(.milliseconds(300 + random.below(1000))) { _ = self.crash(broker, cuttingPower: true) } }
+      if random.below(2) == 0 { after(.milliseconds(300 + random.below(1000))) { self.crashIfInjecting(broker) } }
     }
     return true
   }

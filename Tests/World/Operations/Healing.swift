@@ -10,26 +10,13 @@ extension SimulatedCluster {
 
   func heal() throws {
     isHealing = true
-    ledger.toleratesExpired = plan.clocksStartAhead != 0
-    log("all faults end; the cluster must recover now")
-    network.partitions = []
-    (network.conditions.loss, network.conditions.stragglers) = (0, 0)
-    for machine in machines {
-      (machine.diskTimeTenths, machine.diskStalledUntil, machine.clockError) = (10, now, 0)
-      (machine.disk.foreignBytes, machine.disk.failsSync) = (0, false)
-      machine.disk.cancelStop()
-      if machine.process?.checker.hasFailed == true || machine.disk.hasFailedSync { kill(machine, cuttingPower: true) }
-      start(machine)
-    }
     for subscriber in subscribers { subscriber.stalledUntil = now }
     for client in clients { client.stalledUntil = now }
     receiver?.awayUntil = now
     removeOneClient()
     removeOneMember()
     let start = now
-    try wait(until: "the operator has finished", within: .seconds(180)) { !simulatedOperator.isBusy }
-    try wait(until: "all nodes run") { machines.allSatisfy { $0.process.map { !$0.isAskedToStop && !$0.isPaused } ?? false } }
-    try resumeDrainedNodes()
+    try endFaults()
     // Publishing continues for a while, and must succeed.
     try wait(.seconds(5))
     for publisher in publishers { publisher.isStopped = true }
@@ -48,9 +35,29 @@ extension SimulatedCluster {
     try checkNothingIsLost()
   }
 
+  /// Repairs all machines and the network, and waits until all nodes run.
+  func endFaults() throws {
+    log("all faults end; the cluster must recover now")
+    let wasInjecting = exchange(&injectsFaults, with: false)
+    ledger.toleratesExpired = plan.clocksStartAhead != 0
+    network.partitions = []
+    (network.conditions.loss, network.conditions.stragglers) = (0, 0)
+    for machine in machines {
+      (machine.diskTimeTenths, machine.diskStalledUntil, machine.clockError) = (10, now, 0)
+      (machine.disk.foreignBytes, machine.disk.failsSync) = (0, false)
+      machine.syncTime = .zero
+      machine.isDiskHung = false
+      machine.disk.cancelStop()
+      if machine.process?.checker.hasFailed == true || machine.disk.hasFailedSync { kill(machine, cuttingPower: true) }
+      start(machine)
+    }
+    try wait(until: "the operator has finished", within: .seconds(180)) { !simulatedOperator.isBusy }
+    try wait(until: "all nodes run") { machines.allSatisfy { $0.process.map { !$0.isAskedToStop && !$0.isPaused } ?? false } }
+    if wasInjecting, report.faults[.drain] != nil { try resumeDrainedNodes() }
+  }
+
   /// A command to resume can have been lost.
   private func resumeDrainedNodes() throws {
-    guard report.faults[.drain] != nil else { return }
     // The last command to drain may still be on its way.
     try wait(.seconds(15))
     for machine in machines { try require(202, "POST", "/v1/cluster/nodes/\(machine.name)/resume") }

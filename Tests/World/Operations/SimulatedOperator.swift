@@ -24,11 +24,11 @@ final class SimulatedOperator {
   /// Waits until a node reports that it is safe to continue, and then does the next procedure.
   func begin(_ cluster: SimulatedCluster) {
     isBusy = false
-    guard !cluster.isHealing else { return }
+    guard cluster.injectsFaults else { return }
     guard let node = cluster.randomEdge else { return cluster.after(Self.interval) { self.begin(cluster) } }
     let committed = cluster.ledger.shards.map(\.entries.count)
     cluster.request("GET", "/readyz/cluster?wait=20", to: node) { response throws(CheckError) in
-      guard response?.status == 200, !cluster.isHealing else { return cluster.after(Self.interval) { self.begin(cluster) } }
+      guard response?.status == 200, cluster.injectsFaults else { return cluster.after(Self.interval) { self.begin(cluster) } }
       try cluster.checkSafety(reportedBy: node, committed: committed)
       self.perform(
         Procedure.allCases[cluster.random.below(Procedure.allCases.count)], cluster.brokers[cluster.random.below(cluster.plan.brokers)], cluster)

@@ -1,0 +1,102 @@
+internal import Core
+internal import Raft
+internal import Replica
+
+/// Compares what each node says about the cluster with what clients get, and with what the simulator has done to it.
+struct StatusCheck {
+  /// What one node says.
+  private struct Claims {
+    var state = ""
+    var publishing = ""
+    var reasons = ""
+    var isReady = false
+    var isSafe = false
+    var metrics: [Substring] = []
+  }
+
+  let cluster: SimulatedCluster
+  let service: ServiceCheck
+  let truth: FaultTruth
+
+  /// A disagreement may pass, because replicas can still be moving and reports take time. It must not last.
+  func run(within limit: TimeSpan) throws {
+    let deadline = cluster.now + limit
+    while let disagreement = try findDisagreement() {
+      cluster.log("the status is not true: \(disagreement)")
+      guard cluster.now < deadline else { throw CheckError("the status is not true: \(disagreement)") }
+      try cluster.wait(.seconds(1))
+    }
+  }
+
+  private func findDisagreement() throws -> String? {
+    let nodes = cluster.machines.filter(\.isUp)
+    let acknowledged = try service.countAcknowledged(through: nodes)
+    let isAnyServed = zip(nodes, acknowledged).contains { servesClients($0) && $1 == service.topics.count }
+    for (index, claims) in try collectClaims(of: nodes).enumerated() {
+      let node = nodes[index]
+      // A node that waits for its disk on an event loop says nothing, which is no lie.
+      guard let claims else {
+        if truth.isFit(node) { return "\(node.name) does not answer" }
+        continue
+      }
+      let problem =
+        checkService(claims, isServed: acknowledged[index] == service.topics.count, isReplaceable: isAnyServed && servesClients(node))
+        ?? checkRedundancy(claims, isInformed: truth.isFit(node)) ?? checkMetrics(claims)
+      if let problem { return "\(node.name) \(problem) (\(claims.state), publishing \(claims.publishing): \(claims.reasons))" }
+    }
+    return nil
+  }
+
+  private func servesClients(_ node: SimulatedMachine) -> Bool { !node.isBroker || cluster.plan.brokersServeClients }
+
+  /// `isReplaceable`: clients of this node would be served by another one.
+  private func checkService(_ claims: Claims, isServed: Bool, isReplaceable: Bool) -> String? {
+    if !isServed, claims.publishing == "ok" || claims.state == "healthy" { return "fails publishes, but does not say so" }
+    if !isServed, isReplaceable, claims.isReady { return "fails publishes that other nodes serve, but is ready" }
+    // The shards of pools were not tried.
+    guard isServed, service.topics.count == cluster.plan.shards else { return nil }
+    if claims.publishing != "ok" { return "serves all publishes, but denies it" }
+    return claims.isReady ? nil : "serves all publishes, but is not ready"
+  }
+
+  /// `isInformed`: the node hears enough of the others to name the cause.
+  private func checkRedundancy(_ claims: Claims, isInformed: Bool) -> String? {
+    let memberships = (0..<cluster.plan.shards).map { cluster.leader(of: $0)?.status.raft.membership.voters ?? [] }
+    let needed = truth.suspects.filter { suspect in memberships.contains { voters in voters.contains { $0 == suspect.disk.nodeID } } }
+    if !needed.isEmpty || memberships.contains(where: { $0.count < cluster.plan.replicas }) {
+      if claims.state == "healthy" || claims.isSafe { return "says that a broker can stop, but a shard lacks a fit replica" }
+    } else if truth.unfit.isEmpty, claims.state != "healthy" {
+      return "reports a problem that does not exist"
+    }
+    return needed.first { isInformed && !claims.reasons.contains($0.name) }.map { "does not name \($0.name)" }
+  }
+
+  private func checkMetrics(_ claims: Claims) -> String? {
+    let isHealthy = claims.metrics.contains("tidings_cluster_healthy 1")
+    let isPublishing = claims.metrics.contains("tidings_cluster_refusing_shards 0")
+    return isHealthy == (claims.state == "healthy") && isPublishing == (claims.publishing == "ok") ? nil : "has metrics that differ from its status"
+  }
+
+  /// Nil for a node that does not answer.
+  private func collectClaims(of nodes: [SimulatedMachine]) throws -> [Claims?] {
+    let targets = ["/v1/cluster", "/readyz", "/readyz/cluster", "/metrics"]
+    var responses: [[SimulatedRequest.Response?]] = nodes.map { _ in targets.map { _ in nil } }
+    var waiting = nodes.count * targets.count
+    for (index, node) in nodes.enumerated() {
+      for (number, target) in targets.enumerated() {
+        cluster.request("GET", target, to: node) { response in
+          responses[index][number] = response
+          waiting -= 1
+        }
+      }
+    }
+    try cluster.wait(until: "the nodes have answered") { waiting == 0 }
+    return try responses.map { answers in
+      guard let status = answers[0], status.status == 200, let metrics = answers[3] else { return nil }
+      let summary = try ReceivedJSON.members(of: Bytes(ReceivedJSON.members(of: status.body)["cluster"] ?? ""))
+      return Claims(
+        state: summary["state"] ?? "", publishing: summary["publishing"] ?? "", reasons: summary["why"] ?? "", isReady: answers[1]?.status == 200,
+        isSafe: answers[2]?.status == 200, metrics: metrics.body.text.split(separator: "\n"))
+    }
+  }
+}

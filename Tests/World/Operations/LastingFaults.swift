@@ -1,0 +1,139 @@
+internal import Core
+internal import Raft
+internal import Replica
+
+/// A fault that does not end by itself. Most of them make one broker unfit, and leave its process running.
+public enum LastingFault: String, CaseIterable, Sendable {
+  case hungDisk = "hung disk"
+  case slowDisk = "disk far slower than the others"
+  case death = "dead broker"
+  case cutFromEdges = "broker that no edge reaches"
+  case cutFromOneEdge = "broker that one edge cannot reach"
+  case cutFromBrokers = "broker that no other broker reaches"
+  case cutFromOneBroker = "two brokers that cannot reach each other"
+  case faultyEdge = "edge that reaches only one broker"
+  case removal = "dead broker that is removed"
+  case restartOfAll = "restart of all brokers on slow disks"
+  /// No fit majority is left. Nobody need be served, but the status must say so.
+  case hungMajority = "hung disks on most brokers"
+
+  var needsReplicas: Bool { self != .restartOfAll && self != .hungMajority }
+  var isCombinable: Bool { needsReplicas && self != .faultyEdge && self != .removal }
+}
+
+struct LastingFaults {
+  var kinds: [LastingFault]
+  /// What each sync takes on all brokers.
+  var syncTime = TimeSpan.zero
+
+  /// The time in which clients must be served again, and in which the status must be true.
+  var bound: TimeSpan { .seconds(10) + TimeSpan(nanoseconds: 150 * syncTime.nanoseconds) }
+}
+
+/// What the simulator has done to the cluster, and therefore knows.
+struct FaultTruth {
+  /// Nodes that cannot do all their work. The others are the fit majority, and the edges that reach it.
+  var unfit: [SimulatedMachine] = []
+  /// Brokers that the status must name, as long as a shard depends on them.
+  var suspects: [SimulatedMachine] = []
+  var hasFitMajority = true
+  var removed: SimulatedMachine?
+
+  func isFit(_ machine: SimulatedMachine) -> Bool { !unfit.contains { $0 === machine } }
+}
+
+/// Chooses a fit majority, gives the other nodes faults that stay, and requires service and a true status meanwhile.
+extension SimulatedCluster {
+  /// For how long the leaders are watched after the cluster has adapted.
+  private static let calmTime = TimeSpan.seconds(12)
+
+  /// The faults fall on `victims` first. Without them, they fall on damaged brokers, which must stay a minority, and then on leaders.
+  func requireService(during faults: LastingFaults, on victims: [SimulatedMachine] = []) throws {
+    try endFaults()
+    try require(200, "GET", "/readyz/cluster?wait=20")
+    let service = try ServiceCheck(self)
+    for broker in brokers { broker.syncTime = faults.syncTime }
+    // Faults begin at any moment between two reports.
+    try wait(.milliseconds(random.below(1000)))
+
+    var truth = FaultTruth()
+    let victims = victims.isEmpty ? chooseMinority() : victims
+    for (index, kind) in faults.kinds.enumerated() {
+      log("from now on: \(kind.rawValue); syncs take \(faults.syncTime.milliseconds) ms")
+      inject(kind, on: victims[index % victims.count], besides: victims, &truth)
+    }
+    let start = now
+    let entrances = machines.filter { truth.isFit($0) && (!$0.isBroker || plan.brokersServeClients) }
+    if truth.hasFitMajority {
+      service.keepLease(through: entrances)
+      try service.requirePublishing(through: entrances, until: start + faults.bound)
+    }
+    for kind in faults.kinds { report.lastingFaults[kind] = (1, faults.syncTime == .zero ? now - start : .zero) }
+    if let broker = truth.removed, let identity = broker.disk.nodeID { try require(202, "POST", "/v1/cluster/nodes/\(identity)/leave") }
+    if truth.hasFitMajority { try service.requireReadingAndWorkers(through: entrances, until: start + faults.bound + faults.bound) }
+    try wait(max(.zero, start + faults.bound - now))
+
+    let termsBefore = termSum
+    let calmEnd = now + Self.calmTime
+    try StatusCheck(cluster: self, service: service, truth: truth).run(within: faults.bound)
+    if truth.hasFitMajority {
+      try wait(max(.zero, calmEnd - now))
+      // Balancing can still move each shard once.
+      let elections = termSum - termsBefore
+      guard elections <= plan.shards else { throw CheckError("leadership flaps: \(elections) elections, although nothing has changed") }
+      try service.requirePublishing(through: entrances, until: now + faults.bound)
+      try service.checkLeases(through: entrances, until: now + faults.bound)
+    }
+    service.end()
+    if let broker = truth.removed { replaceDisk(of: broker, atNewAddress: false) }
+    for broker in brokers { broker.isHeld = false }
+  }
+
+  private var termSum: Int { (0..<plan.shards).reduce(0) { sum, shard in sum + Int(replicas(of: shard).map(\.status.raft.term).max() ?? 0) } }
+
+  private func chooseMinority() -> [SimulatedMachine] {
+    let leader = leader(of: random.below(plan.shards))?.machine
+    let ranked = brokers.map { (broker: $0, rank: $0.disk.isDamaged ? 0 : $0 === leader ? 1 : 2 + random.below(1000)) }
+    return ranked.sorted { ($0.rank, $0.broker.index) < ($1.rank, $1.broker.index) }.prefix(max(1, (plan.replicas - 1) / 2)).map(\.broker)
+  }
+
+  private func inject(_ kind: LastingFault, on broker: SimulatedMachine, besides victims: [SimulatedMachine], _ truth: inout FaultTruth) {
+    let fitBrokers = brokers.filter { other in !victims.contains { $0 === other } }
+    let edges = machines.filter { !$0.isBroker }
+    switch kind {
+    case .hungDisk: broker.isDiskHung = true
+    case .slowDisk: broker.syncTime = max(.milliseconds(400), TimeSpan(nanoseconds: 12 * broker.syncTime.nanoseconds))
+    case .death, .removal:
+      broker.isHeld = true
+      kill(broker, cuttingPower: random.below(2) == 0)
+      if kind == .removal { truth.removed = broker }
+    case .cutFromEdges where !edges.isEmpty: cut(broker, from: edges)
+    case .cutFromOneEdge where !edges.isEmpty: cut(broker, from: [edges[random.below(edges.count)]])
+    case .faultyEdge where !edges.isEmpty:
+      cut(edges[0], from: brokers.filter { $0 !== broker })
+      return truth.unfit.append(edges[0])
+    case .cutFromBrokers: cut(broker, from: brokers.filter { $0 !== broker })
+    case .cutFromOneBroker, .cutFromEdges, .cutFromOneEdge, .faultyEdge: cut(broker, from: [fitBrokers[random.below(fitBrokers.count)]])
+    case .restartOfAll:
+      for broker in brokers { kill(broker, cuttingPower: random.below(2) == 0) }
+      for broker in brokers { start(broker) }
+      return
+    case .hungMajority:
+      truth.hasFitMajority = false
+      truth.unfit = brokers.count == 1 ? brokers : brokers.filter { $0 !== broker }
+      truth.suspects = truth.unfit
+      for hung in truth.unfit { hung.isDiskHung = true }
+      return
+    }
+    truth.unfit.append(broker)
+    truth.suspects.append(broker)
+  }
+
+  /// Cuts the network in one direction, in the other, or in both.
+  private func cut(_ machine: SimulatedMachine, from others: [SimulatedMachine]) {
+    let outgoing = others.map { SimulatedNetwork.Way(from: machine.index, to: $0.index) }
+    let incoming = others.map { SimulatedNetwork.Way(from: $0.index, to: machine.index) }
+    log("\(machine.name) is cut off from \(others.map(\.name).joined(separator: ", "))")
+    network.partitions.append((Int(nextDescriptor()), Set([outgoing, incoming, outgoing + incoming][random.below(3)])))
+  }
+}
