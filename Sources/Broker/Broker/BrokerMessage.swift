@@ -12,6 +12,8 @@ public enum BrokerMessage: Sendable {
   indirect case message(ShardID, from: NodeID, ReplicaMessage)
   /// A placement order for a shard on this node.
   indirect case order(ShardID, PlacementOrder)
+  /// See `ShardReplica.fitterBrokers`.
+  case fitterBrokers([[NodeID]])
   /// A deleted replica was removed from the disk, or the removal failed.
   indirect case removed(ShardID, DataDirectoryError?)
   /// These edges are gone. Nothing more is sent to them.

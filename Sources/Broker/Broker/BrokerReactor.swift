@@ -52,6 +52,8 @@ public final class BrokerReactor {
   var isClosing = false
   /// Whether entries may get the node's time.
   public var isTimeUsable = false
+  private var fitterBrokers: [[NodeID]] = []
+  private static let tickMilliseconds = 50
   /// Called on this reactor's thread when a replica is created or deleted while the node runs.
   public var onReplicaChange: (ShardID, ReplicaChange) -> Void = { _, _ in }
   /// Replicas whose files are not deleted yet.
@@ -146,6 +148,7 @@ public final class BrokerReactor {
       shard.replica.receive(message, from: node, at: now, into: &output)
       collectOutput(of: shard)
     case .order(let id, let order): execute(order, for: id, at: now)
+    case .fitterBrokers(let brokers): fitterBrokers = brokers
     case .removed(let id, let problem):
       shardsBeingDeleted.remove(id)
       if let problem { onReplicaChange(id, .failed("\(problem)")) }
@@ -154,6 +157,9 @@ public final class BrokerReactor {
     case .written(let results): handle(results, at: now)
     case .readCompleted(let id, let ticket, let result):
       guard let shard = shard(id) else { return }
+      // The read can be one of a replica that was deleted since.
+      shard.readsInProgress = max(0, shard.readsInProgress - 1)
+      shard.ticksWithoutRead = 0
       shard.replica.readCompleted(ticket, result, at: now, wall: wall, into: &output)
       collectOutput(of: shard)
     }
@@ -178,6 +184,7 @@ public final class BrokerReactor {
     for result in results {
       guard let shard = shardsByNumber[result.journal] else { continue }
       shard.batchesInProgress -= 1
+      shard.ticksWithoutWrite = 0
       if let error = result.error {
         shard.replica.failed(result.ticket, error, at: now, into: &output)
       } else {
@@ -223,6 +230,8 @@ public final class BrokerReactor {
       shard.replica.allow(allowance)
       shard.replica.diskSpace = space
       shard.replica.isTimeUsable = isTimeUsable
+      shard.replica.fitterBrokers = fitterBrokers
+      shard.countTick()
       shard.replica.tick(at: now, wall: wall, into: &output)
       if shard.replica.isErasing { erasing = shard.id }
       if !isEncoding, shard.replica.isEncodingSnapshot { (isEncoding, lastSnapshot) = (true, (shard.id, now)) }
@@ -263,6 +272,7 @@ public final class BrokerReactor {
   public func statuses(withGauges: Bool = false) -> [ReplicaStatus] {
     hosted.map { shard in
       var status = shard.replica.status
+      status.diskWait = .milliseconds(max(shard.ticksWithoutWrite, shard.ticksWithoutRead) * Self.tickMilliseconds)
       if withGauges { status.gauges = shard.replica.gauges }
       return status
     }
@@ -315,6 +325,7 @@ public final class BrokerReactor {
     for read in shard.reads {
       store.reader.perform { post(.readCompleted(id, read.ticket, directory.read(read.plan).map { CheckedRead($0, of: read.plan) })) }
     }
+    shard.readsInProgress += shard.reads.count
     shard.reads.clear()
   }
 }

@@ -12,6 +12,7 @@ public final class BrokerStore: Sendable {
   /// Reads and deletes, so that no event loop waits for the disk.
   let reader: Worker
   private let watch: DiskWatch
+  public let probe: DiskProbe
   /// Nil on a standalone node, and before the node joins a cluster. Only in a cluster can shards be added and removed.
   private let heldShardsIfClustered = Mutex<HeldShards?>(nil)
 
@@ -22,14 +23,16 @@ public final class BrokerStore: Sendable {
     self.init(
       directory,
       try JournalThread.start(on: machine, durability: settings.durability, logsIn: directory, settings.groupLog, onLogFailure: onGroupLogError),
-      try Worker(named: "journal-read", on: machine), try DiskWatch(directory.reserve, on: machine))
+      try Worker(named: "journal-read", on: machine), try DiskWatch(directory.reserve, on: machine),
+      try DiskProbe(in: directory, durability: settings.durability, on: machine))
   }
 
-  private init(_ directory: DataDirectory, _ journals: JournalThread, _ reader: Worker, _ watch: DiskWatch) {
+  private init(_ directory: DataDirectory, _ journals: JournalThread, _ reader: Worker, _ watch: DiskWatch, _ probe: DiskProbe) {
     self.directory = directory
     self.journals = journals
     self.reader = reader
     self.watch = watch
+    self.probe = probe
   }
 
   var heldShards: HeldShards? { heldShardsIfClustered.withLock { $0 } }
@@ -50,5 +53,6 @@ public final class BrokerStore: Sendable {
     reader.stop()
     journals.stop()
     watch.stop()
+    probe.stop()
   }
 }

@@ -11,6 +11,10 @@ final class HostedShard {
   var reads: [ReplicaRead] = []
   /// The number of batches that the journal thread has not completed yet.
   var batchesInProgress = 0
+  var readsInProgress = 0
+  /// The ticks since the disk last completed a pending write, and a pending read. Unlike a clock, they stop while the process is paused.
+  var ticksWithoutWrite = 0
+  var ticksWithoutRead = 0
   /// The replica's `appendedCount` when batches were last submitted.
   var submittedEntries: UInt64 = 0
   var isDirty = false
@@ -20,5 +24,10 @@ final class HostedShard {
     self.id = id
     self.replica = replica
     self.directory = directory
+  }
+
+  func countTick() {
+    if batchesInProgress > 0 { ticksWithoutWrite += 1 }
+    if readsInProgress > 0 { ticksWithoutRead += 1 }
   }
 }

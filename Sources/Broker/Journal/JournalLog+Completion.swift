@@ -11,7 +11,9 @@ extension JournalLog {
     case .trim(let first): output.facts.append(.trimmed(first: first))
     case .snapshot(let snapshot): snapshotWritten(snapshot, into: &output)
     case .replacement: finishReplacement(into: &output)
-    case .hardState(let state): output.facts.append(.hardStateSaved(state))
+    case .hardState(let state):
+      hasHardState = true
+      output.facts.append(.hardStateSaved(state))
     case .reset(let restart): finishReset(restart, into: &output)
     case .mark, .close, .index, .cleanup, .truncation, .divergence: break
     }

@@ -55,6 +55,7 @@ extension JournalLog {
     damage = nil
     leftovers = []
     hasMark = true
+    hasHardState = true
     mark = restart.mark
     // The other slot still records a reset in progress.
     markIsStale = true

@@ -41,6 +41,8 @@ public struct JournalLog: ~Copyable, Sendable {
   var mark = DurableMark()
   /// Whether an intact mark file exists. It is false until a missing or damaged file is created again.
   var hasMark = true
+  /// The same for the file with the term and vote.
+  var hasHardState = true
   /// The number of pending batches that write the mark.
   ///
   /// Two of them need a barrier in between. Otherwise a crash could damage both slots.

@@ -62,6 +62,7 @@ extension Recovery {
     log.damagedSnapshots = damagedSnapshots
     log.mark = mark ?? DurableMark()
     log.hasMark = mark != nil
+    log.hasHardState = hardState != .lost
     log.committed = min(committed, log.durable)
     log.fillTarget = log.mark.fillTarget
     if damage != nil { log.leftovers = allLogFiles }

@@ -9,7 +9,15 @@ extension Recovery {
     for name in files.keys where isLeftover(name) { try disk.perform(.delete(name)) }
     for number in segments.indices.dropLast() { try prepareClosedSegment(number, &disk) }
     try prepareActiveSegment(&disk)
+    try syncHardState(&disk)
     try writeMark(&disk)
+  }
+
+  /// A replica repeats the vote that it finds without saving it again, so a power cut must not take it back.
+  private func syncHardState(_ disk: inout some Disk & ~Copyable) throws(DiskError) {
+    guard case .found(let state) = hardState, state != HardState(), let size = files[.hardState] else { return }
+    try rewrite(.hardState, from: 0, to: size, &disk)
+    try disk.perform(.sync(.hardState))
   }
 
   /// Returns whether the file is left from an incomplete removal, is an older version, or is an index without a segment.

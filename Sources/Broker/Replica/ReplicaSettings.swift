@@ -22,7 +22,7 @@ public struct ReplicaSettings: Sendable {
   public var maximumRetainedBytes = ReplicaSettings.largestRetainedBytes
   /// Current values are part of every snapshot, so this must be well below `maximumSnapshotBytes`.
   public static let largestRetainedBytes = 256 << 20
-  /// The maximum size of uncommitted entries. Beyond it, publishes are refused as overloaded.
+  /// The maximum size of entries that are not committed, or not on this replica's disk. Beyond it, publishes are refused as overloaded.
   public var maximumPendingBytes = 64 << 20
   /// The memory for recent batches, for subscribers that are only slightly behind.
   public var recentTailBytes = 4 << 20

@@ -4,8 +4,6 @@ internal import Raft
 
 /// What a replica reports about its shard, for the cluster's status and for placement.
 extension ReplicaStatus {
-  /// A replica that lacks up to this many entries counts as complete. The rest is in transit.
-  private static var caughtUpWithin: UInt64 { 1000 }
   /// A voter that the leader has not heard from for this long is missing. This is the time of ten heartbeats.
   private static var voterTimeout: TimeSpan { .seconds(1) }
 
@@ -14,7 +12,7 @@ extension ReplicaStatus {
     guard isServing else { return nil }
     let learners = raft.membership.learners.map { learner in
       let match = raft.members.first { $0.node == learner }?.match ?? .zero
-      return LearnerStatus(id: learner, isCaughtUp: hasCaughtUp(match) && match >= first)
+      return LearnerStatus(id: learner, isCaughtUp: raft.hasCaughtUp(match) && match >= first)
     }
     var status = ShardStatus(
       shard: shard, voters: raft.membership.voters, learners: learners, leader: node, isChanging: raft.membership.isJoint,
@@ -29,8 +27,7 @@ extension ReplicaStatus {
   /// Whether a replica is missing, as far as the leader knows.
   public func lacksReplica(of replicas: Int, on node: NodeID) -> Bool {
     guard isServing, condition == .ok else { return false }
-    // A learner in addition to enough voters is about to replace one of them. Nothing is missing.
-    return !missing(besides: node).isEmpty || (!raft.membership.learners.isEmpty && raft.membership.voters.count < replicas)
+    return !missing(besides: node).isEmpty || raft.membership.voters.count < replicas
   }
 
   /// Voters that do not answer this leader, or that lack more than what is in transit.
@@ -39,12 +36,9 @@ extension ReplicaStatus {
     return raft.members.filter { member in
       guard member.isVoter, member.node != node else { return false }
       let isSilent = newest.map { $0 - member.heardAt > ReplicaStatus.voterTimeout } ?? false
-      return isSilent || !hasCaughtUp(member.match)
+      return isSilent || !raft.hasCaughtUp(member.match)
     }.map(\.node)
   }
-
-  /// A member that has confirmed nothing to this leader may be gone, however short the log is.
-  private func hasCaughtUp(_ match: Offset) -> Bool { match > .zero && match.value + ReplicaStatus.caughtUpWithin >= committed.value }
 
   public var reportedCondition: ReplicaView.Condition {
     switch condition {

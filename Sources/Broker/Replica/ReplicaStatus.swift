@@ -27,7 +27,7 @@ public struct ReplicaStatus: Sendable, Equatable {
   public var committed: Offset
   /// The size of the log on the disk.
   public var bytes: Int
-  /// The size of the uncommitted entries.
+  /// The size of the entries that are not committed, or not on this replica's disk.
   public var pendingBytes: Int
   public var topics: Int
   public var retainedValues: Int
@@ -36,6 +36,8 @@ public struct ReplicaStatus: Sendable, Equatable {
   /// What the features report. Empty unless the status is for the page of metrics.
   public var gauges: [FeatureGauge: Int] = [:]
   public var waitingReads: Int
+  /// For how long the disk has completed none of the replica's pending writes, or none of its pending reads. The owner of the replica measures it.
+  public var diskWait = TimeSpan.zero
   public var counters: ReplicaCounters
 }
 

@@ -12,17 +12,27 @@ struct LeaseWatch {
   /// The most topics that one check closes.
   static let topicsPerCheck = 2500
 
+  /// How long no topic is closed after the link of an edge has ended. Its producers move to another edge in this time, or the shard to a leader
+  /// that the edge can reach.
+  static let edgeGrace = TimeSpan.seconds(4)
+
   private var checks: (first: Instant, last: Instant)?
+  private var graceEndsAt: Instant?
+
+  /// The grace is not extended, so that an edge which keeps failing cannot keep topics open.
+  mutating func edgeLost(at now: Instant) { graceEndsAt = graceEndsAt ?? now + LeaseWatch.edgeGrace }
 
   func isDue(at now: Instant) -> Bool { checks.map { now - $0.last >= LeaseWatch.checkInterval } ?? true }
 
-  /// Returns the time without a break, or nil after one.
+  /// Returns the time without a break, or nil after one and during a grace.
   mutating func beginCheck(at now: Instant) -> TimeSpan? {
     guard let (first, last) = checks, now - last <= LeaseWatch.longestBreak else {
       checks = (now, now)
       return nil
     }
     checks = (first, now)
+    if let graceEndsAt, now < graceEndsAt { return nil }
+    graceEndsAt = nil
     return now - first
   }
 }

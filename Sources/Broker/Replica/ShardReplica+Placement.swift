@@ -3,6 +3,12 @@ public import Placement
 internal import Raft
 
 extension ShardReplica {
+  /// The brokers that would be better leaders than this one, the best first. Those in one list are equally good. The owner keeps it up to date.
+  public var fitterBrokers: [[NodeID]] {
+    get { handOver.fitterBrokers }
+    set { handOver.fitterBrokers = newValue }
+  }
+
   /// Performs a placement step as the leader of the shard. Refusals are not reported, because the placement controller examines the shard again and
   /// makes a new plan.
   public func perform(_ step: PlacementStep, at now: Instant, into output: inout ReplicaOutput) {

@@ -54,7 +54,8 @@ extension ShardReplica {
     if maintenance.isClosing { return .notLeader(nil) }
     if repair.isActive { return readRefusal }
     switch store.log.admission {
-    case .accepting: return consensusRefusal()
+    // The followers can commit without this replica. What its own disk lacks stays in memory.
+    case .accepting: return consensusRefusal() ?? (store.log.undurableBytes > settings.maximumPendingBytes ? .overloaded : nil)
     case .full: return .diskFull
     case .failed(let error): return .journalFailed("\(error)")
     case .damaged(let damage): return .journalFailed("\(damage)")

@@ -10,7 +10,7 @@ extension ShardReplica {
       shard: settings.shard, condition: condition, isServing: isServing, raft: group.status, fullMembers: space.fullMembers,
       first: store.log.first, committed: committed,
       bytes: store.log.retainedBytes,
-      pendingBytes: store.pendingBytes, topics: state.topics.count, retainedValues: state.topics.retainedCount,
+      pendingBytes: max(store.pendingBytes, store.log.undurableBytes), topics: state.topics.count, retainedValues: state.topics.retainedCount,
       keys: state.keys.count, feeds: feeds.count, waitingReads: reader.waitingCount,
       counters: counters)
   }

@@ -41,6 +41,7 @@ public final class ShardReplica {
   var memberRepairs = MemberRepairs()
   var comparer: EntryComparer
   var space = ShardSpace()
+  var handOver = HandOver()
   var failure: String?
   /// This replica leads, and knows everything that is committed.
   var isServing = false
@@ -154,6 +155,7 @@ public final class ShardReplica {
       group.wallTime = wall
       group.erasedUpTo = state.deletions.erasable?.upperBound ?? .zero
       group.mayLead = (isTimeUsable && !store.log.isBeingFilled) || isOnlyReplica
+      if isParticipating { handOver.tick(&group, excluding: space, at: now, into: &consensus) }
       if repair.isActive { repair.request(from: group.membership, at: now, into: &output) } else { group.tick(at: now, into: &consensus) }
       if isServing { memberRepairs.promoteLearners(in: &group, at: now, &consensus) }
     }
@@ -185,6 +187,7 @@ public final class ShardReplica {
   public func removeEdge(_ edge: EdgeReactorID) {
     feeds.remove(edge)
     admission.order.remove(edge)
+    leaseWatch.edgeLost(at: clock)
     featureHost.announce(.edgeLost(edge))
   }
 

@@ -5,7 +5,9 @@ struct HealthAssessment {
   private let shards: Int
   private let replicas: Int
   private let nodes: [NodeView]
+  private let liveEdges: [NodeView]
   private let states: [NodeID: NodeView]
+  private let viewer: NodeID?
   private var byShard: [[ReplicaView]]
 
   private(set) var refusingPublishes: [Int] = []
@@ -15,15 +17,23 @@ struct HealthAssessment {
   private(set) var progress: [ShardID: (committed: Offset, replicated: Offset)] = [:]
   /// Shards for which no broker that stores them reports a status.
   private(set) var unreported: [Int] = []
+  /// Shards whose leader the viewer cannot reach, or no edge.
+  private(set) var outOfReach: [Int] = []
+  /// Shards that have a leader, but too few replicas that can write.
+  private var stalled: [Int] = []
+  /// The fewest voters that a shard has.
+  private var fewestVoters = Int.max
   /// Shards whose leader is known but has not reported its status to this node.
   private var silentLeaders: [Int: NodeID] = [:]
   /// Brokers that are still voters of a shard.
   private var currentVoters: Set<NodeID> = []
 
-  init(shards: Int, replicas: Int, nodes: [NodeView], reports: [ReplicaView]) {
+  init(shards: Int, replicas: Int, nodes: [NodeView], reports: [ReplicaView], viewer: NodeID?) {
+    self.viewer = viewer
     self.shards = shards
     self.replicas = replicas
     self.nodes = nodes.sorted { ($0.name, $0.id) < ($1.name, $1.id) }
+    liveEdges = nodes.filter { !$0.isBroker && $0.state == .alive }
     states = Dictionary(nodes.map { ($0.id, $0) }, uniquingKeysWith: { first, _ in first })
     byShard = Array(repeating: [], count: shards)
     for report in reports where report.shard.index < shards && isResponding(report.node) { byShard[report.shard.index].append(report) }
@@ -52,6 +62,7 @@ struct HealthAssessment {
     guard let leader = replicas.filter({ $0.leaderStatus != nil }).max(by: { $0.term < $1.term }), let status = leader.leaderStatus else {
       if let known = replicas.filter({ $0.leader != nil }).max(by: { $0.term < $1.term })?.leader, isLive(known) {
         silentLeaders[shard] = known
+        if isOutOfReach(known) { refuse(outOfReach: shard) }
       } else {
         leaderless.append(shard)
         refusingPublishes.append(shard)
@@ -60,16 +71,40 @@ struct HealthAssessment {
     }
     currentVoters.formUnion(status.voters)
     progress[ShardID(shard)] = (status.committed, status.replicated)
-    if leader.condition != .ok { refusingPublishes.append(shard) }
+    fewestVoters = min(fewestVoters, status.voters.count)
+    if leader.condition != .ok {
+      refusingPublishes.append(shard)
+    } else if status.voters.count(where: { canWrite($0, status) }) * 2 <= status.voters.count {
+      stalled.append(shard)
+      refusingPublishes.append(shard)
+    } else if isOutOfReach(leader.node) {
+      refuse(outOfReach: shard)
+    }
     if status.isChanging { isChangingMembers = true }
     if isUnderReplicated(status) { underReplicated.append(shard) }
   }
 
+  private mutating func refuse(outOfReach shard: Int) {
+    outOfReach.append(shard)
+    refusingPublishes.append(shard)
+  }
+
+  private func isOutOfReach(_ leader: NodeID) -> Bool {
+    if let viewer, states[viewer]?.unreachable.contains(leader) == true { return true }
+    return !liveEdges.isEmpty && liveEdges.allSatisfy { $0.unreachable.contains(leader) }
+  }
+
+  /// A voter that the viewer does not hear can still work for its leader.
+  private func canWrite(_ voter: NodeID, _ shard: ShardStatus) -> Bool {
+    guard isResponding(voter) else { return !shard.missingVoters.contains(voter) }
+    return !hangs(voter) && byShard[shard.shard.index].allSatisfy { $0.node != voter || $0.condition == .ok }
+  }
+
+  private func hangs(_ node: NodeID) -> Bool { states[node]?.fitness.disk == .hangs }
+
   private func isUnderReplicated(_ shard: ShardStatus) -> Bool {
     // A voter that is being removed is not in `voters`, but it counts for the old majority until the change is committed.
-    if !shard.missingVoters.isEmpty || shard.voters.contains(where: { !isResponding($0) }) { return true }
-    // If there are fewer brokers than `replicas`, one replica per broker is enough.
-    return shard.voters.count < min(replicas, liveBrokers)
+    !shard.missingVoters.isEmpty || shard.voters.contains { !isResponding($0) || hangs($0) } || shard.voters.count < replicas
   }
 
   // MARK: Describing the problems
@@ -85,7 +120,7 @@ struct HealthAssessment {
       switch node.state {
       case .dead where isMissed: reasons.append("\(node.name) is dead")
       case .suspect where isMissed: reasons.append("\(node.name) does not answer")
-      case .alive: reasons += linkReasons(of: node)
+      case .alive: reasons += linkReasons(of: node) + [node.slowDiskReason(among: nodes)].compactMap(\.self)
       case .dead, .suspect, .left: break
       }
     }
@@ -97,29 +132,34 @@ struct HealthAssessment {
     let apart = others.filter { $0.unreachable.contains(broker.id) }
     if apart.isEmpty { return [] }
     if apart.count == others.count { return ["\(broker.name) does not answer"] }
-    return apart.map { "\($0.name) cannot reach \(broker.name): its subscribers receive nothing from topics that \(broker.name) leads" }
+    return ["\(names(Set(apart.map(\.id)))) cannot reach \(broker.name); check the network between them"]
   }
 
   private var shardReasons: [String] {
     var reasons: [String] = []
     if !unreported.isEmpty { reasons.append("no broker reports the status of \(count(unreported.count))") }
     if let stop = stoppedPublishing { reasons.append(stop) }
+    if !stalled.isEmpty { reasons.append("\(stopped(stalled)): \(diskCause(of: stalled) ?? "too few of their brokers answer")") }
+    if !outOfReach.isEmpty { reasons.append("the leaders of \(count(outOfReach.count)) cannot be reached, so their clients are not served") }
     for (leader, led) in Dictionary(grouping: silentLeaders.keys, by: { silentLeaders[$0]! }).sorted(by: { $0.key < $1.key }) {
       reasons.append("\(name(leader)) leads \(count(led.count)) and has not reported their status to this node")
     }
     if !underReplicated.isEmpty { reasons.append("\(count(underReplicated.count)) \(underReplicated.count == 1 ? "lacks" : "lack") a replica") }
+    if fewestVoters < replicas, liveBrokers < replicas {
+      reasons.append("\(replicas) replicas need \(replicas) brokers, but the cluster has \(liveBrokers); add \(replicas - liveBrokers)")
+    }
     return reasons
   }
 
   /// Nil while every shard has a leader.
   var stoppedPublishing: String? {
-    if leaderless.isEmpty { return nil }
-    let subject = leaderless.count == shards ? "publishing is stopped" : "publishing to \(count(leaderless.count)) is stopped"
-    return "\(subject): \(cause(of: leaderless))"
+    leaderless.isEmpty ? nil : "\(stopped(leaderless)): \(cause(of: leaderless))"
   }
 
-  /// Why these shards have no leader, and what to do.
-  private func cause(of shards: [Int]) -> String {
+  private func stopped(_ some: [Int]) -> String { some.count == shards ? "publishing is stopped" : "publishing to \(count(some.count)) is stopped" }
+
+  /// The disks that keep these shards from storing messages, and what to do.
+  private func diskCause(of shards: [Int]) -> String? {
     let full = Set(shards.flatMap { byShard[$0].filter { $0.condition == .full }.map(\.node) })
     if !full.isEmpty {
       return full.count == 1
@@ -127,6 +167,14 @@ struct HealthAssessment {
     }
     let failed = Set(shards.flatMap { byShard[$0].filter { $0.condition == .failed }.map(\.node) })
     if !failed.isEmpty { return "\(names(failed)) cannot read or write the data directory; see the log there" }
+    let hung = Set(shards.flatMap { byShard[$0].map(\.node).filter(hangs) })
+    if hung.isEmpty { return nil }
+    return hung.count == 1 ? "the disk of \(names(hung)) hangs" : "the disks of \(names(hung)) hang"
+  }
+
+  /// Why these shards have no leader, and what to do.
+  private func cause(of shards: [Int]) -> String {
+    if let cause = diskCause(of: shards) { return cause }
     let missing = nodes.filter { $0.isBroker && ($0.state == .dead || $0.state == .suspect) }
     if !missing.isEmpty { return "too few brokers answer; start \(missing.map(\.name).joined(separator: " or "))" }
     return "\(shards.count == 1 ? "the shard has" : "the shards have") no leader at the moment"

@@ -17,10 +17,12 @@ public struct ClusterHealth: Sendable {
   public private(set) var state: State
   /// The problems, as sentences without a full stop. Empty if `state` is `healthy`.
   public private(set) var reasons: [String] = []
-  /// The number of shards that accept no publishes, because they have no leader or their leader cannot write.
+  /// The number of shards that accept no publishes, because they have no leader that can be reached, or too few replicas can write.
   public private(set) var refusingPublishes = 0
   /// Shards without a leader.
   public private(set) var leaderless: [ShardID] = []
+  /// Whether clients of the node that asks are refused by a shard because that node cannot reach its leader, or knows of none.
+  public private(set) var lacksLeaders = false
   /// The number of shards for which no broker reports a status.
   public private(set) var unreported = 0
   /// Why publishing is stopped and what to do; nil while every shard has a leader.
@@ -42,8 +44,10 @@ public struct ClusterHealth: Sendable {
   ///   - shards: The number of shards of the cluster.
   ///   - replicas: The number of replicas that each shard should have.
   ///   - notes: Other problems that nodes report, such as a wrong clock.
-  public init(shards: Int, replicas: Int, nodes: [NodeView], reports: [ReplicaView], notes: [String] = []) {
-    let assessment = HealthAssessment(shards: shards, replicas: replicas, nodes: nodes, reports: reports)
+  ///   - viewer: The node that asks. A shard whose leader it cannot reach refuses the publishes of its clients.
+  public init(shards: Int, replicas: Int, nodes: [NodeView], reports: [ReplicaView], notes: [String] = [], viewer: NodeID? = nil) {
+    let assessment = HealthAssessment(shards: shards, replicas: replicas, nodes: nodes, reports: reports, viewer: viewer)
+    lacksLeaders = !assessment.leaderless.isEmpty || !assessment.unreported.isEmpty || !assessment.outOfReach.isEmpty
     reasons = notes + assessment.reasons
     refusingPublishes = assessment.refusingPublishes.count
     leaderless = assessment.leaderless.map { ShardID($0) }
@@ -76,13 +80,17 @@ public struct NodeView: Sendable, Hashable {
   public var state: State
   /// Brokers that this node has no link to, as it reports.
   public var unreachable: [NodeID]
+  public var fitness: BrokerFitness
 
-  public init(id: NodeID, name: String, isBroker: Bool = true, state: State = .alive, unreachable: [NodeID] = []) {
+  public init(
+    id: NodeID, name: String, isBroker: Bool = true, state: State = .alive, unreachable: [NodeID] = [], fitness: BrokerFitness = BrokerFitness()
+  ) {
     self.id = id
     self.name = name
     self.isBroker = isBroker
     self.state = state
     self.unreachable = unreachable
+    self.fitness = fitness
   }
 }
 

@@ -9,6 +9,7 @@ public struct BrokerObservation: Sendable, Hashable {
   public var isLeaving: Bool
   /// Another broker uses its address or has succeeded it under its name, so its disk is lost permanently.
   public var isReplaced: Bool
+  public var handicap = Handicap()
 
   public init(
     id: NodeID, rack: String = "", isAlive: Bool = true, isDraining: Bool = false, isLeaving: Bool = false, isReplaced: Bool = false
@@ -41,7 +42,11 @@ public struct PlacementController: Sendable {
     brokers: [BrokerObservation], reports: [ReplicaView], at now: Instant
   ) -> [(to: NodeID, shard: ShardID, order: PlacementOrder)] {
     let leaders = newestLeaders(reports)
-    let shards = leaders.values.compactMap(\.leaderStatus).sorted { $0.shard < $1.shard }
+    var shards = leaders.values.compactMap(\.leaderStatus).sorted { $0.shard < $1.shard }
+    // Such a broker would pass on each leadership that it gets.
+    let least = brokers.filter(\.isAlive).map(\.handicap).min() ?? Handicap()
+    let handicapped = Set(brokers.filter { $0.handicap > least }.map(\.id))
+    for index in shards.indices { shards[index].unfitVoters += shards[index].voters.filter(handicapped.contains) }
     let brokerStatuses = statuses(of: brokers, holding: shards, at: now)
     var orders: [(to: NodeID, shard: ShardID, order: PlacementOrder)] = []
     for step in PlacementPlanner.steps(brokers: brokerStatuses, shards: shards, policy: policy, at: now) {

@@ -41,6 +41,8 @@ public enum StepDownReason: Hashable, Sendable {
   case transferFailed
   /// The committed membership does not include this replica as a voter.
   case removed
+  /// Its owner has found that it cannot do the work of a leader.
+  case resigned
 }
 
 public enum ProposalResult: Hashable, Sendable {

@@ -46,8 +46,9 @@ extension RaftGroup {
   public mutating func hardStateSaved(_ state: HardState, at now: Instant, into output: inout RaftOutput) {
     clock = now
     // If a newer term or vote is being saved, pending promises depend on that one.
-    guard state == hardState, !isHardStateDurable else { return }
-    isHardStateDurable = true
+    guard state == hardState, let since = savingSince.take() else { return }
+    // The election does not time out for the time that the disk has taken.
+    if leader == nil { electionDeadline = electionDeadline + min(now - since, settings.maximumElectionTimeout) }
     voteIsDurable(into: &output)
     acknowledge(atOnce: hasPendingReply, into: &output)
   }

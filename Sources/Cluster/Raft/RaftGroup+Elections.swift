@@ -11,10 +11,10 @@ extension RaftGroup {
 
   mutating func campaign(_ kind: Campaign, into output: inout RaftOutput) {
     tally = VoteTally()
-    resetElectionTimer()
     if kind == .preVote {
       counters.preVotes += 1
       role = .preCandidate
+      resetElectionTimer()
       if leader != nil {
         leader = nil
         output.facts.append(.leaderChanged(nil, term: term))
@@ -28,6 +28,8 @@ extension RaftGroup {
     counters.campaigns += 1
     role = .candidate
     enterTerm(term + 1, voteFor: node, into: &output)
+    electionsWithoutLeader += 1
+    resetElectionTimer()
     // A vote request promises nothing, so it is sent now. The replica's own vote counts once it is durable.
     let request = VoteRequest(term: term, last: log.end, isTransfer: kind == .transfer)
     for voter in otherVoters { output.send(.vote(request), to: voter) }
@@ -44,7 +46,8 @@ extension RaftGroup {
 
   mutating func handle(preVote request: VoteRequest, from node: NodeID, into output: inout RaftOutput) {
     if request.term > term, !isDisputed(candidate: node, request) {
-      guard !knowsLeader, !abstains else {
+      // A replica that is still saving its last vote could not give the next one in time.
+      guard !knowsLeader, !abstains, isHardStateDurable else {
         counters.refused += 1
         return
       }
@@ -84,6 +87,7 @@ extension RaftGroup {
     role = .follower
     if vote == nil {
       vote = node
+      electionsWithoutLeader += 1
       saveHardState(into: &output)
     }
     resetElectionTimer()

@@ -6,6 +6,7 @@ extension RaftGroup {
     counters.leaderships += 1
     role = .leader
     leader = node
+    electionsWithoutLeader = 0
     leadershipStart = log.last.next
     uncommitted.removeAll()
     uncommittedBytes = 0

@@ -62,6 +62,7 @@ extension RaftGroup {
       output.facts.append(.leaderChanged(node, term: term))
     }
     leaderHeardAt = clock
+    electionsWithoutLeader = 0
     resetElectionTimer()
     return true
   }
@@ -109,7 +110,7 @@ extension RaftGroup {
   }
 
   mutating func saveHardState(into output: inout RaftOutput) {
-    isHardStateDurable = false
+    savingSince = savingSince ?? clock
     output.hardState = hardState
   }
 }

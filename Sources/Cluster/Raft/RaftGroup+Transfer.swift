@@ -11,8 +11,10 @@ struct LeadershipTransfer {
 /// Transferring the leadership (§3.10).
 extension RaftGroup {
   /// Transfers the leadership to `target`, or to the voter with the longest log. `RaftFact.transferEnded` reports the end.
+  ///
+  /// The target has `limit` to store the rest of the log, or else the minimum election timeout.
   public mutating func transferLeadership(
-    to target: NodeID? = nil, at now: Instant, into output: inout RaftOutput
+    to target: NodeID? = nil, within limit: TimeSpan? = nil, at now: Instant, into output: inout RaftOutput
   ) -> TransferResult {
     clock = now
     guard role == .leader else { return .notLeader(leader) }
@@ -23,9 +25,15 @@ extension RaftGroup {
     guard let index = chosen, followers.progress[index].isVoter, followers.progress[index].heardAt + settings.minimumElectionTimeout > clock else {
       return .invalidTarget
     }
-    transfer = LeadershipTransfer(target: followers.progress[index].node, deadline: clock + settings.minimumElectionTimeout)
+    transfer = LeadershipTransfer(target: followers.progress[index].node, deadline: clock + (limit ?? settings.minimumElectionTimeout))
     continueTransfer(index, into: &output)
     return .started
+  }
+
+  /// Stops leading without a successor. The others elect one when they miss the heartbeats.
+  public mutating func resign(at now: Instant, into output: inout RaftOutput) {
+    clock = now
+    if role == .leader { becomeFollower(in: term, reason: .resigned, into: &output) }
   }
 
   /// Asks the target to start an election once it has the whole log.

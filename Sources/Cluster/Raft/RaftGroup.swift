@@ -33,20 +33,24 @@ public struct RaftGroup: ~Copyable {
   public var abstains = false
   /// Whether this replica may become the leader. It always votes for others.
   public var mayLead = true
+  /// Whether another voter would be a better leader. This replica then campaigns only after the others have had their turn.
+  public var campaignsLast = false
   public internal(set) var counters = RaftCounters()
   /// The current time of day, set by the owner. Entries that consensus creates get this time, or that of the previous entry if
   /// it is later.
   public var wallTime = WallTime(milliseconds: 0)
 
   var vote: NodeID?
-  /// Whether `term` and `vote` are durable.
-  var isHardStateDurable = true
+  /// Since when the disk is saving `term` and `vote`; nil if they are durable.
+  var savingSince: Instant?
   var log: RaftLog
 
   var random: SeededGenerator
   /// The time of the current event.
   var clock: Instant
   var electionDeadline: Instant
+  /// The elections in which this replica has voted since it last knew a leader.
+  var electionsWithoutLeader = 0
   /// When the last message from a leader was received. Initially, this is the start of the replica, because it may have
   /// forgotten a leader (§4.2.3).
   var leaderHeardAt: Instant
@@ -140,10 +144,13 @@ public struct RaftGroup: ~Copyable {
     clock = now
     if role == .leader {
       tickLeader(into: &output)
-    } else if now >= electionDeadline {
+    } else if now >= electionDeadline + (campaignsLast ? settings.maximumElectionTimeout : .zero), isHardStateDurable {
+      // While the vote of one term is not saved, the next term would only put more work before it.
       if canCampaign { campaign(.preVote, into: &output) } else { resetElectionTimer() }
     }
   }
+
+  var isHardStateDurable: Bool { savingSince == nil }
 
   var canCampaign: Bool {
     mayLead && !abstains && incomingSnapshot?.isInstalling != true && log.memberships.allowsCampaign(by: node, committed: committed)
@@ -153,7 +160,10 @@ public struct RaftGroup: ~Copyable {
   mutating func resetElectionTimer() {
     let spread = settings.maximumElectionTimeout.nanoseconds - settings.minimumElectionTimeout.nanoseconds
     let extra = Int64(random.next() % UInt64(spread))
-    electionDeadline = clock + TimeSpan(nanoseconds: settings.minimumElectionTimeout.nanoseconds + extra)
+    // Only votes wait for a disk. Heartbeats and pre-votes do not, so their timeouts stay short.
+    let isElecting = leader == nil && role != .preCandidate
+    let doublings = isElecting ? min(max(0, electionsWithoutLeader - 1), settings.maximumElectionDoublings) : 0
+    electionDeadline = clock + TimeSpan(nanoseconds: (settings.minimumElectionTimeout.nanoseconds + extra) << doublings)
   }
 }
 

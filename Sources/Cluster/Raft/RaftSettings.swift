@@ -10,6 +10,8 @@ public struct RaftSettings: Sendable {
   public var minimumElectionTimeout = TimeSpan.milliseconds(500)
   /// The maximum election timeout. A follower without a leader campaigns at a random time between the two.
   public var maximumElectionTimeout = TimeSpan.milliseconds(1000)
+  /// How often the election timeout is doubled while elections end without a leader, for example because the voters' disks are slow.
+  public var maximumElectionDoublings = 4
   /// How long to wait before a leader that contradicts a committed entry counts as accepted by a majority.
   ///
   /// If others contradict it too, they stop answering it, and it steps down after the minimum election timeout.

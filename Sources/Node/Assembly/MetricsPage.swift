@@ -6,6 +6,8 @@ internal import Feeds
 internal import Gossip
 internal import Hosting
 internal import Links
+internal import Placement
+internal import Raft
 internal import Replica
 internal import Wire
 
@@ -13,6 +15,7 @@ internal import Wire
 struct MetricsPage {
   let plan: NodePlan
   let reports: [ReactorReport]
+  let health: ClusterHealth
   let now: Instant
 
   func render() -> Bytes {
@@ -20,6 +23,10 @@ struct MetricsPage {
     writer.write(
       .gauge("tidings_build_info", "The version of the node; always 1."), 1, ["version": plan.edge.version, "node": plan.configuration.name])
     writer.write(.gauge("tidings_uptime_seconds", "Time since the node started."), Double((now - plan.started).nanoseconds) / 1e9)
+    writer.write(.gauge("tidings_cluster_healthy", "1 while this node's status says healthy."), health.state == .healthy ? 1 : 0)
+    writer.write(
+      .gauge("tidings_cluster_refusing_shards", "Shards that accept no publishes, as this node's status says."),
+      plan.hasCluster ? health.refusingPublishes : plan.shardCount)
     connections(&writer)
     encryption(&writer)
     traffic(&writer)
@@ -138,7 +145,7 @@ struct MetricsPage {
     each(.gauge("tidings_journal_first_offset", "Offset of the oldest stored message.")) { Int($0.first.value) }
     each(.gauge("tidings_journal_committed_offset", "Offset of the newest committed message.")) { Int($0.committed.value) }
     each(.gauge("tidings_journal_bytes", "Size of the shard's log on disk.")) { $0.bytes }
-    each(.gauge("tidings_journal_pending_bytes", "Bytes appended but not committed yet.")) { $0.pendingBytes }
+    each(.gauge("tidings_journal_pending_bytes", "Bytes that are not committed yet, or not on this broker's disk.")) { $0.pendingBytes }
     each(.gauge("tidings_shard_topics", "Topics in the shard.")) { $0.topics }
     each(.gauge("tidings_shard_retained_values", "Topics with a current value.")) { $0.retainedValues }
     for gauge in shardFeatures.flatMap({ $0.gauges }) { each(.gauge(gauge.name, gauge.help)) { $0.gauges[gauge] ?? 0 } }
@@ -152,6 +159,7 @@ struct MetricsPage {
     each(.gauge("tidings_shard_under_replicated", "On the leader: 1 while a replica does not respond or is being repaired.")) {
       $0.lacksReplica(of: plan.replicas, on: plan.node) ? 1 : 0
     }
+    each(.counter("tidings_shard_elections_total", "Elections that this replica has begun.")) { Int($0.raft.counters.campaigns) }
     each(.counter("tidings_journal_disk_reads_total", "Disk reads.")) { Int($0.counters.diskReads) }
     each(.counter("tidings_journal_joined_reads_total", "Reads that shared a disk read in progress.")) { Int($0.counters.joinedReads) }
     each(.counter("tidings_publish_duplicates_total", "Publishes whose key had already been used.")) { Int($0.counters.duplicates) }
@@ -166,6 +174,11 @@ struct MetricsPage {
 
   private func disk(_ writer: inout MetricsWriter) {
     guard let disk = plan.disk(at: now) else { return }
+    let fitness = plan.sharedState.fitness.reported
+    writer.write(.gauge("tidings_disk_working", "0 while the disk hangs, or its reads or writes fail."), fitness.disk == .works ? 1 : 0)
+    writer.write(
+      .gauge("tidings_disk_sync_seconds", "Time to write and sync one sector: the shortest of the last four tries, one per second."),
+      Double(fitness.syncTimes?.shortest.nanoseconds ?? 0) / 1e9)
     writer.write(.gauge("tidings_disk_free_bytes", "Disk space that messages can use."), disk.freeBytes)
     writer.write(
       .gauge("tidings_disk_full_in_seconds", "Time until the disk is full, if it keeps filling as in the last hour."),
@@ -193,6 +206,7 @@ struct MetricsPage {
     writer.write(.counter("tidings_leader_moves_total", "Leader changes that this node has noticed."), sum(\.leaderChanges))
     writer.write(.counter("tidings_publishes_given_up_total", "Requests that no broker answered in time."), sum(\.timedOut))
     writer.write(.gauge("tidings_members_alive", "Other nodes that are alive, according to gossip."), report.membersAlive)
+    writer.write(.gauge("tidings_unreachable_brokers", "Brokers that are alive, but to which this node has no link."), report.unreachable.count)
     writer.write(.gauge("tidings_links", "Open links to other nodes, in both directions."), report.linkCount)
     writer.write(.gauge("tidings_link_queued_bytes", "Bytes queued for other nodes."), report.queuedBytes)
     writer.write(.gauge("tidings_remote_edges", "Event loops of other nodes that use this node's shards."), report.remoteEdges)

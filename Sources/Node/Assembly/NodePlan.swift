@@ -238,6 +238,7 @@ final class NodeSharedState: Sendable {
     var clockProblem: String?
     var isClockSettled = false
     var history = StatusHistory()
+    var fitness = OwnFitness()
   }
 
   private let state = Mutex(State())
@@ -276,6 +277,9 @@ final class NodeSharedState: Sendable {
   var clockProblem: String? { state.withLock { $0.clockProblem } }
   var isClockSettled: Bool { state.withLock { $0.isClockSettled } }
   func setClock(problem: String?, isSettled: Bool) { state.withLock { ($0.clockProblem, $0.isClockSettled) = (problem, isSettled) } }
+
+  var fitness: OwnFitness { state.withLock { $0.fitness } }
+  func setFitness(_ fitness: OwnFitness) { state.withLock { $0.fitness = fitness } }
 
   /// Whether a reactor of a stopping node has no clients left.
   func setIdle(_ isIdle: Bool, at index: Int) {

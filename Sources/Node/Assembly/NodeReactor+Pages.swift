@@ -35,6 +35,7 @@ extension NodeReactor {
   func shareReport() {
     collectReports { [unowned self] reports in
       clusterService?.timekeeper.voters = Set(reports.flatMap { $0.shards.flatMap(\.raft.membership.voters) })
+      clusterService?.fitness.observe(reports.flatMap(\.shards))
       let report = makeNodeReport(reports)
       clusterService?.shareReport(report)
       if plan.sharedState.history.isDue(at: loop.now) {
@@ -58,7 +59,9 @@ extension NodeReactor: NodeServices {
   func status(then: @escaping (Bytes) -> Void) { collectReports { [unowned self] in then(makeStatus($0).render()) } }
 
   func metrics(then: @escaping (Bytes) -> Void) {
-    collectReports(withGauges: true) { [unowned self] in then(MetricsPage(plan: plan, reports: $0, now: loop.now).render()) }
+    collectReports(withGauges: true) { [unowned self] in
+      then(MetricsPage(plan: plan, reports: $0, health: makeStatus($0).health, now: loop.now).render())
+    }
   }
 
   func summary(then: @escaping (NodeSummary) -> Void) { collectReports { [unowned self] in then(NodeSummary($0, makeStatus($0), at: loop.now)) } }
@@ -87,8 +90,8 @@ extension NodeReactor: NodeServices {
 
   func usage(of user: String) -> (any SharedUserUsage)? { plan.access?.usages.usage(of: user, at: loop.now) }
 
-  func awaitMaintenance(within wait: TimeSpan, then: @escaping (Problem?) -> Void) {
-    let ticket = pendingAnswers.add({ if case .failure(let problem) = $0 { then(problem) } else { then(nil) } }, on: index)
+  func awaitMaintenance(within wait: TimeSpan, then: @escaping (Result<Bytes, Problem>) -> Void) {
+    let ticket = pendingAnswers.add(then, on: index)
     guard !maintenanceRequests.add(ticket, until: loop.now + wait) else { return }
     answer(ticket, .failure(Problem(.unavailable, "Too many requests are waiting. Try again later.")))
   }
@@ -105,11 +108,17 @@ extension NodeReactor: NodeServices {
   private func answerMaintenanceRequests(_ health: ClusterHealth) {
     for (ticket, result) in maintenanceRequests.evaluate(health, at: loop.now) {
       switch result {
-      case .safe: answer(ticket, .success(Bytes()))
+      case .safe: answer(ticket, .success(Bytes(completeText)))
       case .unsafe(let reasons):
         answer(ticket, .failure(Problem(.unavailable, "Do not stop or replace a broker now: \(reasons.joined(separator: "; ")).")))
       }
     }
+  }
+
+  /// With fewer than three replicas, no broker can ever stop safely. An upgrade must still know when the last one is back.
+  private var completeText: String {
+    guard plan.configuration.isClustered, plan.replicas < 3 else { return "safe to continue" }
+    return "all replicas are complete, but with --replicas \(plan.replicas), publishing stops while a broker is stopped"
   }
 
   func report(_ refusal: Refusal, count: Int) {
@@ -146,7 +155,7 @@ extension NodeReactor: NodeServices {
     if edge.accessControl?.policy.stored.isComplete == false {
       return "The node waits for the revocations and devices of its cluster, so clients cannot sign in. Shard 0 needs a leader."
     }
-    return nil
+    return plan.sharedState.fitness.notReadyReason
   }
 
   var isDraining: Bool { plan.sharedState.isDraining }

@@ -16,6 +16,7 @@ struct NodeReportBuilder {
   let clock: WallTime
 
   private let shards: [ReplicaStatus]
+  private let fitness: OwnFitness
   /// For all reactors together, in tenths of a message per second.
   private let publishRate: UInt64
   private let deliverRate: UInt64
@@ -26,6 +27,7 @@ struct NodeReportBuilder {
     self.now = now
     self.clock = clock
     shards = reports.flatMap(\.shards).sorted { $0.shard < $1.shard }
+    fitness = plan.sharedState.fitness
     publishRate = NodeReportBuilder.tenths(reports, \.published)
     deliverRate = NodeReportBuilder.tenths(reports, \.delivered)
   }
@@ -43,6 +45,7 @@ struct NodeReportBuilder {
     report.behind = UInt64(reports.reduce(0) { $0 + $1.edge.clients.behind })
     report.latencies = LatencyTable(reports.flatMap { zip($0.edge.transports, $0.latencies).map { ($0.name, $1) } })
     report.problems = problems
+    report.fitness = fitness.reported
     report.systemTime = clock
     report.json = node(report)
     report.shards = shards.map { status in
@@ -73,6 +76,7 @@ struct NodeReportBuilder {
       case .failed(let reason): "\(prefix)shard \(status.shard): \(reason)"
       }
     }
+    if let problem = fitness.diskProblem { explanation.append(problem) }
     if let missing = plan.missingBrokers { explanation.append(missing) }
     if let trouble = plan.sharedState.clockProblem { explanation.append(trouble) }
     for certificate in plan.certificates?.summaries ?? [] {
@@ -124,6 +128,7 @@ struct NodeReportBuilder {
       json.beginObject(into: &buffer)
       json.member("free", disk.freeBytes, into: &buffer)
       if let seconds = disk.secondsUntilFull { json.member("fullIn", seconds, into: &buffer) }
+      if let syncTimes = fitness.reported.syncTimes { json.member("syncMilliseconds", syncTimes.shortest.milliseconds, into: &buffer) }
       json.endObject(into: &buffer)
     }
     json.name("rates", into: &buffer)

@@ -74,17 +74,22 @@ struct StatusPage {
   /// The state of the cluster, as seen from this node.
   var health: ClusterHealth {
     guard plan.hasCluster else { return ClusterHealth(forming: plan.sharedState.formationStatus) }
+    return ClusterHealth(
+      shards: plan.shardCount, replicas: plan.replicas, nodes: nodes, reports: reports.flatMap(\.replicas), notes: reports.flatMap(\.problems),
+      viewer: own.node)
+  }
+
+  /// All nodes, this one first.
+  var nodes: [NodeView] {
     let views = reports.map { report in
       let member = peers.member(report.node)
       // This node is not in the list of its own peers, and it is alive.
       return NodeView(
         id: report.node, name: member?.name ?? plan.configuration.name, isBroker: member.map(\.isBroker) ?? (plan.store != nil),
-        state: member?.status.nodeState ?? .alive, unreachable: report.unreachable)
+        state: member?.status.nodeState ?? .alive, unreachable: report.unreachable, fitness: report.fitness)
     }
     let silent = membersWithoutReport.map { NodeView(id: $0.node, name: $0.name, isBroker: $0.isBroker, state: $0.status.nodeState) }
-    return ClusterHealth(
-      shards: plan.shardCount, replicas: plan.replicas, nodes: views + silent,
-      reports: reports.flatMap(\.replicas), notes: reports.flatMap(\.problems))
+    return views + silent
   }
 
   private func writeCluster(_ health: ClusterHealth, _ json: inout JSONWriter, _ buffer: inout ByteBuffer) {
@@ -172,8 +177,10 @@ struct PeerView: Sendable {
     var httpAddress: String
     var clusterAddress: String
     var version: String
+    var isDraining = false
 
     var isBroker: Bool { role != "edge" }
+    var servesClients: Bool { role != "broker" }
   }
 
   let reports: [NodeReport]

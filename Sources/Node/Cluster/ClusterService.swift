@@ -23,6 +23,7 @@ final class ClusterService: LinkHost, GossipHost {
   let peers: Peers
   let membership: MembershipService
   let timekeeper: Timekeeper
+  let fitness: FitnessService
   private let plan: NodePlan
   private let joining: JoinService
   private let placement: PlacementService
@@ -37,6 +38,7 @@ final class ClusterService: LinkHost, GossipHost {
     membership = MembershipService(peers, ask: ask)
     timekeeper = Timekeeper(peers, membership)
     joining = JoinService(peers)
+    fitness = FitnessService(peers)
     placement = PlacementService(peers, membership)
     peers.port = plan.clusterPlan.port.map { ClusterPort($0, of: plan, loop: loop, host: self) }
   }
@@ -62,6 +64,7 @@ final class ClusterService: LinkHost, GossipHost {
   func tick() {
     joining.tick()
     membership.tick()
+    fitness.tick()
   }
 
   /// Runs once a second.
@@ -72,7 +75,11 @@ final class ClusterService: LinkHost, GossipHost {
     timekeeper.compare()
     placement.update(from: report)
     plan.sharedState.setPeers(peers.view(removed: membership.state.removed))
-    leaderLog.update(from: report, of: plan, at: peers.now)
+    guard plan.hasCluster else { return }
+    let status = StatusPage(plan: plan, own: report, peers: plan.sharedState.peers)
+    let health = status.health
+    fitness.update(status, health)
+    leaderLog.update(from: report, health, of: plan, at: peers.now)
   }
 
   /// Tells the edges of all nodes that this node leads the shard.
@@ -94,12 +101,15 @@ final class ClusterService: LinkHost, GossipHost {
     guard plan.hasCluster else { return joining.linked(to: hello) }
     guard hello.cluster == plan.cluster else { return }
     peers.postToAll(.brokerLink(hello.node, isUp: true))
+    peers.reconnectToUnreachable()
+    plan.sharedState.statusChanged()
   }
 
   func unlinked(_ node: NodeID, dialled: Bool, connection: ConnectionID) {
     timekeeper.unlinked(node)
     if dialled {
       peers.postToAll(.brokerLink(node, isUp: false))
+      plan.sharedState.statusChanged()
     } else {
       port?.acceptedLinks.removeAll { $0.connection == connection }
       guard let removed = port?.remoteEdges.remove(connection), !removed.isEmpty else { return }
@@ -122,7 +132,7 @@ final class ClusterService: LinkHost, GossipHost {
     case .formation(let message): joining.received(message, from: peer.node)
     case .statusRequest(let ticket, _):
       for page in peers.pages(for: ticket) { port?.links.offer(.statusReply(ticket: ticket, page), bytes: page.count, on: peer.connection) }
-    case .statusReply(_, let bytes): if peers.reports.store(bytes, at: peers.now) { plan.sharedState.statusChanged() }
+    case .statusReply(let ticket, let bytes): peers.receive(reports: bytes, ticket: ticket, from: peer.node)
     case .order(let shard, let order):
       guard isValid(shard), plan.hasShards, peer.roles.contains(.broker) else { return }
       peers.post(.broker(.order(shard, order)), plan.owner(of: shard))

@@ -7,9 +7,8 @@ struct LeaderLog {
   /// Shards whose leader other nodes can reach, but this broker cannot.
   private var unreachableLeaders = LeaderlessWatch()
 
-  mutating func update(from own: NodeReport, of plan: NodePlan, at now: Instant) {
-    guard plan.configuration.isClustered, plan.hasCluster, !plan.sharedState.isStopping else { return }
-    let health = StatusPage(plan: plan, own: own, peers: plan.sharedState.peers).health
+  mutating func update(from own: NodeReport, _ health: ClusterHealth, of plan: NodePlan, at now: Instant) {
+    guard plan.configuration.isClustered, !plan.sharedState.isStopping else { return }
     let (stopped, resumed) = leaderless.update(leaderless: health.leaderless, at: now)
     if !stopped.isEmpty, let reason = health.stoppedPublishing { plan.log.warning("no-majority", reason, ["shards": list(stopped)]) }
     if !resumed.isEmpty { plan.log.info("majority-again", "These shards have a leader again. Publishing resumes.", ["shards": list(resumed)]) }

@@ -25,7 +25,7 @@ extension NodeReport: Coded {
       shards: c.list(shards, atMost: unlimited, blank: blank) { $0.coded(by: c, of: node) }, behind: c.number(behind),
       latencies: latencies.coded(by: c), systemTime: c.value(systemTime), clusterTime: c.optional(clusterTime),
       totals: c.list(totals, atMost: mostNames, blank: ("", 0)) { (c.text($0.name, atMost: unlimited), c.number($0.value)) },
-      retained: c.number(retained), unreachable: c.nodes(unreachable))
+      retained: c.number(retained), unreachable: c.nodes(unreachable), fitness: fitness.coded(by: c))
   }
 }
 
@@ -59,6 +59,21 @@ extension ShardStatus {
       LearnerStatus(id: c.value($0.id), isCaughtUp: c.flag($0.isCaughtUp))
     }
     return status
+  }
+}
+
+extension BrokerFitness {
+  fileprivate func coded(by c: Coder) -> Self {
+    func time(_ span: TimeSpan) -> TimeSpan { TimeSpan(nanoseconds: Int64(c.number(UInt32(clamping: span.nanoseconds / 1000))) * 1000) }
+    var fitness = self
+    fitness.disk = c.choice(disk)
+    fitness.syncTimes = c.optional(syncTimes, blank: SyncTimes(shortest: .zero, longest: .zero)) {
+      SyncTimes(shortest: time($0.shortest), longest: time($0.longest))
+    }
+    fitness.handicap.hasBadDisk = c.flag(handicap.hasBadDisk)
+    fitness.handicap.unreachedBy = c.number(handicap.unreachedBy, atMost: unlimited)
+    fitness.handicap.hasSlowDisk = c.flag(handicap.hasSlowDisk)
+    return fitness
   }
 }
 

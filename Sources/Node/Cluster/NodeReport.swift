@@ -47,6 +47,7 @@ struct NodeReport: Sendable {
   var retained: UInt64 = 0
   /// Brokers that are alive according to gossip, but to which this node has no link.
   var unreachable: [NodeID] = []
+  var fitness = BrokerFitness()
 
   /// The input for the cluster's health and for placement.
   var replicas: [ReplicaView] {
@@ -59,7 +60,8 @@ struct NodeReport: Sendable {
 
   /// Whether at most numbers differ. Such changes are sent with the next second, not immediately.
   func hasSameStatus(as other: NodeReport) -> Bool {
-    problems == other.problems && unreachable == other.unreachable && shards.count == other.shards.count
+    problems == other.problems && unreachable == other.unreachable && fitness.handicap == other.fitness.handicap
+      && shards.count == other.shards.count
       && zip(shards, other.shards).allSatisfy {
         $0.id == $1.id && $0.isLeader == $1.isLeader && $0.condition == $1.condition && $0.lacksReplica == $1.lacksReplica && $0.voters == $1.voters
       }

@@ -53,7 +53,7 @@ final class Peers {
     let own = buffer.freeze()
     let members = members
     let brokers = members.filter { $0.profile.role.ownsShards && isLinked(to: $0.id) }
-    for broker in brokers { send(.statusReply(ticket: 0, own), to: broker.id) }
+    for broker in brokers { send(.statusReply(ticket: Self.ownReportTicket, own), to: broker.id) }
     if !cluster.isBroker, !brokers.isEmpty {
       // A broker that is cut off from the others knows of no leader, so an edge must not depend on a single one.
       statusRequests += 1
@@ -64,7 +64,21 @@ final class Peers {
     }
   }
 
-  /// The answer to such a request: the reports of all brokers, and of the edges whose turn it is.
+  /// The ticket of a report that its own node sends. All other tickets are larger.
+  private static let ownReportTicket: UInt64 = 0
+
+  /// Stores reports that have arrived. A node's own report is passed on to the brokers that it cannot reach: otherwise they would not learn
+  /// that they must hand over their shards.
+  func receive(reports bytes: Bytes, ticket: UInt64, from node: NodeID) {
+    if reports.store(bytes, at: now) { plan.sharedState.statusChanged() }
+    guard ticket == Self.ownReportTicket else { return }
+    for broker in reports.unreachable(from: node) where isLinked(to: broker) { send(.statusReply(ticket: ticket + 1, bytes), to: broker) }
+  }
+
+  /// A link has opened, so the network may work again. The node does not wait for the delays of its other links.
+  func reconnectToUnreachable() { for broker in unreachable { port?.links.reconnectNow(to: broker) } }
+
+  /// The answer to the request of an edge: the reports of all brokers, and of the edges whose turn it is.
   func pages(for ticket: UInt64) -> [Bytes] {
     let (turns, turn) = (max(1, ticket >> 32), ticket & 0xffff_ffff)
     return reports.pages(at: now) { $0.value % turns == turn || port?.gossip?.node.member($0)?.profile.role.ownsShards != false }
@@ -137,6 +151,6 @@ final class Peers {
       }
     return PeerView.Member(
       node: member.id, name: member.profile.name, role: "\(member.profile.role)", status: status, httpAddress: member.profile.clientAddress,
-      clusterAddress: "\(member.address)", version: member.profile.version)
+      clusterAddress: "\(member.address)", version: member.profile.version, isDraining: member.profile.isDraining)
   }
 }

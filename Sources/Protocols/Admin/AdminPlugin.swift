@@ -71,9 +71,7 @@ public struct AdminPlugin: Plugin {
       seconds = wanted
       return nil
     }
-    request.edge.node.awaitMaintenance(within: .seconds(seconds)) { problem in
-      if let problem { request.respond(problem) } else { request.respond(text: "safe to continue") }
-    }
+    request.edge.node.awaitMaintenance(within: .seconds(seconds), then: request.onSuccess { request.respond(text: $0.text) })
   }
 }
 

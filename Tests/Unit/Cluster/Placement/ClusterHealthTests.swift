@@ -65,7 +65,7 @@ import Testing
     #expect(health.state == .degraded)
   }
 
-  @Test("With fewer brokers than replicas, one replica per broker is healthy")
+  @Test("With fewer brokers than replicas, the cluster is not healthy, and no broker may be stopped")
   mutating func smallCluster() {
     nodes[2].state = .left
     changeLeaders {
@@ -76,7 +76,18 @@ import Testing
     reports.append(
       ReplicaView(
         node: NodeID(1), shard: ShardID(2), term: 2, leaderStatus: ShardStatus(shard: ShardID(2), voters: [NodeID(1), NodeID(2)], leader: NodeID(1))))
-    #expect(health.state == .healthy)
+    #expect(health.reasons == ["3 of 3 shards lack a replica", "3 replicas need 3 brokers, but the cluster has 2; add 1"])
+    #expect(!health.isSafeToContinue)
+  }
+
+  @Test("A broker whose disk hangs counts as a missing replica, and two of three stop publishing although every shard has a leader")
+  mutating func hungDisks() {
+    nodes[1].fitness.disk = .hangs
+    #expect(health.reasons == ["3 of 3 shards lack a replica"])
+    #expect(health.refusingPublishes == 0)
+    nodes[2].fitness.disk = .hangs
+    #expect(health.state == .unavailable)
+    #expect(health.reasons.first == "publishing is stopped: the disks of broker-2 and broker-3 hang")
   }
 
   @Test("A dead broker is reported while a shard still has it as a voter, and not after it was replaced")
@@ -115,9 +126,10 @@ import Testing
   mutating func cutOff() {
     nodes[3].unreachable = [NodeID(2)]
     #expect(health.state == .degraded)
-    #expect(health.reasons == ["edge-1 cannot reach broker-2: its subscribers receive nothing from topics that broker-2 leads"])
+    #expect(health.reasons.first == "edge-1 cannot reach broker-2; check the network between them")
+    #expect(health.refusingPublishes == 1)
     for index in [0, 2] { nodes[index].unreachable = [NodeID(2)] }
-    #expect(health.reasons == ["broker-2 does not answer"], "if no node reaches it")
+    #expect(health.reasons.first == "broker-2 does not answer", "if no node reaches it")
   }
 
   @Test("If a leader has not reported to this node, the cluster is not healthy")

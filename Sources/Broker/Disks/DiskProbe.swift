@@ -1,0 +1,80 @@
+public import Core
+public import Hosting
+public import Journal
+internal import Synchronization
+
+/// The thread that opens, writes, syncs and reads a small file once a second.
+///
+/// The journal cannot tell how the disk is: an idle broker writes nothing, and the time of a busy one's round depends on its work.
+public final class DiskProbe: Sendable {
+  public struct Findings: Sendable {
+    /// The number of tries that have ended. It stands still while the disk hangs.
+    public var count = 0
+    /// What the last successful tries have taken, the newest last.
+    public var times: [TimeSpan] = []
+    /// Why the last two tries have failed. A single error is no reason to give up a broker.
+    public var failure: DiskError?
+    fileprivate var hasJustFailed = false
+  }
+
+  public static let interval = TimeSpan.seconds(1)
+  public static let keptTimes = 4
+  static let fileName = "probe"
+  private static let fileSize = 512
+
+  private let directory: DirectoryHandle
+  private let durability: Durability
+  private let queue: WorkQueue<Never>
+  private let latest = Mutex(Findings())
+
+  public init(in directory: DataDirectory, durability: Durability, on machine: any Machine) throws(SystemError) {
+    self.directory = directory.root
+    self.durability = durability
+    queue = WorkQueue(for: machine.makeThread(named: "disk-probe"))
+    try queue.thread.start { [self] in
+      // A simulated disk takes its time between two steps, so a try ends in the step after it.
+      var running: (since: Instant, error: DiskError?)?
+      return { [self] in
+        var none: [Never] = []
+        guard queue.dequeueAll(into: &none) != .closed else { return .ended }
+        if let (since, error) = running.take() {
+          record(error, after: machine.monotonicTime() - since)
+          return .atMost(Self.interval)
+        }
+        running = (machine.monotonicTime(), tryDisk())
+        return .atMost(.zero)
+      }
+    }
+  }
+
+  public var findings: Findings { latest.withLock { $0 } }
+
+  public func stop() {
+    queue.finish()
+    queue.thread.join()
+  }
+
+  private func tryDisk() -> DiskError? {
+    do throws(DiskError) {
+      let file = try directory.entries.open(Self.fileName, .createIfMissing)
+      try file.write(Bytes([UInt8](repeating: 0, count: Self.fileSize)), at: 0)
+      if durability == .fsync { try file.sync(withMetadata: false) }
+      var buffer = ByteBuffer(capacity: Self.fileSize)
+      try file.read(at: 0, count: Self.fileSize, into: &buffer)
+      return nil
+    } catch {
+      return error
+    }
+  }
+
+  private func record(_ error: DiskError?, after time: TimeSpan) {
+    // A full disk still works, and `DiskReserve` reports it.
+    let failure = error?.kind == .noSpace ? nil : error
+    latest.withLock { findings in
+      findings.count += 1
+      findings.failure = findings.hasJustFailed ? failure : nil
+      findings.hasJustFailed = failure != nil
+      if error == nil { findings.times = findings.times.suffix(Self.keptTimes - 1) + [time] }
+    }
+  }
+}

@@ -1,0 +1,52 @@
+internal import Core
+internal import Raft
+
+/// Passes the leadership of a shard to a broker that can do the work better. Heartbeats only prove that a leader runs.
+struct HandOver {
+  /// How long a successor may take to store the rest of the log. The shard accepts nothing meanwhile. It doubles with each failed attempt.
+  private static var firstPatience: TimeSpan { .milliseconds(500) }
+  private static var longestPatience: TimeSpan { .seconds(4) }
+  /// The time from one attempt to the next, in multiples of the patience, so that the shard serves most of the time.
+  private static var attemptSpacing: Int64 { 4 }
+  /// A leader resigns if it has not committed its first entry in this time. It may be unable to read what the others lack.
+  private static var longestOpening: TimeSpan { .seconds(5) }
+
+  var fitterBrokers: [[NodeID]] = []
+  private var patience = HandOver.firstPatience
+  private var nextAttemptAt = Instant.zero
+  private var openingSince: Instant?
+
+  mutating func tick(_ group: inout RaftGroup, excluding space: borrowing ShardSpace, at now: Instant, into output: inout RaftOutput) {
+    let membership = group.membership
+    group.campaignsLast = fitterBrokers.contains { $0.contains(where: membership.isVoter) }
+    guard group.campaignsLast, group.role == .leader else {
+      openingSince = nil
+      // After a failed transfer, the same replica is elected again, and must not begin with the short delay.
+      if group.role != .candidate { patience = Self.firstPatience }
+      return
+    }
+    openingSince = group.isReadyToServe ? nil : openingSince ?? now
+    if let openingSince, now - openingSince >= Self.longestOpening { return group.resign(at: now, into: &output) }
+    guard now >= nextAttemptAt, let successor = successor(in: group.status, excluding: space.fullMembers, at: now),
+      group.transferLeadership(to: successor, within: patience, at: now, into: &output) == .started
+    else { return }
+    nextAttemptAt = now + TimeSpan(nanoseconds: Self.attemptSpacing * patience.nanoseconds)
+    patience = min(TimeSpan(nanoseconds: 2 * patience.nanoseconds), Self.longestPatience)
+  }
+
+  /// Of the fittest voters that answer and have nearly all entries, the one with the longest log.
+  private func successor(in status: RaftStatus, excluding full: [NodeID], at now: Instant) -> NodeID? {
+    let able = status.members.filter { member in
+      member.isVoter && !full.contains(member.node) && now - member.heardAt < Self.firstPatience && status.hasCaughtUp(member.match)
+    }
+    return fitterBrokers.lazy.compactMap { equals in able.filter { equals.contains($0.node) }.max { $0.match < $1.match } }.first?.node
+  }
+}
+
+extension RaftStatus {
+  /// A replica that lacks up to this many entries counts as complete. The rest is in transit.
+  private static var caughtUpWithin: UInt64 { 1000 }
+
+  /// A member that has confirmed nothing to this leader may be gone, however short the log is.
+  func hasCaughtUp(_ match: Offset) -> Bool { match > .zero && match.value + Self.caughtUpWithin >= committed.value }
+}

@@ -1,0 +1,76 @@
+import Core
+import Testing
+
+@testable import Placement
+
+/// The judge of broker-1, in a cluster of three brokers and two edges.
+@Suite("Fitness")
+struct FitnessTests {
+  private var nodes = (1...5).map { NodeView(id: NodeID(UInt64($0)), name: "node-\($0)", isBroker: $0 <= 3) }
+  private var judge = FitnessJudge()
+  private var now = Instant.zero
+
+  /// Lets time pass, and returns the brokers to which broker-1 then hands over.
+  @discardableResult
+  private mutating func pass(seconds: Int = 3) -> [[UInt64]] {
+    for _ in 0..<seconds {
+      now = now + .seconds(1)
+      judge.update(own: nodes[0], nodes: nodes, successors: Array(nodes[1...2]), leadsShards: true, at: now)
+    }
+    return judge.fitterBrokers.map { $0.map(\.value) }
+  }
+
+  private mutating func setSyncTimes(_ milliseconds: [ClosedRange<Int>]) {
+    for (index, range) in milliseconds.enumerated() {
+      nodes[index].fitness.syncTimes = .init(shortest: .milliseconds(range.lowerBound), longest: .milliseconds(range.upperBound))
+    }
+  }
+
+  @Test("A broker whose disk hangs hands over, first to the brokers without a handicap, but not for a moment's trouble")
+  mutating func hungDisk() {
+    nodes[0].fitness.disk = .hangs
+    nodes[1].fitness.handicap.hasSlowDisk = true
+    #expect(pass(seconds: 1) == [])
+    #expect(pass() == [[3], [2]])
+  }
+
+  @Test("Brokers that are equally bad keep their shards")
+  mutating func equallyBad() {
+    nodes[0].fitness.disk = .fails
+    for index in 1...2 { nodes[index].fitness.handicap.hasBadDisk = true }
+    #expect(pass() == [])
+  }
+
+  @Test("A disk is slow only if its best sync is far slower than the worst of another broker")
+  mutating func slowDisk() {
+    setSyncTimes([150...160, 140...170, 1...150])
+    #expect(pass() == [])
+    setSyncTimes([1...900, 1...2, 1...2])
+    #expect(pass() == [])
+    setSyncTimes([40...45, 1...2, 1...2])
+    #expect(pass() == [])
+    setSyncTimes([150...160, 1...2, 1...2])
+    #expect(pass() == [[2, 3]])
+  }
+
+  @Test("Shards follow an edge that misses one broker, but not one that misses most")
+  mutating func unreachable() {
+    nodes[3].unreachable = [NodeID(1), NodeID(2)]
+    #expect(pass() == [])
+    nodes[3].unreachable = [NodeID(1)]
+    #expect(pass() == [[2, 3]])
+  }
+
+  @Test("A handicap that keeps returning is reported for longer each time, so that the shards do not return with it")
+  mutating func penalty() {
+    for seconds in [10, 20, 40] {
+      nodes[0].fitness.disk = .hangs
+      pass()
+      nodes[0].fitness.disk = .works
+      #expect(pass(seconds: seconds - 1) == [])
+      #expect(judge.handicap.hasBadDisk)
+      pass(seconds: 1)
+      #expect(judge.handicap == Handicap())
+    }
+  }
+}
