@@ -1961,7 +1961,7 @@ paths:
       parameters:
         - {name: wait, in: query, description: "Seconds to wait for the cluster to become safe.", schema: {type: integer, minimum: 0, maximum: 600, default: 0}}
       responses:
-        "200": {description: It is safe., content: {text/plain: {schema: {const: "safe to continue\n"}}}}
+        "200": {description: It is safe., content: {text/plain: {schema: {type: string, examples: ["safe to continue\n"]}}}}
         "400": {$ref: "#/components/responses/Malformed"}
         "403": {$ref: "#/components/responses/Forbidden"}
         "408": {$ref: "#/components/responses/TooSlow"}
@@ -2762,6 +2762,7 @@ components:
           properties:
             free: {type: integer, description: bytes that messages can use}
             fullIn: {type: integer, description: "seconds until the disk is full; only while it fills"}
+            syncMilliseconds: {type: integer, description: "the shortest of the last four syncs; missing in the first seconds"}
         rates: {type: object, required: [published, delivered], additionalProperties: false, properties: {published: {type: number}, delivered: {type: number}}}
         latency: {$ref: "#/components/schemas/Latency"}
     Shard:

@@ -34,6 +34,46 @@ groups:
           summary: "{{ if $labels.shard }}Publishing to shard {{ $labels.shard }} is stopped{{ else }}Publishing is stopped, because no broker responds{{ end }}: see the brokers' logs for the reason"
           description: Half of its brokers or more are down, or the leader's disk is full or has failed. Restart the brokers, or free disk space.
 
+      - alert: TidingsNodeCannotPublish
+        expr: tidings_cluster_refusing_shards > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} shards refuse the publishes of clients of {{ $labels.instance }}: run `tidings status` on that node for the reason"
+          description: A shard can have a leader and still store nothing, because most of its disks hang or this node cannot reach the leader.
+
+      - alert: TidingsDiskUnusable
+        expr: tidings_disk_working == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} hangs or fails: see its log, and repair or replace the disk"
+          description: Other brokers lead its shards. If one more broker fails, publishing may stop.
+
+      - alert: TidingsDiskSlow
+        expr: tidings_disk_sync_seconds > 0.05
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A sync takes {{ $value | humanizeDuration }} on {{ $labels.instance }}: check what else uses or throttles its disk"
+          description: Each publish waits for a sync on most of its shard's brokers.
+
+      - alert: TidingsBrokerUnreachable
+        expr: tidings_unreachable_brokers > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot reach a broker that is running: `tidings status` names it; check the network between them"
+          description: The broker hands over its shards, unless this node misses most brokers.
+
+      - alert: TidingsElectionsRepeat
+        expr: sum by (job, shard) (increase(tidings_shard_elections_total[15m])) > 10
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Shard {{ $labels.shard }} keeps electing leaders: check the brokers' disks, processors and network"
+          description: Each election delays the shard's publishes by about a second.
+
       - alert: TidingsShardUnderReplicated
         expr: sum by (job) (tidings_shard_under_replicated) > 0
         for: 15m

@@ -35,6 +35,12 @@ ALERTS = {
         3, {f"tidings_shard_healthy{{{SHARD}}}": "1x9", f"tidings_shard_leads{{{SHARD}}}": "0x9"},
         {f"tidings_shard_healthy{{{SHARD}}}": "1x9", f"tidings_shard_leads{{{SHARD}}}": "1x9",
          'tidings_shard_healthy{job="tidings",instance="b",shard="3"}': "0x9", 'tidings_shard_leads{job="tidings",instance="b",shard="3"}': "0x9"}),
+    "TidingsNodeCannotPublish": (3, {f"tidings_cluster_refusing_shards{{{NODE}}}": "5x9"}, {f"tidings_cluster_refusing_shards{{{NODE}}}": "5 0x9"}),
+    "TidingsDiskUnusable": (3, {f"tidings_disk_working{{{NODE}}}": "0x9"}, {f"tidings_disk_working{{{NODE}}}": "1x9"}),
+    "TidingsDiskSlow": (7, {f"tidings_disk_sync_seconds{{{NODE}}}": "0.11x9"}, {f"tidings_disk_sync_seconds{{{NODE}}}": "0.004x9"}),
+    "TidingsBrokerUnreachable": (3, {f"tidings_unreachable_brokers{{{NODE}}}": "1x9"}, {f"tidings_unreachable_brokers{{{NODE}}}": "1 0x9"}),
+    "TidingsElectionsRepeat": (
+        40, {f"tidings_shard_elections_total{{{SHARD}}}": "0+1x50"}, {f"tidings_shard_elections_total{{{SHARD}}}": "0x20 12x30"}),
     "TidingsShardUnderReplicated": (20, {f"tidings_shard_under_replicated{{{SHARD}}}": "1x30"}, {f"tidings_shard_under_replicated{{{SHARD}}}": "0x30"}),
     "TidingsShardDiverged": (1, {f"tidings_shard_diverged{{{SHARD}}}": "1x9"}, {f"tidings_shard_diverged{{{SHARD}}}": "0x9"}),
     "TidingsMessagesGone": (5, {f"tidings_gaps_total{{{NODE}}}": "0+1x9"}, {f"tidings_gaps_total{{{NODE}}}": "7x9"}),
