@@ -104,6 +104,10 @@ final class NodeBootstrap {
         log.error(
           "group-log", "The group log cannot be used, so each shard syncs its own files. Publishing is slower, but no data is lost.",
           ["error": LogValue(error)])
+      } onShortage: { error in
+        log.warning(
+          "shortage", "Writes to the disk wait, because the node cannot open a file; retrying. No data is lost. Raise the limit of open files.",
+          ["error": LogValue(error)])
       }
     } catch { throw NodeStartError(threadFailure: error) }
   }

@@ -72,6 +72,14 @@ groups:
           summary: "Event loop {{ $labels.reactor }} of {{ $labels.instance }} is fully busy: add edges or, if the node is a broker, brokers"
           description: Additional requests are delayed.
 
+      - alert: TidingsFewDescriptors
+        expr: tidings_open_files / tidings_open_files_limit > 0.9 or sum without (transport) (tidings_connections) / tidings_connections_limit > 0.9
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} will soon refuse clients: raise the limit of open files and --max-connections, or add edges"
+          description: The node keeps descriptors for its files and links, so connected clients are still served.
+
       - alert: TidingsConnectionsRefused
         expr: rate(tidings_connections_refused_total[5m]) > 0 or rate(tidings_accept_pauses_total[5m]) > 0
         labels: {severity: warning}

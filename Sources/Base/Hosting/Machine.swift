@@ -12,6 +12,10 @@ public protocol Machine: AnyObject, Sendable {
   func randomNumber() -> UInt64
   /// The number of bytes that the process has allocated and not freed.
   func allocatedBytes() -> Int
+  /// How many files and sockets the process may have open.
+  func descriptorLimit() -> Int
+  /// How many it has open. Nil if the system cannot count them quickly.
+  func openDescriptors() -> Int?
 
   /// Linux keeps only 15 bytes of the name.
   func makeThread(named name: String) -> any MachineThread

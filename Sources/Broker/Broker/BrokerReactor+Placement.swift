@@ -17,15 +17,18 @@ extension BrokerReactor {
   /// new member learns that it is one.
   func createReplica(_ id: ShardID, for message: ReplicaMessage, at now: Instant) -> HostedShard? {
     guard case .raft(let raft, _) = message, raft.isFromLeader, !isClosing, !shardsBeingDeleted.contains(id) else { return nil }
+    guard creationRetries[id]?.isDue(at: now) ?? true else { return nil }
     do throws(BrokerError) {
       let shard = try open(id, isNewHere: true, at: now)
       do throws(DataDirectoryError) { try store.heldShards?.add(id) } catch { throw .directory(error) }
       register(shard)
+      creationRetries[id] = nil
       onReplicaChange(id, .created)
       return shard
     } catch {
-      // The next message of the leader causes another attempt. The output of this one must not be taken for that of another shard.
+      // A later message of the leader causes another attempt. The output of this one must not be taken for that of another shard.
       output.removeAll()
+      creationRetries[id, default: RetrySchedule(first: .milliseconds(200), longest: .seconds(5))].failed(at: now)
       onReplicaChange(id, .failed("\(error)"))
       return nil
     }

@@ -56,6 +56,8 @@ public final class BrokerReactor {
   public var onReplicaChange: (ShardID, ReplicaChange) -> Void = { _, _ in }
   /// Replicas whose files are not deleted yet.
   var shardsBeingDeleted: Set<ShardID> = []
+  /// Replicas that could not be created.
+  var creationRetries: [ShardID: RetrySchedule] = [:]
 
   /// Creates the reactor's shards.
   ///

@@ -15,13 +15,15 @@ public final class BrokerStore: Sendable {
   /// Nil on a standalone node, and before the node joins a cluster. Only in a cluster can shards be added and removed.
   private let heldShardsIfClustered = Mutex<HeldShards?>(nil)
 
-  /// Starts the threads. `onGroupLogError` is called on any thread when journals have to continue without a group log.
+  /// Starts the threads. `onGroupLogError` is called on any thread when journals have to continue without a group log, and
+  /// `onShortage` while writes wait for file descriptors.
   public convenience init(
-    _ directory: DataDirectory, on machine: any Machine, settings: BrokerSettings, onGroupLogError: @escaping @Sendable (DiskError) -> Void
+    _ directory: DataDirectory, on machine: any Machine, settings: BrokerSettings, onGroupLogError: @escaping @Sendable (DiskError) -> Void,
+    onShortage: @escaping @Sendable (DiskError) -> Void
   ) throws(SystemError) {
     self.init(
       directory,
-      try JournalThread.start(on: machine, durability: settings.durability, logsIn: directory, settings.groupLog, onLogFailure: onGroupLogError),
+      try JournalThread.start(on: machine, durability: settings.durability, logsIn: directory, settings.groupLog, onLogFailure: onGroupLogError, onShortage: onShortage),
       try Worker(named: "journal-read", on: machine), try DiskWatch(directory.reserve, on: machine))
   }
 

@@ -60,6 +60,7 @@ public final class DirectoryHandle: Sendable {
         parent = try files.directory(at: child)
         try parent.checkAccess()
       } catch {
+        if error.kind == .shortage { throw error }
         // No process of this user has created anything there.
         return
       }

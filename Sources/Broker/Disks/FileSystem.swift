@@ -4,6 +4,8 @@ public import Journal
 /// The files of a machine, as POSIX has them. Linux provides the real ones, and the simulator its own.
 ///
 /// A power cut can undo every change of a file before `File.sync`, and every change of a directory before `Directory.sync`.
+///
+/// Only opening, listing and reading can fail with a `shortage`.
 public protocol FileSystem: Sendable {
   func directory(at path: String) throws(DiskError) -> any Directory
   /// Returns false if it exists already. Its parent must exist.

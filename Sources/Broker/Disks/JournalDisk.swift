@@ -97,6 +97,10 @@ public final class JournalDisk: Disk {
     directory.delayedWrites.withLock { body(&$0) }
   }
 
+  package func open(_ name: JournalFileName) throws(DiskError) {
+    do throws(DiskError) { _ = try file(name) } catch { if error.kind == .shortage { throw error } }
+  }
+
   package func startWriteback(_ name: JournalFileName) { if durability == .fsync { openFiles[name]?.startWriteback() } }
 
   private func file(_ name: JournalFileName) throws(DiskError) -> any File {

@@ -17,15 +17,18 @@ public final class JournalThread: Sendable {
   private let groups = Mutex(0)
 
   /// Starts the thread. `onLogFailure` is called there, at most once, when it has to continue without its group log.
+  /// `onShortage` is called there every few seconds while writes wait for file descriptors.
   package static func start(
     on machine: any Machine, durability: Durability = .fsync, logsIn directory: DataDirectory? = nil,
     _ settings: GroupLogSettings = GroupLogSettings(),
-    onLogFailure: @escaping @Sendable (DiskError) -> Void = { _ in }
+    onLogFailure: @escaping @Sendable (DiskError) -> Void = { _ in }, onShortage: @escaping @Sendable (DiskError) -> Void = { _ in }
   ) throws(SystemError) -> JournalThread {
     let queue = WorkQueue<WriterWork>(for: machine.makeThread(named: "journal"))
     try queue.thread.start {
       let commits = GroupCommit(syncs: durability == .fsync, files: directory.map { GroupLogDirectory(root: $0.root) }, settings: settings)
-      return JournalWriter(commits: commits, durability: durability, queue: queue, machine: machine, onLogFailure: onLogFailure).step
+      let writer = JournalWriter(
+        commits: commits, durability: durability, queue: queue, machine: machine, onLogFailure: onLogFailure, onShortage: onShortage)
+      return writer.step
     }
     return JournalThread(durability: durability, queue: queue)
   }

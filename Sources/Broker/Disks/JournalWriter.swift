@@ -11,7 +11,13 @@ final class JournalWriter {
   private let machine: any Machine
   /// Nil once it was called.
   private var onLogFailure: ((DiskError) -> Void)?
+  private let onShortage: (DiskError) -> Void
   private var work: [WriterWork] = []
+  /// The work that waits for the end of a shortage, in order, and its journals.
+  private var postponed: [WriterWork] = []
+  private var postponedJournals: Set<JournalKey> = []
+  private var retry = RetrySchedule(first: .milliseconds(10), longest: .milliseconds(500))
+  private var shortageReportedAt: Instant?
   /// When the group log is tidied, unless work arrives before.
   private var idleAt: Instant?
   /// The listener of each group.
@@ -22,6 +28,7 @@ final class JournalWriter {
   /// The size of the work for which the next round waits, and until when.
   private var expected: (size: Int, until: Instant)?
 
+  static let shortageReportInterval = TimeSpan.seconds(10)
   /// After this many rounds with one part each, there is only one publisher.
   static let patientRounds = 4
   /// The maximum delay before the next round.
@@ -33,18 +40,20 @@ final class JournalWriter {
 
   init(
     commits: consuming GroupCommit<GroupLogDirectory>, durability: Durability, queue: WorkQueue<WriterWork>, machine: any Machine,
-    onLogFailure: @escaping (DiskError) -> Void
+    onLogFailure: @escaping (DiskError) -> Void, onShortage: @escaping (DiskError) -> Void
   ) {
     self.commits = commits
     self.durability = durability
     self.queue = queue
     self.machine = machine
     self.onLogFailure = onLogFailure
+    self.onShortage = onShortage
   }
 
   func step() -> Sleep {
     if let failure = commits.logFailure { onLogFailure.take()?(failure) }
     let now = machine.monotonicTime()
+    if !postponed.isEmpty, retry.isDue(at: now) { repeatPostponed(at: now) }
     // A pause for publishers begins only with the first work, because it often ends before any arrives. Its timer would wake this thread for nothing.
     if let (size, end) = expected, now < end, queue.wait(forSize: size, evenIfEmpty: durability == .memory) { return .atMost(end - now) }
     switch queue.dequeueAll(into: &work) {
@@ -55,24 +64,50 @@ final class JournalWriter {
       work.clear()
     case .empty:
       idleAt = idleAt ?? commits.idleAfter.map { now + $0 }
-      guard let due = idleAt else { return .untilWoken }
-      guard now >= due else { return .atMost(due - now) }
+      guard let due = idleAt, now >= due else {
+        guard let next = idleAt.map({ min($0, retry.dueAt ?? $0) }) ?? retry.dueAt else { return .untilWoken }
+        return .atMost(max(.zero, next - now))
+      }
       idleAt = nil
       commits.handleIdle()
     case .closed:
+      // Postponed batches were never confirmed. They are lost as in a crash.
       commits.stop()
       return .ended
     }
     return .atMost(.zero)
   }
 
+  private func repeatPostponed(at now: Instant) {
+    swap(&work, &postponed)
+    postponedJournals.removeAll()
+    idleAt = nil
+    execute(at: now)
+    work.clear()
+    if postponed.isEmpty { retry.succeeded() } else { retry.failed(at: now) }
+  }
+
+  private func postpone(_ batch: DiskBatch, of key: JournalKey, because shortage: DiskError, at now: Instant) {
+    postponed.append(.batch(key, batch))
+    postponedJournals.insert(key)
+    if retry.dueAt == nil { retry.failed(at: now) }
+    if let shortageReportedAt, now - shortageReportedAt < Self.shortageReportInterval { return }
+    shortageReportedAt = now
+    onShortage(shortage)
+  }
+
   private func execute(at start: Instant) {
     for part in work {
+      if !postponed.isEmpty, postponedJournals.contains(part.journal) {
+        postponed.append(part)
+        continue
+      }
       switch part {
       case .attach(let key, let directory, let listener):
         listeners[key.group] = listener
         commits.attach(ShardWriter(disk: JournalDisk(directory: directory, durability: durability), shard: directory.shard, key: key))
-      case .batch(let key, let batch): commits.execute(batch, for: key)
+      case .batch(let key, let batch):
+        if let (rest, shortage) = commits.execute(batch, for: key) { postpone(rest, of: key, because: shortage, at: start) }
       case .detach(let key, let after):
         commits.detach(key)
         deliverResults()
@@ -104,4 +139,10 @@ enum WriterWork: Sendable {
   indirect case attach(JournalKey, DirectoryHandle, JournalListener)
   case batch(JournalKey, DiskBatch)
   indirect case detach(JournalKey, after: @Sendable () -> Void)
+
+  var journal: JournalKey {
+    switch self {
+    case .attach(let key, _, _), .batch(let key, _), .detach(let key, _): key
+    }
+  }
 }

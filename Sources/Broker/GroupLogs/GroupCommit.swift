@@ -65,31 +65,44 @@ package struct GroupCommit<Files: GroupLogFiles> {
     if !shard.loggedFiles.isEmpty { checkpoint() }
   }
 
-  package mutating func execute(_ batch: DiskBatch, for key: JournalKey) {
-    guard let shard = journals[key] else { return }
+  /// Returns what a shortage has postponed. Pass that again in a later round, and no other batch of this journal before it.
+  @discardableResult
+  package mutating func execute(_ batch: DiskBatch, for key: JournalKey) -> (rest: DiskBatch, cause: DiskError)? {
+    guard let shard = journals[key] else { return nil }
     if shard.results.isEmpty { roundShards.append(shard) }
-    if let failure = shard.failure { return shard.addResult(batch.ticket, failure) }
+    if let failure = shard.failure {
+      shard.addResult(batch.ticket, failure)
+      return nil
+    }
     if case .append(let file, let position, let bytes) = batch.content {
+      do throws(DiskError) { try shard.open(file) } catch { return (batch, error) }
       shard.enqueue(FileWrite(file: file, position: position, bytes: bytes))
       if syncs { shard.requireSync(file) }
-      return shard.addResult(batch.ticket)
+      shard.addResult(batch.ticket)
+      return nil
     }
-    for operation in batch.operations {
+    for (index, operation) in batch.operations.enumerated() {
       do throws(DiskError) {
         try execute(operation, for: shard)
       } catch {
+        if error.kind == .shortage { return (DiskBatch(ticket: batch.ticket, operations: Array(batch.operations[index...])), error) }
         shard.addResult(batch.ticket, error)
         if error.kind != .noSpace || !operation.mayRunOutOfSpace { shard.fail(with: error) }
-        return
+        return nil
       }
     }
     shard.addResult(batch.ticket)
+    return nil
   }
 
   private mutating func execute(_ operation: DiskOperation, for shard: Shard) throws(DiskError) {
     switch operation {
-    case .write(let file, let position, let bytes): shard.enqueue(FileWrite(file: file, position: position, bytes: bytes))
-    case .sync(let file): if syncs { shard.requireSync(file) }
+    case .write(let file, let position, let bytes):
+      try shard.open(file)
+      shard.enqueue(FileWrite(file: file, position: position, bytes: bytes))
+    case .sync(let file):
+      try shard.open(file)
+      if syncs { shard.requireSync(file) }
     case .reserve(let file, _):
       try shard.perform(operation)
       // Make the new size durable. The replay can then distinguish a truncated file from one whose growth was lost.

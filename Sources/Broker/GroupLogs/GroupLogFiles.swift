@@ -57,6 +57,8 @@ package protocol GroupLogFile {
 
 /// The directory of one shard, as the writer uses it.
 package protocol WritableDisk: Disk {
+  /// Opens a file, so that its writes and syncs need no new descriptor. Throws only a `shortage`, and leaves other errors to them.
+  func open(_ name: JournalFileName) throws(DiskError)
   /// Starts writing the file's changed pages to disk, so that a following sync takes less time.
   func startWriteback(_ name: JournalFileName)
   /// Gives access to memory that the readers of this directory share with its writer, and that is lost when the process ends.

@@ -37,6 +37,9 @@ package final class ShardWriter {
     self.key = key
   }
 
+  /// Call this before a write or a sync joins the round. Afterwards a shortage could no longer postpone it.
+  func open(_ file: JournalFileName) throws(DiskError) { try disk.open(file) }
+
   func enqueue(_ write: FileWrite) {
     pending.append(write)
     resultsBefore.append(results.count)

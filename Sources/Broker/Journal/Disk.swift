@@ -25,8 +25,10 @@ public struct DiskFile: Hashable, Sendable {
 /// An error of the disk or the file system.
 public struct DiskError: Error, Hashable, Sendable {
   public enum Kind: Hashable, Sendable {
-    /// The disk is full or a quota is reached. Only this error can go away by itself.
+    /// The disk is full or a quota is reached.
     case noSpace
+    /// The process or the machine lacks file descriptors or memory at the moment. The operation had no effect, and can be repeated.
+    case shortage
     /// The file does not exist.
     case missing
     /// The permissions do not allow the operation, or the file system is read-only.
@@ -57,6 +59,7 @@ extension DiskError: CustomStringConvertible {
     let reason =
       switch kind {
       case .noSpace: "no space left"
+      case .shortage: "not possible at the moment"
       case .missing: "not found"
       case .notPermitted: "not allowed"
       case .newerRelease: "a newer release of Tidings wrote this file; nothing was changed, start that release"
@@ -71,7 +74,8 @@ extension DiskError: CustomStringConvertible {
     case 1: "not permitted"
     case 2: "no such file or directory"
     case 5: "input/output error"
-    case 12: "out of memory"
+    case 11: "resource temporarily unavailable"
+    case 12, 105: "out of memory"
     case 13: "permission denied"
     case 20: "not a directory"
     case 21: "is a directory"

@@ -58,7 +58,7 @@ public struct JournalTicket: Hashable, Comparable, Sendable {
 /// `failed(ticket, error)`.
 ///
 /// If an operation that `mayRunOutOfSpace` fails with `noSpace`, the rest of its batch is skipped, and later batches
-/// continue. Any other error is final: no later batch of this journal may be performed.
+/// continue. A `shortage` is not reported: the operation and all later ones wait until it has passed. Any other error is final: no later batch of this journal may be performed.
 public struct DiskBatch: Sendable {
   public enum Content: Sendable {
     /// A write, and the sync of its file. Nearly every batch is one, so it needs no array.

@@ -44,7 +44,7 @@ final class ReplicaRepair {
   /// The number under which the leader knows this replica, see `MemberRepairs`.
   var incarnation: UInt32 = 0
   /// The disk had no space for the record of a divergence. Without it, the replica would have to detect the divergence again after a restart.
-  var needsDivergenceSave = false
+  private var divergenceSaveAt: Instant?
 
   init(_ settings: ReplicaSettings, _ store: ReplicaStore, seed: UInt64) {
     self.settings = settings
@@ -88,9 +88,11 @@ final class ReplicaRepair {
     }
   }
 
-  func saveDivergence(into output: inout JournalOutput) {
-    guard let divergence = incident?.divergence else { return }
-    needsDivergenceSave = false
+  func divergenceRefused(at now: Instant) { divergenceSaveAt = now + settings.repairRequestInterval }
+
+  func saveDivergenceIfDue(at now: Instant, into output: inout JournalOutput) {
+    guard let due = divergenceSaveAt, now >= due, let divergence = incident?.divergence else { return }
+    divergenceSaveAt = nil
     store.log.saveDivergence(divergence, into: &output)
   }
 

@@ -40,7 +40,7 @@ extension ShardReplica {
   }
 
   func runMaintenance(wall: WallTime, into output: inout ReplicaOutput) {
-    if repair.needsDivergenceSave, failure == nil { repair.saveDivergence(into: &output.disk) }
+    if failure == nil { repair.saveDivergenceIfDue(at: clock, into: &output.disk) }
     guard isParticipating else { return maintenance.finishClosing(into: &output) }
     guard maintenance.run(&group, diskLevel: space.disk.level, at: clock, wall: wall, into: &output), isServing, store.log.isAccepting else { return }
     allowErasing(wall: wall, into: &output)

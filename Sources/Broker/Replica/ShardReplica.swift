@@ -243,7 +243,7 @@ public final class ShardReplica {
         counters.snapshots += 1
         output.facts.append(.snapshotWritten(offset))
       case .snapshotFailed(let offset):
-        store.snapshots.refused()
+        store.snapshots.refused(at: clock)
         output.facts.append(.snapshotRefused(offset))
       case .trimmed(let first): output.facts.append(.trimmed(first: first))
       case .erased(let bytes):
@@ -254,7 +254,7 @@ public final class ShardReplica {
       case .hardStateSaved(let state):
         if !repair.isActive { group.hardStateSaved(state, at: clock, into: &consensus) }
       case .hardStateFailed: maintenance.needsHardStateSave = true
-      case .divergenceFailed: repair.needsDivergenceSave = true
+      case .divergenceFailed: repair.divergenceRefused(at: clock)
       case .resetDone: logRestarted(into: &output)
       case .resetFailed: logRestartRefused(into: &output)
       }

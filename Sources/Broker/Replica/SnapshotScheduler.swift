@@ -21,6 +21,7 @@ struct SnapshotScheduler: ~Copyable {
   private(set) var lastSize = 0
   /// Whether consensus, erasing or a full disk needs the next snapshot as soon as possible.
   var isWanted = false
+  private var retry = RetrySchedule(first: .milliseconds(100), longest: .seconds(2))
   private let every: (entries: Int, leastBytes: Int, mostBytes: Int, time: TimeSpan)
 
   /// `applied` is the offset at which the replay ended.
@@ -50,7 +51,7 @@ struct SnapshotScheduler: ~Copyable {
   /// A new snapshot deletes an old one, and its transfer begins again. In a busy shard it might never end, so meanwhile the growth of the log is
   /// no reason for a snapshot.
   func isDue(at now: Instant, isSending: @autoclosure () -> Bool) -> Bool {
-    guard canBegin else { return false }
+    guard canBegin, retry.isDue(at: now) else { return false }
     let hasGrown = entriesSince >= every.entries || bytesSince >= min(every.mostBytes, max(every.leastBytes, lastSize))
     return isWanted || now - startedAt >= every.time || (hasGrown && !isSending())
   }
@@ -92,13 +93,15 @@ struct SnapshotScheduler: ~Copyable {
     if offset > lastOffset { olderOffset = lastOffset }
     lastOffset = offset
     isAtDisk = false
+    retry.succeeded()
   }
 
   /// Only the newest snapshot is left on the disk.
   mutating func olderRemoved() { olderOffset = lastOffset }
 
   /// The disk had no space. The entries of this snapshot still need another one.
-  mutating func refused() {
+  mutating func refused(at now: Instant) {
+    retry.failed(at: now)
     isAtDisk = false
     entriesSince += entriesInside
   }

@@ -40,7 +40,7 @@ public final class EdgeReactor: EdgeState {
   private(set) var storedCursors: StoredCursorService!
   private(set) var registry: Registry!
 
-  let connectionBudget: ConnectionBudget
+  var connectionBudget: ConnectionBudget
   var connections = SlotTable<Connection>()
   /// One for each transport.
   private(set) var transports: [Transport] = []

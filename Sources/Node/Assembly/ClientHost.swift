@@ -82,6 +82,9 @@ public final class ClientCounts: Sendable {
     }
   }
 
+  /// Counts sockets that stay open after their connections have ended. They keep their descriptors, so they count against the limit.
+  public func countLingeringSockets(_ change: Int) { connections.add(change, ordering: .relaxed) }
+
   func handshakes(_ end: Handshake) -> Int {
     switch end {
     case .complete: completeHandshakes.load(ordering: .relaxed)

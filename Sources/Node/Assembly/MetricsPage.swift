@@ -44,6 +44,9 @@ struct MetricsPage {
         .gauge("tidings_connections", "Open connections by transport; http: between requests."),
         sum { $0.edge.transports[index].connections }, ["transport": transport.name])
     }
+    writer.write(.gauge("tidings_connections_limit", "--max-connections, or what the limit of open files leaves for clients."), plan.connectionLimit)
+    if let count = plan.machine.openDescriptors() { writer.write(.gauge("tidings_open_files", "Open files and sockets."), count) }
+    writer.write(.gauge("tidings_open_files_limit", "The limit of open files and sockets."), plan.machine.descriptorLimit())
     writer.write(.counter("tidings_connections_accepted_total", "Connections accepted."), sum { $0.edge.counters.accepted })
     writer.write(
       .counter("tidings_connections_refused_total", "Connections refused because of --max-connections or missing file descriptors."),

@@ -207,6 +207,12 @@ extension NodePlan {
     return (free, sharedState.history.secondsUntilFull(freeBytes: free, at: now))
   }
 
+  /// How many clients the node accepts now. It changes with the number of other nodes.
+  var connectionLimit: Int {
+    let peers = sharedState.peers.members.count { $0.status != .left }
+    return min(edge.maximumConnections, DescriptorBudget.connections(within: machine.descriptorLimit(), configuration, shards: shardCount, peers: peers))
+  }
+
   /// Why a restored broker does not serve yet, or nil.
   var missingBrokers: String? {
     guard clusterPlan.awaitsBrokers, !sharedState.hasMetBrokers else { return nil }

@@ -80,6 +80,7 @@ final class NodeReactor: EventLoopApplication {
     edge = EdgeReactor(
       edge: EdgeReactorID(UInt32(index)), settings: plan.edge, plugins: plan.plugins, host: clientHost, nodeServices: self, shards: self)
     edge.setTimeUsable(false)
+    edge.limitConnections(to: plan.connectionLimit)
     latencyWindow = LatencyWindow(at: loop.now, transports: edge.latencies.count)
     routing = EdgeRouting(shards: plan.shardCount, settings: plan.configuration.router, seed: plan.seed &+ 77 &* UInt64(index)) { [unowned self] in
       send($0)
@@ -239,6 +240,7 @@ final class NodeReactor: EventLoopApplication {
     guard elapsed >= TimeSpan.seconds(1) else { return }
     lastSecondAt = loop.now
     clientHost.encryption?.closeExpired()
+    edge.limitConnections(to: plan.connectionLimit)
     let totals = edge.totals
     rateMeter.sample(published: totals.published, delivered: totals.delivered, over: elapsed)
     latencyWindow.sample(edge.latencies, at: loop.now)

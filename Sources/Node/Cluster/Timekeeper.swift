@@ -14,6 +14,7 @@ final class Timekeeper {
   var voters: Set<NodeID>?
   private let peers: Peers
   private let membership: MembershipService
+  private var saveRetry = RetrySchedule(first: .seconds(1), longest: .seconds(60))
   private var clock: NodeClock
   private var last: (offset: Int64, isUsable: Bool)?
   /// The clocks of linked nodes at the time when each link opened.
@@ -58,10 +59,13 @@ final class Timekeeper {
   }
 
   private func save(brokerCount count: Int) {
-    guard peers.port != nil, plan.hasCluster, count > 0, exchange(&savedBrokerCount, with: count) != count else { return }
+    guard peers.port != nil, plan.hasCluster, count > 0, savedBrokerCount != count, saveRetry.isDue(at: now) else { return }
     do throws(DataDirectoryError) {
       try plan.store?.directory.write(.brokerCount, String(count))
+      savedBrokerCount = count
+      saveRetry.succeeded()
     } catch {
+      saveRetry.failed(at: now)
       plan.log.warning(
         "clock", "This node cannot save the number of brokers. After a restart, it may trust too few clocks. Check the disk.",
         ["error": LogValue(error.description)])

@@ -13,8 +13,6 @@ struct ConfigurationWarnings {
   static let commonProxyTimeout = TimeSpan.seconds(60)
   /// With a lower limit of open files, a node soon has no connections left, whatever `--max-connections` is.
   static let recommendedOpenFiles = 16_384
-  /// Files and sockets that a node needs in addition to its client connections.
-  static let reservedFiles = 256
   /// What a shard can use on disk in addition to its `--retention`, in bytes.
   static let shardOverhead = 200.0 * 1_048_576
 
@@ -132,12 +130,12 @@ struct ConfigurationWarnings {
 
   private var limits: [UsageError] {
     var found: [UsageError] = []
-    let availableFiles = machine.openFiles - ConfigurationWarnings.reservedFiles
+    let availableFiles = DescriptorBudget.connections(within: machine.openFiles, configuration, shards: configuration.shardMap.count, peers: 0)
     let asksForMore = reading.isSet("max-connections") && availableFiles < configuration.maximumConnections
     if asksForMore || machine.openFiles < ConfigurationWarnings.recommendedOpenFiles {
       found.append(
         UsageError(
-          "the limit of open files, \(machine.openFiles), allows about \(max(0, availableFiles)) connections;"
+          "the limit of open files, \(machine.openFiles), allows about \(availableFiles) connections;"
             + " --max-connections is \(configuration.maximumConnections)",
           hint: "raise the hard limit: LimitNOFILE= in systemd, --ulimit nofile= in Docker, ulimit -Hn in a shell"))
     }

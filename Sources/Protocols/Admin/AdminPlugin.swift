@@ -23,7 +23,7 @@ public struct AdminPlugin: Plugin {
     http.add([.get, .head], "/metrics", forPeople.union(.isHealthCheck), for: .status) { request in
       request.edge.node.metrics { request.respond(.ok, type: "text/plain; version=0.0.4; charset=utf-8", $0) { $0.appendNoStoreField() } }
     }
-    http.add([.get, .head], "/v1/cluster", forPeople, for: .status, status.show)
+    http.add([.get, .head], "/v1/cluster", forPeople.union(.isHealthCheck), for: .status, status.show)
     http.add([.get, .head], "/v1/cluster/events", [.isLongLived, .needsNoCluster], for: .status, status.subscribe)
     for command in AdminCommand.allCases {
       http.add([.post], "/v1/cluster/nodes/*/\(command.rawValue)", .needsNoCluster, for: .admin) { request throws(Problem) in

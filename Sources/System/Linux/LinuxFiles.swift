@@ -76,15 +76,17 @@ private final class LinuxDirectory: Directory {
   }
 
   func rename(_ old: String, to new: String) throws(DiskError) {
-    guard renameat(descriptor, old, descriptor, new) == 0 else { throw DiskError(errno: errno, "rename", new) }
+    let result = outlastingShortage { resultOrError(renameat(descriptor, old, descriptor, new)) }
+    guard result == 0 else { throw DiskError(errno: Int32(-result), "rename", new) }
   }
 
   func remove(_ name: String) throws(DiskError) {
-    guard unlinkat(descriptor, name, 0) == 0 || errno == ENOENT else { throw DiskError(errno: errno, "delete", name) }
+    let result = outlastingShortage { resultOrError(unlinkat(descriptor, name, 0)) }
+    guard result == 0 || result == -Int(ENOENT) else { throw DiskError(errno: Int32(-result), "delete", name) }
   }
 
   func sync() throws(DiskError) {
-    guard fsync(descriptor) == 0 else { throw DiskError(errno: errno, "sync directory", path) }
+    guard fsync(descriptor) == 0 else { throw DiskError(errno: errno, "sync directory", path).afterSync }
   }
 
   func checkAccess() throws(DiskError) {
@@ -117,7 +119,8 @@ private final class LinuxFile: File {
 
   func size() throws(DiskError) -> Int {
     var status = stat()
-    guard fstat(descriptor, &status) == 0 else { throw failure("inspect", errno) }
+    let result = outlastingShortage { resultOrError(fstat(descriptor, &status)) }
+    guard result == 0 else { throw failure("inspect", Int32(-result)) }
     return Int(status.st_size)
   }
 
@@ -140,23 +143,25 @@ private final class LinuxFile: File {
   private func writeAll(_ bytes: UnsafeRawBufferPointer, _ position: Int) throws(DiskError) {
     var done = 0
     while done < bytes.count {
-      let length = pwrite(descriptor, bytes.baseAddress.unsafelyUnwrapped + done, bytes.count - done, off_t(position + done))
-      guard length >= 0 || errno == EINTR else { throw failure("write", errno) }
-      done += max(0, length)
+      let start = bytes.baseAddress.unsafelyUnwrapped + done
+      let length = outlastingShortage { resultOrError(pwrite(descriptor, start, bytes.count - done, off_t(position + done))) }
+      guard length >= 0 else { throw failure("write", Int32(-length)) }
+      done += length
     }
   }
 
   func allocate(from start: Int, to end: Int) throws(DiskError) {
-    let result = tidings_disk_allocate(descriptor, Int64(start), Int64(end))
-    guard result == 0 else { throw failure("reserve", -result) }
+    let result = outlastingShortage { Int(tidings_disk_allocate(descriptor, Int64(start), Int64(end))) }
+    guard result == 0 else { throw failure("reserve", Int32(-result)) }
   }
 
   func truncate(to length: Int) throws(DiskError) {
-    guard ftruncate(descriptor, off_t(length)) == 0 else { throw failure("truncate", errno) }
+    let result = outlastingShortage { resultOrError(ftruncate(descriptor, off_t(length))) }
+    guard result == 0 else { throw failure("truncate", Int32(-result)) }
   }
 
   func sync(withMetadata: Bool) throws(DiskError) {
-    guard (withMetadata ? fsync(descriptor) : fdatasync(descriptor)) == 0 else { throw failure("sync", errno) }
+    guard (withMetadata ? fsync(descriptor) : fdatasync(descriptor)) == 0 else { throw failure("sync", errno).afterSync }
   }
 
   func startWriteback() { tidings_disk_start_writing(descriptor) }
@@ -173,11 +178,32 @@ private final class LinuxFile: File {
   }
 }
 
+private func isShortage(_ code: Int32) -> Bool { [EMFILE, ENFILE, ENOMEM, ENOBUFS, EAGAIN, ENOLCK].contains(code) }
+
+/// Makes a call on an open file or directory, and repeats it while the kernel lacks memory. Returns its result, or the negative error number.
+///
+/// Such a call is one step of an operation that cannot be undone or begun again, so the thread waits here. To the node, the disk hangs meanwhile.
+private func outlastingShortage(_ call: () -> Int) -> Int {
+  var retry = RetrySchedule(first: .milliseconds(1), longest: .milliseconds(500))
+  while true {
+    let result = call()
+    guard result < 0, result == -Int(EINTR) || isShortage(Int32(-result)) else { return result }
+    retry.failed(at: .zero)
+    usleep(UInt32((retry.dueAt ?? .zero).nanoseconds / 1000))
+  }
+}
+
+private func resultOrError(_ result: some BinaryInteger) -> Int { result < 0 ? -Int(errno) : Int(result) }
+
 extension DiskError {
+  /// The kernel may have dropped the pages of a sync that failed for any reason, so a second one could wrongly succeed.
+  fileprivate var afterSync: DiskError { kind == .shortage ? DiskError(.failed, operation: operation, file: file, code: code) : self }
+
   init(errno code: Int32, _ operation: String, _ name: String? = nil) {
     let kind: Kind =
       switch code {
       case ENOSPC, EDQUOT: .noSpace
+      case _ where isShortage(code): .shortage
       case ENOENT: .missing
       case EACCES, EPERM, EROFS: .notPermitted
       default: .failed

@@ -9,6 +9,8 @@ public final class LinuxMachine: Machine {
   public func systemTime() -> WallTime { SystemClock.wall() }
   public func suspendedTime() -> TimeSpan { SystemClock.suspended() }
   public func allocatedBytes() -> Int { SystemResources.allocatedBytes() }
+  public func descriptorLimit() -> Int { SystemCalls.descriptorLimit() }
+  public func openDescriptors() -> Int? { SystemCalls.openDescriptors() }
 
   public func randomNumber() -> UInt64 {
     var generator = SystemRandomNumberGenerator()

@@ -268,6 +268,26 @@ enum SystemCalls {
   static func allocatedBytes() -> UInt64 { tidings_allocated_bytes() }
   static func nameThread(_ name: String) { _ = tidings_name_thread(name) }
 
+  static func descriptorLimit() -> Int {
+    var limit = rlimit()
+    return getrlimit(__rlimit_resource_t(RLIMIT_NOFILE.rawValue), &limit) == 0 ? Int(clamping: limit.rlim_cur) : .max
+  }
+
+  /// Listing this many descriptors takes about ten milliseconds.
+  private static let mostListedDescriptors = 16_384
+
+  /// Since Linux 6.2, the size of the directory is the number. Before, it must be listed.
+  static func openDescriptors() -> Int? {
+    let path = "/proc/self/fd"
+    var status = stat()
+    if stat(path, &status) == 0, status.st_size > 0 { return Int(status.st_size) }
+    guard let directory = opendir(path) else { return errno == EMFILE ? descriptorLimit() : nil }
+    defer { closedir(directory) }
+    // The list includes `.`, `..` and its own descriptor.
+    for listed in 0..<mostListedDescriptors where readdir(directory) == nil { return listed - 3 }
+    return nil
+  }
+
   /// Raises the soft limit to the hard limit. Returns the resulting limit.
   static func raiseDescriptorLimit() throws(SystemError) -> Int {
     var limit = rlimit()

@@ -235,6 +235,7 @@ final class SecureSockets {
       if !session.isFinished { finishSending(socket) }
       if !session.unsent.isEmpty {
         session.closesAt = now + SecureSockets.lingerTime
+        counts.countLingeringSockets(1)
         return false
       }
     }
@@ -243,7 +244,10 @@ final class SecureSockets {
   }
 
   private func remove(_ socket: FileDescriptor) -> FileDescriptor {
-    if let session = session(of: socket) { waiting[session.token] = nil }
+    if let session = session(of: socket) {
+      waiting[session.token] = nil
+      if session.closesAt != nil { counts.countLingeringSockets(-1) }
+    }
     sessions[Int(socket.rawValue)] = nil
     if !handshakeFailures.isEmpty { handshakeFailures[socket] = nil }
     return socket

@@ -43,6 +43,10 @@ ALERTS = {
         {f'tidings_delivery_latency_seconds_bucket{{{NODE},transport="sse",le="{le}"}}': f"0+{count}x30" for le, count in (("0.1", 100), ("0.5", 100), ("+Inf", 100))}),
     "TidingsEventLoopBusy": (
         10, {f'tidings_reactor_working_seconds_total{{{NODE},reactor="0"}}': "0+58x20"}, {f'tidings_reactor_working_seconds_total{{{NODE},reactor="0"}}': "0+30x20"}),
+    "TidingsFewDescriptors": (
+        7, {f'tidings_connections{{{NODE},transport="sse"}}': "95x9", f"tidings_connections_limit{{{NODE}}}": "100x9"},
+        {f'tidings_connections{{{NODE},transport="sse"}}': "80x9", f"tidings_connections_limit{{{NODE}}}": "100x9",
+         f"tidings_open_files{{{NODE}}}": "300x9", f"tidings_open_files_limit{{{NODE}}}": "400x9"}),
     "TidingsConnectionsRefused": (
         5, {f"tidings_connections_refused_total{{{NODE}}}": "0+1x9"}, {f"tidings_connections_refused_total{{{NODE}}}": "9x9", f"tidings_accept_pauses_total{{{NODE}}}": "9x9"}),
     "TidingsRefusals": (

@@ -95,7 +95,7 @@ final class BrokerChecker: BrokerObserver, @unchecked Sendable {
       }
       throw CheckError("\(name) votes in shard \(shard), but its log cannot be continued: \(reason)")
     case .unreadable(let reason):
-      guard machine.disk.isDamaged || machine.disk.isFull || machine.disk.hasFailedSync else {
+      guard machine.disk.isDamaged || machine.disk.failsReads || machine.disk.isFull || machine.disk.hasFailedSync else {
         throw CheckError("\(name) cannot read shard \(shard), but no fault has damaged its disk: \(reason)")
       }
       hasFailed = true

@@ -16,6 +16,12 @@ final class SimulatedDisk: @unchecked Sendable {
   /// The next sync of a file fails. A power cut can then lose what it did not sync.
   var failsSync = false
   private(set) var hasFailedSync = false
+  /// Reading the content of any file fails.
+  var failsReads = false
+  /// No file or directory can be opened or listed. Those that are open can still be used.
+  var lacksDescriptors = false
+  /// Whether one of these two has made an operation of the current process fail.
+  fileprivate(set) var hasRefusedAccess = false
   private(set) var isOff = false
   /// The shards whose log was deleted before the new one was written. If that is interrupted, the files contain neither the old log nor the new one.
   var resetShards: Set<ShardID> = []
@@ -56,11 +62,18 @@ final class SimulatedDisk: @unchecked Sendable {
   /// Prepares the disk for the next process.
   func restart(afterPowerLoss: Bool, _ random: inout SeededGenerator) {
     (operationsLeft, isOff, failsSync) = (nil, false, false)
+    hasRefusedAccess = false
     generation += 1
     guard afterPowerLoss else { return }
     hasFailedSync = false
     // Half of the time all of it is lost, or all is kept. Otherwise this is decided for each sector.
     root.losePower(keeping: [0, 0, 100, 50, 80, 20][random.below(6)], &random)
+  }
+
+  fileprivate func requireDescriptor(for name: String) throws(DiskError) {
+    guard lacksDescriptors else { return }
+    hasRefusedAccess = true
+    throw DiskError(.shortage, operation: "open", file: JournalFileName(name), code: 24)
   }
 
   /// Counts an operation. If the disk stops during it, `body` gets false, and the operation fails after it.
@@ -103,6 +116,7 @@ struct SimulatedFileSystem: FileSystem {
   let operatorFiles: OperatorFiles
 
   func directory(at path: String) throws(DiskError) -> any Directory {
+    try disk.requireDescriptor(for: path)
     guard let folder = disk.folder(at: path) else { throw DiskError(.missing, operation: "open \(path)", code: 2) }
     return OpenFolder(disk: disk, folder: folder)
   }
@@ -142,9 +156,13 @@ private final class OpenFolder: Directory, @unchecked Sendable {
     self.folder = folder
   }
 
-  func list() -> [(name: String, size: Int?)] { folder.sorted.map { ($0.key, ($0.value as? DiskContent)?.size) } }
+  func list() throws(DiskError) -> [(name: String, size: Int?)] {
+    try disk.requireDescriptor(for: ".")
+    return folder.sorted.map { ($0.key, ($0.value as? DiskContent)?.size) }
+  }
 
   func open(_ name: String, _ mode: FileMode) throws(DiskError) -> any File {
+    try disk.requireDescriptor(for: name)
     let existing = folder.entries[name] as? DiskContent
     let file = existing ?? DiskContent()
     switch mode {
@@ -186,7 +204,12 @@ private final class OpenFile: File {
   }
 
   func size() -> Int { content.size }
-  func read(at position: Int, count: Int, into start: UnsafeMutableRawPointer) -> Int { content.read(at: position, count: count, into: start) }
+
+  func read(at position: Int, count: Int, into start: UnsafeMutableRawPointer) throws(DiskError) -> Int {
+    guard disk.failsReads else { return content.read(at: position, count: count, into: start) }
+    disk.hasRefusedAccess = true
+    throw DiskError(.failed, operation: "read", file: JournalFileName(name), code: 5)
+  }
 
   /// Writes only the first sectors if the disk stops.
   func write(_ bytes: UnsafeRawBufferPointer, at position: Int) throws(DiskError) {

@@ -119,7 +119,9 @@ extension SimulatedCluster {
   func exited(_ process: SimulatedProcess, code: Int32) {
     let machine = process.computer
     log("\(machine.name) exits with \(code)")
-    let isExcused = machine.disk.hasFailedSync || (machine.disk.isFull && !machine.disk.hasReserve)
+    // A node that cannot read its directory at the start, or cannot save that it has joined, stops and says why.
+    let lacksFiles = ["too many open files", "input/output error"].contains(where: process.lastError.contains) && machine.disk.hasRefusedAccess
+    let isExcused = lacksFiles || machine.disk.hasFailedSync || (machine.disk.isFull && !machine.disk.hasReserve)
     // If it was killed just before, it reports an error: it has left, and cannot return.
     if machine.isLeaving, !process.isAskedToStop, !isExcused, code == 0 || process.lastError.contains("has left its cluster") {
       (machine.hasLeft, machine.isHeld) = (true, true)

@@ -133,6 +133,8 @@ extension SimulatedProcess: Machine {
   func suspendedTime() -> TimeSpan { .zero }
   func randomNumber() -> UInt64 { generator.next() }
   func allocatedBytes() -> Int { 0 }
+  func descriptorLimit() -> Int { 1 << 20 }
+  func openDescriptors() -> Int? { sockets.count }
   func makeThread(named name: String) -> any MachineThread { makePoller(named: name) }
 
   func makePoller(named name: String) -> any Poller {

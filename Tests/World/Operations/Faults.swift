@@ -25,6 +25,8 @@ public enum FaultKind: String, CaseIterable, Sendable {
   case stalledDisk = "stalled disk"
   case fullDisk = "full disk"
   case failedSync = "failed sync"
+  case failingReads = "failing reads"
+  case noDescriptors = "no file descriptors"
   case bitRot = "flipped bit"
   case missingFile = "missing file"
   case shortFile = "truncated file"
@@ -97,6 +99,14 @@ extension SimulatedCluster {
       broker.disk.failsSync = true
       // An operator notices the failure and restarts the machine.
       after(.seconds(5) + randomFaultDuration) { if broker.process === process { _ = self.crash(broker, cuttingPower: true) } }
+    case .failingReads:
+      log("the disk of \(broker.name) fails all reads")
+      broker.disk.failsReads = true
+      after(randomFaultDuration) { [disk = broker.disk] in disk.failsReads = false }
+    case .noDescriptors:
+      log("\(broker.name) cannot open files")
+      broker.disk.lacksDescriptors = true
+      after(randomFaultDuration) { [disk = broker.disk] in disk.lacksDescriptors = false }
     case .bitRot, .missingFile, .shortFile, .damagedSnapshot, .lostVote: return damageFile(kind)
     case .damagedGroupLog: return damageGroupLog()
     }

@@ -17,6 +17,8 @@ extension SimulatedCluster {
     for machine in machines {
       (machine.diskTimeTenths, machine.diskStalledUntil, machine.clockError) = (10, now, 0)
       (machine.disk.foreignBytes, machine.disk.failsSync) = (0, false)
+      machine.disk.failsReads = false
+      machine.disk.lacksDescriptors = false
       machine.disk.cancelStop()
       if machine.process?.checker.hasFailed == true || machine.disk.hasFailedSync { kill(machine, cuttingPower: true) }
       start(machine)

@@ -6,7 +6,7 @@ struct ConnectionBudget {
   /// The number of reserved connections of all event loops together. Each is held only for the duration of one request.
   static let reserve = 64
 
-  let limit: Int
+  var limit: Int
   let host: any EdgeHost
 
   enum Pool {

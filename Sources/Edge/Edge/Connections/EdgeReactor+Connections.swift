@@ -43,10 +43,14 @@ extension EdgeReactor {
     return connection
   }
 
+  /// Replaces the limit of the settings. Connections beyond the new one stay.
+  public func limitConnections(to limit: Int) { connectionBudget.limit = limit }
+
   /// The node has reached its connection limit. The caller closes the socket.
   func refuse(_ socket: ClientSocket, from address: RemoteAddress, as listener: ListenerProtocol) {
     counters.refused += 1
-    record(Refusal(.limit, "The node has reached --max-connections.", client: ClientDescription(address: address)))
+    let limit = connectionBudget.limit < settings.maximumConnections ? "the connections that its limit of open files allows" : "--max-connections"
+    record(Refusal(.limit, "The node has reached \(limit).", client: ClientDescription(address: address)))
     guard let refusal = registry.listeners[listener]?.refusal(), !refusal.isEmpty else { return }
     // This fits into the kernel's buffer of a new socket. If the client has already gone, the result does not matter.
     _ = refusal.withUnsafeBytes { sockets.send($0.baseAddress.unsafelyUnwrapped, count: $0.count, to: socket) }

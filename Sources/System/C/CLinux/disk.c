@@ -71,7 +71,13 @@ int tidings_disk_list(int directory, void *context, void (*each)(void *, const c
     }
     if (strcmp(entry->d_name, ".") == 0 || strcmp(entry->d_name, "..") == 0) continue;
     struct stat status;
-    if (fstatat(directory, entry->d_name, &status, AT_SYMLINK_NOFOLLOW) < 0) continue;
+    if (fstatat(directory, entry->d_name, &status, AT_SYMLINK_NOFOLLOW) < 0) {
+      /* After any other error the file exists. If it were left out, it would count as lost. */
+      int error = errno;
+      if (error == ENOENT) continue;
+      closedir(stream);
+      return -error;
+    }
     each(context, entry->d_name, S_ISREG(status.st_mode) ? (int64_t)status.st_size : -1);
   }
 }
