@@ -320,6 +320,7 @@ struct NodeSizes {
   var groupLog = 24 << 10
   /// How long a group log may contain writes that are not synced in their own files.
   var checkpointAfter = TimeSpan.seconds(1)
+  var checkPause = TimeSpan.seconds(20)
 
   func adjust(_ settings: inout EdgeSettings) {
     settings.fanout.recentCacheBytes = cache
@@ -347,6 +348,7 @@ struct NodeSizes {
       settings.smallestErasure = 500
       settings.eraseAfter = .seconds(10)
       settings.examinedBytesPerErasure = 8 << 10
+      settings.checkPause = checkPause
       settings.recentTailBytes = tail
       settings.readChunkBytes = 4 << 10
       settings.raft.entryCacheBytes = tail

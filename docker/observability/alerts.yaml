@@ -42,6 +42,21 @@ groups:
           summary: "{{ $value }} shards are missing a replica: restart the broker, or remove it with `tidings leave` and add another one"
           description: No data is lost, but if another broker fails, publishing may stop.
 
+      - alert: TidingsShardDamaged
+        expr: tidings_shard_damaged == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has a damaged file in shard {{ $labels.shard }} that is not repaired: start all brokers, and check the disk"
+          description: The log names the file. The repair needs an intact replica, and a majority without the damaged one.
+
+      - alert: TidingsDiskNotChecked
+        expr: max by (job, instance) (tidings_shard_check_age_seconds) > 7 * 86400
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has not checked all its files for {{ $value | humanizeDuration }}: look for `read-failed` in its log, or add brokers"
+          description: Damage to old messages may stay unnoticed until they are needed.
+
       - alert: TidingsShardDiverged
         expr: tidings_shard_diverged == 1
         labels: {severity: critical}

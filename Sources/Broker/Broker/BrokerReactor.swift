@@ -48,6 +48,7 @@ public final class BrokerReactor {
   private static let ticksPerTrim = 20
   /// With more free disk space than this, the appends in progress cannot matter.
   private static let watchedFreeBytes = 4 << 30
+  private var checkPace = CheckPace()
   private let seed: UInt64
   var isClosing = false
   /// Whether entries may get the node's time.
@@ -230,6 +231,7 @@ public final class BrokerReactor {
       if !isEncoding, shard.replica.isEncodingSnapshot { (isEncoding, lastSnapshot) = (true, (shard.id, now)) }
       collectOutput(of: shard)
     }
+    if let shard = checkPace.advance(hosted, loops: store.directory.reserve.userCount, at: now, into: &output) { collectOutput(of: shard) }
   }
 
   /// While this is true, call `continueSnapshot` about every millisecond.

@@ -23,7 +23,8 @@ public final class BrokerStore: Sendable {
   ) throws(SystemError) {
     self.init(
       directory,
-      try JournalThread.start(on: machine, durability: settings.durability, logsIn: directory, settings.groupLog, onLogFailure: onGroupLogError, onShortage: onShortage),
+      try JournalThread.start(
+        on: machine, durability: settings.durability, logsIn: directory, settings.groupLog, onLogFailure: onGroupLogError, onShortage: onShortage),
       try Worker(named: "journal-read", on: machine), try DiskWatch(directory.reserve, on: machine))
   }
 

@@ -88,17 +88,38 @@ public final class DirectoryHandle: Sendable {
   /// The content of a small text file; nil if the file does not exist.
   func text(of name: String) throws(DiskError) -> String? { try openIfPresent(name, .read)?.text(atMost: Self.maximumTextBytes) }
 
-  /// Reads the bytes of a plan. Blocks the calling thread. The error `missing` means that retention removed the file after the plan was made.
+  /// Reads the bytes of a plan. Blocks the calling thread. The error can be `missing` because retention removed the file after the plan was made.
   public func read(_ plan: ReadPlan) -> Result<Bytes, DiskError> {
+    let first = readOnce(plan)
+    // A bad sector is damage that a new copy repairs. A disk that fails all reads may recover, and a new copy on it would be of no use.
+    guard case .failure(let error) = first, error.kind == .failed || error.kind == .notPermitted, canReadMark else { return first }
+    return readOnce(plan).mapError { $0.kind == error.kind ? DiskError(.unreadable, operation: "read", file: plan.file, code: $0.code) : $0 }
+  }
+
+  private func readOnce(_ plan: ReadPlan) -> Result<Bytes, DiskError> {
     let delayed = delayedWrites.withLock { $0.part(in: plan.position..<plan.position + plan.length, of: plan.file) }
     var buffer = ByteBuffer(capacity: plan.length)
     do throws(DiskError) {
-      try entries.open(plan.file.text, .read).read(at: plan.position, count: plan.length, into: &buffer)
+      try read(plan.file, at: plan.position, count: plan.length, bypassingCache: plan.bypassesCache, into: &buffer)
     } catch {
       return .failure(error)
     }
     delayed?.apply(to: &buffer, readFrom: plan.position)
     return .success(buffer.freeze())
+  }
+
+  private var canReadMark: Bool {
+    var buffer = ByteBuffer()
+    do throws(DiskError) { try read(.mark, at: 0, count: 1, bypassingCache: true, into: &buffer) } catch { return false }
+    return true
+  }
+
+  private func read(_ name: JournalFileName, at position: Int, count: Int, bypassingCache: Bool, into buffer: inout ByteBuffer) throws(DiskError) {
+    let file = try entries.open(name.text, .read)
+    if bypassingCache { file.dropCache(at: position, count: count) }
+    try file.read(at: position, count: count, into: &buffer)
+    // Otherwise old messages would displace those that subscribers need.
+    if bypassingCache { file.dropCache(at: position, count: count) }
   }
 
   /// Performs an operation that takes disk space, with the help of the reserve if there is one.

@@ -65,6 +65,8 @@ public protocol File: AnyObject {
   func sync(withMetadata: Bool) throws(DiskError)
   /// Starts writing the changed pages to disk, so that a following sync takes less time.
   func startWriteback()
+  /// Removes the unchanged pages of this part from the page cache, so that the next read gets them from the disk.
+  func dropCache(at position: Int, count: Int)
   /// Promises that the file is only written from now on, and that each write continues the previous one or begins a block of 4 KiB, whose rest may
   /// become zero. Such writes can bypass the page cache. The file must be durable.
   func beginSequentialWrites()

@@ -36,10 +36,16 @@ enum ChecksummedFile {
 
   /// Returns the content after the header, or nil if the magic number, the version or the checksum is wrong.
   static func open(_ magic: StaticString, _ bytes: UnsafeRawBufferPointer) -> UnsafeRawBufferPointer? {
+    guard let stored = checksum(in: bytes, after: magic) else { return nil }
+    let rest = UnsafeRawBufferPointer(rebasing: bytes[headerSize...])
+    return CRC32C.of(rest) == stored ? rest : nil
+  }
+
+  /// Returns the checksum in the header, or nil if the magic number or the version is wrong.
+  static func checksum(in bytes: UnsafeRawBufferPointer, after magic: StaticString) -> UInt32? {
     guard bytes.count >= headerSize else { return nil }
     let expected = UnsafeRawBufferPointer(start: magic.utf8Start, count: 8)
     guard bytes[..<8].elementsEqual(expected), bytes.number(8, UInt32.self) == version else { return nil }
-    let rest = UnsafeRawBufferPointer(rebasing: bytes[headerSize...])
-    return CRC32C.of(rest) == bytes.number(12, UInt32.self) ? rest : nil
+    return bytes.number(12, UInt32.self)
   }
 }

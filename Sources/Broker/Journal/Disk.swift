@@ -31,6 +31,8 @@ public struct DiskError: Error, Hashable, Sendable {
     case shortage
     /// The file does not exist.
     case missing
+    /// This file cannot be read, while others can.
+    case unreadable
     /// The permissions do not allow the operation, or the file system is read-only.
     case notPermitted
     /// A newer release wrote the file. This release must not change it.
@@ -61,6 +63,7 @@ extension DiskError: CustomStringConvertible {
       case .noSpace: "no space left"
       case .shortage: "not possible at the moment"
       case .missing: "not found"
+      case .unreadable: "failed, although other files can be read"
       case .notPermitted: "not allowed"
       case .newerRelease: "a newer release of Tidings wrote this file; nothing was changed, start that release"
       case .failed: "failed"

@@ -13,6 +13,8 @@ public struct ReadPlan: Hashable, Sendable {
   let endsWhole: Bool
   /// The maximum number of entries to return.
   var maximumCount = Int.max
+  /// The bytes must come from the disk itself, not from the page cache.
+  public var bypassesCache = false
 
   init(file: JournalFileName, position: Int, length: Int, from: Offset, begins: Offset, endsWhole: Bool) {
     precondition(length > 0, "a plan that reads nothing")
@@ -24,9 +26,9 @@ public struct ReadPlan: Hashable, Sendable {
     self.endsWhole = endsWhole
   }
 
-  /// Creates a plan for a part of the body of a snapshot. The bytes need no parsing, but fewer than `length` are damage.
+  /// Creates a plan for a part of a snapshot. The bytes need no parsing, but fewer than `length` are damage.
   init(snapshot: Offset, position: Int, length: Int) {
-    precondition(position >= SnapshotFile.headerSize && length >= 0)
+    precondition(position >= 0 && length >= 0)
     file = .snapshot(snapshot)
     self.position = position
     self.length = length

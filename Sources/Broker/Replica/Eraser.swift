@@ -16,7 +16,7 @@ final class Eraser {
   private static var entriesAfterCommand: Int { 3 }
   /// The time between two of these entries, and before a lost command is repeated.
   private static var repetition: TimeSpan { .seconds(5) }
-  private static var pauseAfterFullDisk: TimeSpan { .seconds(10) }
+  private static var pauseAfterFailure: TimeSpan { .seconds(10) }
   /// A replica that has started late gets no such entries. After this time, it continues with one snapshot.
   private static var patience: TimeSpan { .seconds(30) }
 
@@ -28,7 +28,7 @@ final class Eraser {
   /// The new version of the segment that is being examined.
   private var replacement: SegmentReplacement?
   private var isReading = false
-  /// The disk was full.
+  /// The disk was full, or could not be read.
   private var pausedUntil = Instant.zero
   /// As the leader: when the last command, or an entry after it, was written.
   private var requestedAt: Instant?
@@ -127,6 +127,8 @@ final class Eraser {
   func retry(from first: Offset, at now: Instant) {
     guard let last = store.state.deletions.erasable?.upperBound, first <= last else { return }
     range = min(first, range?.lowerBound ?? first)...last
-    pausedUntil = now + Eraser.pauseAfterFullDisk
+    pause(at: now)
   }
+
+  func pause(at now: Instant) { pausedUntil = now + Eraser.pauseAfterFailure }
 }

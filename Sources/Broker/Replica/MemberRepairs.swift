@@ -45,13 +45,13 @@ struct MemberRepairs {
     group.resetProgress(of: node)
   }
 
-  /// Lets learners vote that have the log.
-  mutating func promoteLearners(in group: inout RaftGroup, at now: Instant, _ consensus: inout RaftOutput) {
+  /// Lets learners vote that have the log, unless it is damaged.
+  mutating func promoteLearners(in group: inout RaftGroup, except damaged: DamagedMembers, at now: Instant, _ consensus: inout RaftOutput) {
     if !waiting.isEmpty, !group.membership.isJoint, group.isMembershipCommitted {
       for (node, incident) in waiting where !group.membership.isVoter(node) { forgetAcknowledgements(of: node, incident, in: &group) }
     }
     guard group.hasLearners else { return }
-    let ready = group.promotableLearners.filter { learner in !waiting.contains { $0.node == learner } }
+    let ready = group.promotableLearners.filter { learner in !damaged.contains(learner) && !waiting.contains { $0.node == learner } }
     guard !ready.isEmpty else { return }
     let membership = group.membership
     let target = Membership(voters: membership.voters + ready, learners: membership.learners.filter { !ready.contains($0) })

@@ -31,6 +31,8 @@ public enum RepairMessage: Hashable, Sendable {
   case diskFull(DiskSpace.Level, logBytes: UInt64)
   /// The leader's log is smaller than that of a replica which cannot write any more. The replica requests a repair, and so gets the smaller log.
   case startOver(term: Term)
+  /// Some committed entries on the replica's disk are damaged. It repeats this to all members until it has lost its vote, see `DamagedMembers`.
+  case damageFound
 }
 
 public struct AddressedReplicaMessage: Hashable, Sendable {

@@ -68,6 +68,11 @@ public enum ReplicaFact: Sendable, Equatable {
   case journalFailed(String)
   /// The shard cannot be served completely. The text gives the cause.
   case damaged(String)
+  /// A read from the disk has failed, and is repeated. This is reported at most once a minute.
+  case readFailed(String)
+  /// A snapshot on the disk is damaged. The replica writes a new one.
+  case snapshotDamaged(String)
+  case snapshotReplaced
   /// The files could not be read when the replica was opened. It refuses every request.
   case unreadable(String)
   /// This replica was away for so long that its log cannot be continued. It copies the log of the others.

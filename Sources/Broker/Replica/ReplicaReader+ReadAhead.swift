@@ -27,9 +27,9 @@ extension ReplicaReader {
   }
 
   /// Errors are left to the read that a subscriber requests, which meets them again.
-  func finishReadAhead(_ read: PendingReads.DiskRead, _ result: Result<CheckedRead, DiskError>) {
+  func finishReadAhead(_ read: PendingReads.DiskRead, _ entries: ReadEntries?) {
     guard readAhead?.plan == read.plan, readAhead?.cuts == read.cuts else { return }
-    if let entries = try? result.get().entries() { readAhead?.entries = entries } else { readAhead = nil }
+    if let entries { readAhead?.entries = entries } else { readAhead = nil }
   }
 
   func takeReadAhead(from offset: Offset) -> ReadAhead? {

@@ -15,24 +15,10 @@ struct ReadContext {
   var doubt: ShardError?
   /// Whether this is not the leader, or a leader that has lost its majority and not stepped down yet.
   var isBehind: Bool
-  var isRepairing: Bool
+  var isServing: Bool
+  var isOnlyReplica: Bool
   /// Why the replica has stopped.
   var failure: String?
-}
-
-/// A read from the disk that has ended, with the operations that have waited for it.
-struct CompletedRead {
-  enum Outcome {
-    case entries(ReadEntries)
-    /// The log was truncated in the meantime, or retention has deleted the file. The read is planned again, and reports a gap if necessary.
-    case outdated
-    case unreadable(String, isDamage: Bool)
-  }
-
-  var read: PendingReads.DiskRead
-  var outcome: Outcome
-
-  var damage: String? { if case .unreadable(let reason, isDamage: true) = outcome { reason } else { nil } }
 }
 
 /// Answers reads of the log: decides where they start, continues them in memory and on the disk, and builds their pages.
@@ -150,28 +136,19 @@ final class ReplicaReader {
     if hasRoom { continueRead(.scan(scan), context, into: &output) } else { refuse(.scan(scan), .overloaded, into: &output) }
   }
 
-  /// Checks the result of a read from the disk. Call `resume` after you have handled the damage that it shows. Returns nil if nothing waits for it.
-  func complete(_ ticket: ReadTicket, _ result: Result<CheckedRead, DiskError>) -> CompletedRead? {
-    guard let read = pendingReads.complete(ticket) else { return nil }
-    finishReadAhead(read, result)
-    guard !read.operations.isEmpty, read.cuts == store.log.counters.cuts else { return CompletedRead(read: read, outcome: .outdated) }
-    switch result {
-    case .failure(let error):
-      return CompletedRead(read: read, outcome: error.kind == .missing ? .outdated : .unreadable("\(error)", isDamage: error.kind == .failed))
-    case .success(let checked):
-      do {
-        return CompletedRead(read: read, outcome: .entries(try checked.entries()))
-      } catch { return CompletedRead(read: read, outcome: .unreadable("\(error)", isDamage: true)) }
-    }
-  }
-
-  func resume(_ completed: CompletedRead, _ context: ReadContext, into output: inout ReplicaOutput) {
-    for waiting in completed.read.operations {
-      switch completed.outcome {
-      case .outdated: continueRead(waiting, context, into: &output)
-      case .entries(let entries): resumeRead(waiting, completed.read.plan, entries, context, into: &output)
-      // If there are other replicas, they have the data, and one of them will soon lead.
-      case .unreadable(let reason, _): refuse(waiting, context.isRepairing ? .notLeader(nil) : .damaged(reason), into: &output)
+  /// Continues the operations that have waited for a read from the disk.
+  func resume(after finished: FinishedRead, _ context: ReadContext, into output: inout ReplicaOutput) {
+    guard let read = pendingReads.complete(finished.ticket) else { return }
+    finishReadAhead(read, finished.entries)
+    // The edge repeats the read. If other replicas can read the data, one of them will soon lead.
+    let refusal: ShardError = context.isServing ? .electing : .notLeader(nil)
+    for waiting in read.operations {
+      switch finished.outcome {
+      case .entries(let entries): resumeRead(waiting, read.plan, entries, context, into: &output)
+      // The read is planned again, and reports a gap if necessary.
+      case .outdated, .snapshotPart: continueRead(waiting, context, into: &output)
+      case .damaged(let reason, _) where context.isOnlyReplica: refuse(waiting, .damaged(reason), into: &output)
+      case .damaged, .unavailable: refuse(waiting, refusal, into: &output)
       }
     }
   }

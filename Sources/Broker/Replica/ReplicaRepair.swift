@@ -71,12 +71,12 @@ final class ReplicaRepair {
     return .damaged("the other replicas have lost entries of elections that this one has, but no messages")
   }
 
-  /// `isStored` is true for a divergence that was found on the disk at the start.
+  /// `isStored` is true for a divergence that was found on the disk at the start, and for damage that was reported before.
   func begin(_ cause: RepairCause, isStored: Bool, into output: inout ReplicaOutput) {
     switch cause {
     case .damaged(let reason):
       incident = Incident(reason: reason, number: random.next())
-      output.facts.append(.damaged(reason))
+      if !isStored { output.facts.append(.damaged(reason)) }
     case .outdated(let reason):
       incident = Incident(reason: reason, number: random.next())
       output.facts.append(.outdated(reason))

@@ -67,6 +67,9 @@ public struct ReplicaSettings: Sendable {
   /// How much of the log is examined in one tick to erase deleted messages.
   public var examinedBytesPerErasure = 1 << 20
 
+  /// The time from the end of one check of the files to the start of the next.
+  public var checkPause = TimeSpan.seconds(600)
+
   /// All replicas of a shard must have the same features.
   public var features: [any ShardFeature.Type] = []
   /// After this time, a new leader has heard from all edges. Zero if there are no other nodes.

@@ -28,19 +28,19 @@ extension ReplicaStatus {
 
   /// Whether a replica is missing, as far as the leader knows.
   public func lacksReplica(of replicas: Int, on node: NodeID) -> Bool {
-    guard isServing, condition == .ok else { return false }
+    guard isServing, isWorking else { return false }
     // A learner in addition to enough voters is about to replace one of them. Nothing is missing.
     return !missing(besides: node).isEmpty || (!raft.membership.learners.isEmpty && raft.membership.voters.count < replicas)
   }
 
-  /// Voters that do not answer this leader, or that lack more than what is in transit.
+  /// Voters that do not answer this leader, that lack more than what is in transit, or whose entries are damaged.
   private func missing(besides node: NodeID) -> [NodeID] {
     let newest = raft.members.map(\.heardAt).max()
     return raft.members.filter { member in
-      guard member.isVoter, member.node != node else { return false }
+      guard member.isVoter, member.node != node, !damagedMembers.contains(member.node) else { return false }
       let isSilent = newest.map { $0 - member.heardAt > ReplicaStatus.voterTimeout } ?? false
       return isSilent || !hasCaughtUp(member.match)
-    }.map(\.node)
+    }.map(\.node) + damagedMembers.filter(raft.membership.isVoter)
   }
 
   /// A member that has confirmed nothing to this leader may be gone, however short the log is.
@@ -48,7 +48,7 @@ extension ReplicaStatus {
 
   public var reportedCondition: ReplicaView.Condition {
     switch condition {
-    case .ok, .repairing, .diverged: .ok
+    case .ok, .damaged, .repairing, .diverged: .ok
     case .full: .full
     case .failed: .failed
     }

@@ -8,6 +8,8 @@ public struct ReplicaStatus: Sendable, Equatable {
   public enum Condition: Sendable, Equatable {
     case ok
     case full
+    /// A snapshot or some committed entries are damaged. The replica takes part until the shard can do without it. The text names the file.
+    case damaged(String)
     /// Data on the disk was lost or altered, and is copied from the other replicas. The text gives the cause.
     case repairing(String)
     /// The shard's leader lacks entries that are committed here. This replica no longer participates, and keeps its log.
@@ -37,6 +39,14 @@ public struct ReplicaStatus: Sendable, Equatable {
   public var gauges: [FeatureGauge: Int] = [:]
   public var waitingReads: Int
   public var counters: ReplicaCounters
+  /// The members with damaged entries that still take part, including this one.
+  public var damagedMembers: [NodeID] = []
+  /// When the last check of all files ended. Before the first one, when the replica was opened.
+  public var checkedAt = Instant.zero
+
+  public var isDamaged: Bool { if case .damaged = condition { true } else { false } }
+  /// Whether the replica votes and stores new messages.
+  public var isWorking: Bool { condition == .ok || isDamaged }
 }
 
 /// What has happened since the replica was opened. The values never decrease.

@@ -21,6 +21,7 @@ final class ReplicaStore {
   var newestMessage: Offset
   var counters = ReplicaCounters()
   private var lastTicket: UInt64 = 0
+  private var reads: [(ticket: ReadTicket, plan: ReadPlan, cuts: UInt64)] = []
 
   init(_ settings: ReplicaSettings, log: consuming JournalLog, state: ShardState, tail: RecentTail, at now: Instant) {
     snapshots = SnapshotScheduler(settings, lastOffset: log.snapshotOffset ?? .zero, applied: state.applied, at: now)
@@ -133,7 +134,15 @@ final class ReplicaStore {
   func read(_ plan: ReadPlan, into output: inout ReplicaOutput) -> ReadTicket {
     lastTicket += 1
     output.reads.append(ReplicaRead(ticket: ReadTicket(lastTicket), plan: plan))
+    reads.append((ReadTicket(lastTicket), plan, log.counters.cuts))
     return ReadTicket(lastTicket)
+  }
+
+  /// Judges the result of a read. Returns nil if this replica has not requested it.
+  func finishRead(_ ticket: ReadTicket, _ result: Result<CheckedRead, DiskError>) -> FinishedRead? {
+    guard let index = reads.firstIndex(where: { $0.ticket == ticket }) else { return nil }
+    let read = reads.remove(at: index)
+    return FinishedRead(ticket, read.plan, cuts: read.cuts, result, in: log)
   }
 
   /// Removes the older snapshot, which is only needed if the newest one is damaged.

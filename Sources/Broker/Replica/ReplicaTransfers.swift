@@ -14,20 +14,10 @@ enum Transfer {
   case erasure
 }
 
-/// A transfer that has ended.
-struct CompletedTransfer {
-  var transfer: Transfer
-  /// The part of a snapshot. Nil if the snapshot was replaced by a newer one or cannot be read. Another one is then sent.
-  var bytes: Bytes?
-  /// Nil if the entries cannot be read, or if the log was truncated in the meantime.
-  var entries: ReadEntries?
-  var damage: String?
-}
-
 /// The reads that do not come from an edge, and the snapshot that arrives when this replica is far behind.
 final class ReplicaTransfers {
   private let store: ReplicaStore
-  private var reads: [(ticket: ReadTicket, transfer: Transfer, cuts: UInt64)] = []
+  private var reads: [(ticket: ReadTicket, transfer: Transfer)] = []
   /// The snapshot that is arriving from the leader, and its bytes so far.
   private var incoming: SnapshotMark?
   private var received = ByteBuffer()
@@ -66,22 +56,11 @@ final class ReplicaTransfers {
   }
 
   func read(_ plan: ReadPlan, for transfer: Transfer, into output: inout ReplicaOutput) {
-    reads.append((store.read(plan, into: &output), transfer, store.log.counters.cuts))
+    reads.append((store.read(plan, into: &output), transfer))
   }
 
   /// Returns nil if the read was not a transfer.
-  func complete(_ ticket: ReadTicket, _ result: Result<CheckedRead, DiskError>) -> CompletedTransfer? {
-    guard let index = reads.firstIndex(where: { $0.ticket == ticket }) else { return nil }
-    let (_, transfer, cuts) = reads.remove(at: index)
-    var completed = CompletedTransfer(transfer: transfer)
-    guard case .success(let read) = result else { return completed }
-    if case .snapshot = transfer {
-      completed.bytes = read.bytes
-    } else if cuts == store.log.counters.cuts {
-      do { completed.entries = try read.entries() } catch { completed.damage = "\(error)" }
-    }
-    return completed
-  }
+  func complete(_ ticket: ReadTicket) -> Transfer? { reads.firstIndex { $0.ticket == ticket }.map { reads.remove(at: $0).transfer } }
 
   func cancelReads() { reads.removeAll() }
 

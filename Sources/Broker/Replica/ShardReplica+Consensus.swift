@@ -31,10 +31,13 @@ extension ShardReplica {
       group.receive(message, from: node, at: now, into: &consensus)
     case .repair(.diskFull(let level, let logBytes)):
       if group.membership.contains(node) { space.noteFullDisk(of: node, level, logBytes: logBytes, at: now) }
+    case .repair(.damageFound):
+      if group.membership.contains(node) { damagedMembers.note(node, at: now) }
     case .repair(.startOver(let term)):
       guard term == group.term, group.leader == node, store.log.isFull else { break }
       beginRepair(.outdated("the disk is full, and the log of the leader is smaller"), into: &output)
     case .repair(.request(let incident)):
+      damagedMembers.remove(node)
       if isServing, !repair.isActive { memberRepairs.repair(node, incident, in: &group, at: now, &consensus, into: &output) }
     case .repair(.missing(let term, let upTo, let incarnation)):
       // Within one term, acknowledged entries are never truncated.
@@ -136,14 +139,22 @@ extension ShardReplica {
     commit(upTo: group.committed, into: &output)
   }
 
-  func finish(_ completed: CompletedTransfer, into output: inout ReplicaOutput) {
-    if let damage = completed.damage { handleDamage(damage, into: &output) }
-    switch completed.transfer {
-    case .entries(let fetch): group.fetched(fetch, completed.entries?.withEveryOffset(maximumBytes: fetch.maximumBytes), at: clock, into: &consensus)
-    case .snapshot(let read, let isLast): group.snapshotRead(read, completed.bytes, isLast: isLast, at: clock, into: &consensus)
-    case .erasure: maintenance.eraser.erase(from: completed.entries, into: &output.disk)
+  func finish(_ transfer: Transfer, with read: FinishedRead, into output: inout ReplicaOutput) {
+    switch transfer {
+    case .entries(let fetch): group.fetched(fetch, read.entries?.withEveryOffset(maximumBytes: fetch.maximumBytes), at: clock, into: &consensus)
+    case .snapshot(let part, let isLast):
+      group.snapshotRead(part, read.snapshotPart, isLast: isLast, at: clock, into: &consensus)
+      // Consensus forgets a snapshot that it could not read, and an idle shard takes no other one.
+      if read.snapshotPart == nil, check.snapshotDamage == nil, let newest = store.log.snapshotOffset { group.snapshotTaken(newest) }
+      // The follower rejects a damaged snapshot, but cannot know whose fault that is.
+      if isLast { check.verifySoon(snapshot: part.state) }
+    case .erasure:
+      if read.hasFailed { maintenance.eraser.pause(at: clock) }
+      maintenance.eraser.erase(from: read.entries, into: &output.disk)
     case .comparison(let held):
-      guard comparer.add(completed.entries?.bytes, for: held) else { return }
+      // Without its own entry, this replica can acknowledge nothing more, so it has no reason to keep its vote.
+      if case .damaged(let reason, _) = read.outcome { handleDamage(reason, into: &output) }
+      guard comparer.add(read.entries?.bytes, for: held) else { return }
       receive(.raft(.append(held.append), incarnation: held.incarnation), from: held.from, at: clock, into: &output)
     }
   }

@@ -40,6 +40,7 @@ extension ShardReplica {
   func logRestarted(into output: inout ReplicaOutput) {
     answers.refuseUncommitted(.unknownOutcome, into: &output)
     comparer = EntryComparer(store)
+    check = DiskCheck(settings, store, at: clock)
     maintenance.eraser = Eraser(store)
     let snapshot = transfers.endInstalling()
     store.restart(with: snapshot?.state ?? ShardState(tables: settings.emptyTables), settings, at: clock)

@@ -16,7 +16,7 @@ extension ShardReplica {
   var readContext: ReadContext {
     ReadContext(
       now: clock, wall: features.time, canRead: canRead, refusal: readRefusal, doubt: knowsNewestOffset ? nil : consensusRefusal() ?? .electing,
-      isBehind: !isOnlyReplica && !(isServing && group.hasQuorum(at: clock)), isRepairing: repair.isActive, failure: failure)
+      isBehind: !isOnlyReplica && !(isServing && group.hasQuorum(at: clock)), isServing: isServing, isOnlyReplica: isOnlyReplica, failure: failure)
   }
 
   private var canRead: Bool {

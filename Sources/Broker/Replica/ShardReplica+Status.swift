@@ -12,7 +12,7 @@ extension ShardReplica {
       bytes: store.log.retainedBytes,
       pendingBytes: store.pendingBytes, topics: state.topics.count, retainedValues: state.topics.retainedCount,
       keys: state.keys.count, feeds: feeds.count, waitingReads: reader.waitingCount,
-      counters: counters)
+      counters: counters, damagedMembers: damagedMembers.nodes + (check.segmentDamage == nil ? [] : [settings.node]), checkedAt: check.completedAt)
   }
 
   /// What the features report.
@@ -32,7 +32,7 @@ extension ShardReplica {
     if let failure { return .failed(failure) }
     if let condition = repair.condition { return condition }
     switch store.log.admission {
-    case .accepting: return space.disk.level == .ample ? .ok : .full
+    case .accepting: return space.disk.level == .ample ? check.damage.map { .damaged($0) } ?? .ok : .full
     case .full: return .full
     case .failed(let error): return .failed("\(error)")
     case .damaged(let damage): return .failed("\(damage)")

@@ -39,6 +39,9 @@ public final class ShardReplica {
   let maintenance: ReplicaMaintenance
   let repair: ReplicaRepair
   var memberRepairs = MemberRepairs()
+  var check: DiskCheck
+  var failedReads = FailedReads()
+  var damagedMembers = DamagedMembers()
   var comparer: EntryComparer
   var space = ShardSpace()
   var failure: String?
@@ -63,6 +66,7 @@ public final class ShardReplica {
     reader = ReplicaReader(settings, store)
     maintenance = ReplicaMaintenance(settings, store, transfers, at: now)
     repair = ReplicaRepair(settings, store, seed: seed)
+    check = DiskCheck(settings, store, at: now)
     comparer = EntryComparer(store)
     clock = now
     shardClock = ShardClock(at: now)
@@ -129,22 +133,6 @@ public final class ShardReplica {
     processEvents(into: &output)
   }
 
-  /// Handles the result of a read from the disk.
-  public func readCompleted(
-    _ ticket: ReadTicket, _ result: Result<CheckedRead, DiskError>, at now: Instant, wall: WallTime, into output: inout ReplicaOutput
-  ) {
-    clock = now
-    _ = shardTime(of: wall)
-    if let completed = transfers.complete(ticket, result) {
-      if isParticipating { finish(completed, into: &output) }
-    } else {
-      guard let completed = reader.complete(ticket, result) else { return }
-      if let damage = completed.damage { handleDamage(damage, into: &output) }
-      reader.resume(completed, readContext, into: &output)
-    }
-    processEvents(into: &output)
-  }
-
   /// Handles the passage of time. Call this every 50 to 100 ms.
   public func tick(at now: Instant, wall: WallTime, into output: inout ReplicaOutput) {
     clock = now
@@ -155,7 +143,7 @@ public final class ShardReplica {
       group.erasedUpTo = state.deletions.erasable?.upperBound ?? .zero
       group.mayLead = (isTimeUsable && !store.log.isBeingFilled) || isOnlyReplica
       if repair.isActive { repair.request(from: group.membership, at: now, into: &output) } else { group.tick(at: now, into: &consensus) }
-      if isServing { memberRepairs.promoteLearners(in: &group, at: now, &consensus) }
+      if isServing { memberRepairs.promoteLearners(in: &group, except: damagedMembers, at: now, &consensus) }
     }
     processEvents(into: &output)
     feeds.pushProgress(settings.shard, upTo: committed, into: &output)
@@ -166,6 +154,7 @@ public final class ShardReplica {
     }
     tickLeases(wall: wall, into: &output)
     tickSpace(into: &output)
+    tickCheck(into: &output)
     runMaintenance(wall: wall, into: &output)
     processEvents(into: &output)
   }
@@ -239,6 +228,7 @@ public final class ShardReplica {
       case .full, .spaceAvailable: space.announce(store, into: &output)
       case .snapshotWritten(let offset):
         store.snapshots.written(offset)
+        check.snapshotWritten(into: &output)
         if !repair.isActive { group.snapshotTaken(offset) }
         counters.snapshots += 1
         output.facts.append(.snapshotWritten(offset))

@@ -21,6 +21,8 @@ struct SnapshotScheduler: ~Copyable {
   private(set) var lastSize = 0
   /// Whether consensus, erasing or a full disk needs the next snapshot as soon as possible.
   var isWanted = false
+  /// A snapshot on the disk is damaged. The next one is due at once, even if it contains nothing new.
+  var isReplacementNeeded = false
   private var retry = RetrySchedule(first: .milliseconds(100), longest: .seconds(2))
   private let every: (entries: Int, leastBytes: Int, mostBytes: Int, time: TimeSpan)
 
@@ -46,14 +48,14 @@ struct SnapshotScheduler: ~Copyable {
     entriesSince += entries
   }
 
-  var canBegin: Bool { entriesSince > 0 && isIdle }
+  var canBegin: Bool { (entriesSince > 0 || isReplacementNeeded) && isIdle }
 
   /// A new snapshot deletes an old one, and its transfer begins again. In a busy shard it might never end, so meanwhile the growth of the log is
   /// no reason for a snapshot.
   func isDue(at now: Instant, isSending: @autoclosure () -> Bool) -> Bool {
     guard canBegin, retry.isDue(at: now) else { return false }
     let hasGrown = entriesSince >= every.entries || bytesSince >= min(every.mostBytes, max(every.leastBytes, lastSize))
-    return isWanted || now - startedAt >= every.time || (hasGrown && !isSending())
+    return isWanted || isReplacementNeeded || now - startedAt >= every.time || (hasGrown && !isSending())
   }
 
   mutating func begin(_ state: borrowing ShardState, _ outline: LogMetadata, at now: Instant) {
@@ -93,6 +95,7 @@ struct SnapshotScheduler: ~Copyable {
     if offset > lastOffset { olderOffset = lastOffset }
     lastOffset = offset
     isAtDisk = false
+    isReplacementNeeded = false
     retry.succeeded()
   }
 

@@ -147,7 +147,11 @@ struct MetricsPage {
     for gauge in shardFeatures.flatMap({ $0.gauges }) { each(.gauge(gauge.name, gauge.help)) { $0.gauges[gauge] ?? 0 } }
     each(
       .gauge("tidings_shard_healthy", "On the leader: 1 while the shard accepts publishes. On other brokers: 1 while the replica is undamaged.")
-    ) { $0.condition == .ok ? 1 : 0 }
+    ) { $0.condition == .ok || ($0.isServing && $0.isWorking) ? 1 : 0 }
+    each(.gauge("tidings_shard_damaged", "1 while a file of the replica is damaged, and its repair has not begun.")) { $0.isDamaged ? 1 : 0 }
+    each(.gauge("tidings_shard_check_age_seconds", "Time since all files of the replica were checked, or since it was opened.")) {
+      (now - $0.checkedAt).milliseconds / 1000
+    }
     each(.gauge("tidings_shard_diverged", "1 while the replica has messages that the leader has lost, and does not take part.")) { status in
       if case .diverged = status.condition { 1 } else { 0 }
     }

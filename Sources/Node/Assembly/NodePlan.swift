@@ -133,6 +133,15 @@ final class NodePlan: Sendable {
       log.error(
         "damaged", "Part of the log of shard \(shard) is damaged. See 'Damage' in docs/operate/operations.md.",
         ["shard": number, "error": LogValue(reason)])
+    case .readFailed(let reason):
+      log.error(
+        "read-failed", "A file of shard \(shard) cannot be read at the moment; retrying. Check the disk and the limit of open files.",
+        ["shard": number, "error": LogValue(reason)])
+    case .snapshotDamaged(let reason):
+      log.error(
+        "snapshot-damaged", "A snapshot of shard \(shard) is damaged. This node writes a new one. No message is lost. Check the disk.",
+        ["shard": number, "error": LogValue(reason)])
+    case .snapshotReplaced: log.info("snapshot-replaced", "A new snapshot of shard \(shard) has replaced the damaged one.", ["shard": number])
     case .unreadable(let reason):
       log.error(
         "unreadable",
@@ -210,7 +219,8 @@ extension NodePlan {
   /// How many clients the node accepts now. It changes with the number of other nodes.
   var connectionLimit: Int {
     let peers = sharedState.peers.members.count { $0.status != .left }
-    return min(edge.maximumConnections, DescriptorBudget.connections(within: machine.descriptorLimit(), configuration, shards: shardCount, peers: peers))
+    return min(
+      edge.maximumConnections, DescriptorBudget.connections(within: machine.descriptorLimit(), configuration, shards: shardCount, peers: peers))
   }
 
   /// Why a restored broker does not serve yet, or nil.

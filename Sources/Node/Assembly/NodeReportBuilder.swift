@@ -68,6 +68,7 @@ struct NodeReportBuilder {
       switch status.condition {
       case .ok: nil
       case .full: "\(prefix)shard \(status.shard): the disk is full"
+      case .damaged(let reason): "\(prefix)shard \(status.shard): \(reason); see 'Damage' in docs/operate/operations.md"
       case .repairing(let reason): "\(prefix)shard \(status.shard): \(reason); copying it again from the other brokers"
       case .diverged(let divergence): "\(prefix)shard \(status.shard): \(plan.description(of: divergence))"
       case .failed(let reason): "\(prefix)shard \(status.shard): \(reason)"
@@ -195,7 +196,7 @@ struct NodeReportBuilder {
     if status.reportedCondition != .ok { return "stalled" }
     if isDiverged(status) { return "diverged" }
     guard status.isServing else { return status.raft.leader == nil ? "electing" : "ok" }
-    guard status.condition == .ok else { return "stalled" }
+    guard status.isWorking else { return "stalled" }
     return status.lacksReplica(of: plan.replicas, on: plan.node) ? "under-replicated" : "ok"
   }
 

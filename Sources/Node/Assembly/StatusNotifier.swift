@@ -40,7 +40,7 @@ extension ReplicaFact {
   var changesStatus: Bool {
     switch self {
     case .becameLeader, .steppedDown, .leaderChanged, .membershipChanged, .journalFailed, .damaged, .unreadable, .outdated, .full, .spaceAvailable,
-      .rebuilding,
+      .rebuilding, .snapshotDamaged, .snapshotReplaced, .readFailed,
       .repaired, .disputed, .diverged, .leaderContradictsItself:
       true
     case .opened, .membersUnreachable, .snapshotWritten, .snapshotRefused, .trimmed, .erased, .snapshotInstalled, .closed: false

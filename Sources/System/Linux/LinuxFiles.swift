@@ -166,6 +166,13 @@ private final class LinuxFile: File {
 
   func startWriteback() { tidings_disk_start_writing(descriptor) }
 
+  /// This is only advice, so errors do not matter. The kernel keeps pages that the range covers only in part, so the range is widened.
+  func dropCache(at position: Int, count: Int) {
+    let page = Int(getpagesize())
+    posix_fadvise(descriptor, 0, 0, POSIX_FADV_RANDOM)
+    posix_fadvise(descriptor, off_t(position / page * page), off_t(position % page + count + page - 1), POSIX_FADV_DONTNEED)
+  }
+
   func beginSequentialWrites() {
     var status = stat()
     if fstat(descriptor, &status) == 0, Int(status.st_size).isMultiple(of: DirectWriter.block) { directWriter = DirectWriter(descriptor) }

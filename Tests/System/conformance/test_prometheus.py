@@ -36,6 +36,8 @@ ALERTS = {
         {f"tidings_shard_healthy{{{SHARD}}}": "1x9", f"tidings_shard_leads{{{SHARD}}}": "1x9",
          'tidings_shard_healthy{job="tidings",instance="b",shard="3"}': "0x9", 'tidings_shard_leads{job="tidings",instance="b",shard="3"}': "0x9"}),
     "TidingsShardUnderReplicated": (20, {f"tidings_shard_under_replicated{{{SHARD}}}": "1x30"}, {f"tidings_shard_under_replicated{{{SHARD}}}": "0x30"}),
+    "TidingsShardDamaged": (20, {f"tidings_shard_damaged{{{SHARD}}}": "1x30"}, {f"tidings_shard_damaged{{{SHARD}}}": "0x10 1x20"}),
+    "TidingsDiskNotChecked": (1, {f"tidings_shard_check_age_seconds{{{SHARD}}}": "700000x9"}, {f"tidings_shard_check_age_seconds{{{SHARD}}}": "90000x9"}),
     "TidingsShardDiverged": (1, {f"tidings_shard_diverged{{{SHARD}}}": "1x9"}, {f"tidings_shard_diverged{{{SHARD}}}": "0x9"}),
     "TidingsMessagesGone": (5, {f"tidings_gaps_total{{{NODE}}}": "0+1x9"}, {f"tidings_gaps_total{{{NODE}}}": "7x9"}),
     "TidingsDeliveriesLate": (

@@ -83,7 +83,9 @@ final class BrokerChecker: BrokerObserver, @unchecked Sendable {
       if verdict == .fresh { machine.disk.promises.remove(shard) } else { checkPromises(of: shard) }
       if verdict == .fresh { cluster.ambush(machine, percent: cluster.plan.ambushPercent) }
       if verdict == .corrupt(.unfinishedReset), machine.disk.resetShards.contains(shard) { excused.insert(shard) }
-    case .damaged(let reason):
+    case .readFailed(let reason):
+      guard machine.disk.hasRefusedAccess else { throw CheckError("\(name) cannot read shard \(shard), but its disk works: \(reason)") }
+    case .damaged(let reason), .snapshotDamaged(let reason):
       guard mayBeDamaged(shard) else { throw CheckError("\(name) reports damage to shard \(shard), but no fault has damaged its disk: \(reason)") }
       cluster.report.damageFound += 1
     case .outdated(let reason) where reason.contains("first members"): excused.insert(shard)
@@ -152,7 +154,9 @@ extension SimulatedCluster {
   /// votes only when it has everything again.
   func isStoppedByDamage(_ shard: Int) -> Bool {
     guard plan.damagesMajority else { return false }
-    let sound = replicas(of: shard).filter { $0.status.condition == .ok }
+    let sound = replicas(of: shard).filter(\.status.isWorking)
+    // If all have damaged entries, they go on serving what they can, but none can repair the others.
+    if sound.allSatisfy(\.status.isDamaged) { return true }
     guard
       let membership = sound.map(\.status).filter({ !$0.raft.membership.voters.isEmpty }).max(by: { $0.raft.last < $1.raft.last })?.raft.membership
     else { return true }

@@ -229,6 +229,7 @@ private final class OpenFile: File {
   func truncate(to length: Int) throws(DiskError) { if length != content.size { try disk.perform(atomically: { content.resize(to: length) }) } }
   func sync(withMetadata: Bool) throws(DiskError) { try disk.sync(content) }
   func startWriteback() {}
+  func dropCache(at position: Int, count: Int) {}
   func beginSequentialWrites() {}
   func lock() -> Bool { exchange(&content.lockedIn, with: disk.generation) != disk.generation }
 }

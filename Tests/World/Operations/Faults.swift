@@ -32,6 +32,7 @@ public enum FaultKind: String, CaseIterable, Sendable {
   case shortFile = "truncated file"
   case damagedSnapshot = "damaged snapshot"
   case lostVote = "lost vote"
+  case silentDamage = "old file damaged while the broker runs"
   case damagedGroupLog = "damaged group log"
 }
 
@@ -108,6 +109,7 @@ extension SimulatedCluster {
       broker.disk.lacksDescriptors = true
       after(randomFaultDuration) { [disk = broker.disk] in disk.lacksDescriptors = false }
     case .bitRot, .missingFile, .shortFile, .damagedSnapshot, .lostVote: return damageFile(kind)
+    case .silentDamage: return damageOldFile()
     case .damagedGroupLog: return damageGroupLog()
     }
     return true
@@ -192,6 +194,16 @@ extension SimulatedCluster {
       default: false
       }
     }
+  }
+
+  /// Damages a snapshot or a closed segment of a broker that keeps running.
+  private func damageOldFile() -> Bool {
+    guard let broker = damageableBroker else { return false }
+    let path = "\(SimulationPlan.dataPath)/shards/\(random.below(plan.shards))"
+    let names = broker.disk.folder(at: path)?.files.map(\.name) ?? []
+    // The one before the active segment may still be written.
+    let old = names.filter { $0.hasSuffix(".log") }.sorted().dropLast(2) + names.filter { $0.hasSuffix(".snapshot") }
+    return damage([.bitRot, .missingFile, .shortFile][random.below(3)], in: path, of: broker, where: old.contains)
   }
 
   private func damage(_ kind: FaultKind, in path: String, of broker: SimulatedMachine, lastBytes: Int = .max, where isWanted: (String) -> Bool)

@@ -127,7 +127,7 @@ extension SimulatedCluster {
     let stopped = (0..<plan.shards).filter(isStoppedByDamage)
     for shard in 0..<plan.shards {
       if stopped.contains(shard) {
-        if let leader = leader(of: shard) {
+        if let leader = leader(of: shard), !leader.status.isDamaged {
           throw CheckError("\(leader.machine.name) serves shard \(shard), although a majority of its replicas is damaged")
         }
       } else if let committed = leader(of: shard)?.status.committed, committed.value < ledger.shards[shard].entries.count {

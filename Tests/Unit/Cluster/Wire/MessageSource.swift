@@ -34,6 +34,7 @@ struct MessageSource {
     messages += [
       .replica(shard(), .repair(.request(incident: random.next()))),
       .replica(shard(), .repair(.diskFull(.exhausted, logBytes: random.next()))), .replica(shard(), .repair(.startOver(term: term()))),
+      .replica(shard(), .repair(.damageFound)),
       .replica(shard(), .repair(.begin(term: term(), incident: random.next(), last: offset()))),
       .replica(shard(), .repair(.missing(term: term(), upTo: offset(), incarnation: 7))),
     ]

@@ -1,0 +1,25 @@
+internal import Core
+internal import Replica
+
+/// Lets the shards of an event loop check their files one after the other, so slowly that the disk has time for everything else.
+struct CheckPace {
+  /// For all event loops of a broker together.
+  static let bytesPerSecond = 5 << 20
+
+  private var current = 0
+  private var nextReadAt = Instant.zero
+
+  /// Requests at most one read. Returns the shard that has done so. `loops` is the number of event loops with shards.
+  mutating func advance(_ shards: [HostedShard], loops: Int, at now: Instant, into output: inout ReplicaOutput) -> HostedShard? {
+    guard now >= nextReadAt else { return nil }
+    for index in current..<current + shards.count {
+      let shard = shards[index % shards.count]
+      if index == current, shard.replica.isChecking { return nil }
+      guard let bytes = shard.replica.continueCheck(at: now, into: &output) else { continue }
+      current = index % shards.count
+      nextReadAt = now + .milliseconds(bytes * loops * 1000 / Self.bytesPerSecond)
+      return shard
+    }
+    return nil
+  }
+}

@@ -1,0 +1,73 @@
+internal import Core
+internal import Raft
+
+/// The members of a shard that have found damage in their committed entries, and still take part.
+///
+/// ```
+///  damaged ── damageFound ──▶ all members   a damaged leader hands over
+///                             the leader    removes the vote, when the others make a majority without it
+///  without a vote, the replica requests its repair, see `RepairMessage`
+/// ```
+///
+/// Such a replica still has its term, its vote and the end of its log. It is no less safe than before it knew of the damage. If it stopped at once,
+/// a shard that is just replacing another replica would have no majority.
+struct DamagedMembers {
+  private static var reportInterval: TimeSpan { .milliseconds(500) }
+  private static var validity: TimeSpan { .seconds(3) }
+  /// A member that the leader has not heard from for this long cannot be relied on.
+  private static var silenceLimit: TimeSpan { .seconds(1) }
+
+  private var reports: [(node: NodeID, at: Instant)] = []
+  private var nextReportAt = Instant.zero
+  private var handOver = RetrySchedule(first: .seconds(1), longest: .seconds(8))
+  /// A subscriber or a follower has needed what is damaged here.
+  var isDataNeeded = false
+
+  var nodes: [NodeID] { reports.map(\.node) }
+
+  func contains(_ node: NodeID) -> Bool { reports.contains { $0.node == node } }
+
+  mutating func note(_ node: NodeID, at now: Instant) {
+    remove(node)
+    reports.append((node, now))
+  }
+
+  mutating func remove(_ node: NodeID) { reports.removeAll { $0.node == node } }
+
+  mutating func expire(at now: Instant) { if !reports.isEmpty { reports.removeAll { now - $0.at >= Self.validity } } }
+
+  /// As a damaged replica: tells all members, because any of them can be the next leader.
+  mutating func report(to group: borrowing RaftGroup, at now: Instant, into output: inout ReplicaOutput) {
+    guard now >= nextReportAt else { return }
+    nextReportAt = now + Self.reportInterval
+    let own = group.node
+    for member in group.membership.members where member != own { output.send(.damageFound, to: member) }
+  }
+
+  /// As a damaged leader: hands over to an intact voter. If there is none and the data is needed, the damage of another voter may be elsewhere.
+  mutating func handOverLeadership(of group: inout RaftGroup, avoiding full: [NodeID], at now: Instant, _ consensus: inout RaftOutput) {
+    guard handOver.isDue(at: now) else { return }
+    let able = Self.workingVoters(of: group, avoiding: full, at: now)
+    let intact = able.filter { !contains($0.node) }
+    guard let successor = (intact.isEmpty && isDataNeeded ? able : intact).max(by: { $0.match < $1.match }) else { return }
+    guard case .started = group.transferLeadership(to: successor.node, at: now, into: &consensus) else { return }
+    isDataNeeded = false
+    handOver.failed(at: now)
+  }
+
+  /// As an intact leader: makes one damaged voter a learner, if the shard can do without it.
+  func removeVote(in group: inout RaftGroup, avoiding full: [NodeID], at now: Instant, _ consensus: inout RaftOutput) {
+    guard !reports.isEmpty else { return }
+    let membership = group.membership
+    guard !membership.isJoint, membership.learners.isEmpty else { return }
+    let working = Self.workingVoters(of: group, avoiding: full, at: now).map(\.node) + [group.node]
+    let spare = membership.voters.first { voter in contains(voter) && membership.isQuorum { $0 != voter && working.contains($0) } }
+    guard let spare else { return }
+    // If this is refused, the next tick repeats it.
+    _ = group.changeMembership(to: Membership(voters: membership.voters.filter { $0 != spare }, learners: [spare]), at: now, into: &consensus)
+  }
+
+  private static func workingVoters(of group: borrowing RaftGroup, avoiding full: [NodeID], at now: Instant) -> [RaftStatus.Member] {
+    group.status.members.filter { $0.isVoter && !$0.isBehind && $0.match > .zero && now - $0.heardAt < silenceLimit && !full.contains($0.node) }
+  }
+}

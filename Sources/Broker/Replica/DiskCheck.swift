@@ -1,0 +1,153 @@
+internal import Core
+internal import Journal
+
+/// Reads the snapshots and the committed entries of a replica again and again, and keeps what all reads have shown about its disk.
+///
+/// Old messages are rarely read. Without this, damage to them would be found when another replica is lost, and needs them.
+final class DiskCheck {
+  /// The part of the log that a pass has still to read. Later entries belong to the next pass, so that it ends however fast the log grows.
+  private struct Pass {
+    var next: Offset
+    var position: ReadPosition?
+    let last: Offset
+  }
+
+  private static var failureReportInterval: TimeSpan { .seconds(60) }
+
+  private let settings: ReplicaSettings
+  private let store: ReplicaStore
+  private var pass: Pass?
+  /// The snapshots to verify. They come before the entries.
+  private var snapshots: [SnapshotCheck] = []
+  /// A follower may be waiting for one of them.
+  private var areSnapshotsUrgent = false
+  private var reading: ReadTicket?
+  private var retry = RetrySchedule(first: .milliseconds(100), longest: .seconds(2))
+  private var nextPassAt: Instant
+  private var failureReportedAt: Instant?
+  private var damagedSegments: [(file: JournalFileName, reason: String)] = []
+  /// Set until a new snapshot has replaced the damaged one.
+  private(set) var snapshotDamage: String?
+  private(set) var readsFailingSince: Instant?
+  /// When the last pass ended. Before that, when the replica was opened.
+  private(set) var completedAt: Instant
+
+  init(_ settings: ReplicaSettings, _ store: ReplicaStore, at now: Instant) {
+    self.settings = settings
+    self.store = store
+    nextPassAt = now
+    completedAt = now
+  }
+
+  var isReading: Bool { reading != nil }
+  var segmentDamage: String? { damagedSegments.first?.reason }
+  var damage: String? { segmentDamage ?? snapshotDamage }
+
+  /// Forgets segments that retention has deleted, and reads what cannot wait for its turn.
+  func tick(at now: Instant, into output: inout ReplicaOutput) {
+    if !damagedSegments.isEmpty { damagedSegments.removeAll { [store] in store.log.lastOffset(in: $0.file) == nil } }
+    if snapshots.isEmpty { areSnapshotsUrgent = false }
+    if readsFailingSince != nil { nextPassAt = min(nextPassAt, now) }
+    if readsFailingSince != nil || areSnapshotsUrgent { _ = readNext(at: now, into: &output) }
+  }
+
+  /// Requests the next read, if one is due. Returns its size.
+  func readNext(at now: Instant, into output: inout ReplicaOutput) -> Int? {
+    guard reading == nil, retry.isDue(at: now) else { return nil }
+    let isNewPass = pass == nil && now >= nextPassAt
+    if isNewPass {
+      pass = Pass(next: store.log.first, last: min(store.committed, store.log.durable))
+      snapshots = store.log.snapshotChecks
+    }
+    guard var plan = nextSnapshotPlan() ?? nextSegmentPlan() else {
+      guard pass.take() != nil else { return nil }
+      completedAt = now
+      nextPassAt = now + settings.checkPause
+      // An empty log has nothing to read that could show the end of a failure.
+      if isNewPass { readsFailingSince = nil }
+      return nil
+    }
+    plan.bypassesCache = true
+    reading = store.read(plan, into: &output)
+    return plan.length
+  }
+
+  private func nextSnapshotPlan() -> ReadPlan? {
+    // The replacement of a damaged snapshot deletes the other one too.
+    snapshots.removeAll { [store, snapshotDamage] in snapshotDamage != nil || store.log.lastOffset(in: .snapshot($0.offset)) == nil }
+    return snapshots.first?.nextPlan(maximumBytes: settings.readChunkBytes)
+  }
+
+  private func nextSegmentPlan() -> ReadPlan? {
+    guard let pass, case let next = max(pass.next, store.log.first), next <= pass.last else { return nil }
+    guard let position = pass.position, position.offset == next else { return store.log.plan(from: next, maximumBytes: settings.readChunkBytes) }
+    return store.log.plan(continuing: position, maximumBytes: settings.readChunkBytes)
+  }
+
+  func verifySoon(snapshot offset: Offset) {
+    areSnapshotsUrgent = true
+    guard !snapshots.contains(where: { $0.offset == offset }) else { return }
+    snapshots += store.log.snapshotChecks.filter { $0.offset == offset }
+  }
+
+  /// Learns from any read of the replica. Returns true if the read was its own.
+  func note(_ read: FinishedRead, at now: Instant, into output: inout ReplicaOutput) -> Bool {
+    switch read.outcome {
+    case .entries, .snapshotPart: readsFailingSince = nil
+    case .outdated: break
+    case .unavailable(let reason): noteFailure(reason, at: now, into: &output)
+    case .damaged(let reason, _):
+      readsFailingSince = nil
+      noteDamage(reason, in: read.plan.file, into: &output)
+    }
+    guard read.ticket == reading else { return false }
+    reading = nil
+    if case .unavailable = read.outcome { retry.failed(at: now) } else { retry.succeeded() }
+    advance(after: read, into: &output)
+    return true
+  }
+
+  private func advance(after read: FinishedRead, into output: inout ReplicaOutput) {
+    switch read.outcome {
+    case .entries(let entries):
+      pass?.next = entries.next.offset
+      pass?.position = entries.next
+    case .snapshotPart(let bytes):
+      guard snapshots.first?.continues(with: read.plan) == true, let isIntact = snapshots[0].add(bytes) else { return }
+      snapshots.removeFirst()
+      if !isIntact { noteDamage("the checksum of \(read.plan.file) is wrong", in: read.plan.file, into: &output) }
+    case .damaged:
+      if case .segment = read.plan.file, let last = store.log.lastOffset(in: read.plan.file) { pass?.next = last.next }
+    case .outdated, .unavailable: break
+    }
+  }
+
+  private func noteFailure(_ reason: String, at now: Instant, into output: inout ReplicaOutput) {
+    readsFailingSince = readsFailingSince ?? now
+    if let failureReportedAt, now - failureReportedAt < Self.failureReportInterval { return }
+    failureReportedAt = now
+    output.facts.append(.readFailed(reason))
+  }
+
+  private func noteDamage(_ reason: String, in file: JournalFileName, into output: inout ReplicaOutput) {
+    if case .snapshot = file {
+      guard snapshotDamage == nil, store.log.lastOffset(in: file) != nil else { return }
+      // The state in memory is intact, so this needs no other replica.
+      snapshotDamage = reason
+      store.snapshots.isReplacementNeeded = true
+      output.facts.append(.snapshotDamaged(reason))
+    } else if !damagedSegments.contains(where: { $0.file == file }) {
+      damagedSegments.append((file, reason))
+      output.facts.append(.damaged(reason))
+    }
+  }
+
+  /// Call this when a new snapshot is durable. If one was damaged, only the new one stays.
+  func snapshotWritten(into output: inout ReplicaOutput) {
+    guard snapshotDamage.take() != nil else { return }
+    // The new one can have the name of the damaged one.
+    snapshots = []
+    store.removeFallbackSnapshot(into: &output.disk)
+    output.facts.append(.snapshotReplaced)
+  }
+}

@@ -1,0 +1,82 @@
+"""Clients that use up the open files, and damage to old files, do not stop a shard."""
+
+import http.client
+import pathlib
+import re
+import shutil
+import socket
+import unittest
+
+from harness.cluster import Cluster
+from harness.node import Node, until
+
+
+def metric(node, name):
+    return sum(float(value) for value in re.findall(rf"^{name}(?:{{.*}})? (\S+)$", node.get("/metrics")[2].decode(), re.MULTILINE))
+
+
+class NodeWithFewFiles(Node):
+    limit = 300
+
+    def command(self):
+        return ["prlimit", f"--nofile={self.limit}", *super().command()]
+
+
+class DescriptorTests(unittest.TestCase):
+    def test_idle_clients(self):
+        """Idle clients cannot take the descriptors that the files need. Further clients get 503, and the status can still be read"""
+        with NodeWithFewFiles("--shards", "2", "--reactors", "1", "--retention", "1h,1MiB") as node:
+            publisher = http.client.HTTPConnection(node.host, node.port, timeout=30)
+            self.addCleanup(publisher.close)
+
+            def publish():
+                publisher.request("POST", "/v1/topics/large", b"x" * 100_000)
+                response = publisher.getresponse()
+                return response.status, response.read()
+
+            self.assertEqual(publish()[0], 200)
+            for _ in range(node.limit + 20):
+                idle = socket.create_connection((node.host, node.port), timeout=30)
+                self.addCleanup(idle.close)
+            self.assertRegex(idle.recv(100), rb"^HTTP/1.1 503")
+            # With this retention, these need new segments and snapshots.
+            for _ in range(30):
+                status, body = publish()
+                self.assertEqual(status, 200, body)
+            until(lambda: node.get("/v1/cluster")[0] == 200, 30, "a free connection for the status")
+            until(lambda: metric(node, "tidings_snapshots_total") > 0, 30, "a snapshot")
+            self.assertEqual(node.json("/v1/cluster")["cluster"]["state"], "healthy")
+            self.assertEqual(node.get("/v1/topics")[0], 503)
+            self.assertEqual(metric(node, "tidings_open_files_limit"), node.limit)
+            self.assertLess(metric(node, "tidings_connections_limit"), metric(node, "tidings_open_files"))
+            self.assertLess(metric(node, "tidings_open_files"), node.limit)
+            self.assertNotIn("too many open files", node.whole_log())
+
+
+class DamageTests(unittest.TestCase):
+    def test_flipped_bit_then_replacement(self):
+        """A leader whose old segment has a flipped bit keeps its shard in service while another broker is replaced, and is repaired"""
+        with Cluster(edges=1, shards=1) as cluster:
+            edge, leader = cluster.edges[0], cluster.leader_of(0)
+            # The leader keeps 4 MiB in memory, and reads the rest from its disk.
+            sent = [f"{number:03} " + "x" * 200_000 for number in range(40)]
+            for data in sent:
+                edge.publish("old", data)
+            segment = min(pathlib.Path(leader.data, "shards", "0").glob("*.log"))
+            position = until(lambda: segment.read_bytes().find(b"001 xxx") + 1, 30, "the message to reach its segment")
+            with open(segment, "r+b") as file:
+                file.seek(position + 100)
+                file.write(b"y")
+            replaced = next(broker for broker in cluster.brokers if broker is not leader)
+            replaced.kill()
+            shutil.rmtree(replaced.data)
+            replaced.start(wait=False)
+            until(lambda: segment.name in leader.whole_log(), 30, "the leader to name the damaged file")
+            self.assertEqual(edge.request("POST", "/v1/topics/new", body=b"meanwhile", timeout=30)[0], 200)
+            until(lambda: "repaired" in leader.whole_log(), 60, "the repair")
+            cluster.wait_healthy()
+            self.assertTrue([data for _, data in cluster.read_all("old")] == sent, "the messages differ")
+
+
+if __name__ == "__main__":
+    unittest.main()
