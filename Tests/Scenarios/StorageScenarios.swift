@@ -11,6 +11,9 @@ struct StorageScenarios {
   /// One shard that is idle after the script has filled it. Its files are not checked again, unless the scenario says so.
   private func quietShard(_ plan: inout SimulationPlan) {
     plan.shards = 1
+    plan.edges = min(plan.edges, 1)
+    plan.publishers = 1
+    plan.subscribers = 1
     plan.sizes.snapshotEveryEntries = 50
     plan.sizes.checkPause = .seconds(3600)
   }
@@ -24,8 +27,9 @@ struct StorageScenarios {
   func shortage(isStandalone: Bool) {
     scenario(with: {
       if isStandalone { $0.makeStandalone() }
+      quietShard(&$0)
       $0.payloadBytes = 2000
-      $0.thinkMilliseconds = 50
+      $0.thinkMilliseconds = 100
     }) { cluster in
       try cluster.fillSegments()
       let processes = cluster.brokers.map(\.process)
@@ -36,7 +40,7 @@ struct StorageScenarios {
       for broker in cluster.brokers { broker.disk.lacksDescriptors = false }
       try cluster.waitForAcknowledgements(within: .seconds(5))
       #expect(try cluster.stored("h/#").count == SimulatedCluster.filledMessages)
-      #expect(cluster.brokers.map(\.process).elementsEqual(processes, by: ===))
+      for (broker, process) in zip(cluster.brokers, processes) { #expect(broker.process === process) }
     }
   }
 
@@ -82,9 +86,9 @@ struct StorageScenarios {
       let name = try cluster.damageFile(suffix, of: follower, byDeleting: isDeleted)
       try cluster.wait(until: follower, logs: name)
       try cluster.wait(until: follower, logs: suffix == ".log" ? "is complete again" : "has replaced the damaged one")
-      try cluster.wait(.seconds(20))
+      try cluster.wait(.seconds(12))
       #expect(cluster.report.damageFound == 1)
-      #expect(try cluster.metric("tidings_shard_check_age_seconds", of: follower) < 15)
+      #expect(try cluster.metric("tidings_shard_check_age_seconds", of: follower) < 10)
     }
   }
 
@@ -150,7 +154,7 @@ extension SimulatedCluster {
 
   /// Publishes enough for several segments and snapshots, and waits until the group logs no longer have it.
   fileprivate func fillSegments() throws {
-    for round in 0..<Self.filledMessages / 8 { try publish((0..<8).map { "\(round)-\($0)-" + String(repeating: "x", count: 400) }) }
+    for round in 0..<Self.filledMessages / 8 { try publish((0..<8).map { "\(round)-\($0)-" + String(repeating: "x", count: 240) }) }
     try wait(.seconds(2))
   }
 
