@@ -82,6 +82,21 @@ groups:
           summary: "{{ $value }} shards are missing a replica: restart the broker, or remove it with `tidings leave` and add another one"
           description: No data is lost, but if another broker fails, publishing may stop.
 
+      - alert: TidingsShardDamaged
+        expr: tidings_shard_damaged == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has a damaged file in shard {{ $labels.shard }} that is not repaired: start all brokers, and check the disk"
+          description: The log names the file. The repair needs an intact replica, and a majority without the damaged one.
+
+      - alert: TidingsDiskNotChecked
+        expr: max by (job, instance) (tidings_shard_check_age_seconds) > 7 * 86400
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has not checked all its files for {{ $value | humanizeDuration }}: look for `read-failed` in its log, or add brokers"
+          description: Damage to old messages may stay unnoticed until they are needed.
+
       - alert: TidingsShardDiverged
         expr: tidings_shard_diverged == 1
         labels: {severity: critical}
@@ -111,6 +126,14 @@ groups:
         annotations:
           summary: "Event loop {{ $labels.reactor }} of {{ $labels.instance }} is fully busy: add edges or, if the node is a broker, brokers"
           description: Additional requests are delayed.
+
+      - alert: TidingsFewDescriptors
+        expr: tidings_open_files / tidings_open_files_limit > 0.9 or sum without (transport) (tidings_connections) / tidings_connections_limit > 0.9
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} will soon refuse clients: raise the limit of open files and --max-connections, or add edges"
+          description: The node keeps descriptors for its files and links, so connected clients are still served.
 
       - alert: TidingsConnectionsRefused
         expr: rate(tidings_connections_refused_total[5m]) > 0 or rate(tidings_accept_pauses_total[5m]) > 0

@@ -44,7 +44,7 @@ final class ReplicaRepair {
   /// The number under which the leader knows this replica, see `MemberRepairs`.
   var incarnation: UInt32 = 0
   /// The disk had no space for the record of a divergence. Without it, the replica would have to detect the divergence again after a restart.
-  var needsDivergenceSave = false
+  private var divergenceSaveAt: Instant?
 
   init(_ settings: ReplicaSettings, _ store: ReplicaStore, seed: UInt64) {
     self.settings = settings
@@ -71,12 +71,12 @@ final class ReplicaRepair {
     return .damaged("the other replicas have lost entries of elections that this one has, but no messages")
   }
 
-  /// `isStored` is true for a divergence that was found on the disk at the start.
+  /// `isStored` is true for a divergence that was found on the disk at the start, and for damage that was reported before.
   func begin(_ cause: RepairCause, isStored: Bool, into output: inout ReplicaOutput) {
     switch cause {
     case .damaged(let reason):
       incident = Incident(reason: reason, number: random.next())
-      output.facts.append(.damaged(reason))
+      if !isStored { output.facts.append(.damaged(reason)) }
     case .outdated(let reason):
       incident = Incident(reason: reason, number: random.next())
       output.facts.append(.outdated(reason))
@@ -88,9 +88,11 @@ final class ReplicaRepair {
     }
   }
 
-  func saveDivergence(into output: inout JournalOutput) {
-    guard let divergence = incident?.divergence else { return }
-    needsDivergenceSave = false
+  func divergenceRefused(at now: Instant) { divergenceSaveAt = now + settings.repairRequestInterval }
+
+  func saveDivergenceIfDue(at now: Instant, into output: inout JournalOutput) {
+    guard let due = divergenceSaveAt, now >= due, let divergence = incident?.divergence else { return }
+    divergenceSaveAt = nil
     store.log.saveDivergence(divergence, into: &output)
   }
 

@@ -42,6 +42,8 @@ ALERTS = {
     "TidingsElectionsRepeat": (
         40, {f"tidings_shard_elections_total{{{SHARD}}}": "0+1x50"}, {f"tidings_shard_elections_total{{{SHARD}}}": "0x20 12x30"}),
     "TidingsShardUnderReplicated": (20, {f"tidings_shard_under_replicated{{{SHARD}}}": "1x30"}, {f"tidings_shard_under_replicated{{{SHARD}}}": "0x30"}),
+    "TidingsShardDamaged": (20, {f"tidings_shard_damaged{{{SHARD}}}": "1x30"}, {f"tidings_shard_damaged{{{SHARD}}}": "0x10 1x20"}),
+    "TidingsDiskNotChecked": (1, {f"tidings_shard_check_age_seconds{{{SHARD}}}": "700000x9"}, {f"tidings_shard_check_age_seconds{{{SHARD}}}": "90000x9"}),
     "TidingsShardDiverged": (1, {f"tidings_shard_diverged{{{SHARD}}}": "1x9"}, {f"tidings_shard_diverged{{{SHARD}}}": "0x9"}),
     "TidingsMessagesGone": (5, {f"tidings_gaps_total{{{NODE}}}": "0+1x9"}, {f"tidings_gaps_total{{{NODE}}}": "7x9"}),
     "TidingsDeliveriesLate": (
@@ -49,6 +51,10 @@ ALERTS = {
         {f'tidings_delivery_latency_seconds_bucket{{{NODE},transport="sse",le="{le}"}}': f"0+{count}x30" for le, count in (("0.1", 100), ("0.5", 100), ("+Inf", 100))}),
     "TidingsEventLoopBusy": (
         10, {f'tidings_reactor_working_seconds_total{{{NODE},reactor="0"}}': "0+58x20"}, {f'tidings_reactor_working_seconds_total{{{NODE},reactor="0"}}': "0+30x20"}),
+    "TidingsFewDescriptors": (
+        7, {f'tidings_connections{{{NODE},transport="sse"}}': "95x9", f"tidings_connections_limit{{{NODE}}}": "100x9"},
+        {f'tidings_connections{{{NODE},transport="sse"}}': "80x9", f"tidings_connections_limit{{{NODE}}}": "100x9",
+         f"tidings_open_files{{{NODE}}}": "300x9", f"tidings_open_files_limit{{{NODE}}}": "400x9"}),
     "TidingsConnectionsRefused": (
         5, {f"tidings_connections_refused_total{{{NODE}}}": "0+1x9"}, {f"tidings_connections_refused_total{{{NODE}}}": "9x9", f"tidings_accept_pauses_total{{{NODE}}}": "9x9"}),
     "TidingsRefusals": (
