@@ -282,7 +282,8 @@ final class NodeBootstrap {
     throw NodeStartError(
       event: "data-directory",
       message: "This data directory belongs to a broker of a cluster, and may lack messages that the other brokers have. Nothing was changed."
-        + " Start the node with --cluster or --join as before, or read its messages with 'tidings export'.",
+        + " Start the node with --cluster or --join as before. If most brokers are lost for good, make a new cluster from this directory:"
+        + " 'tidings restore --data NEW \(configuration.dataDirectory)'.",
       fields: ["path": LogValue(configuration.dataDirectory)], isConfiguration: true)
   }
 

@@ -27,6 +27,13 @@ public final class OfflineDirectory {
     }
   }
 
+  /// Whether the node has never been part of a cluster with others.
+  public func wasStandalone() throws(DataDirectoryError) -> Bool {
+    let origin = try DataDirectory.mappingDiskErrors(path) { () throws(DiskError) in try root.text(of: DataDirectory.StateFile.shardsCreated.rawValue)
+    }
+    return origin == DataDirectory.ShardOrigin.standalone.rawValue
+  }
+
   /// The shards that have a directory here, sorted.
   public func shards() throws(DataDirectoryError) -> [ShardID] {
     let folder = "\(path)/\(DataDirectory.shardsName)"

@@ -1,6 +1,6 @@
 public import Core
 
-/// Reads everything that is intact in the log of a shard, and changes nothing. It is used to export messages.
+/// Reads everything that is intact in the log of a shard, and changes nothing. It is used to export messages, and to restore from a data directory.
 ///
 /// Opening a log stops at the first damage, because a replica must not serve an incomplete log. This type also finds the
 /// intact entries after the damage, because every entry contains its offset and a checksum.
@@ -63,6 +63,9 @@ public struct LogSalvage {
 
   /// The first offset of the log, or nil if there is no log.
   public var first: Offset? { segmentOffsets.first }
+
+  /// The file of the entries that `next` has just returned, and the position after them.
+  public var place: (file: JournalFileName, end: Int) { (segmentFiles[segmentOffsets[segmentIndex]]!.file.name, position) }
 
   /// Starts with the segment that contains `offset`. Call this before `next`.
   public mutating func skip(to offset: Offset) { segmentIndex = segmentOffsets.lastIndex { $0 <= offset } ?? 0 }

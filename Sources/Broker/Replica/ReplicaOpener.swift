@@ -153,10 +153,8 @@ private struct LogReplay {
 
   /// Data of a newer release is not damaged, and must not be replaced.
   private mutating func stop(at problem: ShardStateError) throws(ReplicaOpenError) {
-    switch problem {
-    case .unknownCommandVersion, .unknownCommand, .unknownFeature, .unknownSnapshotVersion: throw .newerRelease("\(problem)")
-    default: damage = "\(problem)"
-    }
+    guard !problem.isFromNewerRelease else { throw .newerRelease("\(problem)") }
+    damage = "\(problem)"
   }
 
   mutating func replay(_ entries: Bytes) throws(ReplicaOpenError) {
@@ -205,6 +203,15 @@ private struct LogReplay {
     // Perhaps no replica has applied these entries before: a leader applies a batch only when all of it is committed, and may stop before that.
     if reportsCommits { commits.append(appended.bytes) }
     tail.append(appended.bytes, first: appended.first, last: appended.last, cost: appended.cost, durable: appended.last)
+  }
+}
+
+extension ShardStateError {
+  var isFromNewerRelease: Bool {
+    switch self {
+    case .unknownCommandVersion, .unknownCommand, .unknownFeature, .unknownSnapshotVersion: true
+    default: false
+    }
   }
 }
 

@@ -57,6 +57,9 @@ package struct RestoredState {
 extension ShardState {
   package var newestForgotten: Offset { forgottenUpTo }
 
+  /// Continues after entries that are lost. Only a restore may use the result: it builds topics and keys again from the messages that exist.
+  package mutating func skip(to offset: Offset) { applied = offset }
+
   package func forEachLease(_ body: (UnsafeRawBufferPointer, Lease) -> Void) {
     for index in 0..<leases.table.count { leases.table.withKey(at: index) { body($0, leases.table[at: index].lease) } }
   }

@@ -33,11 +33,17 @@ public final class ShardBackup {
   private var newestMatch: [Filter: Offset] = [:]
 
   /// `nextPart` returns the records in order, in parts that end with a record, and then nil.
-  public init(_ id: ShardID, snapshot: Bytes, start: Offset, nextPart: @escaping () throws -> Bytes?) throws(RestoreError) {
+  public convenience init(_ id: ShardID, snapshot: Bytes, start: Offset, nextPart: @escaping () throws -> Bytes?) throws(RestoreError) {
+    let state: ShardState
     do throws(ShardStateError) { state = try ShardState(snapshot: snapshot, tables: .restorable) } catch {
       throw RestoreError("shard \(id): \(error)")
     }
+    try self.init(id, state: state, start: start, nextPart: nextPart)
+  }
+
+  init(_ id: ShardID, state: ShardState, start: Offset, nextPart: @escaping () throws -> Bytes?) throws(RestoreError) {
     self.id = id
+    self.state = state
     self.start = start
     self.nextPart = nextPart
     guard start <= state.applied, state.applied.value < ShardBackup.maximumOffset else { throw RestoreError("shard \(id) has invalid offsets") }

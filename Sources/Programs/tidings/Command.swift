@@ -58,7 +58,7 @@ extension Command {
       Command(ExportCommand.description, "--data DIR", "print the messages in a stopped node's data directory", ExportCommand.run),
       Command(RebuildCommand.description, "--data DIR --shard N", "replace a diverged replica with the cluster's version", RebuildCommand.run),
       Command(BackupCommand.description, "PLACE", "copy a running cluster to a folder or to S3", BackupCommand.run),
-      Command(RestoreCommand.description, "--data DIR PLACE", "create a data directory from a backup", RestoreCommand.run),
+      Command(RestoreCommand.description, "--data DIR PLACE", "create a new cluster from a backup, or from surviving brokers", RestoreCommand.run),
       Command(NodeCommand.drain, "NODE", "move leaderships and clients away from a node", NodeCommand.runDrain),
       Command(NodeCommand.leave, "NODE", "remove a node from the cluster permanently", NodeCommand.runLeave),
     ]

@@ -20,8 +20,8 @@ enum ExportCommand {
     ],
     operands: 0...1024,
     notes: [
-      "Use this command to rescue messages that no running broker has: from a diverged shard, from a damaged disk, or from a cluster that has "
-        + "lost most of its brokers. Data that cannot be read is reported on standard error; the rest is exported, and the exit code is 1.",
+      "Use this command to rescue messages that no running broker has: from a diverged shard, or from a damaged disk. For a cluster that has "
+        + "lost most of its brokers, use 'tidings restore'. Data that cannot be read is reported on standard error; the rest is exported, and the exit code is 1.",
       "'tidings pub --events' publishes the lines again, without duplicates. Expired messages, MQTT properties, consumers and sessions are not "
         + "exported.",
     ],

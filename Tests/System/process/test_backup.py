@@ -40,10 +40,10 @@ def files(folder):
 
 
 class Original:
-    """A backup of a node with four shards that has some of everything, and what its clients knew."""
+    """A backup of a node with four shards that has some of everything, its data directory after a kill, and what its clients knew."""
 
     def __init__(self, folder):
-        self.backup, port = folder / "backup", free_port()
+        self.backup, self.directory, port = folder / "backup", folder / "directory", free_port()
         with Node("--shards", "4", "--mqtt", f"127.0.0.1:{port}") as node:
             publish_round(node, "read")
             for name, filter in [("behind", "orders/%23"), ("single", "orders/3")]:
@@ -74,6 +74,9 @@ class Original:
             assert node.request("PUT", "/v1/streams/empty", None, JSON)[0] == 201
             self.events = read(node, "#")
             succeed("backup", self.backup, "--url", node.url)
+            node.kill()
+            shutil.copytree(node.data, self.directory, ignore=shutil.ignore_patterns("reserve"))
+            node.start()
             self.cursor = node.publish("orders/3", "lost")["cursor"]
 
 
@@ -82,9 +85,9 @@ def original(tmp_path_factory):
     return Original(tmp_path_factory.mktemp("original"))
 
 
-@pytest.mark.parametrize("shards", [4, 8, 3])
-def test_everything_is_restored(original, tmp_path, shards):
-    succeed("restore", "--data", tmp_path, "--shards", shards, original.backup)
+@pytest.mark.parametrize(("source", "shards"), [("backup", 4), ("backup", 8), ("backup", 3), ("directory", 4), ("directory", 3)])
+def test_everything_is_restored(original, tmp_path, source, shards):
+    succeed("restore", "--data", tmp_path, "--shards", shards, getattr(original, source))
     port = free_port()
     with Node("--mqtt", f"127.0.0.1:{port}", data=str(tmp_path)) as node:
         assert len(node.json("/v1/cluster")["shards"]) == shards
@@ -125,7 +128,7 @@ def test_deleted_messages_are_not_in_a_backup(original):
 
 def test_what_retention_has_deleted_stays_deleted(tmp_path):
     """Old current values remain without their messages, and a consumer that was too slow is told. The state and the log need many pages."""
-    with Node("--shards", "1", "--retention", "1h,2MiB") as node:
+    with Node("--shards", "1", "--retention", "1h,2MiB", data=str(tmp_path / "directory")) as node:
         node.publish("bulk", "seen")
         consume(node, "slow", "bulk")
         values = {f"values/{number}": secrets.token_hex(size) for number, size in enumerate([10, 450_000, 100_000, 100_000])}
@@ -136,9 +139,10 @@ def test_what_retention_has_deleted_stays_deleted(tmp_path):
         # A backup that was abandoned after its first page must not keep others out for long.
         assert [node.get(f"/v1/backup?{query}")[0] for query in ("state=0", "state=1", "shard=1", "offset=-1")] == [200, 409, 400, 400]
         succeed("backup", tmp_path / "backup", "--url", node.url)
-    for shards in (1, 2):
-        succeed("restore", "--data", tmp_path / str(shards), "--shards", shards, tmp_path / "backup")
-        with Node(data=str(tmp_path / str(shards))) as node:
+    for source, shards in [("backup", 1), ("backup", 2), ("directory", 1)]:
+        data = tmp_path / f"{source}-{shards}"
+        succeed("restore", "--data", data, "--shards", shards, tmp_path / source)
+        with Node(data=str(data)) as node:
             assert all(node.get(f"/v1/topics/{topic}")[2].decode() == value for topic, value in values.items())
             assert read(node, "values/#") == []
             assert read(node, "bulk")[-1]["data"] == "newest"

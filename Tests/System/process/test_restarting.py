@@ -111,6 +111,7 @@ class FormerStandaloneTests(RestartTestCase):
             code, output = run_to_exit([str(BINARY), "serve", "--data", broker.data, "--http", broker.address, "--mqtt", "off"])
             self.assertEqual(code, 2, output)
             self.assertIn("belongs to a broker of a cluster", output)
+            self.assertIn("tidings restore --data NEW", output)
 
     def test_lost_list_of_shards(self):
         """A broker that has lost the list of its shards says so, and deletes none of them"""

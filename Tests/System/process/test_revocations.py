@@ -136,12 +136,13 @@ def test_devices(access):
 
 
 def test_backup(access, tmp_path):
-    """A backup has the revocations and the devices, but no secret"""
-    with Node(*access, "--shards", "2") as node:
+    """A backup has the revocations and the devices, but no secret. A data directory has them too"""
+    with Node(*access, "--shards", "2", data=str(tmp_path / "directory")) as node:
         passwords = create(node, "kept", "stolen")
         call(node, "POST", "/v1/revocations", {"user": "stolen"})
         subprocess.run([BINARY, "backup", "--url", node.url, "--token", ADMIN_TOKEN, tmp_path / "backup"], check=True)
     assert not any(passwords["kept"][4:].encode() in path.read_bytes() for path in (tmp_path / "backup").rglob("*") if path.is_file())
-    subprocess.run([BINARY, "restore", "--data", tmp_path / "data", "--shards", "3", tmp_path / "backup"], check=True)
-    with Node(*access, data=str(tmp_path / "data")) as node:
-        assert {name: signs_in(node, name, secret) for name, secret in passwords.items()} == {"kept": True, "stolen": False}
+    for source in ("backup", "directory"):
+        subprocess.run([BINARY, "restore", "--data", tmp_path / f"from-{source}", "--shards", "3", tmp_path / source], check=True)
+        with Node(*access, data=str(tmp_path / f"from-{source}")) as node:
+            assert {name: signs_in(node, name, secret) for name, secret in passwords.items()} == {"kept": True, "stolen": False}

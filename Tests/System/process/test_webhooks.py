@@ -7,6 +7,8 @@ import os
 import subprocess
 import threading
 
+import pytest
+
 from harness import tools
 from harness.clients import running, website
 from harness.documents import blocks
@@ -72,17 +74,18 @@ def test_the_receiver_of_the_guide(tmp_path):
                 process.kill()
 
 
-def test_gaps_and_backups(tmp_path):
+@pytest.mark.parametrize("source", ["backup", "directory"])
+def test_gaps_and_backups(tmp_path, source):
     """A restored webhook continues where it was. Its receiver and its state tell of messages that retention has deleted"""
     is_up = threading.Event()
     with receiver(lambda: 204 if is_up.is_set() else 503) as (url, accepted):
-        with Node("--shards", "1", "--retention", "1h,2MiB") as node:
+        with Node("--shards", "1", "--retention", "1h,2MiB", data=str(tmp_path / "directory")) as node:
             call(node, "POST", "bulk", 201, url=url, topics=["news"])
             node.publish("news", "lost")
             until(lambda: node.publish("filler", "x" * 900_000) and not node.json("/v1/history?topic=news")["events"], 60, "retention")
             node.publish("news", "kept", {"Tidings-Close": "true"})
             subprocess.run([BINARY, "backup", tmp_path / "backup", "--url", node.url], check=True)
-        subprocess.run([BINARY, "restore", "--data", tmp_path / "data", "--shards", "2", tmp_path / "backup"], check=True)
+        subprocess.run([BINARY, "restore", "--data", tmp_path / "data", "--shards", "2", tmp_path / source], check=True)
         is_up.set()
         with Node(data=str(tmp_path / "data")) as node:
             shown = wait_for(node, "bulk", lambda shown: shown["delivered"] == 2)

@@ -33,11 +33,19 @@ enum BackupCommand {
         $0.member("bytes", backup.bytes)
       }
     } catch {
-      Console.show(problem: "no backup was made: \(error)", hint: (error as? ClientError)?.hint ?? "")
+      Console.show(problem: "no backup was made: \(error)", hint: (error as? ClientError).map(hint) ?? "")
       do throws(BackupError) { try backup.removeFiles() } catch {
         Console.printNotice("tidings: files of this attempt may remain in \(place): \(error)")
       }
       return ExitCode.failed
+    }
+  }
+
+  private static func hint(for error: ClientError) -> String {
+    switch error {
+    case .rejected(let problem) where problem.status == 503: SurvivingDirectories.hint
+    case .timedOut: SurvivingDirectories.hint
+    default: error.hint ?? ""
     }
   }
 }

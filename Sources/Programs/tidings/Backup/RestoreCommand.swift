@@ -7,7 +7,14 @@ import Node
 import Restore
 import Terminal
 
-/// `tidings restore`: builds the data directory of a new cluster's first node from a backup.
+/// The shards that a restore reads.
+struct RestoreSource {
+  let shards: [ShardBackup]
+  let shardMap: ShardMap
+  let time: String
+}
+
+/// `tidings restore`: builds the data directory of a new cluster's first node, from a backup or from the directories of surviving brokers.
 enum RestoreCommand {
   /// The data directory is built in this folder within it. It can be a mount point, which cannot be replaced by renaming.
   private static let unfinishedName = "restoring"
@@ -15,27 +22,42 @@ enum RestoreCommand {
   static let formatName = "format"
 
   static let description = CommandDescription(
-    name: "tidings restore", synopsis: "--data DIR [OPTION…] PLACE", summary: "Create a data directory from a backup.",
+    name: "tidings restore", synopsis: "--data DIR [OPTION…] PLACE…",
+    summary: "Create the data directory of a new cluster from a backup, or from the data directories of the brokers that are left of a cluster.",
     options: [
       OptionDescription("data", "DIR", "the data directory to create; it must be empty or new"),
       OptionDescription("shards", "COUNT", default: "as in the backup", "the number of shards of the new cluster"),
       OptionDescription("shard-by", "PREFIX,…", default: "as in the backup", "as for 'tidings serve', or 'none'"),
       OptionDescription(
         "topic-retention", "FILTER=LIMITS,…", default: "as in the backup", "as for 'tidings serve', or 'none'; start the brokers with the same"),
+      OptionDescription(switch: "accept-loss", "with data directories: restore the rest if shards are missing or damaged"),
       Output.option,
-    ] + BackupOptions.options, operands: 0...1,
+    ] + BackupOptions.options, operands: 0...1024,
     notes: [
       BackupOptions.note,
+      "If a cluster has lost most of its brokers for good, stop the others and name their data directories instead of a backup. Each shard is "
+        + "taken from its newest replica. The directories are not changed.",
       "Start one node with the directory. For a cluster, start the other brokers with empty directories: they copy the data from the first one.",
     ],
-    examples: ["tidings restore --data /var/lib/tidings /mnt/backups/monday", "tidings restore --data new --shards 64 s3://backups/tidings/monday"])
+    examples: [
+      "tidings restore --data /var/lib/tidings /mnt/backups/monday", "tidings restore --data new --shards 64 s3://backups/tidings/monday",
+      "tidings restore --data new /mnt/broker-1 /mnt/broker-4",
+    ])
 
   static func run(_ arguments: Arguments) throws -> Int32 {
     guard let path = arguments.text("data"), !path.isEmpty else { throw UsageError("--data is missing", hint: "add --data DIR") }
     let options = try ShardOptions(arguments)
     let store = try BackupOptions.store(arguments)
     do {
-      let (messages, shards, time) = try restore(from: store, named: arguments.operands[0], to: path, options)
+      _ = try SystemResources.raiseDescriptorLimit()
+      let places = arguments.operands
+      let isBackup = places.count == 1 && !SurvivingDirectories.isDataDirectory(places[0])
+      let survivors = isBackup ? nil : try SurvivingDirectories(places, target: path)
+      // Their locks keep the brokers from starting until everything is read.
+      defer { withExtendedLifetime(survivors) {} }
+      let (messages, shards, time) = try restore(to: path, options) {
+        try survivors?.read(acceptingLoss: arguments.has("accept-loss")) ?? backup(in: store, named: places[0])
+      }
       return Output.result("\(path): \(messages) messages in \(shards) shards as of \(time)\n", arguments) {
         $0.member("messages", Int(clamping: messages))
         $0.member("shards", shards)
@@ -47,19 +69,21 @@ enum RestoreCommand {
     }
   }
 
-  private static func restore(from store: any BackupStore, named place: String, to path: String, _ options: ShardOptions) throws -> (
+  private static func restore(to path: String, _ options: ShardOptions, from read: () throws -> RestoreSource) throws -> (
     messages: UInt64, shards: Int, time: String
   ) {
     let content = try Folder.list(path)
+    if SurvivingDirectories.isDataDirectory(path) {
+      throw BackupError(
+        "\(path) is not empty, it is a data directory; choose an empty or a new one. To make a new cluster from its data, run "
+          + "'tidings restore --data NEW \(path)'")
+    }
     if let name = content?.first(where: { $0 != "lost+found" }) {
       let advice = name == unfinishedName ? "if no other restore is running, delete this folder" : "choose an empty or a new directory"
       throw BackupError("\(path) is not empty, it holds '\(name)'; \(advice)")
     }
-    guard let encoded = try store.read(BackupManifest.name) else {
-      throw BackupError("\(place) has no file '\(BackupManifest.name)', so it is no backup, or one that was not completed")
-    }
-    let manifest = try BackupManifest(decoding: encoded, ownRelease: Command.version)
-    let shardMap = try options.map(replacing: manifest.shardMap)
+    let source = try read()
+    let shardMap = try options.map(replacing: source.shardMap)
     let identity = NodeIdentity(
       node: NodeID(UInt64.random(in: 1...UInt64.max)), cluster: ClusterID(UInt64.random(in: 1..<1 << 48)), shards: shardMap
     )
@@ -69,8 +93,7 @@ enum RestoreCommand {
     guard mkdir(unfinished, 0o700) == 0 else { throw Folder.failure(unfinished, "created") }
     let messages: UInt64
     do {
-      let restoration = Restoration(
-        try shards(of: manifest, in: store), from: manifest.shardMap, to: shardMap, cluster: identity.cluster ?? ClusterID(0))
+      let restoration = Restoration(source.shards, from: source.shardMap, to: shardMap, cluster: identity.cluster ?? ClusterID(0))
       messages = try build(identity, in: unfinished, with: restoration)
     } catch {
       try Folder.remove(unfinished)
@@ -82,26 +105,30 @@ enum RestoreCommand {
       try Folder.sync(path)
     }
     try Folder.remove(unfinished)
-    return (messages, shardMap.count, manifest.time)
+    return (messages, shardMap.count, source.time)
   }
 
-  private static func shards(of manifest: BackupManifest, in store: any BackupStore) throws -> [ShardBackup] {
+  private static func backup(in store: any BackupStore, named place: String) throws -> RestoreSource {
+    guard let encoded = try store.read(BackupManifest.name) else {
+      throw BackupError("\(place) has no file '\(BackupManifest.name)', so it is no backup, or one that was not completed")
+    }
+    let manifest = try BackupManifest(decoding: encoded, ownRelease: Command.version)
     func read(_ part: BackupManifest.Part) throws -> Bytes {
       guard let bytes = try store.read(part.name) else { throw BackupError("the backup is incomplete: the file '\(part.name)' is missing") }
       guard BackupManifest.checksum(of: bytes) == part.checksum else { throw BackupError("the file '\(part.name)' is damaged; use another backup") }
       return bytes
     }
-    return try manifest.shards.enumerated().map { index, shard in
+    let shards = try manifest.shards.enumerated().map { index, shard in
       var parts = shard.messages[...]
       return try ShardBackup(ShardID(index), snapshot: Bytes(joining: try shard.state.map(read)), start: shard.start) {
         try parts.popFirst().map(read)
       }
     }
+    return RestoreSource(shards: shards, shardMap: manifest.shardMap, time: manifest.time)
   }
 
   /// Creates the directory of a standalone node, which can also be the first broker of a cluster. Returns the number of messages.
   private static func build(_ identity: NodeIdentity, in path: String, with restoration: Restoration) throws -> UInt64 {
-    _ = try SystemResources.raiseDescriptorLimit()
     let directory = try DataDirectory(path: path, in: LinuxFiles(), fresh: identity, holder: "tidings restore")
     let disks = try (0..<identity.shards.count).map { JournalDisk(directory: try directory.shard(ShardID($0))) }
     let messages = try restoration.write(to: disks, of: identity.node)

@@ -1,0 +1,111 @@
+import Core
+import Disks
+import Glibc
+import Linux
+import Restore
+import Terminal
+
+/// The data directories of the brokers that are left of a cluster, as the source of a restore. They are locked, and only read.
+struct SurvivingDirectories {
+  /// What the commands that need a majority say when there is none.
+  static let hint = "if most brokers are lost for good, stop the others and run 'tidings restore --data NEW DIR…' with their data directories"
+
+  private let directories: [(files: OfflineDirectory, identity: NodeIdentity)]
+  let shardMap: ShardMap
+
+  static func isDataDirectory(_ path: String) -> Bool { access("\(path)/\(RestoreCommand.formatName)", F_OK) == 0 }
+
+  /// `target` is the directory that the restore creates.
+  init(_ paths: [String], target: String) throws {
+    var directories: [(files: OfflineDirectory, identity: NodeIdentity)] = []
+    var seen: Set<String> = []
+    let resolvedTarget = Self.resolved(target)
+    for path in paths {
+      let resolved = Self.resolved(path)
+      guard !resolvedTarget.hasPrefix(resolved) else {
+        throw BackupError("\(target) is within \(path), which must stay as it is; choose another directory for --data")
+      }
+      guard seen.insert(resolved).inserted else { continue }
+      let files = try Self.open(path)
+      guard let identity = try files.identity() else { throw DataDirectoryError.damagedIdentity(path) }
+      guard identity.cluster != nil else { throw BackupError("\(path) has never belonged to a cluster, so it has no data; leave it out") }
+      if let first = directories.first, first.identity.cluster != identity.cluster {
+        throw BackupError("\(first.files.path) and \(path) belong to different clusters; name the directories of one cluster")
+      }
+      directories.append((files, identity))
+    }
+    self.directories = directories
+    shardMap = directories.first?.identity.shards ?? .blank
+  }
+
+  private static func open(_ path: String) throws -> OfflineDirectory {
+    guard isDataDirectory(path) else { throw BackupError("\(path) is not a data directory; name either one backup, or only data directories") }
+    do throws(DataDirectoryError) {
+      return try OfflineDirectory(path: path, in: LinuxFiles())
+    } catch {
+      guard case .inUse = error else { throw error }
+      throw BackupError("\(error); stop that node first, or use 'tidings backup' if its cluster still works")
+    }
+  }
+
+  /// The absolute path without links, with a slash at its end. Its last parts need not exist.
+  private static func resolved(_ path: String) -> String {
+    var resolved = ""
+    let start: Substring = path.hasPrefix("/") ? "/" : "."
+    for name in [start] + path.split(separator: "/") {
+      resolved += name
+      if let real = realpath(resolved, nil) {
+        resolved = String(cString: real)
+        free(real)
+      }
+      if !resolved.hasSuffix("/") { resolved += "/" }
+    }
+    return resolved
+  }
+
+  /// Reads all shards, and says what they may lack. A loss that is certain needs the operator's consent.
+  func read(acceptingLoss: Bool) throws -> RestoreSource {
+    var replicas = [[ReplicaFiles<OfflineDisk>]](repeating: [], count: shardMap.count)
+    var hadOtherBrokers = false
+    for (files, identity) in directories {
+      let broker = try files.wasStandalone() ? nil : identity.node
+      if broker != nil { hadOtherBrokers = true }
+      let losses = files.damagedLogs.map { "\($0) is damaged, so the newest messages may be missing" }
+      for shard in try files.shards() where shard.index < shardMap.count {
+        replicas[shard.index].append(ReplicaFiles(directory: files.path, broker: broker, disk: try files.disk(of: shard), losses: losses))
+      }
+    }
+    let shards = try replicas.enumerated().map { try SurvivingShard(ShardID($0), from: $1) }
+    let hasLosses = showLosses(of: shards)
+    guard acceptingLoss || !hasLosses else {
+      throw BackupError("the data is incomplete; name the directories of more brokers, or add --accept-loss to restore the rest")
+    }
+    for (files, _) in directories {
+      let times = shards.filter { $0.directory == files.path }.map(\.time)
+      let newest = times.max().map { ", the newest entry is of \($0.timestamp)" } ?? ""
+      Console.printNotice("\(files.path): \(times.count) of \(shards.count) shards are taken from here\(newest)")
+    }
+    if hadOtherBrokers {
+      Console.show(
+        warning: "what only the lost brokers had stored is missing: the last moments, or everything since these brokers stopped or fell behind",
+        hint: "repeat the publishes, deletions and revocations of that time; messages whose publishers got no answer can be there")
+    }
+    let time = shards.map(\.time).max() ?? WallTime(milliseconds: 0)
+    return RestoreSource(shards: shards.map(\.backup), shardMap: shardMap, time: time.timestamp)
+  }
+
+  /// Prints each loss once, with all shards that it concerns. Returns whether there are any.
+  private func showLosses(of shards: [SurvivingShard]) -> Bool {
+    var concerned: [String: [Int]] = [:]
+    for (index, shard) in shards.enumerated() {
+      for loss in shard.losses { concerned[loss, default: []].append(index) }
+    }
+    for (loss, indices) in concerned.sorted(by: { ($0.value[0], $0.key) < ($1.value[0], $1.key) }) {
+      Console.show(warning: "shard\(indices.count == 1 ? "" : "s") \(indices.map(String.init).joined(separator: " ")): \(loss)", hint: "")
+    }
+    if shards.first?.losses.isEmpty == false {
+      Console.show(warning: "shard 0 stores the revocations, devices and webhooks", hint: "check them before clients connect")
+    }
+    return !concerned.isEmpty
+  }
+}
