@@ -1880,6 +1880,11 @@ paths:
         "404": {$ref: "#/components/responses/NotFound"}
         "408": {$ref: "#/components/responses/TooSlow"}
         "409": {$ref: "#/components/responses/Conflict"}
+        "412":
+          description: Only for `leave`. Shards would have fewer replicas, and `confirm` is not `true`. Nothing was changed.
+          content:
+            application/problem+json:
+              schema: {$ref: "#/components/schemas/Problem"}
         "413": {$ref: "#/components/responses/TooLarge"}
         "414": {$ref: "#/components/responses/TargetTooLong"}
         "417": {$ref: "#/components/responses/NoSuchExpectation"}
@@ -1901,6 +1906,8 @@ paths:
       operationId: leave
       tags: [operate]
       summary: Remove a node from the cluster permanently
+      parameters:
+        - {name: confirm, in: query, description: Remove the broker even if shards will have fewer replicas., schema: {type: boolean, default: false}}
       responses: *commandStored
 
   /metrics:
@@ -2363,7 +2370,7 @@ components:
         title: {type: string}
         status: {type: integer, minimum: 400, maximum: 599}
         detail: {type: string, description: "What is wrong, and often how to fix it.", minLength: 10}
-        head: {type: integer, minimum: 0, description: "Only with 412: the topic's newest offset."}
+        head: {type: integer, minimum: 0, description: "Only with 412 for a publish: the topic's newest offset."}
         outcome: {enum: [refused, unknown], description: "Only for a publish. `refused`: the message is not stored. `unknown`: it may be stored."}
     Topic: {type: string, minLength: 1, maxLength: 1024, pattern: '^[^+#\x00-\x1f\x7f-\x9f]+$', description: At most 1024 bytes.}
     Filter: {type: string, minLength: 1, maxLength: 1024, pattern: '^(\+|[^+#/\x00-\x1f\x7f-\x9f]*)(/(\+|[^+#/\x00-\x1f\x7f-\x9f]*))*(/#)?$|^#$', description: "A topic with optional wildcards: `+` matches one level, `#` at the end matches all remaining levels."}

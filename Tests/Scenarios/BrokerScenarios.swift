@@ -103,7 +103,7 @@ struct BrokerScenarios {
       let leaving = cluster.brokers[1]
       leaving.isLeaving = true
       cluster.kill(cluster.brokers[2])
-      try cluster.require(202, "POST", "/v1/cluster/nodes/\(leaving.name)/leave")
+      try cluster.require(202, "POST", "/v1/cluster/nodes/\(leaving.name)/leave?confirm=true")
       try cluster.wait(.seconds(15))
       try cluster.wait(until: "every shard has a leader", within: .seconds(5)) { (0..<4).allSatisfy { cluster.leader(of: $0) != nil } }
       try cluster.waitForAcknowledgements(within: .seconds(5))

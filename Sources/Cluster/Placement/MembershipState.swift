@@ -26,10 +26,10 @@ public struct MembershipState: Sendable, Hashable {
     case .resume(let node):
       try checkCanDrain(node)
       draining.removeAll { $0 == node }
-    case .leave(let node, let successors):
+    case .leave(let node, let successors, let replicas):
       guard !removed.contains(node) else { throw .wasRemoved(node) }
       guard !leaving.contains(node) else { return }
-      if let successors, successors.allSatisfy({ leaving.contains($0) || removed.contains($0) }) { throw .isLastBroker(node) }
+      if let successors { try checkCanLeave(node, successors: successors, replicas: replicas) }
       guard leaving.count < PlacementLimits.drainingOrLeaving else { throw .tooMany }
       draining.removeAll { $0 == node }
       leaving = (leaving + [node]).sorted()
@@ -40,6 +40,15 @@ public struct MembershipState: Sendable, Hashable {
       if removed.count == PlacementLimits.removed { removed.removeFirst() }
       removed.append(node)
     }
+  }
+
+  /// This is decided here, and not by the node that gets the command, so that two commands at the same time cannot count on each other's broker.
+  private func checkCanLeave(_ node: NodeID, successors: [NodeID], replicas: Int?) throws(MembershipError) {
+    let staying = successors.filter { !leaving.contains($0) && !removed.contains($0) }
+    guard !staying.isEmpty else { throw .isLastBroker(node) }
+    // A draining broker takes no more replicas.
+    let inService = staying.count { !draining.contains($0) }
+    if let replicas, inService < replicas { throw .costsReplicas(node, brokers: inService, replicas: replicas) }
   }
 
   /// A node that is leaving or was removed can no longer be drained or resumed.
@@ -56,7 +65,8 @@ public enum MembershipCommand: Sendable, Hashable {
   /// The node takes part again.
   case resume(NodeID)
   /// The node gives up all its replicas. It is removed when it holds none. A broker can leave only if one of its `successors` stays.
-  case leave(NodeID, successors: [NodeID]? = nil)
+  /// With `keepingReplicas`, they must also be enough for that number of replicas.
+  case leave(NodeID, successors: [NodeID]? = nil, keepingReplicas: Int? = nil)
   /// Removes a leaving node that holds no replica.
   case remove(NodeID)
 }
@@ -66,6 +76,8 @@ public enum MembershipError: Error, Sendable, Hashable, CustomStringConvertible 
   case isLeaving(NodeID)
   case isNotLeaving(NodeID)
   case isLastBroker(NodeID)
+  /// Without the node, fewer brokers are in service than a shard should have replicas.
+  case costsReplicas(NodeID, brokers: Int, replicas: Int)
   case tooMany
 
   public var description: String { describe { "node \($0)" } }
@@ -78,7 +90,17 @@ public enum MembershipError: Error, Sendable, Hashable, CustomStringConvertible 
       "\(name(id)) is leaving the cluster, which cannot be undone; afterwards you can start it again with an empty data directory"
     case .isNotLeaving(let id): "\(name(id)) is not leaving"
     case .isLastBroker(let id): "\(name(id)) is the only remaining broker, so no other can store its messages; add another broker first"
+    case .costsReplicas(let id, let brokers, let replicas): "without \(name(id)), \(Self.cost(brokers: brokers, replicas: replicas))"
     case .tooMany: "more than \(PlacementLimits.drainingOrLeaving) nodes are draining or leaving"
+    }
+  }
+
+  private static func cost(brokers: Int, replicas: Int) -> String {
+    let shards = "shards will have \(brokers) \(brokers == 1 ? "replica" : "replicas") instead of \(replicas) on brokers that run and are not drained"
+    return switch brokers {
+    case ...1: "\(shards); after that, no broker can stop without stopping publishing, and one lost disk can lose all messages"
+    case 2: "\(shards); after that, no broker can stop without stopping publishing"
+    default: "\(shards); after that, at most \((brokers - 1) / 2) of them can stop without stopping publishing"
     }
   }
 }

@@ -40,13 +40,21 @@ public protocol WebPoster: AnyObject {
 }
 
 /// A command of an operator for one node.
-public enum AdminCommand: String, Sendable, CaseIterable {
+public enum AdminCommand: Sendable, Equatable {
   /// Move leadership and clients to other nodes. The node keeps running.
   case drain
   /// End draining.
   case resume
-  /// Move everything to other nodes, and leave the cluster permanently.
-  case leave
+  /// Move everything to other nodes, and leave the cluster permanently. If shards would lose a replica, the operator must confirm that.
+  case leave(isConfirmed: Bool)
+
+  public var name: String {
+    switch self {
+    case .drain: "drain"
+    case .resume: "resume"
+    case .leave: "leave"
+    }
+  }
 }
 
 /// The state of the node and its cluster, as far as the node knows it.

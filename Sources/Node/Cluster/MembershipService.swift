@@ -124,7 +124,7 @@ final class MembershipService {
     var matches = known.filter { $0.id.description == name }
     if matches.isEmpty {
       matches = known.filter { $0.name == name }
-      if request == .leave, matches.contains(where: \.isBroker) {
+      if case .leave = request, matches.contains(where: \.isBroker) {
         // Leaving cannot be undone. A broker that has replaced a lost one often has its name, and either of them can be meant.
         if matches.contains(where: \.isLive) { matches += known.filter { nameless.contains($0.id) } }
       } else if matches.contains(where: \.isLive) {
@@ -138,11 +138,12 @@ final class MembershipService {
       let choices = matches.map { "\($0.id) (\($0.isLive ? "running" : "not running"))" }.joined(separator: ", ")
       return refuse(.conflict, "The name '\(name)' can mean \(matches.count) nodes, so nothing was changed. Use an identity instead: \(choices).")
     }
+    let successors = known.filter { $0.isBroker && $0.isLive && $0.id != node.id }.map(\.id)
     let command: MembershipCommand =
       switch request {
       case .drain: .drain(node.id)
       case .resume: .resume(node.id)
-      case .leave: .leave(node.id, successors: node.isBroker ? known.filter { $0.isBroker && $0.isLive && $0.id != node.id }.map(\.id) : nil)
+      case .leave(let isConfirmed): .leave(node.id, successors: node.isBroker ? successors : nil, keepingReplicas: isConfirmed ? nil : plan.replicas)
       }
     submit(command, for: PendingAdminCommands.Entry(page: page, command: request, node: node.id, name: node.name))
   }
@@ -162,9 +163,15 @@ final class MembershipService {
         .object { json in
           json.member("node", command.node.description)
           json.member("name", command.name)
-          json.member("command", command.command.rawValue)
+          json.member("command", command.command.name)
         })
-    case .refused(let refusal): result = .failure(Problem(.conflict, "The command is not possible: \(refusal.describe { _ in command.name })."))
+    case .refused(let refusal):
+      let reason = refusal.describe { _ in command.name }
+      if case .costsReplicas = refusal {
+        result = .failure(Problem(.preconditionFailed, "This needs your confirmation: \(reason)."))
+      } else {
+        result = .failure(Problem(.conflict, "The command is not possible: \(reason)."))
+      }
     case .failed(let reason): result = .failure(Problem(.unavailable, "The command was not confirmed: \(reason)."))
     }
     peers.post(.adminResult(command.page, result), command.page.reactor)

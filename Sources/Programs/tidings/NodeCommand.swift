@@ -25,11 +25,15 @@ enum NodeCommand {
   static let leave = CommandDescription(
     name: "tidings leave", synopsis: "[OPTION…] NODE",
     summary: "Remove a node from the cluster permanently. Other nodes take over its shards and clients, and its process ends.",
-    options: [OptionDescription(switch: "no-wait", "return as soon as the cluster has accepted the command")] + NodeConnection.options,
+    options: [
+      OptionDescription(switch: "yes", letter: "y", "do not ask if shards will have fewer replicas"),
+      OptionDescription(switch: "no-wait", "return as soon as the cluster has accepted the command"),
+    ] + NodeConnection.options,
     operands: 1...1,
     notes: [
       "NODE is the name that 'tidings status' shows, or the node's identifier. Send this command to another node: the one that leaves cannot "
         + "report that it has left.",
+      "If too few brokers remain for all replicas, the command says what that costs and asks. Without a terminal, it then needs --yes.",
       "You cannot undo this. A node that has left can only join again as a new node, with an empty data directory.",
     ],
     examples: ["tidings leave broker-4 --url http://broker-1:8080"])
@@ -54,7 +58,15 @@ enum NodeCommand {
   static func runLeave(_ arguments: Arguments) throws -> Int32 {
     let name = arguments.operands[0]
     let admin = NodeAdminClient(client: try NodeConnection.client(arguments))
-    let identity = try admin.request(.leave, for: name)
+    let identity: String
+    do throws(ClientError) {
+      guard let accepted = try requestLeave(of: name, admin, isConfirmed: arguments.has("yes")) else { return ExitCode.failed }
+      identity = accepted
+    } catch {
+      guard case .rejected(let problem) = error, problem.status == 503 else { throw error }
+      Console.show(problem: "\(error)".printable(), hint: SurvivingDirectories.hint)
+      return ExitCode.failed
+    }
     guard !arguments.has("no-wait") else { return report(nil, identity, arguments) }
     // The status may not list a node yet that has just joined, so one status without it is not enough.
     var looksLeft = 0
@@ -66,6 +78,21 @@ enum NodeCommand {
       "waiting for '\(name)': it stores \(ValueText.counted($0.storedShards, "shard")) and has \(ValueText.counted($0.connections, "client"))"
     }
     return report("'\(name)' has left", identity, arguments)
+  }
+
+  /// Returns the identity of the node, or nil if the operator does not accept the cost.
+  private static func requestLeave(of name: String, _ admin: NodeAdminClient, isConfirmed: Bool) throws(ClientError) -> String? {
+    do throws(ClientError) {
+      return try admin.request(.leave, for: name)
+    } catch {
+      guard case .rejected(let problem) = error, problem.status == 412 else { throw error }
+      Console.printNotice(problem.detail.printable())
+    }
+    guard isConfirmed || (Console.isInteractive && Console.confirm("Remove '\(name)'? You cannot undo this.")) else {
+      Console.show(problem: "nothing was changed", hint: "add or start a broker first, or accept this with --yes")
+      return nil
+    }
+    return try admin.request(.leave, for: name, isConfirmed: true)
   }
 
   /// `result` is nil if the command has not waited for it.

@@ -25,13 +25,12 @@ public struct AdminPlugin: Plugin {
     }
     http.add([.get, .head], "/v1/cluster", forPeople, for: .status, status.show)
     http.add([.get, .head], "/v1/cluster/events", [.isLongLived, .needsNoCluster], for: .status, status.subscribe)
-    for command in AdminCommand.allCases {
-      http.add([.post], "/v1/cluster/nodes/*/\(command.rawValue)", .needsNoCluster, for: .admin) { request throws(Problem) in
-        let node = try request.nameAsText()
-        request.client.recordCommand("\(command.rawValue) \(node)")
-        request.edge.node.run(command, on: node, then: request.onSuccess { request.respond(.accepted, $0) })
+    for command in [AdminCommand.drain, .resume] {
+      http.add([.post], "/v1/cluster/nodes/*/\(command.name)", .needsNoCluster, for: .admin) { request throws(Problem) in
+        try Self.run(command, request)
       }
     }
+    http.add([.post], "/v1/cluster/nodes/*/leave", .needsNoCluster, for: .admin, Self.leave)
     http.add([.get, .head], "/v1/access", .needsNoCluster, AccessExplanation.respond)
     http.add([.get, .head], "/v1/revocations", for: .admin, RevocationRoutes.list)
     http.add([.post], "/v1/revocations", for: .admin, RevocationRoutes.add)
@@ -54,6 +53,23 @@ public struct AdminPlugin: Plugin {
     TraceRoutes.install(in: registry, http)
     // The files contain no data. The dashboard asks for credentials itself, and sends them with its requests.
     for path in WebPage.paths { http.add([.get, .head], path, [.isPublic, .isPipelined, .needsNoCluster], WebPage(path).respond) }
+  }
+
+  private static func run(_ command: AdminCommand, _ request: Request) throws(Problem) {
+    let node = try request.nameAsText()
+    request.client.recordCommand("\(command.name) \(node)")
+    request.edge.node.run(command, on: node, then: request.onSuccess { request.respond(.accepted, $0) })
+  }
+
+  private static func leave(_ request: Request) throws(Problem) {
+    var isConfirmed = false
+    try request.parameters { name, value in
+      guard name == "confirm" else { return Problem(unknownParameter: name) }
+      guard let truth = Bool(value) else { return Problem(.badRequest, "confirm must be true or false.") }
+      isConfirmed = truth
+      return nil
+    }
+    try run(.leave(isConfirmed: isConfirmed), request)
   }
 
   private static func checkReadiness(_ request: Request) throws(Problem) {

@@ -13,8 +13,10 @@ public struct NodeAdminClient {
   }
 
   /// Sends the request and returns the identifier of the node. `node` is a name or an identifier.
-  public func request(_ action: Action, for node: String) throws(ClientError) -> String {
-    let path = "/v1/cluster/nodes/\(RequestTarget.percentEncoded(node))/\(action.rawValue)"
+  ///
+  /// If shards would lose a replica, `leave` is rejected with 412 unless it `isConfirmed`.
+  public func request(_ action: Action, for node: String, isConfirmed: Bool = false) throws(ClientError) -> String {
+    let path = "/v1/cluster/nodes/\(RequestTarget.percentEncoded(node))/\(action.rawValue)\(isConfirmed ? "?confirm=true" : "")"
     let response = try client.send(.post, path).document()
     guard let identity = response["node"]?.string else { throw .malformedResponse("it does not name the node") }
     return identity

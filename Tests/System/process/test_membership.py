@@ -6,11 +6,12 @@ import unittest
 
 from harness.cluster import Cluster, replica_counts, is_balanced
 from harness.node import BINARY, Node, until
+from harness.terminal import on_terminal
 from harness.workload import Workload
 
 
 def tidings(*arguments):
-    return subprocess.run([str(BINARY), *arguments], capture_output=True, text=True, timeout=90)
+    return subprocess.run([str(BINARY), *arguments], stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=90)
 
 
 class GrowthTests(unittest.TestCase):
@@ -99,6 +100,28 @@ class AdminCommandTests(unittest.TestCase):
             outputs = [subscriber.communicate(timeout=20)[0] for subscriber in subscribers]
             self.assertEqual([b"retry: " in text.rstrip().split(b"\n\n")[-1] for text in outputs], [True] * 4, outputs)
             self.assertEqual(node.process.wait(20), 0)
+
+    def test_leave_asks(self):
+        """If shards would lose a replica, `leave` says so, and changes nothing without a yes"""
+        with Cluster(edges=1, shards=1, options=("--drain-window", "1s")) as cluster:
+            edge = cluster.edges[0]
+            leave = ("leave", "broker-3", "--url", edge.url)
+            cost = "shards will have 2 replicas instead of 3"
+            self.assertEqual(edge.request("POST", "/v1/cluster/nodes/broker-3/leave")[0], 412)
+            refused = tidings(*leave)
+            self.assertEqual(refused.returncode, 1)
+            for text in (cost, "no broker can stop without stopping publishing", "--yes"):
+                self.assertIn(text, refused.stderr)
+            self.assertEqual(on_terminal(*leave, typed="\n")[0], 1)
+            # A broker that is leaving already would not be asked about again.
+            code, shown = on_terminal(*leave, "--no-wait", typed="y\n")
+            self.assertEqual((code, cost in shown), (0, True), shown)
+            self.assertEqual(cluster.brokers[2].process.wait(60), 0)
+
+            done = tidings("leave", "broker-2", "--yes", "--url", edge.url)
+            self.assertEqual(done.returncode, 0, done.stderr)
+            self.assertIn("shards will have 1 replica instead of 3", done.stderr)
+            self.assertEqual(replica_counts(edge), {"broker-1": 1})
 
     def test_impossible_commands(self):
         """Impossible drain and leave commands are refused with a solution"""

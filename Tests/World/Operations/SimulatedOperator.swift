@@ -75,7 +75,9 @@ final class SimulatedOperator {
   private func remove(_ broker: SimulatedMachine, _ cluster: SimulatedCluster) {
     broker.isLeaving = true
     guard !broker.hasLeft else { return stop([broker], cluster) { cluster.replaceDisk(of: broker, atNewAddress: false) } }
-    if let node = cluster.randomEdge, let identity = broker.disk.nodeID { cluster.request("POST", "/v1/cluster/nodes/\(identity)/leave", to: node) }
+    if let node = cluster.randomEdge, let identity = broker.disk.nodeID {
+      cluster.request("POST", "/v1/cluster/nodes/\(identity)/leave?confirm=true", to: node)
+    }
     cluster.after(.seconds(2)) { self.remove(broker, cluster) }
   }
 }

@@ -20,6 +20,7 @@ if [ -z "$status" ]; then
 fi
 
 # Brokers leave by their identity, because the status can also list an earlier broker of the same name.
+# There is no --yes: if a broker that stays is down, and shards would lose a replica, the upgrade must fail.
 printf '%s' "$status" | grep -oE "\"id\":\"[0-9a-f]+\",\"name\":\"$BROKERS-[0-9]+\",\"role\":\"broker\",\"state\":\"[a-z]+\"" |
   while IFS='"' read -r _ _ _ identity _ _ _ name _ _ _ _ _ _ _ state _; do
     [ "${name##*-}" -ge "$COUNT" ] || continue

@@ -44,6 +44,21 @@ import Testing
     #expect(refusal(of: .remove(nodes[1]), by: &state) == nil)
   }
 
+  @Test("Brokers that leave or drain do not count for the replicas that a leave must keep")
+  func costOfLeaving() {
+    func leave(_ number: UInt64, keeping replicas: Int?) -> MembershipCommand {
+      .leave(NodeID(number), successors: (1...5).filter { $0 != number }.map { NodeID($0) }, keepingReplicas: replicas)
+    }
+    var state = MembershipState()
+    #expect(refusal(of: leave(1, keeping: 3), by: &state) == nil)
+    #expect(refusal(of: .drain(NodeID(5)), by: &state) == nil)
+    #expect(refusal(of: leave(2, keeping: 3), by: &state) == .costsReplicas(NodeID(2), brokers: 2, replicas: 3))
+    #expect(state.leaving == [NodeID(1)])
+    #expect(refusal(of: leave(2, keeping: nil), by: &state) == nil)
+    // Repeating the command, to wait for it, costs nothing more.
+    #expect(refusal(of: leave(2, keeping: 3), by: &state) == nil)
+  }
+
   @Test("The numbers of draining, leaving and remembered removed nodes are limited")
   func bounds() {
     var state = MembershipState()

@@ -204,7 +204,9 @@ struct RequestTests {
     }
     #expect(post("/v1/cluster/nodes/broker%201/drain")?.status == 202)
     #expect(post("/v1/cluster/nodes/a/leave")?.status == 202)
-    #expect(harness.pages.adminCommands == ["drain broker 1", "leave a"])
+    #expect(post("/v1/cluster/nodes/a/leave?confirm=true")?.status == 202)
+    #expect(post("/v1/cluster/nodes/a/leave?confirm=yes")?.status == 400)
+    #expect(harness.pages.adminCommands == ["drain broker 1", "leave(isConfirmed: false) a", "leave(isConfirmed: true) a"])
     for (kind, status) in [(Problem.Kind.notFound, 404), (.conflict, 409), (.unavailable, 503)] {
       harness.pages.adminResult = .failure(Problem(kind, "no"))
       #expect(post("/v1/cluster/nodes/a/resume")?.status == status)
