@@ -30,7 +30,10 @@ struct ServiceScenarios {
 
   @Test("Elections end on slow disks, whatever the number of shards", arguments: [(16, 150), (64, 40), (2, 900)])
   func slowElections(shards: Int, syncMilliseconds: Int) {
-    scenario(with: { ($0.shards, $0.sizes.groupLog, $0.sizes.checkpointAfter) = (shards, 1 << 20, .seconds(10)) }) { cluster in
+    scenario(with: {
+      $0.shards = shards
+      $0.sizes.makeRoomForSlowDisks()
+    }) { cluster in
       try cluster.require(200, "GET", "/readyz/cluster")
       for broker in cluster.brokers { broker.syncTime = .milliseconds(syncMilliseconds) }
       cluster.kill(try cluster.requireLeader())

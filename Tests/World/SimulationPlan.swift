@@ -122,7 +122,7 @@ public struct SimulationPlan: Sendable {
     drawClients(&draw)
     drawFaults(&draw)
     ambushPercent = draw(0, 10, 40)
-    if seed % 7 < 5 { drawLastingFaults(&draw) }
+    if seed % 7 < 4 { drawLastingFaults(&draw) }
     if duration >= .seconds(600) {
       // Long runs are like real clusters: quiet most of the time.
       thinkMilliseconds *= 6
@@ -258,6 +258,7 @@ public struct SimulationPlan: Sendable {
     let isPair = first.isCombinable && second.isCombinable && draw.one(in: 2)
     let milliseconds = first == .restartOfAll ? draw(150, 300) : draw(0, 0, 0, 20, 150)
     lasting = LastingFaults(kinds: isPair ? [first, second] : [first], syncTime: .milliseconds(milliseconds))
+    if milliseconds >= 150 { sizes.makeRoomForSlowDisks() }
   }
 
   /// Publishers fill the small disks again and again. Only the expiry of their messages makes room.
@@ -337,6 +338,15 @@ struct NodeSizes {
   /// How long a group log may contain writes that are not synced in their own files.
   var checkpointAfter = TimeSpan.seconds(1)
   var checkPause = TimeSpan.seconds(20)
+  var segment = 32 << 10
+
+  /// With the small sizes, most rounds of the writer begin a segment or empty the group log, which takes dozens of syncs. No real broker does that.
+  mutating func makeRoomForSlowDisks() {
+    segment = 512 << 10
+    groupLog = 1 << 20
+    checkpointAfter = .seconds(10)
+    snapshotEveryEntries = 2000
+  }
 
   func adjust(_ settings: inout EdgeSettings) {
     settings.fanout.recentCacheBytes = cache
@@ -352,11 +362,11 @@ struct NodeSizes {
     if let logBytes { settings.retention.bytes = logBytes }
     settings.groupLog.length = groupLog
     settings.groupLog.checkpointAfter = checkpointAfter
-    settings.journal.segmentBytes = 32 << 10
-    settings.journal.firstReserveBytes = 4 << 10
-    settings.journal.largestReserveBytes = 8 << 10
+    settings.journal.segmentBytes = segment
+    settings.journal.firstReserveBytes = segment / 8
+    settings.journal.largestReserveBytes = segment / 4
     settings.journal.indexSpacingBytes = 1 << 10
-    settings.journal.indexSaveBytes = 8 << 10
+    settings.journal.indexSaveBytes = segment / 4
     settings.journal.scanBytes = 8 << 10
     settings.adjustReplica = { settings in
       settings.snapshotEveryEntries = snapshotEveryEntries

@@ -56,7 +56,10 @@ final class JournalWriter {
     if let start = undeliveredRound.take() { deliverRound(from: start) }
     if let failure = commits.logFailure { onLogFailure.take()?(failure) }
     let now = machine.monotonicTime()
-    if !postponed.isEmpty, retry.isDue(at: now) { repeatPostponed(at: now) }
+    if !postponed.isEmpty, retry.isDue(at: now) {
+      repeatPostponed(at: now)
+      return .atMost(.zero)
+    }
     // A pause for publishers begins only with the first work, because it often ends before any arrives. Its timer would wake this thread for nothing.
     if let (size, end) = expected, now < end, queue.wait(forSize: size, evenIfEmpty: durability == .memory) { return .atMost(end - now) }
     switch queue.dequeueAll(into: &work) {

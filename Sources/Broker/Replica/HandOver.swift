@@ -16,9 +16,9 @@ struct HandOver {
   private var nextAttemptAt = Instant.zero
   private var openingSince: Instant?
 
-  mutating func tick(_ group: inout RaftGroup, excluding space: borrowing ShardSpace, at now: Instant, into output: inout RaftOutput) {
-    let membership = group.membership
-    group.campaignsLast = fitterBrokers.contains { $0.contains(where: membership.isVoter) }
+  /// The members in `unable` would hand the shard back, because their disks are full or their entries damaged.
+  mutating func tick(_ group: inout RaftGroup, excluding unable: @autoclosure () -> [NodeID], at now: Instant, into output: inout RaftOutput) {
+    group.campaignsLast = !fitterBrokers.isEmpty && fitterBrokers.joined().contains(where: group.membership.isVoter)
     guard group.campaignsLast, group.role == .leader else {
       openingSince = nil
       // After a failed transfer, the same replica is elected again, and must not begin with the short delay.
@@ -27,7 +27,7 @@ struct HandOver {
     }
     openingSince = group.isReadyToServe ? nil : openingSince ?? now
     if let openingSince, now - openingSince >= Self.longestOpening { return group.resign(at: now, into: &output) }
-    guard now >= nextAttemptAt, let successor = successor(in: group.status, excluding: space.fullMembers, at: now),
+    guard now >= nextAttemptAt, let successor = successor(in: group.status, excluding: unable(), at: now),
       group.transferLeadership(to: successor, within: patience, at: now, into: &output) == .started
     else { return }
     nextAttemptAt = now + TimeSpan(nanoseconds: Self.attemptSpacing * patience.nanoseconds)
@@ -35,9 +35,9 @@ struct HandOver {
   }
 
   /// Of the fittest voters that answer and have nearly all entries, the one with the longest log.
-  private func successor(in status: RaftStatus, excluding full: [NodeID], at now: Instant) -> NodeID? {
+  private func successor(in status: RaftStatus, excluding unable: [NodeID], at now: Instant) -> NodeID? {
     let able = status.members.filter { member in
-      member.isVoter && !full.contains(member.node) && now - member.heardAt < Self.firstPatience && status.hasCaughtUp(member.match)
+      member.isVoter && !unable.contains(member.node) && now - member.heardAt < Self.firstPatience && status.hasCaughtUp(member.match)
     }
     return fitterBrokers.lazy.compactMap { equals in able.filter { equals.contains($0.node) }.max { $0.match < $1.match } }.first?.node
   }

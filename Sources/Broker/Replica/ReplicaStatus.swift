@@ -45,6 +45,8 @@ public struct ReplicaStatus: Sendable, Equatable {
   public var damagedMembers: [NodeID] = []
   /// When the last check of all files ended. Before the first one, when the replica was opened.
   public var checkedAt = Instant.zero
+  /// Set while reads from the disk keep failing, for any reason. The replica keeps trying, at least every two seconds.
+  public var readsFailingSince: Instant?
 
   public var isDamaged: Bool { if case .damaged = condition { true } else { false } }
   /// Whether the replica votes and stores new messages.

@@ -4,9 +4,6 @@ internal import Raft
 
 /// The results of reads from the disk, the check of the files, and what follows from damage that either finds.
 extension ShardReplica {
-  /// Set while reads from the disk keep failing, for any reason. The replica keeps trying, at least every two seconds.
-  public var readsFailingSince: Instant? { check.readsFailingSince }
-
   /// Whether a read for the check of the files is in progress.
   public var isChecking: Bool { check.isReading }
 

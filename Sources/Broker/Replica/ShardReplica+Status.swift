@@ -12,7 +12,8 @@ extension ShardReplica {
       bytes: store.log.retainedBytes,
       pendingBytes: max(store.pendingBytes, store.log.undurableBytes), topics: state.topics.count, retainedValues: state.topics.retainedCount,
       keys: state.keys.count, feeds: feeds.count, waitingReads: reader.waitingCount,
-      counters: counters, damagedMembers: damagedMembers.nodes + (check.segmentDamage == nil ? [] : [settings.node]), checkedAt: check.completedAt)
+      counters: counters, damagedMembers: damagedMembers.nodes + (check.segmentDamage == nil ? [] : [settings.node]), checkedAt: check.completedAt,
+      readsFailingSince: check.readsFailingSince)
   }
 
   /// What the features report.

@@ -143,7 +143,7 @@ public final class ShardReplica {
       group.wallTime = wall
       group.erasedUpTo = state.deletions.erasable?.upperBound ?? .zero
       group.mayLead = (isTimeUsable && !store.log.isBeingFilled) || isOnlyReplica
-      if isParticipating { handOver.tick(&group, excluding: space, at: now, into: &consensus) }
+      if isParticipating { handOver.tick(&group, excluding: space.fullMembers + damagedMembers.nodes, at: now, into: &consensus) }
       if repair.isActive { repair.request(from: group.membership, at: now, into: &output) } else { group.tick(at: now, into: &consensus) }
       if isServing { memberRepairs.promoteLearners(in: &group, except: damagedMembers, at: now, &consensus) }
     }

@@ -25,6 +25,8 @@ final class FitnessService {
   private static let probeLimit = TimeSpan.milliseconds(2500)
   /// The same for a shard's own reads and writes, which can wait for those of all other shards.
   private static let shardLimit = TimeSpan.seconds(10)
+  /// A disk fails if a shard has repeated its reads in vain for this time.
+  private static let failingReadsLimit = TimeSpan.seconds(1)
   private static let syncsPerHang: Int64 = 8
   /// A node is not ready after it has lacked leaders for this time. Elections and hand-overs are over by then.
   private static let readinessDelay = TimeSpan.seconds(3)
@@ -70,6 +72,8 @@ final class FitnessService {
     let limit = hangLimit(atLeast: Self.shardLimit, sharers: shards.count)
     if shards.contains(where: { $0.diskWait > limit }) {
       shardProblem = (.hangs, "hangs: reads or writes of a shard do not end")
+    } else if let failing = shards.first(where: { $0.readsFailingSince.map { peers.now - $0 >= Self.failingReadsLimit } == true }) {
+      shardProblem = (.fails, "cannot be used: the reads of shard \(failing.shard) fail")
     } else {
       shardProblem = nil
     }

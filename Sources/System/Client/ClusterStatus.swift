@@ -51,10 +51,14 @@ public enum ClusterStatus {
 
   /// The time until a disk is full is shown below this number of seconds, as in the dashboard.
   private static let diskWarning = 86_400
+  /// The time of a sync is shown from here on, where the node logs it too.
+  private static let slowSyncMilliseconds = 50
 
   private static func disk(_ disk: JSONValue?) -> String {
     let fullIn = disk?["fullIn"]?.integer ?? .max
+    let sync = disk?["syncMilliseconds"]?.integer ?? 0
     return ValueText.size(disk?["free"]) + (fullIn < diskWarning ? ", full in \(ValueText.duration(fullIn))" : "")
+      + (sync >= slowSyncMilliseconds ? ", slow: \(sync) ms per sync" : "")
   }
 
   private static func shardTable(_ shards: [JSONValue], _ names: [String: String]) -> TextTable {

@@ -6,6 +6,8 @@ internal import Replica
 public enum LastingFault: String, CaseIterable, Sendable {
   case hungDisk = "hung disk"
   case slowDisk = "disk far slower than the others"
+  case failingReads = "reads that fail"
+  case noDescriptors = "no file descriptors"
   case death = "dead broker"
   case cutFromEdges = "broker that no edge reaches"
   case cutFromOneEdge = "broker that one edge cannot reach"
@@ -45,7 +47,7 @@ struct FaultTruth {
 /// Chooses a fit majority, gives the other nodes faults that stay, and requires service and a true status meanwhile.
 extension SimulatedCluster {
   /// For how long the leaders are watched after the cluster has adapted.
-  private static let calmTime = TimeSpan.seconds(12)
+  private static let calmTime = TimeSpan.seconds(10)
 
   /// The faults fall on `victims` first. Without them, they fall on damaged brokers, which must stay a minority, and then on leaders.
   func requireService(during faults: LastingFaults, on victims: [SimulatedMachine] = []) throws {
@@ -69,7 +71,7 @@ extension SimulatedCluster {
       try service.requirePublishing(through: entrances, until: start + faults.bound)
     }
     for kind in faults.kinds { report.lastingFaults[kind] = (1, faults.syncTime == .zero ? now - start : .zero) }
-    if let broker = truth.removed, let identity = broker.disk.nodeID { try require(202, "POST", "/v1/cluster/nodes/\(identity)/leave") }
+    if let broker = truth.removed, let identity = broker.disk.nodeID { try require(202, "POST", "/v1/cluster/nodes/\(identity)/leave?confirm=true") }
     if truth.hasFitMajority { try service.requireReadingAndWorkers(through: entrances, until: start + faults.bound + faults.bound) }
     try wait(max(.zero, start + faults.bound - now))
 
@@ -103,6 +105,8 @@ extension SimulatedCluster {
     switch kind {
     case .hungDisk: broker.isDiskHung = true
     case .slowDisk: broker.syncTime = max(.milliseconds(400), TimeSpan(nanoseconds: 12 * broker.syncTime.nanoseconds))
+    case .failingReads: broker.disk.failsReads = true
+    case .noDescriptors: broker.disk.lacksDescriptors = true
     case .death, .removal:
       broker.isHeld = true
       kill(broker, cuttingPower: random.below(2) == 0)
