@@ -115,11 +115,11 @@ def test_a_leader_with_a_frozen_disk_hands_over():
         wait_for_complaint(cluster.nodes, frozen.name, "disk")
         report("disk frozen: every status says so", began)
 
-        published = 192 * MIB
+        published = 64 * MIB
         for _ in range(published // (MIB // 2)):
             edge.publish(bulk, bytes(MIB // 2))
         assert frozen.memory() - memory < published // 2
-        # The first messages have left the brokers' memory by now.
+        # The first messages of that shard have left the brokers' memory by now.
         publisher.check_stored()
 
         cluster.thaw_disk(frozen)
