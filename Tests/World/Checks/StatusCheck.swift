@@ -32,6 +32,7 @@ struct StatusCheck {
     let nodes = cluster.machines.filter(\.isUp)
     let acknowledged = try service.countAcknowledged(through: nodes)
     let isAnyServed = zip(nodes, acknowledged).contains { servesClients($0) && $1 == service.topics.count }
+    let areEdgesServed = zip(nodes, acknowledged).allSatisfy { $0.isBroker || $1 == service.topics.count }
     for (index, claims) in try collectClaims(of: nodes).enumerated() {
       let node = nodes[index]
       // A node that waits for its disk on an event loop says nothing, which is no lie.
@@ -40,7 +41,9 @@ struct StatusCheck {
         continue
       }
       let problem =
-        checkService(claims, isServed: acknowledged[index] == service.topics.count, isReplaceable: isAnyServed && servesClients(node))
+        checkService(
+          claims, isServed: acknowledged[index] == service.topics.count, isReplaceable: isAnyServed && servesClients(node),
+          areEdgesServed: areEdgesServed)
         ?? checkRedundancy(claims, isInformed: truth.isFit(node)) ?? checkMetrics(claims)
       if let problem { return "\(node.name) \(problem) (\(claims.state), publishing \(claims.publishing): \(claims.reasons))" }
     }
@@ -50,12 +53,12 @@ struct StatusCheck {
   private func servesClients(_ node: SimulatedMachine) -> Bool { !node.isBroker || cluster.plan.brokersServeClients }
 
   /// `isReplaceable`: clients of this node would be served by another one.
-  private func checkService(_ claims: Claims, isServed: Bool, isReplaceable: Bool) -> String? {
+  private func checkService(_ claims: Claims, isServed: Bool, isReplaceable: Bool, areEdgesServed: Bool) -> String? {
     if !isServed, claims.publishing == "ok" || claims.state == "healthy" { return "fails publishes, but does not say so" }
     if !isServed, isReplaceable, claims.isReady { return "fails publishes that other nodes serve, but is ready" }
     // The shards of pools were not tried.
     guard isServed, service.topics.count == cluster.plan.shards else { return nil }
-    if claims.publishing != "ok" { return "serves all publishes, but denies it" }
+    if areEdgesServed, claims.publishing != "ok" { return "serves all publishes, but denies it" }
     return claims.isReady ? nil : "serves all publishes, but is not ready"
   }
 
