@@ -103,12 +103,12 @@ struct StorageScenarios {
     }
   }
 
-  @Test("A leader that finds damage while a new broker copies keeps the shard in service, and is repaired afterwards")
-  func damageWhileCopying() {
+  @Test("A leader that finds damage while a new broker copies keeps the shard in service, and is repaired afterwards", arguments: [0, 1])
+  func damageWhileCopying(segment: Int) {
     scenario(with: quietShard) { cluster in
       try cluster.fillSegments()
       let leader = try cluster.requireLeader()
-      let name = try cluster.damageFile(".log", of: leader, byDeleting: false)
+      let name = try cluster.damageFile(".log", of: leader, byDeleting: false, skipping: segment)
       let other = try #require(cluster.brokers.first { $0 !== leader })
       cluster.kill(other)
       cluster.replaceDisk(of: other, atNewAddress: false)

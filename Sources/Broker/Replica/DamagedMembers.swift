@@ -50,7 +50,8 @@ struct DamagedMembers {
     let able = Self.workingVoters(of: group, avoiding: full, at: now)
     let intact = able.filter { !contains($0.node) }
     guard let successor = (intact.isEmpty && isDataNeeded ? able : intact).max(by: { $0.match < $1.match }) else { return }
-    guard case .started = group.transferLeadership(to: successor.node, at: now, into: &consensus) else { return }
+    // A change of members can be waiting for a new voter, which is waiting for the damaged entries.
+    guard case .started = group.transferLeadership(to: successor.node, evenIfJoint: true, at: now, into: &consensus) else { return }
     isDataNeeded = false
     handOver.failed(at: now)
   }

@@ -11,12 +11,14 @@ struct LeadershipTransfer {
 /// Transferring the leadership (§3.10).
 extension RaftGroup {
   /// Transfers the leadership to `target`, or to the voter with the longest log. `RaftFact.transferEnded` reports the end.
+  ///
+  /// A change of members normally ends first. `evenIfJoint` is for a leader that cannot end it.
   public mutating func transferLeadership(
-    to target: NodeID? = nil, at now: Instant, into output: inout RaftOutput
+    to target: NodeID? = nil, evenIfJoint: Bool = false, at now: Instant, into output: inout RaftOutput
   ) -> TransferResult {
     clock = now
     guard role == .leader else { return .notLeader(leader) }
-    guard transfer == nil, !membership.isJoint else { return .busy }
+    guard transfer == nil, evenIfJoint || !membership.isJoint else { return .busy }
     var chosen = followers.mostUpToDateVoter
     if let target { chosen = followers.index(of: target) }
     // A target that does not answer would block all proposals until the transfer is abandoned.
