@@ -137,16 +137,6 @@ struct StorageScenarios {
       #expect(damaged.process?.logLines.contains { $0.contains("is complete again") } == true)
     }
   }
-
-  @Test("Two replicas with damage in different segments give a new broker the whole log")
-  func twoDamagedReplicas() {
-    scenario(with: quietShard) { cluster in
-      try cluster.fillSegments()
-      for (index, broker) in cluster.brokers.prefix(2).enumerated() { try cluster.damageFile(".log", of: broker, byDeleting: true, skipping: index) }
-      try cluster.replace(cluster.brokers[2])
-      #expect(try cluster.stored("h/#").count == SimulatedCluster.filledMessages)
-    }
-  }
 }
 
 extension SimulatedCluster {

@@ -51,6 +51,10 @@ extension ShardReplica {
       return beginRepair(.damaged(damage), isStored: true, into: &output)
     }
     damagedMembers.report(to: group, at: clock, into: &output)
-    if group.role == .leader { damagedMembers.handOverLeadership(of: &group, avoiding: space.fullMembers, at: clock, &consensus) }
+    if group.role == .leader {
+      damagedMembers.handOverLeadership(of: &group, avoiding: space.fullMembers, at: clock, &consensus)
+    } else {
+      damagedMembers.isDataNeeded = false
+    }
   }
 }
