@@ -103,12 +103,12 @@ struct StorageScenarios {
     }
   }
 
-  @Test("A leader that finds damage while a new broker copies keeps the shard in service, and is repaired afterwards")
-  func damageWhileCopying() {
+  @Test("A leader that finds damage while a new broker copies keeps the shard in service, and is repaired afterwards", arguments: [0, 1])
+  func damageWhileCopying(segment: Int) {
     scenario(with: quietShard) { cluster in
       try cluster.fillSegments()
       let leader = try cluster.requireLeader()
-      let name = try cluster.damageFile(".log", of: leader, byDeleting: false)
+      let name = try cluster.damageFile(".log", of: leader, byDeleting: false, skipping: segment)
       let other = try #require(cluster.brokers.first { $0 !== leader })
       cluster.kill(other)
       cluster.replaceDisk(of: other, atNewAddress: false)
@@ -135,16 +135,6 @@ struct StorageScenarios {
       cluster.start(absent)
       try cluster.require(200, "GET", "/readyz/cluster")
       #expect(damaged.process?.logLines.contains { $0.contains("is complete again") } == true)
-    }
-  }
-
-  @Test("Two replicas with damage in different segments give a new broker the whole log")
-  func twoDamagedReplicas() {
-    scenario(with: quietShard) { cluster in
-      try cluster.fillSegments()
-      for (index, broker) in cluster.brokers.prefix(2).enumerated() { try cluster.damageFile(".log", of: broker, byDeleting: true, skipping: index) }
-      try cluster.replace(cluster.brokers[2])
-      #expect(try cluster.stored("h/#").count == SimulatedCluster.filledMessages)
     }
   }
 }

@@ -28,7 +28,7 @@ struct HandOver {
     openingSince = group.isReadyToServe ? nil : openingSince ?? now
     if let openingSince, now - openingSince >= Self.longestOpening { return group.resign(at: now, into: &output) }
     guard now >= nextAttemptAt, let successor = successor(in: group.status, excluding: unable(), at: now),
-      group.transferLeadership(to: successor, within: patience, at: now, into: &output) == .started
+      group.transferLeadership(to: successor, within: patience, evenIfJoint: true, at: now, into: &output) == .started
     else { return }
     nextAttemptAt = now + TimeSpan(nanoseconds: Self.attemptSpacing * patience.nanoseconds)
     patience = min(TimeSpan(nanoseconds: 2 * patience.nanoseconds), Self.longestPatience)

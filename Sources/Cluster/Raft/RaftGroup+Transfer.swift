@@ -12,13 +12,14 @@ struct LeadershipTransfer {
 extension RaftGroup {
   /// Transfers the leadership to `target`, or to the voter with the longest log. `RaftFact.transferEnded` reports the end.
   ///
-  /// The target has `limit` to store the rest of the log, or else the minimum election timeout.
+  /// The target has `limit` to store the rest of the log, or else the minimum election timeout. A change of members normally ends first.
+  /// `evenIfJoint` is for a leader that cannot end it.
   public mutating func transferLeadership(
-    to target: NodeID? = nil, within limit: TimeSpan? = nil, at now: Instant, into output: inout RaftOutput
+    to target: NodeID? = nil, within limit: TimeSpan? = nil, evenIfJoint: Bool = false, at now: Instant, into output: inout RaftOutput
   ) -> TransferResult {
     clock = now
     guard role == .leader else { return .notLeader(leader) }
-    guard transfer == nil, !membership.isJoint else { return .busy }
+    guard transfer == nil, evenIfJoint || !membership.isJoint else { return .busy }
     var chosen = followers.mostUpToDateVoter
     if let target { chosen = followers.index(of: target) }
     // A target that does not answer would block all proposals until the transfer is abandoned.
