@@ -70,7 +70,8 @@ struct ServiceScenarios {
   @Test("A cluster with one replica is never called safe")
   func oneReplica() {
     scenario(with: { $0.replicas = 1 }) { cluster in
-      #expect(try cluster.require(200, "GET", "/readyz/cluster").text.contains("publishing stops while a broker is stopped"))
+      let answer = try cluster.require(200, "GET", "/readyz/cluster")
+      #expect(answer.text.contains("publishing stops while a broker is stopped"))
     }
   }
 }
