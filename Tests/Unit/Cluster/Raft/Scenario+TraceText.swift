@@ -48,6 +48,7 @@ extension RaftFact {
     case .steppedDown(.transferFailed, let term): "steps down in term \(term): the transfer has failed"
     case .steppedDown(.lostQuorum, let term): "steps down in term \(term): no majority"
     case .steppedDown(.removed, let term): "steps down in term \(term): removed"
+    case .steppedDown(.resigned, let term): "resigns, term \(term)"
     case .membershipChanged(let membership, let at): "has members \(membership), since entry \(at)"
     case .membershipCommitted(let membership, _): "has committed members \(membership)"
     case .transferEnded(let node, let isTaken): isTaken ? "has transferred the leadership to \(node.short)" : "gives up the transfer to \(node.short)"
