@@ -14,7 +14,7 @@ from pygments.lexers import TextLexer, find_lexer_class_for_filename
 
 DOCS = pathlib.Path(__file__).resolve().parents[1]
 ROOT = DOCS.parent
-# The site has these files as they are. It shows all others as source code: an example's index.html would replace its README.
+# The site has these files as they are. It shows all others as source code.
 PUBLISHED = (".md", ".png", ".svg", "openapi.yaml")
 
 log = logging.getLogger("mkdocs.hooks")

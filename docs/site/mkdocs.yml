@@ -6,6 +6,8 @@ site_dir: ../../.build/site
 strict: true
 use_directory_urls: false # The site also works from a folder, without a web server.
 hooks: [hooks.py]
+# An example's page would replace its README. hooks.py shows it as source code.
+exclude_docs: examples/*/index.html
 
 theme:
   name: material

@@ -10,12 +10,14 @@ import urllib.parse
 import pytest
 
 from harness.node import ROOT
+from harness.tools import installed
 
 DOCS = ROOT / "docs"
 
 
 def build(docs, folder):
-    command = ["/usr/bin/python3", "-B", "-m", "mkdocs", "build", "--config-file", docs / "site" / "mkdocs.yml", "--site-dir", folder]
+    python = installed("mkdocs", *(DOCS / "site" / "requirements.txt").read_text().split()) / "bin" / "python"
+    command = [python, "-B", "-m", "mkdocs", "build", "--config-file", docs / "site" / "mkdocs.yml", "--site-dir", folder]
     return subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
 
 
