@@ -193,7 +193,11 @@ class DocumentationTests(unittest.TestCase):
 
 def all_documents():
     """Returns all Markdown files of the repository."""
-    return [path for path in sorted(ROOT.rglob("*.md")) if not any(part.startswith(".") for part in path.relative_to(ROOT).parts)]
+    return [path for path in sorted(ROOT.rglob("*.md")) if not any(is_hidden(part) for part in path.relative_to(ROOT).parts)]
+
+
+def is_hidden(name):
+    return name.startswith(".") and name != ".github"
 
 
 def anchors(file):
