@@ -1,5 +1,5 @@
 # The chart creates no Secret. Before it changes anything, it checks that the Secrets which nodes read exist, and that nodes
-# accept them. It does not check image.pullSecrets, restore.secret, ingress.tlsSecret and serviceMonitor.tokenSecret.
+# accept them. It does not check image.pullSecrets, restore.secret, backup.secret, ingress.tlsSecret and serviceMonitor.tokenSecret.
 
 image:
   repository: tidings
@@ -26,6 +26,11 @@ tls:
 
 # Options of 'tidings serve' for all nodes, without their dashes. Example: {origins: "https://app.example.com"}
 options: {}
+
+# More variables, volumes and mounts, as in a pod's specification. Nodes and the chart's Jobs get them.
+extraEnv: []
+extraVolumes: []
+extraVolumeMounts: []
 
 brokers:
   replicas: 3
@@ -69,6 +74,18 @@ restore:
   # A Secret with the variables AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, and others that the store needs.
   secret: ""
 
+# Regular backups, each below 'to' in a folder with its time. Nothing deletes them: give the bucket a lifecycle rule.
+backup:
+  schedule: "" # As for cron, in UTC. Example: "0 3 * * *"
+  to: "" # s3://BUCKET/PATH
+  secret: "" # Like restore.secret.
+
+# Only nodes can reach the cluster port of nodes. This needs a network plug-in that enforces policies.
+networkPolicy:
+  enabled: true
+  # Who can reach the other ports, as in the 'from' of a NetworkPolicy; by default everybody. Include your Ingress controller and Prometheus.
+  from: []
+
 # A node that stops asks its clients to reconnect elsewhere, spread over this time.
 drainSeconds: 30
 
@@ -81,11 +98,21 @@ ingress:
   host: ""
   className: ""
   annotations: {}
+  # A Secret of type kubernetes.io/tls for that name.
   tlsSecret: ""
+  # Set this instead if something else encrypts, such as a load balancer with a certificate of its own.
+  withoutTLS: false
 
 serviceMonitor:
   enabled: false
   # A Secret whose key 'token' may see the status. Required with access control.
   tokenSecret: ""
   interval: 15s
+  labels: {}
+
+# The alert rules, for the Prometheus operator. They need the ServiceMonitor.
+prometheusRule:
+  enabled: false
+  # Alerts to leave out. This one would fire whenever the autoscaler removes an edge.
+  without: [TidingsNodesMissing]
   labels: {}

@@ -281,6 +281,8 @@ def restore(follow_page):
     (FOLDER / "s3.env").write_text(f"AWS_ACCESS_KEY_ID=tidings\nAWS_SECRET_ACCESS_KEY=a-secret-key\nAWS_ENDPOINT_URL={os.environ['STORE']}\n")
     follow_page()
     Service().await_balance(3)
+    # Helm does not know this Job, so its pod would stay.
+    shell("kubectl -n tidings delete job first-backup --ignore-not-found --cascade foreground")
     assert cluster() != before
     assert shell("kubectl -n tidings exec deploy/tidings-edge -- tidings sub news/hello --since earliest -n 1 2>/dev/null") == "It works\n"
 
@@ -288,14 +290,16 @@ def restore(follow_page):
 @step("Prometheus", load=False)
 def prometheus(follow_page):
     """There is no operator here. The step scrapes the addresses that the ServiceMonitor selects, with the token that it names."""
-    definition = {
-        "apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition", "metadata": {"name": "servicemonitors.monitoring.coreos.com"},
-        "spec": {
-            "group": "monitoring.coreos.com", "scope": "Namespaced", "names": {"plural": "servicemonitors", "kind": "ServiceMonitor"},
-            "versions": [{
-                "name": "v1", "served": True, "storage": True,
-                "schema": {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}}}]}}
-    shell(f"kubectl apply -f - <<<'{json.dumps(definition)}'\nkubectl wait crd --all --for condition=Established")
+    for kind in ("ServiceMonitor", "PrometheusRule"):
+        plural = f"{kind.lower()}s"
+        definition = {
+            "apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition", "metadata": {"name": f"{plural}.monitoring.coreos.com"},
+            "spec": {
+                "group": "monitoring.coreos.com", "scope": "Namespaced", "names": {"plural": plural, "kind": kind},
+                "versions": [{
+                    "name": "v1", "served": True, "storage": True,
+                    "schema": {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}}}]}}
+        shell(f"kubectl apply -f - <<<'{json.dumps(definition)}'\nkubectl wait crd --all --for condition=Established")
     follow_page()
     monitor = get("servicemonitor tidings")["spec"]
     endpoint, = monitor["endpoints"]

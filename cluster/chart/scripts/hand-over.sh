@@ -1,12 +1,6 @@
 # Runs before Helm scales the StatefulSet $BROKERS to $COUNT pods. The brokers that it will remove hand over their replicas first.
 set -eu
 
-if [ -n "${TOKEN_SECRET:-}" ]; then
-  TIDINGS_TOKEN=$(tidings token --secret-file "$TOKEN_SECRET" --user helm --admin --expires 6h \
-    ${ISSUER:+--issuer "$ISSUER"} ${AUDIENCE:+--audience "$AUDIENCE"})
-  export TIDINGS_TOKEN
-fi
-
 status=
 for number in $(seq 0 $((COUNT - 1))); do
   export TIDINGS_URL="http://$BROKERS-$number.$BROKERS:8080"

@@ -84,6 +84,8 @@ tls:
 - {name: TIDINGS_DRAIN_WINDOW, value: "{{ $.Values.drainSeconds }}s"}
 {{- if eq $role "broker" }}
 - {name: TIDINGS_DATA, value: /var/lib/tidings}
+{{- /* Kubernetes copies this label from the machine to the pod, since version 1.35. Without it, the variable is empty and has no effect. */}}
+- {name: TIDINGS_RACK, valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}}
 {{- /* Not the number of brokers: scaling would then restart all of them. The others join the cluster that the first ones form. */}}
 - {name: TIDINGS_BOOTSTRAP_EXPECT, value: "{{ include "tidings.replicasPerShard" $ }}"}
 - {name: TIDINGS_MQTT, value: "off"}
@@ -107,6 +109,32 @@ tls:
 - {name: {{ $variable }}, value: /run/secrets/{{ $volume }}/{{ $key }}}
 {{- end }}
 {{- end }}
+{{- include "tidings.items" $.Values.extraEnv }}
+{{- end }}
+
+{{/* The items of a list, to continue another list. */}}
+{{- define "tidings.items" -}}
+{{- range . }}
+- {{ toJson . }}
+{{- end }}
+{{- end }}
+
+{{/* The volumes that the containers of a role mount, except the data directory. */}}
+{{- define "tidings.volumes" -}}
+{{- range $volume, $source := include "tidings.secretsOf" . | fromYaml }}
+- {name: {{ $volume }}, secret: {secretName: {{ quote $source.secret }}, defaultMode: 0440}}
+{{- end }}
+{{- include "tidings.items" (first .).Values.extraVolumes }}
+{{- end }}
+
+{{/* The variables of scripts/sign-in.sh. */}}
+{{- define "tidings.signIn" -}}
+{{- if .Values.access.enabled }}
+{{- $options := include "tidings.options" (list . "broker") | fromYaml }}
+- {name: TOKEN_SECRET, value: /run/secrets/access/token-secret}
+- {name: ISSUER, value: {{ get $options "jwt-issuer" | quote }}}
+- {name: AUDIENCE, value: {{ get $options "jwt-audience" | quote }}}
+{{- end }}
 {{- end }}
 
 {{/* What all containers of a role have in common. */}}
@@ -126,6 +154,7 @@ volumeMounts:
   {{- if eq (last .) "broker" }}
   - {name: data, mountPath: /var/lib/tidings}
   {{- end }}
+  {{- include "tidings.items" $.Values.extraVolumeMounts | trim | nindent 2 }}
 {{- end }}
 
 {{/* What all pods of a role have in common. */}}
@@ -182,9 +211,7 @@ spec:
   topologySpreadConstraints:
     - {maxSkew: 1, topologyKey: topology.kubernetes.io/zone, whenUnsatisfiable: ScheduleAnyway, labelSelector: {matchLabels: {{ $selector }}}}
   volumes:
-    {{- range $volume, $source := include "tidings.secretsOf" . | fromYaml }}
-    - {name: {{ $volume }}, secret: {secretName: {{ quote $source.secret }}, defaultMode: 0440}}
-    {{- end }}
+    {{- include "tidings.volumes" . | trim | nindent 4 }}
   containers:
     - name: tidings
       {{- include "tidings.container" . | nindent 6 }}

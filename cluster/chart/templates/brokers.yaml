@@ -57,6 +57,7 @@ spec:
           env:
             - {name: DATA, value: /var/lib/tidings}
             - {name: POD, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
+            {{- include "tidings.items" .Values.extraEnv | trim | nindent 12 }}
           envFrom:
             - secretRef: {name: {{ quote .Values.restore.secret }}}
           resources: {{ toJson .Values.brokers.resources }}

@@ -1,7 +1,6 @@
 {{- $name := include "tidings.name" . }}
 {{- $hook := list . "hook" }}
 {{- $brokers := list . "broker" }}
-{{- $options := include "tidings.options" $brokers | fromYaml }}
 {{- $resources := "{requests: {cpu: 10m, memory: 32Mi}, limits: {memory: 256Mi}}" -}}
 # Helm changes nothing unless these Jobs succeed.
 apiVersion: batch/v1
@@ -27,6 +26,7 @@ spec:
         {{- range $volume, $source := include "tidings.secrets" . | fromYaml }}
         - {name: {{ $volume }}, secret: {secretName: {{ quote $source.secret }}, defaultMode: 0440, optional: true}}
         {{- end }}
+        {{- include "tidings.items" .Values.extraVolumes | trim | nindent 8 }}
       containers:
         {{- range $role := list "broker" "edge" }}
         {{- $nodes := list $ $role }}
@@ -66,19 +66,14 @@ spec:
       {{- include "tidings.pod" $brokers | nindent 6 }}
       volumes:
         - {name: data, emptyDir: {}}
-        {{- range $volume, $source := include "tidings.secretsOf" $brokers | fromYaml }}
-        - {name: {{ $volume }}, secret: {secretName: {{ quote $source.secret }}, defaultMode: 0440}}
-        {{- end }}
+        {{- include "tidings.volumes" $brokers | trim | nindent 8 }}
       containers:
         - name: hand-over
           {{- include "tidings.container" $brokers | nindent 10 }}
-          command: [sh, -c, {{ .Files.Get "scripts/hand-over.sh" | toJson }}]
+          command: [sh, -c, {{ print (.Files.Get "scripts/sign-in.sh") (.Files.Get "scripts/hand-over.sh") | toJson }}, helm]
           env:
             - {name: BROKERS, value: {{ $name }}-broker}
             - {name: COUNT, value: "{{ .Values.brokers.replicas }}"}
-            {{- if .Values.access.enabled }}
-            - {name: TOKEN_SECRET, value: /run/secrets/access/token-secret}
-            - {name: ISSUER, value: {{ get $options "jwt-issuer" | quote }}}
-            - {name: AUDIENCE, value: {{ get $options "jwt-audience" | quote }}}
-            {{- end }}
+            {{- include "tidings.signIn" . | trim | nindent 12 }}
+            {{- include "tidings.items" .Values.extraEnv | trim | nindent 12 }}
           resources: {{ $resources }}

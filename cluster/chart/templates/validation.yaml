@@ -30,10 +30,25 @@
 {{- if and .Values.serviceMonitor.enabled .Values.access.enabled (not .Values.serviceMonitor.tokenSecret) }}
 {{- fail "With access control, Prometheus needs a token. Set serviceMonitor.tokenSecret." }}
 {{- end }}
+{{- if and .Values.prometheusRule.enabled (not .Values.serviceMonitor.enabled) }}
+{{- fail "The alerts need the metrics. Set serviceMonitor.enabled too." }}
+{{- end }}
+{{- if and .Values.ingress.host (not .Values.ingress.tlsSecret) (not .Values.ingress.withoutTLS) }}
+{{- fail "Without TLS, the Ingress would expose tokens and passwords. Set ingress.tlsSecret, or ingress.withoutTLS if something else encrypts." }}
+{{- end }}
+{{- if not (has (len (compact (values .Values.backup))) (list 0 3)) }}
+{{- fail "Regular backups need backup.schedule, backup.to and backup.secret. Set all three, or none." }}
+{{- end }}
 {{- range $role := list "broker" "edge" }}
-{{- range $option, $_ := include "tidings.options" (list $ $role) | fromYaml }}
+{{- $given := include "tidings.options" (list $ $role) | fromYaml | keys }}
+{{- range $.Values.extraEnv }}
+{{- if hasPrefix "TIDINGS_" .name }}
+{{- $given = append $given (trimPrefix "TIDINGS_" .name | lower | replace "_" "-") }}
+{{- end }}
+{{- end }}
+{{- range $option := $given }}
 {{- if has $option (splitList " " "role node http https mqtt mqtts redis redis-tls cluster advertise join bootstrap-expect data drain-window auth access jwt-secret-file password-file cluster-secret-file certificate key client-ca") }}
-{{- fail (printf "The chart sets the option '%s' itself. Remove it from the options; values.yaml describes the values to use instead." $option) }}
+{{- fail (printf "The chart sets the option '%s' itself. Remove it from the options and extraEnv; values.yaml describes the values to use instead." $option) }}
 {{- end }}
 {{- end }}
 {{- end }}

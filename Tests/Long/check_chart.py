@@ -1,0 +1,116 @@
+#!/usr/bin/python3 -B
+"""Renders the Helm chart, and checks the result without a cluster. It needs helm and promtool, and takes seconds.
+
+usage: Tests/Long/check_chart.py
+"""
+
+import subprocess
+import tempfile
+
+import yaml
+from release_checks import log, run
+
+from harness.node import ROOT
+from harness.tools import installed
+
+CHART = ROOT / "cluster/chart"
+PROXY = {"name": "HTTPS_PROXY", "value": "http://proxy:3128"}
+MOUNT = {"name": "keys", "mountPath": "/etc/keys"}
+APPLICATION = {"namespaceSelector": {"matchLabels": {"team": "shop"}}}
+EVERYTHING = {
+    "tls": {"secret": "tls"}, "ingress": {"host": "events.example.com", "tlsSecret": "public"}, "restore": {"from": "s3://old/monday", "secret": "s3"},
+    "backup": {"schedule": "0 3 * * *", "to": "s3://backups/nightly", "secret": "s3"}, "networkPolicy": {"from": [APPLICATION]},
+    "serviceMonitor": {"enabled": True, "tokenSecret": "token"}, "prometheusRule": {"enabled": True},
+    "extraEnv": [PROXY], "extraVolumes": [{"name": "keys", "configMap": {"name": "keys"}}], "extraVolumeMounts": [MOUNT]}
+MISTAKES = {
+    "ingress.tlsSecret": {"ingress": {"host": "events.example.com"}},
+    "backup.to": {"backup": {"schedule": "@daily"}},
+    "serviceMonitor.enabled": {"prometheusRule": {"enabled": True}},
+    "no alert 'Misspelt'": EVERYTHING | {"prometheusRule": {"enabled": True, "without": ["Misspelt"]}},
+    "sets the option 'auth' itself": {"extraEnv": [{"name": "TIDINGS_AUTH", "value": "none"}]}}
+
+
+def helm(values):
+    return subprocess.run(["helm", "template", "shop", CHART, "--values", "-"], input=yaml.dump(values), capture_output=True, text=True)
+
+
+def render(values):
+    done = helm(values)
+    assert done.returncode == 0, done.stderr
+    return [each for each in yaml.safe_load_all(done.stdout) if each]
+
+
+def only(objects, kind):
+    [found] = [each for each in objects if each["kind"] == kind]
+    return found["spec"]
+
+
+def pods(objects):
+    specifications = [each["spec"].get("jobTemplate", each)["spec"] for each in objects]
+    return [each["template"] for each in specifications if "template" in each]
+
+
+def run_on_file(content, *command):
+    with tempfile.NamedTemporaryFile("w", suffix=".yaml") as file:
+        file.write(content)
+        file.flush()
+        run(*command, file.name)
+
+
+def check_schemas(objects):
+    program = installed("kubernetes-validate", "kubernetes-validate==1.37.0") / "bin/kubernetes-validate"
+    run_on_file(yaml.dump_all(each for each in objects if not each["apiVersion"].startswith("monitoring.")), program, "--strict")
+
+
+def check_mounts(objects):
+    for pod in pods(objects):
+        volumes = {"data", *(volume["name"] for volume in pod["spec"]["volumes"])}
+        for container in pod["spec"]["containers"] + pod["spec"].get("initContainers", []):
+            assert {mount["name"] for mount in container["volumeMounts"]} <= volumes, container["name"]
+
+
+def check_network(objects, peers):
+    """Clients reach every port that the nodes have for them, and only nodes reach the cluster port."""
+    policy = only(objects, "NetworkPolicy")
+    nodes, _, clients = policy["ingress"]
+    declared = {port["containerPort"] for pod in pods(objects) for port in pod["spec"]["containers"][0].get("ports", [])}
+    assert {port["port"] for port in clients["ports"]} == declared - {7400} and clients.get("from") == peers, clients
+    assert nodes["from"] == [{"podSelector": policy["podSelector"]}], nodes
+    assert all(policy["podSelector"]["matchLabels"].items() <= pod["metadata"]["labels"].items() for pod in pods(objects))
+
+
+def check_extras(objects):
+    assert len(pods(objects)) == 5
+    for pod in pods(objects):
+        for container in pod["spec"]["containers"]:
+            assert PROXY in container["env"] and MOUNT in container["volumeMounts"], container["name"]
+
+
+def check_alerts(objects):
+    def names(rules):
+        return {rule["alert"] for group in rules["groups"] for rule in group["rules"]}
+
+    rules = only(objects, "PrometheusRule")
+    assert names(yaml.safe_load((ROOT / "docker/observability/alerts.yaml").read_text())) - names(rules) == {"TidingsNodesMissing"}
+    expressions = " ".join(rule["expr"] for group in rules["groups"] for rule in group["rules"])
+    assert 'job="shop"' in expressions and '"tidings"' not in expressions
+    run_on_file(yaml.dump(rules), "promtool", "check", "rules")
+
+
+def main():
+    run("helm", "lint", "--strict", CHART)
+    for values, peers in (({}, None), (EVERYTHING | {"access": {"enabled": False}}, [APPLICATION]), (EVERYTHING, [APPLICATION])):
+        objects = render(values)
+        check_schemas(objects)
+        check_mounts(objects)
+        check_network(objects, peers)
+    check_extras(objects)
+    check_alerts(objects)
+    for advice, values in MISTAKES.items():
+        done = helm(values)
+        assert done.returncode != 0 and advice in done.stderr, f"{values}: {done.stderr}"
+    log(f"the chart renders valid objects, and refuses {len(MISTAKES)} mistakes")
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,1 @@
+../../docker/observability/alerts.yaml

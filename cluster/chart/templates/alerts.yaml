@@ -1,0 +1,25 @@
+{{- if .Values.prometheusRule.enabled }}
+{{- /* The file is that of the Compose cluster. Here, the job has the name of the release. */}}
+{{- $groups := (.Files.Get "alerts.yaml" | replace `job="tidings"` (printf "job=%q" .Release.Name) | fromYaml).groups }}
+{{- $unknown := .Values.prometheusRule.without -}}
+apiVersion: monitoring.coreos.com/v1
+kind: PrometheusRule
+metadata:
+  name: {{ include "tidings.name" . }}
+  labels: {{ merge (include "tidings.labels" (list . "metrics") | fromYaml) .Values.prometheusRule.labels | toJson }}
+spec:
+  groups:
+    {{- range required "The chart has no alerts.yaml. In the repository it is a link: copy the chart with 'cp -rL'." $groups }}
+    - name: {{ .name }}
+      rules:
+        {{- range .rules }}
+        {{- $unknown = without $unknown .alert }}
+        {{- if not (has .alert $.Values.prometheusRule.without) }}
+        - {{ toJson . }}
+        {{- end }}
+        {{- end }}
+    {{- end }}
+{{- with $unknown }}
+{{- fail (printf "There is no alert '%s'. Remove it from prometheusRule.without." (first .)) }}
+{{- end }}
+{{- end }}

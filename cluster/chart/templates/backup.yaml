@@ -1,0 +1,41 @@
+{{- if .Values.backup.schedule }}
+{{- $name := include "tidings.name" . }}
+{{- $backup := list . "backup" }}
+{{- $brokers := list . "broker" -}}
+apiVersion: batch/v1
+kind: CronJob
+metadata:
+  name: {{ $name }}-backup
+  labels: {{- include "tidings.labels" $backup | nindent 4 }}
+spec:
+  schedule: {{ quote .Values.backup.schedule }}
+  timeZone: Etc/UTC
+  concurrencyPolicy: Forbid
+  jobTemplate:
+    spec:
+      backoffLimit: 2
+      # A backup that hangs would prevent all later ones. After this time, its token has expired too.
+      activeDeadlineSeconds: 21600
+      template:
+        metadata:
+          labels: {{- include "tidings.selector" $backup | nindent 12 }}
+        spec:
+          restartPolicy: Never
+          {{- include "tidings.pod" $brokers | nindent 10 }}
+          volumes:
+            - {name: data, emptyDir: {}}
+            {{- include "tidings.volumes" $brokers | trim | nindent 12 }}
+          containers:
+            - name: backup
+              {{- include "tidings.container" $brokers | nindent 14 }}
+              command: [sh, -c, {{ print (.Files.Get "scripts/sign-in.sh") (.Files.Get "scripts/backup.sh") | toJson }}, backup]
+              env:
+                - {name: TO, value: {{ quote .Values.backup.to }}}
+                # Not the Service for clients, which can require TLS.
+                - {name: URLS, value: "{{ range until (int .Values.brokers.replicas) }}http://{{ $name }}-broker-{{ . }}.{{ $name }}-broker:8080 {{ end }}"}
+                {{- include "tidings.signIn" . | trim | nindent 16 }}
+                {{- include "tidings.items" .Values.extraEnv | trim | nindent 16 }}
+              envFrom:
+                - secretRef: {name: {{ quote .Values.backup.secret }}}
+              resources: {requests: {cpu: 100m, memory: 64Mi}, limits: {memory: 1Gi}}
+{{- end }}
