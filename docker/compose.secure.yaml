@@ -10,8 +10,6 @@ x-node: &node
     TIDINGS_ACCESS: /etc/tidings/rules
     TIDINGS_PASSWORD_FILE: /secrets/passwords
     TIDINGS_JWT_SECRET_FILE: /secrets/token-secret
-    # Docker chooses the load balancer's address from these networks.
-    TIDINGS_TRUSTED_PROXIES: 10.0.0.0/8,172.16.0.0/12,192.168.0.0/16
   volumes: ["./secure:/etc/tidings:ro"]
 
 services:

@@ -69,6 +69,9 @@ services:
     environment:
       <<: *environment
       TIDINGS_ROLE: edge
+      # Only the load balancer may say where a client is.
+      TIDINGS_TRUSTED_PROXIES: &balancer ${CLUSTER_NETWORK:-10.74.0}.2
+      TIDINGS_PROXY_PROTOCOL: mqtt,redis
     volumes: ["secrets:/secrets:ro"]
     deploy:
       replicas: 2
@@ -82,6 +85,8 @@ services:
       - "${TIDINGS_PUBLISH:-127.0.0.1:8080}:8080"
       - "${TIDINGS_PUBLISH_MQTT:-127.0.0.1:1883}:1883"
       - "${TIDINGS_PUBLISH_REDIS:-127.0.0.1:7379}:6379" # On many hosts, a Redis has port 6379.
+    networks:
+      default: { ipv4_address: *balancer }
     depends_on:
       edge: { condition: service_healthy }
     restart: unless-stopped
@@ -99,6 +104,15 @@ services:
     working_dir: /secrets
     healthcheck: { disable: true }
     volumes: ["secrets:/secrets"]
+
+networks:
+  default:
+    ipam:
+      config:
+        # Docker assigns addresses from the upper half. The lower half is for proxies, which need fixed ones.
+        - subnet: ${CLUSTER_NETWORK:-10.74.0}.0/24
+          ip_range: ${CLUSTER_NETWORK:-10.74.0}.128/25
+          gateway: ${CLUSTER_NETWORK:-10.74.0}.1
 
 volumes:
   broker-1:

@@ -1,14 +1,15 @@
 #!/usr/bin/python3 -B
-"""Runs the commands of docs/install/docker.md. Then scales, upgrades and breaks a Compose cluster under load.
+"""Runs the Compose commands of README.md and docs/install/docker.md. Then scales, upgrades and breaks a Compose cluster under load.
 
-usage: Tests/Long/check_compose.py RELEASE IMAGE [page | load]…
+usage: Tests/Long/check_compose.py RELEASE IMAGE [readme | page | scale | upgrade]…
 
 RELEASE is a folder that cluster/release has written. IMAGE is the image of another build, with another version. The check needs Docker,
-Compose, curl, mosquitto-clients and python3-websockets. It uses its own project name and free ports, and leaves only images behind.
+Compose, Caddy 2.11, curl, mosquitto-clients and python3-websockets. It uses its own project name and free ports, and leaves only images behind.
 """
 
 import collections
 import contextlib
+import http.client
 import json
 import os
 import pathlib
@@ -22,9 +23,11 @@ from release_checks import Page, log, run, succeeds
 
 from harness.mqtt_publisher import MQTTPublisher
 from harness.node import ROOT, Node, free_port, until
+from harness.tools import installed
 from harness.workload import Workload
 
 PROJECT = f"tidings-check-{os.getpid()}"
+PROJECT_VARIABLES = {"COMPOSE_PROJECT_NAME": PROJECT, "CLUSTER_NETWORK": f"10.75.{os.getpid() % 256}"}
 COMPOSE = "docker compose" if succeeds("docker", "compose", "version") else "docker-compose"
 # Debian's Prometheus has the same options and user as the official image. Debian has no Grafana, so its container only waits.
 STAND_INS = {
@@ -35,11 +38,27 @@ ENTRYPOINT ["prometheus"]
 """,
     "GRAFANA_IMAGE": 'FROM debian:bookworm-slim\nSTOPSIGNAL SIGKILL\nCMD ["sleep", "infinity"]\n',
 }
+# The paths and the command of the official image, around the program on the PATH.
+CADDY = """FROM debian:bookworm-slim
+COPY caddy /usr/bin/
+ENV XDG_CONFIG_HOME=/config XDG_DATA_HOME=/data
+CMD ["caddy", "run", "--config", "/etc/caddy/Caddyfile", "--adapter", "caddyfile"]
+"""
 
 
-def build(name, dockerfile):
-    run("docker", "build", "--tag", name, "-", input=dockerfile)
+def build(name, dockerfile, *files):
+    with tempfile.TemporaryDirectory() as context:
+        pathlib.Path(context, "Dockerfile").write_text(dockerfile)
+        for file in files:
+            shutil.copy(file, context)
+        run("docker", "build", "--tag", name, context)
     return name
+
+
+def build_caddy():
+    program = shutil.which("caddy")
+    assert program and run(program, "version").startswith("v2.11."), "put Caddy 2.11 first on the PATH: micromamba create -p DIR -c conda-forge caddy=2.11"
+    return build("tidings-check-caddy", CADDY, program)
 
 
 class Port:
@@ -71,48 +90,121 @@ def release_copy(release):
                     run("docker", kind, "rm", *removal, *found)
 
 
-# -- The page
+def unpack(folder):
+    """Loads the image, and unpacks the Compose files into tidings-compose. Returns the name of the image."""
+    run("tar", "-xzf", next(folder.glob("tidings-*-compose.tar.gz")), "-C", folder)
+    image = run("docker", "load", "--input", next(folder.glob("tidings-*-image-*.tar.gz"))).split()[-1]
+    # Compose would use the load balancer of an earlier run.
+    run("docker", "build", "--tag", "tidings-balancer", folder / "tidings-compose/balancer")
+    return image
 
 
-def wait_scraped(prometheus, nodes):
+def published(balancer, mqtt):
+    return {"TIDINGS_PUBLISH": balancer.address, "TIDINGS_PUBLISH_MQTT": mqtt.address, "TIDINGS_PUBLISH_REDIS": Port().address}
+
+
+# -- The pages
+
+
+def check_readme(release, _):
+    balancer = Port()
+    with release_copy(release) as folder:
+        unpack(folder)
+        replacements = {"cd docker": "cd tidings-compose", "docker compose": COMPOSE, "127.0.0.1:8080": balancer.address}
+        page = Page(ROOT / "README.md", folder, replacements, PROJECT_VARIABLES | published(balancer, Port()))
+        for block in page.blocks:
+            page.run_console(block)
+        assert page.groups, "the README has no commands for Compose"
+        log(f"the {len(page.groups)} commands of the README work")
+
+
+def check_monitoring(page, prometheus):
     def is_scraped():
         with contextlib.suppress(OSError, AssertionError):
-            return [target["health"] for target in prometheus.json("/api/v1/targets")["data"]["activeTargets"]] == ["up"] * nodes
-    until(is_scraped, 120, "Prometheus to scrape all nodes")
-    assert prometheus.json("/api/v1/rules")["data"]["groups"], "Prometheus has no alert rules"
+            return [target["health"] for target in prometheus.json("/api/v1/targets")["data"]["activeTargets"]] == ["up"] * 6
+
+    def alerts():
+        return [alert["labels"] for alert in prometheus.json("/api/v1/alerts")["data"]["alerts"] if alert["labels"]["alertname"] == "TidingsCertificateExpires"]
+
+    until(is_scraped, 120, "Prometheus to scrape five nodes and the load balancer")
+    assert not alerts()
+    page.output_of(
+        "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 5 -subj /CN=a -addext subjectAltName=DNS:a.example -keyout - 2>/dev/null"
+        " | docker compose run --rm -T setup sh -c 'cat >balancer.pem' && docker compose restart balancer")
+    until(alerts, 120, "the alert for the certificate")
+    assert [labels["names"] for labels in alerts()] == ["a.example"]
+    log("Prometheus scrapes all nodes, and alerts when the load balancer's certificate expires soon")
+
+
+def refused_addresses(page, ports, search):
+    """Returns the transport and the address, as the nodes see it, of each refusal."""
+    found = page.output_of(f"curl -sf --insecure -u \"admin:$password\" 'https://localhost:{ports['8443']}/v1/refusals?search={search}'")
+    return {(item["transport"], item["address"].partition(":")[0]) for item in json.loads(found)["items"]}
+
+
+def check_addresses(page, ports):
+    """A container with a known address publishes without credentials, and claims to be somewhere else."""
+    address = PROJECT_VARIABLES["CLUSTER_NETWORK"] + ".99"
+    request = r"POST /v1/topics/%s HTTP/1.1\r\nHost: localhost\r\nX-Forwarded-For: 192.0.2.1\r\nContent-Length: 0\r\nConnection: close\r\n\r\n"
+    script = rf"""
+        send() {{ timeout 5 openssl s_client -quiet -connect "balancer:$1"; }}
+        printf '{request}' through-balancer | send 8080
+        printf '\x10\x12\x00\x04MQTT\x04\x82\x00\x3c\x00\x01a\x00\x03ann' | send 1883
+        printf 'AUTH ann wrong\r\nQUIT\r\n' | send 6379
+        exec 3<>/dev/tcp/edge/8080 && printf '{request}' past-balancer >&3 && cat <&3"""
+    run("docker", "run", "--rm", "--network", f"{PROJECT}_default", "--ip", address, "--entrypoint", "bash", "tidings-balancer", "-c", f"({script}) >/dev/null")
+    assert (found := refused_addresses(page, ports, address)) == {(transport, address) for transport in ("http", "mqtt", "redis")}, found
+    assert (found := refused_addresses(page, ports, "past-balancer")) == {("http", address)}, found
+    log("the edges see the addresses of HTTP, MQTT and Redis clients, and believe no other container")
+
+
+def check_http3(page, ports):
+    python = installed("aioquic", "aioquic==1.10.0") / "bin/python"
+    page.output_of(f'{python} -B {ROOT}/Tests/Long/http3_client.py {ports["443"]} caddy-ca.pem "$token"')
+    gateway = PROJECT_VARIABLES["CLUSTER_NETWORK"] + ".1"
+    assert (found := refused_addresses(page, ports, "through-caddy")) == {("http", gateway)}, found
+    log("a client publishes, subscribes and resumes over HTTP/3, and the edges see its address")
 
 
 def check_page(release, other):
-    ports = {written: str(free_port()) for written in ("8080", "1883", "7379", "8443", "8883", "7380")}
+    ports = {written: str(free_port()) for written in ("8080", "1883", "7379", "8443", "8883", "7380", "443")}
     prometheus = Port()
     with release_copy(release) as folder:
+        unpack(folder)
         run("tar", "-xzf", next(folder.glob("tidings-*-linux-*.tar.gz")), "-C", folder, "--strip-components=1")
-        variables = {
-            "COMPOSE_PROJECT_NAME": PROJECT, "PATH": f"{folder}/bin:{os.environ['PATH']}", "PROMETHEUS_PUBLISH": prometheus.address, "GRAFANA_PUBLISH": Port().address,
+        variables = PROJECT_VARIABLES | {
+            "PATH": f"{folder}/bin:{os.environ['PATH']}", "PROMETHEUS_PUBLISH": prometheus.address, "GRAFANA_PUBLISH": Port().address,
+            "CADDY_IMAGE": build_caddy(), "CADDY_PUBLISH_HTTP": Port().address,
             **{name: build(f"tidings-check-{name.split('_')[0].lower()}", dockerfile) for name, dockerfile in STAND_INS.items()}}
         replacements = {
             "docker compose": COMPOSE, "tidings:NEW": other, "127.0.0.1:8080": f"127.0.0.1:{ports['8080']}", "-p 1883": f"-p {ports['1883']}",
-            "localhost:8443": f"localhost:{ports['8443']}", "-p 8883": f"-p {ports['8883']}",
+            "localhost:8443": f"localhost:{ports['8443']}", "localhost:443": f"localhost:{ports['443']}", "-p 8883": f"-p {ports['8883']}",
             # The files get the free ports too.
             "cd tidings-compose": "cd tidings-compose && sed -i " + " ".join(
-                f"-e 's/127.0.0.1:{written}/127.0.0.1:{port}/'" for written, port in ports.items()) + " compose*.yaml secure/env"}
+                f"-e 's/127.0.0.1:{written}/127.0.0.1:{port}/'" for written, port in ports.items()) + " compose*.yaml */env"}
         page = Page(ROOT / "docs/install/docker.md", folder, replacements, variables)
+        # Each check follows the block that contains its text.
+        checks = {
+            "cli passwd": lambda: check_addresses(page, ports),
+            "caddy/env": lambda: check_http3(page, ports),
+            "observability": lambda: check_monitoring(page, prometheus)}
         for block in page.blocks:
             page.run_console(block)
-            if any("observability" in line for line in block.lines):
-                wait_scraped(prometheus, 5)
-        log(f"the {len(page.groups)} commands of the page work with '{COMPOSE}', and Prometheus scrapes all nodes of the secured cluster")
+            for text in [text for text in checks if text in "\n".join(block.lines)]:
+                checks.pop(text)()
+        assert not checks, f"no block contains {list(checks)}"
+        log(f"the commands of the page work with '{COMPOSE}'")
 
 
 # -- Under load
 
 
 class Containers:
-    def __init__(self, folder):
+    def __init__(self, folder, image):
         self.folder = folder
+        self.image = image
         self.balancer, self.mqtt = Port(), Port()
-        self.variables = os.environ | {
-            "COMPOSE_PROJECT_NAME": PROJECT, "TIDINGS_PUBLISH": self.balancer.address, "TIDINGS_PUBLISH_MQTT": self.mqtt.address, "TIDINGS_PUBLISH_REDIS": Port().address}
+        self.variables = os.environ | PROJECT_VARIABLES | published(self.balancer, self.mqtt)
 
     def compose(self, *words):
         return run(*COMPOSE.split(), *words, cwd=self.folder, env=self.variables)
@@ -135,41 +227,49 @@ class Containers:
 
 
 @contextlib.contextmanager
-def plain_requests(balancer):
-    """Publishes and reads on new connections, without retries. Yields the number of responses by status or error."""
+def no_request_fails(balancer, workload, what):
+    """Publishes and reads without retries, on new connections and on one that stays open. The workload's publishers must not fail either."""
     results, stopped = collections.Counter(), threading.Event()
 
-    def send():
-        while not stopped.wait(0.03):
-            for method, body in (("PUT", b"on"), ("GET", None)):
-                try:
-                    status, _, response = balancer.request(method, "/v1/topics/plain", body, timeout=30)
-                    results[status if status == 200 else response] += 1
-                except OSError as error:
-                    results[repr(error)] += 1
-    thread = threading.Thread(target=send)
-    thread.start()
-    try:
-        yield results
-    finally:
-        stopped.set()
-        thread.join()
-
-
-def check_upgrade(containers, workload, image, edges):
     def http_errors():
         return sum((publisher.errors for publisher in workload.publisher_pool.publishers), collections.Counter())
 
-    version, errors = run("docker", "run", "--rm", image, "--version").split()[1], http_errors()
-    with plain_requests(containers.balancer) as results:
+    def send(headers):
+        with contextlib.closing(http.client.HTTPConnection(balancer.host, balancer.port, timeout=30)) as connection:
+            while not stopped.wait(0.03):
+                for method, body in (("PUT", b"on"), ("GET", None)):
+                    try:
+                        connection.request(method, "/v1/topics/plain", body, headers)
+                        response = connection.getresponse()
+                        content = response.read()
+                        results[200 if response.status == 200 else content] += 1
+                    except (OSError, http.client.HTTPException) as error:
+                        results[repr(error)] += 1
+                        connection.close()
+
+    errors = http_errors()
+    threads = [threading.Thread(target=send, args=[{"Connection": value}]) for value in ("close", "keep-alive")]
+    for thread in threads:
+        thread.start()
+    try:
+        yield
+    finally:
+        stopped.set()
+        for thread in threads:
+            thread.join()
+    assert set(results) == {200} and http_errors() == errors, f"{what}: requests failed: {results}, {http_errors() - errors}"
+    log(f"{what}: none of {results[200]} requests without retries failed")
+
+
+def upgrade(containers, workload, image, edges):
+    version = run("docker", "run", "--rm", image, "--version").split()[1]
+    with no_request_fails(containers.balancer, workload, f"upgrade to {version}"):
         done = containers.upgrade(image)
-    assert done.returncode == 0, done.stdout
-    assert set(results) == {200} and http_errors() == errors, f"requests failed: {results}, {http_errors() - errors}"
+        assert done.returncode == 0, done.stdout
     until(lambda: [node["version"] for node in containers.nodes()] == [version] * (3 + edges), 30, f"{3 + edges} nodes of version {version}")
     nodes = containers.of("broker-1", "broker-2", "broker-3", "edge", "balancer")
     containers.up(edges)
     assert nodes == containers.of("broker-1", "broker-2", "broker-3", "edge", "balancer"), "the next 'up' has replaced containers"
-    log(f"all nodes run {version}, there are {edges} edges, and none of {results[200]} requests without retries failed")
 
 
 def check_bad_images(containers, own):
@@ -182,35 +282,21 @@ def check_bad_images(containers, own):
     log("an image that refuses the configuration changes nothing; one that does not start stops the upgrade at the first broker")
 
 
-def check_load(release, other):
+@contextlib.contextmanager
+def under_load(release, edges):
+    """Yields a cluster and its workload. At the end, every subscriber must have every message once."""
     with release_copy(release) as folder:
-        own = run("docker", "load", "--input", next(folder.glob("tidings-*-image-*.tar.gz"))).split()[-1]
-        assert run("docker", "run", "--rm", own, "--version") != run("docker", "run", "--rm", other, "--version"), "the images have the same version"
-        run("tar", "-xzf", next(folder.glob("tidings-*-compose.tar.gz")), "-C", folder)
-        containers = Containers(folder / "tidings-compose")
+        containers = Containers(folder / "tidings-compose", unpack(folder))
         balancer = containers.balancer
-        containers.up(2)
+        containers.up(edges)
         addresses = {node["http"] for node in containers.nodes()}
-        assert len(addresses) == 5, f"the nodes do not show their own addresses: {addresses}"
+        assert len(addresses) == 3 + edges, f"the nodes do not show their own addresses: {addresses}"
         devices = [MQTTPublisher([containers.mqtt], f"load/device-{number}", 2, number) for number in range(6)]
         devices += [MQTTPublisher([balancer], f"load/page-{number}", 2, number, over_websocket=True) for number in range(2)]
         topics = [f"load/{number}" for number in range(12)]
         with Workload(None, topics, rate=3, subscribers=6, separate_process=True, edges=[balancer], more_publishers=devices) as workload:
             workload.wait_for_publishes()
-            containers.up(3)
-            until(lambda: sum(node["connections"]["sse"] + node["connections"]["websocket"] > 0 for node in containers.nodes()) == 3, 120, "subscribers on all edges")
-            log("scaled from 2 to 3 edges, and all have subscribers")
-            check_upgrade(containers, workload, other, 3)
-            check_bad_images(containers, own)
-            check_upgrade(containers, workload, own, 3)
-
-            # The name of an edge is the identifier of its container.
-            edge = max(containers.nodes(), key=lambda node: node["connections"]["mqtt"])["name"]
-            for container in (*containers.of("broker-2"), edge):
-                run("docker", "kill", container)
-                workload.wait_for_publishes(60)
-            containers.up(3)
-            log("a broker and the edge with the most MQTT clients were killed and restarted")
+            yield containers, workload
             workload.wait_for_publishes()
             report = workload.finish()
         print(report, flush=True)
@@ -218,8 +304,53 @@ def check_load(release, other):
         log("no message was lost or duplicated")
 
 
+def add_unready_edge(containers):
+    """An edge that cannot join is like a new edge in its first moment. This one stays until the load balancer has checked it."""
+    def is_down():
+        stats = run("docker", "exec", *containers.of("balancer"), "bash", "-c", "exec 3<>/dev/tcp/127.0.0.1/9999 && echo 'show stat' >&3 && cat <&3")
+        return any(line.startswith("edges,") and ",DOWN," in line for line in stats.splitlines())
+
+    # It listens before it gets the name of the edges, so it answers 503 instead of refusing connections.
+    edge = run(
+        "docker", "run", "--detach", "--label", f"com.docker.compose.project={PROJECT}", containers.image,
+        "serve", "--auth", "none", "--role", "edge", "--join", "127.0.0.1:1")
+    until(lambda: "not in a cluster yet" in subprocess.getoutput(f"docker logs {edge}"), 60, "the edge to listen")
+    run("docker", "network", "connect", "--alias", "edge", f"{PROJECT}_default", edge)
+    until(is_down, 60, "the load balancer to check the edge")
+    run("docker", "rm", "--force", edge)
+
+
+def check_scaling(release, _):
+    with under_load(release, 2) as (containers, workload):
+        balancer = containers.balancer
+        with no_request_fails(balancer, workload, "an edge that is not ready"):
+            add_unready_edge(containers)
+        for edges in (6, 2, 3):
+            with no_request_fails(balancer, workload, f"scaling to {edges} edges"):
+                containers.up(edges)
+        until(lambda: sum(node["connections"]["sse"] + node["connections"]["websocket"] > 0 for node in containers.nodes()) == 3, 120, "subscribers on all edges")
+        edge = max(containers.nodes(), key=lambda node: node["connections"]["mqtt"])
+        with no_request_fails(balancer, workload, "killing a broker"):
+            run("docker", "kill", *containers.of("broker-2"))
+            workload.wait_for_publishes(60)
+        # The name of an edge is the identifier of its container.
+        run("docker", "kill", edge["name"])
+        workload.wait_for_publishes(60)
+        containers.up(3)
+        log("a broker and the edge with the most MQTT clients were killed and restarted")
+
+
+def check_upgrades(release, other):
+    with under_load(release, 3) as (containers, workload):
+        own = containers.image
+        assert run("docker", "run", "--rm", own, "--version") != run("docker", "run", "--rm", other, "--version"), "the images have the same version"
+        upgrade(containers, workload, other, 3)
+        check_bad_images(containers, own)
+        upgrade(containers, workload, own, 3)
+
+
 def main():
-    checks = {"page": check_page, "load": check_load}
+    checks = {"readme": check_readme, "page": check_page, "scale": check_scaling, "upgrade": check_upgrades}
     if len(sys.argv) < 3 or not pathlib.Path(sys.argv[1], "SHA256SUMS").exists() or not set(sys.argv[3:]) <= set(checks):
         sys.exit(__doc__.strip())
     for name in sys.argv[3:] or checks:

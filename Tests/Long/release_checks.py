@@ -55,6 +55,12 @@ class Page(documents.Document):
             text = text.replace(actual, written)
         return text if text.endswith("\n") or not text else text + "\n"
 
+    def output_of(self, command):
+        """Runs another command with the page's directory and variables."""
+        process, output = self.start(command)
+        assert process.wait(documents.TIMEOUT) == 0, f"{command}\n{self.text(output)}"
+        return self.text(output)
+
     def shell(self):
         """The words before a script that run it."""
         return ["bash", "-c"]

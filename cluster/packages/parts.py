@@ -12,7 +12,9 @@ from .program import ROOT, UNIT, ReleaseError, run, write
 
 CLIENTS = ROOT / "Sources/Clients"
 DEBIAN = ROOT / "cluster/packages/debian"
-COMPOSE_FILES = [".env", "compose*.yaml", "setup", "upgrade", "balancer/Dockerfile", "balancer/*.cfg", "observability/**/*", "secure/env", "secure/rules"]
+COMPOSE_FILES = [
+    ".env", "compose*.yaml", "setup", "upgrade", "balancer/Dockerfile", "balancer/*.cfg", "balancer/*.lua", "balancer/start",
+    "caddy/Caddyfile", "caddy/env", "observability/**/*", "secure/env", "secure/rules"]
 
 
 def archive(folder, file):

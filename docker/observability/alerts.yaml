@@ -156,7 +156,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The certificate of {{ $labels.instance }} for {{ $labels.names }} expires in {{ $value | humanizeDuration }}: renew it"
-          description: Clients refuse expired certificates. The node loads the new file by itself.
+          description: Clients refuse expired certificates. A node loads the new file by itself; the load balancer of Compose needs a restart.
 
       - alert: TidingsStrangers
         expr: increase(tidings_link_refusals_total[10m]) > 10 or increase(tidings_gossip_packets_refused_total[10m]) > 10

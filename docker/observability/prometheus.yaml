@@ -14,3 +14,6 @@ scrape_configs:
     basic_auth: {username: prometheus, password_file: /secrets/prometheus-password}
     dns_sd_configs:
       - {names: [broker, edge], type: A, port: 8080, refresh_interval: 5s}
+  - job_name: tidings-balancer # For the expiry of its certificate.
+    static_configs:
+      - targets: ["balancer:8404"]

@@ -1,10 +1,10 @@
 """The files for Docker, systemd and Kubernetes are valid and use only options that a node accepts."""
 
+import ipaddress
 import json
 import os
 import pathlib
 import re
-import shutil
 import subprocess
 import tempfile
 import unittest
@@ -13,7 +13,7 @@ import jsonschema
 import yaml
 
 from harness.cluster import Cluster
-from harness.node import BINARY, ROOT, Node
+from harness.node import BINARY, ROOT, Node, free_port
 
 DOCKER = ROOT / "docker"
 UNIT = ROOT / "docs" / "systemd" / "tidings.service"
@@ -23,7 +23,8 @@ CLOSING = 20  # seconds that a node may need to close its log after its clients 
 
 
 def load_compose(name):
-    return yaml.safe_load((DOCKER / name).read_text())
+    """Returns a Compose file with the defaults of its variables."""
+    return yaml.safe_load(re.sub(r"\$\{\w+:-(.*?)}", r"\1", (DOCKER / name).read_text()))
 
 
 def image_environment():
@@ -80,6 +81,14 @@ class DeploymentTests(unittest.TestCase):
             done = subprocess.run([BINARY, "access", "explain", "--access", files["TIDINGS_ACCESS"], *words], capture_output=True, text=True, timeout=20)
             self.assertEqual(done.returncode, code, done.stdout + done.stderr)
 
+    def test_trusted_proxies(self):
+        """The edges trust one address, which is the load balancer's, and which Docker gives to no other container"""
+        cluster = load_compose("compose.yaml")
+        address = cluster["services"]["balancer"]["networks"]["default"]["ipv4_address"]
+        self.assertEqual(cluster["services"]["edge"]["environment"]["TIDINGS_TRUSTED_PROXIES"], address)
+        self.assertNotIn(ipaddress.ip_address(address), ipaddress.ip_network(cluster["networks"]["default"]["ipam"]["config"][0]["ip_range"]))
+        self.assertNotIn("TIDINGS_TRUSTED_PROXIES", load_compose("compose.secure.yaml")["services"]["edge"]["environment"])
+
     def test_observability(self):
         """The observability overlay mounts existing files, and the names in its files match"""
         overlay = load_compose("compose.observability.yaml")
@@ -134,6 +143,17 @@ class DeploymentTests(unittest.TestCase):
             for path in probes:
                 self.assertEqual(node.get(path, timeout=30)[0], 200, path)
 
+    def test_chart_backs_up(self):
+        """The chart's backup signs in, skips a broker that is down, and fails if all are"""
+        script = "".join((CHART / "scripts" / name).read_text() for name in ("sign-in.sh", "backup.sh"))
+        down = f"http://127.0.0.1:{free_port()}"
+        variables = {"PATH": f"{BINARY.parent}:{os.defpath}", "TO": f"{self.folder}/backups/", "TOKEN_SECRET": str(self.secret), "ISSUER": "shop"}
+        with Node("--jwt-secret-file", str(self.secret), "--jwt-issuer", "shop", "--shards", "1") as node:
+            for urls, code in ((down, 1), (f"{down} {node.url}", 0)):
+                done = subprocess.run(["sh", "-c", script, "backup"], env=variables | {"URLS": urls}, capture_output=True, text=True, timeout=60)
+                self.assertEqual(done.returncode, code, done.stdout + done.stderr)
+        self.assertEqual(len(list(self.folder.glob("backups/*Z/manifest"))), 1)
+
     def test_chart_reuses_volume(self):
         """The chart empties the data directory of a broker that stores no shard, and no other"""
         with Cluster(brokers=1, edges=0, options=("--shards", "1", "--replicas", "1")) as cluster:
@@ -149,7 +169,8 @@ class BalancerTests(unittest.TestCase):
     def test_haproxy(self):
         """HAProxy accepts the configuration of the load balancer"""
         with tempfile.TemporaryDirectory() as folder:
-            path = shutil.copy(DOCKER / "balancer" / "haproxy.cfg", folder)
+            path = pathlib.Path(folder, "haproxy.cfg")
+            path.write_text((DOCKER / "balancer" / "haproxy.cfg").read_text().replace("/etc/haproxy", str(DOCKER / "balancer")))
             done = subprocess.run(["/usr/sbin/haproxy", "-c", "-f", path], capture_output=True, text=True, timeout=20)
         self.assertEqual(done.returncode, 0, done.stderr)
         self.assertNotIn("WARNING", done.stderr)
