@@ -4,7 +4,6 @@ import base64
 import hashlib
 import os
 import platform
-import re
 import shutil
 import zipfile
 
@@ -26,12 +25,6 @@ def copy_sources(source, target):
     shutil.copytree(source, target, ignore=shutil.ignore_patterns(".build", ".swiftpm", "__pycache__"))
     write(target / "LICENSE", ROOT / "LICENSE")
     return target
-
-
-def check_version(program, file, pattern):
-    found = re.search(pattern, file.read_text(), re.MULTILINE)
-    if not found or found[1] != program.version:
-        raise ReleaseError(f"the program has version {program.version}; set the same in {file.relative_to(ROOT)}")
 
 
 def tarball(program, out):
@@ -66,7 +59,6 @@ def deb(program, out):
 
 def library_wheel(program):
     """Builds the wheel that contains only the Python library."""
-    check_version(program, CLIENTS / "Python/pyproject.toml", r'^version = "(.*)"')
     folder = program.new_folder()
     run("/usr/bin/python3", "-B", "-m", "build", "--wheel", "--no-isolation", "--outdir", folder, CLIENTS / "Python")
     return next(folder.iterdir())
@@ -118,14 +110,12 @@ def image(program, out):
 
 def clients(program, out):
     shutil.copy(library_wheel(program), out)
-    check_version(program, CLIENTS / "JavaScript/package.json", r'^  "version": "(.*)"')
     run(CLIENTS / "JavaScript/pack", out)
     # The package manager identifies a package by the name of its folder.
     archive(copy_sources(CLIENTS / "Swift", program.new_folder() / "tidings-swift"), out / f"tidings-{program.version}-swift.tar.gz")
 
 
 def compose(program, out):
-    check_version(program, ROOT / "docker/.env", r"^TIDINGS_IMAGE=tidings:(.*)")
     folder = program.new_folder() / "tidings-compose"
     # Compose also runs in the repository's folder, where its users leave certificates and keys.
     for file in (file for pattern in COMPOSE_FILES for file in (ROOT / "docker").glob(pattern) if file.is_file()):
@@ -135,7 +125,5 @@ def compose(program, out):
 
 
 def chart(program, out):
-    for field in ("version", "appVersion"):
-        check_version(program, ROOT / "cluster/chart/Chart.yaml", rf'^{field}: "?([^"\n]*)')
     # `helm package` would name it like the JavaScript package.
     archive(copy_sources(ROOT / "cluster/chart", program.new_folder() / "tidings"), out / f"tidings-{program.version}-chart.tgz")

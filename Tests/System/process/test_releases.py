@@ -88,6 +88,18 @@ def test_completions(prefix, line, expected):
     assert expected in zsh.read_text()
 
 
+def test_version(tmp_path):
+    """One command changes the version in all packages, and a program of another version is not packed"""
+    names = [
+        "Sources/Node/TidingsNode.swift", "Sources/Clients/Python/pyproject.toml", "Sources/Clients/JavaScript/package.json", "docker/.env", "docs/openapi.yaml"]
+    run("cp", "--recursive", "--dereference", "--parents", "cluster", *names, tmp_path, cwd=ROOT)
+    run(tmp_path / "cluster/version", "98.7.6")
+    for name in (*names, "cluster/chart/Chart.yaml"):
+        assert "98.7.6" in (tmp_path / name).read_text(), name
+    done = subprocess.run([tmp_path / "cluster/release", "chart", "--binary", BINARY], capture_output=True, text=True)
+    assert done.returncode == 1 and "cluster/version" in done.stderr, done.stderr
+
+
 def test_used_folder(release):
     """A folder that has files is refused"""
     done = subprocess.run([ROOT / "cluster/release", "tarball", "--binary", BINARY, "--out", release], capture_output=True, text=True)
