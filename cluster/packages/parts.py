@@ -73,7 +73,8 @@ def wheel(program, out):
     data = root / f"{name}.data/data"
     program.install(data, is_self_contained=True)
     (data / "bin").rename(data.with_name("scripts"))
-    tag = f"py3-none-manylinux_{platform.libc_ver()[1].replace('.', '_')}_{platform.machine()}"
+    major, minor = program.glibc
+    tag = f"py3-none-manylinux_{major}_{minor}_{platform.machine()}"
     write(root / f"{name}.dist-info/WHEEL", f"Wheel-Version: 1.0\nGenerator: tidings\nRoot-Is-Purelib: false\nTag: {tag}\n")
     record = f"{name}.dist-info/RECORD"
     (root / record).unlink()
@@ -109,7 +110,8 @@ def image(program, out):
 
 
 def clients(program, out):
-    shutil.copy(library_wheel(program), out)
+    library = library_wheel(program)
+    write(out / library.name, library)
     run(CLIENTS / "JavaScript/pack", out)
     # The package manager identifies a package by the name of its folder.
     archive(copy_sources(CLIENTS / "Swift", program.new_folder() / "tidings-swift"), out / f"tidings-{program.version}-swift.tar.gz")

@@ -13,6 +13,8 @@ ROOT = pathlib.Path(__file__).resolve().parents[2]
 UNIT = ROOT / "docs/systemd/tidings.service"
 # Every Linux with glibc has these libraries (PEP 600), and they must match the system's loader.
 SYSTEM_PACKAGES = {"libc6", "libgcc-s1", "libstdc++6"}
+# The newest symbols in Debian 12's runtimes of GCC, and the glibc of the first systems that have them. RHEL 9 has GCC 11.
+COMPILER_RUNTIMES = {"GLIBCXX_3.4.29": (2, 34), "CXXABI_1.3.13": (2, 34), "GLIBCXX_3.4.30": (2, 35), "GCC_12.0.0": (2, 35)}
 # Where the shells find their completions below a prefix.
 COMPLETIONS = {
     "bash": "share/bash-completion/completions/tidings", "zsh": "share/zsh/site-functions/_tidings", "fish": "share/fish/vendor_completions.d/tidings.fish",
@@ -69,6 +71,13 @@ def libraries(binary):
     return [Library(path, owners.get(short) or owners.get(long)) for path, (short, long) in sorted(names.items())]
 
 
+def needed_glibc(file):
+    """Returns the oldest glibc of a system that has all the symbols which a program or library uses, such as (2, 34)."""
+    needs = run("objdump", "--private-headers", file).partition("Version References:")[2]
+    versions = [(int(major), int(minor)) for major, minor in re.findall(r"\bGLIBC_(\d+)\.(\d+)", needs)]
+    return max(versions + [glibc for name, glibc in COMPILER_RUNTIMES.items() if name in needs.split()], default=(0, 0))
+
+
 class Program:
     def __init__(self, binary, workspace):
         os.umask(0o022)
@@ -89,6 +98,11 @@ class Program:
     def bundled_libraries(self):
         """The libraries that the tarball and the wheel carry, because they cannot ask a package manager for them."""
         return [library for library in self.libraries if library.package not in SYSTEM_PACKAGES]
+
+    @property
+    def glibc(self):
+        """The oldest glibc on which the tarball and the wheel run."""
+        return max(needed_glibc(file) for file in (self.binary, *(library.path for library in self.bundled_libraries)))
 
     def new_folder(self):
         folder = pathlib.Path(tempfile.mkdtemp(dir=self.workspace))

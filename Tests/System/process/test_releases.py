@@ -49,6 +49,18 @@ def test_checksums(release):
     assert {"swift-runtime", "libssl3", "zlib1g"} <= {each["name"] for each in files["tidings-tarball"]}
 
 
+def test_modes(release):
+    """Other users can read every file"""
+    assert [file.name for file in release.iterdir() if file.stat().st_mode & 0o777 != 0o644] == []
+
+
+def test_wheel_tag(release, prefix):
+    """The wheel asks for the glibc that its symbols need, so pip takes it wherever it runs"""
+    symbols = run("nm", "--dynamic", "--undefined-only", prefix / "bin/tidings", *(prefix / "lib/tidings").iterdir())
+    newest = max(int(minor) for minor in re.findall(r"@GLIBC_2\.(\d+)", symbols))
+    assert f"-manylinux_2_{newest}_" in next(release.glob("*manylinux*.whl")).name
+
+
 def test_tarball(prefix):
     """The program in the tarball serves, and loads only the C and C++ runtimes from the system"""
     loaded = re.findall(r"(\S+) => (\S+)", run("ldd", prefix / "bin/tidings"))
