@@ -15,22 +15,26 @@ concurrency:
 
 jobs:
   test:
-    runs-on: ubuntu-latest
+    strategy:
+      fail-fast: false
+      matrix:
+        runner: [ubuntu-24.04, ubuntu-24.04-arm]
+    runs-on: ${{ matrix.runner }}
     container:
-      image: swift:6.3-bookworm
+      image: swift:6.3.1-bookworm
       options: --init # Reaps the processes that tests start and kill.
     timeout-minutes: 120
     steps:
-      - uses: actions/checkout@v6
+      - uses: actions/checkout@de0fac2e4500dabe0009e67214ff5f5447ce83dd # v6.0.2
         with:
           persist-credentials: false
       - name: Run all tests
         run: .ci/run
       - name: Keep the test logs
         if: always()
-        uses: actions/upload-artifact@v7
+        uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
         with:
-          name: test-logs
+          name: test-logs-${{ matrix.runner }}
           path: .build/test-logs
           include-hidden-files: true # .build counts as hidden.
           if-no-files-found: ignore

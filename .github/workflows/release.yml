@@ -15,11 +15,12 @@ jobs:
           - { architecture: amd64, runner: ubuntu-24.04, parts: tarball deb wheel image clients compose chart }
           - { architecture: arm64, runner: ubuntu-24.04-arm, parts: tarball deb wheel image }
     runs-on: ${{ matrix.runner }}
-    # The files run on the glibc with which they were built, and on later ones.
-    container: swift:6.3-bookworm
-    timeout-minutes: 90
+    container:
+      image: swift:6.3.1-bookworm
+      options: --init # Reaps the processes that tests start and kill.
+    timeout-minutes: 180
     steps:
-      - uses: actions/checkout@v6
+      - uses: actions/checkout@de0fac2e4500dabe0009e67214ff5f5447ce83dd # v6.0.2
         with:
           persist-credentials: false
       - name: Install Python, and a client for the runner's Docker engine
@@ -30,15 +31,11 @@ jobs:
           apt-get update && apt-get install -y --no-install-recommends docker-ce-cli docker-buildx-plugin
       - name: Build
         run: cluster/release --out dist ${{ matrix.parts }}
-      - name: Check that the tag is the version, and that a node delivers a message
-        run: |
-          tar -xzf dist/tidings-*-linux-*.tar.gz -C /usr/local --strip-components=1
-          test "$(tidings --version)" = "tidings ${GITHUB_REF_NAME#v}"
-          tidings serve &
-          tidings status --wait 30s
-          tidings pub release works
-          test "$(tidings sub release --since earliest -n 1)" = works
-      - uses: actions/upload-artifact@v7
+      - name: Check that the tag is the version
+        run: test "$(.build/release/tidings --version)" = "tidings ${GITHUB_REF_NAME#v}"
+      - name: Run the tests with real processes
+        run: Tests/Long/nightly system
+      - uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
         with:
           name: ${{ matrix.architecture }}
           path: dist
@@ -49,8 +46,13 @@ jobs:
     runs-on: ubuntu-24.04
     permissions:
       contents: write
+      id-token: write
+      attestations: write
     steps:
-      - uses: actions/download-artifact@v7
+      - uses: actions/download-artifact@37930b1c2abaa49bbe596cd826c3c89aef350131 # v7.0.0
+      - uses: actions/attest-build-provenance@977bb373ede98d70efdf65b84cb5f73e068dcc2a # v3.0.0
+        with:
+          subject-path: "*/tidings*"
       - name: Attach the files to a draft release
         env:
           GH_TOKEN: ${{ github.token }}

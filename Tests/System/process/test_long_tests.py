@@ -2,7 +2,11 @@
 
 import pathlib
 import re
+import runpy
+import shutil
 import subprocess
+
+import yaml
 
 from harness.node import BINARY
 
@@ -25,3 +29,32 @@ def test_fuzz_targets_compile():
     """The fuzz targets fit the modules"""
     result = subprocess.run([ROOT / "Tests/Long/fuzz/run", "--check", BINARY.parent / "Modules"], capture_output=True, text=True)
     assert result.returncode == 0, result.stderr
+
+
+def test_nightly_is_complete():
+    """The nightly command runs every check of Tests/Long, and the workflow runs all its steps"""
+    steps = runpy.run_path(str(ROOT / "Tests/Long/nightly"))["STEPS"]
+    named = set(re.findall(r"Tests/Long/\S+", " ".join(step.script for step in steps.values())))
+    programs = [path for path in (ROOT / "Tests/Long").rglob("*") if path.is_file() and path.stat().st_mode & 0o100]
+    others = ("measure_", "count_", "nightly", "steps.py")
+    assert named == {str(path.relative_to(ROOT)) for path in programs if not path.name.startswith(others)}
+    jobs = yaml.safe_load((ROOT / ".github/workflows/nightly.yml").read_text())["jobs"]
+    scheduled = [*" ".join(jobs["long"]["strategy"]["matrix"]["steps"]).split(), jobs["kubernetes"]["steps"][-1]["run"].split()[-1]]
+    assert {needed for name in scheduled for needed in (name, *steps[name].after)} == set(steps)
+
+
+def test_nightly_failure(tmp_path):
+    """A step that fails is reported, and stops only the steps that need it"""
+    (tmp_path / "Tests/Long").mkdir(parents=True)
+    (tmp_path / "cluster").mkdir()
+    shutil.copy(ROOT / "Tests/Long/nightly", tmp_path / "Tests/Long")
+    (tmp_path / "cluster/lib.sh").write_text("need_packages() { :; }; package() { echo 'no compiler'; return 1; }; cluster/release() { :; }")
+    done = subprocess.run([tmp_path / "Tests/Long/nightly", "scenarios", "files"], capture_output=True, text=True)
+    assert done.returncode == 1, done.stderr
+    assert re.fullmatch(r"no compiler\nprograms .* FAILED.*\nscenarios .* needs the step programs\nfiles .* passed\n1 passed, 2 failed\n", done.stdout), done.stdout
+
+
+def test_actions_are_pinned():
+    """Workflows name each action by its commit, because its owner can move a tag"""
+    used = [action for path in (ROOT / ".github/workflows").iterdir() for action in re.findall(r"uses: (\S+)", path.read_text())]
+    assert used and [action for action in used if not re.fullmatch(r"[\w/-]+@[0-9a-f]{40}", action)] == []
