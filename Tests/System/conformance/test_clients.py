@@ -128,6 +128,8 @@ class ClientTests(clients_cluster.LibrariesTestCase):
 
         def connect(library):
             library.clients = [library.connect(server.url) for _ in range(20)]
+            # With a client of its own, this publish shares no request with another.
+            library.told = library.connect(server.url)
 
         def start(library):
             for number, client in enumerate(library.clients):
@@ -136,7 +138,7 @@ class ClientTests(clients_cluster.LibrariesTestCase):
                 library.send("subscribe", client=client.name, name=name, filters=[name], since="earliest")
                 if library.name.startswith("js"):
                     library.send("take", name=name, count=1)
-            library.send("publish", client=client.name, topic=f"probe_{library.name}_told", text="")
+            library.send("publish", client=library.told.name, topic=f"probe_{library.name}_told", text="")
 
         def delays(name, index):
             times = attempts[name]

@@ -313,7 +313,7 @@ class AccessTests(ClientTest):
         """Python: a relay that may not subscribe to its stop topic fails before it reads its source, and tells its readers"""
         client = self.connect(self.node.url, token=self.token(publish="run", subscribe="run"))
         self.refusal(tidings.ForbiddenError, client.relay, "run", ["unread"])
-        self.assertEqual([item.type for item in client.subscribe("run", since="earliest", timeout=PATIENCE)], ["failed"])
+        self.assertEqual([item.type for item in client.subscribe("run", since="earliest", timeout=PATIENCE)], ["started", "failed"])
 
 
 if __name__ == "__main__":

@@ -8,7 +8,7 @@ import unittest
 from harness.cluster import Cluster
 from harness.node import until
 from harness.node_test import NodeTest
-from harness.python_client import PATIENCE, Retries, data, lossy_proxy, tidings
+from harness.python_client import PATIENCE, Retries, lossy_proxy, tidings
 
 
 class RelayTests(NodeTest):
@@ -19,9 +19,9 @@ class RelayTests(NodeTest):
         self.client = self.enterContext(tidings.Client(self.node.url))
 
     def read(self, topic):
-        """Returns the text of a topic, and the type of its last message. Only returns if the topic is closed."""
+        """Returns the text of a run, and the type of its last message. Only returns if the topic is closed."""
         messages = list(self.client.subscribe(topic, since="earliest", timeout=PATIENCE))
-        return "".join(data(messages)), messages[-1].type
+        return "".join(message.data for message in messages if message.type != "failed"), messages[-1].type
 
     def run_async(self, function):
         async def run():
@@ -44,12 +44,12 @@ class RelayTests(NodeTest):
 
         self.run_async(relay)
         self.assertEqual(self.read("long"), ("".join(words), None))
-        result = self.client.relay("mixed", ["a", None, "", {"tool": 1}, {"tool": 2}, "b"], type="delta")
+        result = self.client.relay("mixed", ["a", None, "", {"tool": 1}, {"tool": 2}, "b"])
         messages = [(item.data, item.type) for item in self.client.subscribe("mixed", since="earliest", timeout=PATIENCE)]
-        self.assertEqual((messages, result.messages), ([(value, "delta") for value in ["a", {"tool": 1}, {"tool": 2}, "b"]], 4))
+        self.assertEqual((messages, result.messages), ([("", "started")] + [(value, None) for value in ["a", {"tool": 1}, {"tool": 2}, "b"]], 4))
 
     def test_lost_responses(self):
-        """Python: a relay repeats no text when the response to each publish is lost once, including the lease and the one that closes"""
+        """Python: a relay repeats no text when the response to each publish is lost once, including the first and the one that closes"""
         proxy = lossy_proxy(self, self.node, lambda response: b'"duplicate":false' in response)
         with tidings.Client(proxy) as client:
             result = client.relay("lossy", ["one ", "two ", "three"])
@@ -97,7 +97,7 @@ class RelayTests(NodeTest):
             for topic in ("stopped", "cancelled"):
                 subscription = await client.subscribe(topic)
                 task = asyncio.create_task(client.relay(topic, source()))
-                await anext(subscription)
+                self.assertEqual([(await anext(subscription)).data for _ in range(2)], ["", "thinking"])
                 if topic == "stopped":
                     await client.stop(topic)
                     self.assertEqual(await task, tidings.Relayed(messages=1, stopped=True))
@@ -120,7 +120,7 @@ class RelayTests(NodeTest):
             client = tidings.AsyncClient(self.node.url)
             subscription = await client.subscribe(topic, timeout=PATIENCE)
             tasks.append(asyncio.create_task(client.relay(topic, source())))
-            await anext(subscription)
+            self.assertEqual([(await anext(subscription)).data for _ in range(2)], ["", "thinking"])
             if topic == "shutdown/close":
                 await client.aclose()
                 with self.assertRaisesRegex(tidings.TidingsError, "closed before the end"):
@@ -130,6 +130,7 @@ class RelayTests(NodeTest):
         for topic in ("shutdown/close", "shutdown/exit"):
             asyncio.run(main(topic))
             self.assertEqual(self.read(topic), ("thinking", "failed"))
+            self.assertEqual(list(self.client.read_run(topic))[-1].reason, "The producer was shut down.")
 
     def test_stop_in_plain_code(self):
         """Python: after stop, the topic is closed while a plain source still blocks, and an earlier stop keeps it from starting"""

@@ -51,7 +51,7 @@ class NodeTests(LeaseTestCase):
         node = self.node
         process = self.enterContext(subprocess.Popen([sys.executable, "-B", "-c", PRODUCER, node.url], cwd=PYTHON_CLIENT))
         self.addCleanup(process.kill)
-        next(self.follow(node, "frozen"))
+        next(message for message in self.follow(node, "frozen") if message.data == "half")
         process.kill()
         thinking = self.enterContext(Upload(node.port, "thinking", "chunks", LEASE.items()))
         Upload(node.port, "broken", "chunks", LEASE.items()).close()
@@ -69,8 +69,8 @@ class NodeTests(LeaseTestCase):
         thinking.piece("at last")
         self.assertEqual(thinking.end().status, 200)
         expected = {
-            "thinking": ["at last"], "relay": ["relayed"], "complete": ["a", "b"],
-            "frozen": ["half", "failed"], "broken": ["tidings.interrupted", "failed"], "silent": ["a", "failed"]}
+            "thinking": ["at last"], "relay": ["started", "relayed"], "complete": ["a", "b"],
+            "frozen": ["started", "half", "failed"], "broken": ["tidings.interrupted", "failed"], "silent": ["a", "failed"]}
         self.assertEqual({topic: self.read(node, topic) for topic in expected}, expected)
         first, last = self.follow(node, "silent")
         self.assertTrue(SECONDS <= (last.time - first.time).total_seconds() < SECONDS + 5, (first, last))

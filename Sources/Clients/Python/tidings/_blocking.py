@@ -7,12 +7,15 @@ import functools
 import os
 import ssl
 import threading
-from collections.abc import Callable, Coroutine, Iterable, Sequence
+from collections.abc import Callable, Coroutine, Iterable, Iterator, Sequence
 from typing import Any, TypeVar
 
-from ._client import AsyncClient, Published
+from ._client import AsyncClient
+from ._messages import Gap, Message
+from ._publishing import Published
 from ._relay import LEASE, Relay, Relayed
-from ._subscription import AsyncSubscription, Gap, Message
+from ._runs import START_WITHIN, Run
+from ._subscription import AsyncSubscription
 
 T = TypeVar("T")
 
@@ -66,9 +69,9 @@ class Subscription:
         return self
 
     def __next__(self) -> Message | Gap:
-        if not self._subscription._items:
+        if not self._subscription._has_item():
             _run(self._subscription._fill())
-        if not self._subscription._items:
+        if not self._subscription._has_item():
             raise StopIteration
         return self._subscription._pop()
 
@@ -121,14 +124,18 @@ class Client:
             filters, cursor=cursor, since=since, last=last, retained=retained, consumer=consumer, include_closed=include_closed, timeout=timeout,
             newest=newest)))
 
-    def relay(self, topic: str, source: Iterable[object], *, type: str | None = None, ttl: float | None = None, lease: float = LEASE) -> Relayed:
+    def history(self, topic: str, *, before: str | None = None, limit: int = 50) -> list[Message]:
+        """Returns older messages of a topic. See `AsyncClient.history`."""
+        return _run(self._client.history(topic, before=before, limit=limit))
+
+    def relay(self, topic: str, source: Iterable[object], *, ttl: float | None = None, lease: float = LEASE) -> Relayed:
         """Publishes what `source` yields, and then closes the topic and the source. See `AsyncClient.relay`.
 
         The source runs on the calling thread. After `stop(topic)` the topic is closed at once, but this call only returns when the source
         yields its next piece.
         """
         async def create() -> Relay:
-            return Relay(self._client, topic, type, ttl, lease)
+            return Relay(self._client, topic, ttl, lease)
 
         relay = _run(create())
         error = None
@@ -147,6 +154,15 @@ class Client:
         if isinstance(result, BaseException):
             raise result
         return result
+
+    def read_run(self, topic: str, *, start_within: float = START_WITHIN) -> Iterator[Run]:
+        """Reads a run from its beginning. See `AsyncClient.read_run`."""
+        async def step() -> Run | None:
+            return await anext(runs, None)
+
+        runs = self._client.read_run(topic, start_within=start_within)
+        while run := _run(step()):
+            yield run
 
     def stop(self, topic: str) -> None:
         """Asks the producer of a topic to stop."""

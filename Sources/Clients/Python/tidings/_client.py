@@ -1,32 +1,23 @@
 """The client for asyncio."""
 
 import asyncio
-import dataclasses
 import datetime
 import inspect
 import math
 import secrets
 import ssl
-import urllib.parse
-from collections.abc import AsyncIterable, Sequence
-
-import httpx
+from collections.abc import AsyncGenerator, AsyncIterable, Sequence
 
 from ._errors import TidingsError
+from ._history import read_history
+from ._messages import Message
+from ._polling import Poller
+from ._publishing import Published, Publisher
 from ._relay import LEASE, Relay, Relayed, encode
+from ._runs import START_WITHIN, Run, read_run
 from ._subscription import AsyncSubscription
 from ._tokens import Token, as_list
 from ._transport import Transport
-
-
-@dataclasses.dataclass(frozen=True, slots=True)
-class Published:
-    """A message is on disk. If it is unstored, it has only been sent, and its position and cursor are empty."""
-
-    position: str
-    cursor: str
-    duplicate: bool
-    """Whether an earlier request with the same key has stored it. That can be an earlier attempt of the same call."""
 
 
 class AsyncClient:
@@ -42,6 +33,8 @@ class AsyncClient:
         tls: ssl.SSLContext | None = None, timeout: float = 10, retry_for: float = 60,
     ) -> None:
         self._transport = Transport(urls, token, auth, tls, timeout, retry_for)
+        self._publisher = Publisher(self._transport)
+        self._poller = Poller(self._transport)
         self._relays: set[Relay] = set()
 
     async def __aenter__(self) -> "AsyncClient":
@@ -72,16 +65,12 @@ class AsyncClient:
         """
         payload, default_type = encode(data)
         key = secrets.token_hex(16) if key is None else key
-        headers = {
-            "Content-Type": content_type or default_type, "Idempotency-Key": key, "Tidings-Event": type, "If-Match": if_match,
-            "Tidings-TTL": _duration(ttl), "Tidings-Lease": _duration(lease), "Tidings-Close": "true" if close else None,
-            "Tidings-Stored": None if stored else "false",
+        fields: dict[str, str | bool | None] = {
+            "datacontenttype": content_type or default_type, "key": key, "type": type or None, "ifMatch": if_match, "ttl": _duration(ttl),
+            "lease": _duration(lease), "retain": retain or None, "close": close or None, "stored": None if stored else False,
         }
-        # httpx would resolve the levels `.` and `..`, and publish to another topic.
-        levels = [level.replace(".", "%2E") if level in (".", "..") else urllib.parse.quote(level) for level in topic.split("/")]
-        path = "/v1/topics/" + "/".join(levels)
         try:
-            return await self._transport.request("PUT" if retain else "POST", path, _decode, body=payload, headers=headers)
+            return await self._publisher.publish(topic, payload, {name: value for name, value in fields.items() if value is not None})
         except TidingsError as error:
             error.key = key
             raise
@@ -100,20 +89,26 @@ class AsyncClient:
         """
         if isinstance(since, datetime.datetime):
             since = since.astimezone(datetime.UTC).isoformat(timespec="milliseconds")
-        subscription = AsyncSubscription(self._transport, as_list(filters), consumer, include_closed, timeout, newest)
+        subscription = AsyncSubscription(self._poller, as_list(filters), consumer, include_closed, timeout, newest)
         await subscription._start({"cursor": cursor, "since": since, "last": last, "retained": retained})
         return subscription
 
-    async def relay(
-        self, topic: str, source: AsyncIterable[object], *, type: str | None = None, ttl: float | None = None, lease: float = LEASE,
-    ) -> Relayed:
+    async def history(self, topic: str, *, before: str | None = None, limit: int = 50) -> list[Message]:
+        """Returns the newest `limit` messages of a topic, or those before the message at the position `before`, oldest first.
+
+        There are fewer only at the beginning of what is stored.
+        """
+        return await read_history(self._poller, topic, before, limit)
+
+    async def relay(self, topic: str, source: AsyncIterable[object], *, ttl: float | None = None, lease: float = LEASE) -> Relayed:
         """Publishes what `source` yields, while it does, and then closes the topic and the source.
 
-        Pieces of text that arrive together become one message; `None` and empty pieces are skipped. After `stop(topic)`, the source is
-        cancelled and the last message has the type `stopped`. If the source raises or this call is cancelled, the last message has the
-        type `failed`, and the exception is raised again. If this process disappears, the node writes `failed` after `lease` seconds.
+        The source yields text, or a `Piece` with another type. Text of one type that arrives together becomes one message; `None` and empty
+        text are skipped. After `stop(topic)`, the source is cancelled and the last message has the type `stopped`. If the source raises or
+        this call is cancelled, the last message has the type `failed` and a reason (see `RunError`), and the exception is raised again. If
+        this process disappears, the node writes `failed` after `lease` seconds.
         """
-        relay = Relay(self, topic, type, ttl, lease)
+        relay = Relay(self, topic, ttl, lease)
         error = None
         try:
             try:
@@ -130,6 +125,14 @@ class AsyncClient:
             raise result
         return result
 
+    async def read_run(self, topic: str, *, start_within: float = START_WITHIN) -> AsyncGenerator[Run, None]:
+        """Reads a run from its beginning, and yields all that has arrived after each message. The last item has the ending.
+
+        A run that is not stored after `start_within` seconds has expired.
+        """
+        async for run in read_run(self._transport, await self.subscribe(topic, since="earliest"), topic, start_within):
+            yield run
+
     async def stop(self, topic: str) -> None:
         """Asks the producer of a topic to stop."""
         await self.publish(f"{topic}/stop", "")
@@ -137,11 +140,6 @@ class AsyncClient:
 
 def _duration(seconds: float | None) -> str | None:
     return None if seconds is None else f"{math.ceil(seconds * 1000)}ms"
-
-
-def _decode(response: httpx.Response) -> Published:
-    result = response.json()
-    return Published("", "", False) if result.get("stored") is False else Published(result["position"], result["cursor"], result["duplicate"])
 
 
 async def _read(source: AsyncIterable[object], relay: Relay) -> None:

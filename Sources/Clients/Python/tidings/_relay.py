@@ -7,7 +7,9 @@ import json
 from typing import TYPE_CHECKING, Literal
 
 from ._errors import TidingsError, UnavailableError
-from ._subscription import AsyncSubscription, Message
+from ._messages import Message
+from ._runs import JOINED, STARTED, Piece, RunError
+from ._subscription import AsyncSubscription
 
 if TYPE_CHECKING:
     from ._client import AsyncClient
@@ -15,6 +17,7 @@ if TYPE_CHECKING:
 TEXT = "text/plain; charset=utf-8"
 MAX_PIECES = 1_000  # that wait to be stored; beyond that, the producer waits
 MAX_JOINED = 32_768  # bytes of text that are joined into one message
+MAX_REASON = 500  # characters, so that the message that closes a topic is never too large
 GRACE = 5  # seconds that a cancelled relay has to tell its readers
 LEASE = 20  # seconds after which the node ends the topic of a relay that has disappeared
 
@@ -37,19 +40,33 @@ class Relayed:
     """Whether a request to stop has ended it."""
 
 
+class _ClosedError(TidingsError):
+    pass
+
+
+@dataclasses.dataclass(slots=True)
+class _Encoded:
+    type: str
+    payload: bytes
+    content_type: str
+
+    @property
+    def is_text(self) -> bool:
+        return self.type in JOINED and self.content_type == TEXT
+
+
 class Relay:
     """Stores pieces one message at a time, each under its own idempotency key, so that they stay in order through retries.
 
     The caller calls `start`, then `write` for each piece until `ended` is set, and always `finish`.
     """
 
-    def __init__(self, client: "AsyncClient", topic: str, type: str | None, ttl: float | None, lease: float) -> None:
+    def __init__(self, client: "AsyncClient", topic: str, ttl: float | None, lease: float) -> None:
         self._client = client
         self._topic = topic
-        self._type = type
         self._ttl = ttl
         self._lease = lease
-        self._pieces: collections.deque[tuple[bytes, str]] = collections.deque()
+        self._pieces: collections.deque[_Encoded] = collections.deque()
         self._has_work = asyncio.Event()
         self._has_room = asyncio.Event()
         self._ending: Literal["stopped", "failed"] | None = None
@@ -63,10 +80,11 @@ class Relay:
 
     async def start(self) -> bool:
         """Returns whether the producer should begin. A request to stop may have come first."""
-        await self._client.publish(self._topic, "", lease=self._lease)
+        # Readers cannot see a lease. Without a message, a model that thinks would look like a run that has expired.
+        await self._client.publish(self._topic, "", type=STARTED, ttl=self._ttl, lease=self._lease)
         self._renewer = asyncio.create_task(self._keep_lease())
         requests = await self._client.subscribe(f"{self._topic}/stop", since="earliest")
-        if any(isinstance(item, Message) for item in requests._items):
+        if any(isinstance(item, Message) for item in requests._inbox.items):
             self._end("stopped")
         else:
             self._watcher = asyncio.create_task(self._watch(requests))
@@ -74,8 +92,11 @@ class Relay:
 
     async def write(self, piece: object) -> bool:
         """Returns whether the producer should continue."""
-        if not self.ended.is_set() and piece is not None and (encoded := encode(piece))[0]:
-            self._pieces.append(encoded)
+        typed = piece if isinstance(piece, Piece) else Piece("text", piece)
+        # Models send empty text between their words. The result of a tool counts even if it is empty.
+        is_empty = typed.type in JOINED and (typed.data is None or (isinstance(typed.data, (str, bytes)) and not typed.data))
+        if not self.ended.is_set() and not is_empty:
+            self._pieces.append(_Encoded(typed.type, *encode(typed.data)))
             self._has_work.set()
         await asyncio.sleep(0)  # A source that never waits must not keep the other tasks from running.
         while len(self._pieces) >= MAX_PIECES and not self.ended.is_set():
@@ -96,7 +117,7 @@ class Relay:
 
     async def abort(self) -> None:
         """Ends the relay because its client is being closed."""
-        self._end("failed", TidingsError("The client was closed before the end of the relay."))
+        self._end("failed", _ClosedError("The client was closed before the end of the relay."))
         await asyncio.wait([self._publisher], timeout=GRACE)
 
     async def _clean_up(self) -> None:
@@ -150,11 +171,11 @@ class Relay:
                     self._has_work.clear()
                     await self._has_work.wait()
                     continue
-                payload, content_type = self._pieces.popleft()
-                while content_type == TEXT and self._pieces and self._pieces[0][1] == TEXT and len(payload) + len(self._pieces[0][0]) <= MAX_JOINED:
-                    payload += self._pieces.popleft()[0]
+                piece = self._next_message()
                 self._has_room.set()
-                await self._client.publish(self._topic, payload, content_type=content_type, type=self._type, ttl=self._ttl)
+                # Plain text has no event type, so that `EventSource` passes it to `onmessage`.
+                event_type = None if piece.type == "text" else piece.type
+                await self._client.publish(self._topic, piece.payload, content_type=piece.content_type, type=event_type, ttl=self._ttl)
                 self._count += 1
         except Exception as error:
             # Text is missing, so the relay has failed even if its source has ended well.
@@ -162,8 +183,26 @@ class Relay:
             self._ending, self._error = "failed", self._error or error
         await self._close_topic()
 
+    def _next_message(self) -> _Encoded:
+        first = self._pieces.popleft()
+        while first.is_text and self._pieces:
+            following = self._pieces[0]
+            if not following.is_text or following.type != first.type or len(first.payload) + len(following.payload) > MAX_JOINED:
+                break
+            first.payload += self._pieces.popleft().payload
+        return first
+
     async def _close_topic(self) -> None:
+        reason = _reason(self._error) if self._ending == "failed" else ""
         try:
-            await self._client.publish(self._topic, "", type=self._ending, close=True)
+            await self._client.publish(self._topic, reason, type=self._ending, ttl=self._ttl if self._ending else None, close=True)
         except Exception as error:
             self._error = self._error or error
+
+
+def _reason(error: BaseException | None) -> str:
+    if isinstance(error, RunError) and str(error):
+        return str(error)[:MAX_REASON].encode(errors="replace").decode()
+    if isinstance(error, Exception) and not isinstance(error, _ClosedError):
+        return f"The producer has failed ({type(error).__name__})."
+    return "The producer was shut down."

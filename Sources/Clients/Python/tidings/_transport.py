@@ -1,11 +1,12 @@
 """Sends a request until it succeeds, or until it is clear that it cannot."""
 
 import asyncio
+import contextlib
 import logging
 import random
 import ssl
 import time
-from collections.abc import Callable, Coroutine, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Coroutine, Mapping, Sequence
 from typing import Any, TypeVar
 
 import httpx
@@ -18,6 +19,9 @@ from ._tokens import Token, TokenCache, as_list
 FIRST_BACKOFF = 0.25  # seconds; the limit of the random delay doubles each time that all nodes have failed
 LONGEST_BACKOFF = 10
 LONGEST_RETRY = 540  # seconds; a node forgets an idempotency key after ten minutes
+MAX_REQUESTS = 4  # reads in flight, without shared polls. The time that httpx needs for a request grows with the square of its connections
+LONGEST_TURN = 1  # seconds after which a read no longer holds up the next one, because its node or its shard may hang
+JSON_HEADERS = {"Content-Type": "application/json", "Accept": "application/json"}
 
 T = TypeVar("T")
 log = logging.getLogger("tidings")
@@ -40,8 +44,9 @@ class Transport:
         self._token = TokenCache(token) if callable(token) else token
         self._timeout = timeout
         self._retry_for = retry_for
-        # Each subscription occupies a connection. With a limit, subscriptions could block publishes.
-        limits = httpx.Limits(max_connections=None, max_keepalive_connections=100)
+        # With a limit here, requests that hang would block all others.
+        limits = httpx.Limits(max_connections=None, max_keepalive_connections=4 * MAX_REQUESTS)
+        self._turns = asyncio.Semaphore(MAX_REQUESTS)
         self._http = httpx.AsyncClient(auth=auth, verify=tls or True, limits=limits)
         self._current = 0
         self._has_reached_node = False
@@ -57,22 +62,57 @@ class Transport:
             await asyncio.wait(self._tasks, timeout=0.1)
         await self._http.aclose()
 
+    def check_open(self) -> None:
+        if self._is_closed:
+            error = TidingsError("The client is closed. Create a new one.")
+            error.outcome = "unknown"
+            raise error
+
+    def spawn(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+        """Returns a task that `close` ends."""
+        task = asyncio.create_task(work)
+        self._tasks.add(task)
+        task.add_done_callback(self._forget)
+        return task
+
     async def request(
-        self, method: str, path: str, decode: Callable[[httpx.Response], T], *, body: bytes, headers: Mapping[str, str | None],
-        wait: float = 0, forever: bool = False,
+        self, method: str, path: str, decode: Callable[[httpx.Response], T], *, body: bytes = b"",
+        wait: float = 0, forever: bool = False, takes_turns: bool = True,
     ) -> T:
         """Returns the decoded response. The request must be safe to repeat. `wait` is the time that the node may hold it."""
-        fields = {name.encode(): value.encode() for name, value in headers.items() if value is not None}
+        async def attempt(url: str, token: str | None) -> T:
+            return await self.send(url, token, method, path, decode, body=body, headers=JSON_HEADERS, wait=wait)
+
+        return await self.retry(attempt, forever=forever, takes_turns=takes_turns)
+
+    @contextlib.asynccontextmanager
+    async def _turn(self) -> AsyncIterator[None]:
+        def release() -> None:
+            if not timer.cancelled():
+                timer.cancel()
+                self._turns.release()
+
+        await self._turns.acquire()
+        timer = asyncio.get_running_loop().call_later(LONGEST_TURN, release)
+        try:
+            yield
+        finally:
+            release()
+
+    async def retry(self, attempt: Callable[[str, str | None], Coroutine[Any, Any, T]], *, forever: bool = False, takes_turns: bool = False) -> T:
+        """Calls `attempt` with the address of a node and the token, until it succeeds."""
         deadline = time.monotonic() + self._retry_for
         failures = 0
         wrong_addresses: set[int] = set()
         is_uncertain = has_renewed = False
         try:
             while True:
-                index, token = self._current, None
+                token = None
                 try:
-                    token = await self._run(self._get_token())
-                    return await self._run(self._send(method, self._urls[index], path, decode, body, fields, token, wait))
+                    async with self._turn() if takes_turns else contextlib.nullcontext():
+                        index = self._current  # Only now, because an earlier turn may have found that a node hangs.
+                        token = await self._run(self._get_token(self._token)) if isinstance(self._token, TokenCache) else self._token
+                        return await self._run(attempt(self._urls[index], token))
                 except (AuthenticationError, ForbiddenError):
                     if has_renewed or not isinstance(self._token, TokenCache):
                         raise
@@ -115,18 +155,14 @@ class Transport:
 
     async def _run(self, step: Coroutine[Any, Any, T]) -> T:
         """Runs a step in its own task, so that `close` can interrupt it without cancelling the caller."""
-        task = asyncio.create_task(step)
-        self._tasks.add(task)
-        task.add_done_callback(self._forget)
+        task = self.spawn(step)
         try:
             if not self._is_closed:
                 await asyncio.wait([task])
         finally:
             task.cancel()
-        if self._is_closed and (not task.done() or task.cancelled()):
-            error = TidingsError("The client is closed. Create a new one.")
-            error.outcome = "unknown"
-            raise error
+        if not task.done() or task.cancelled():
+            self.check_open()
         return task.result()
 
     def _forget(self, task: asyncio.Task[Any]) -> None:
@@ -134,30 +170,30 @@ class Transport:
         if not task.cancelled():
             task.exception()  # Otherwise asyncio logs the error of a step whose caller was cancelled.
 
-    async def _get_token(self) -> str | None:
-        if not isinstance(self._token, TokenCache):
-            return self._token
+    async def _get_token(self, cache: TokenCache) -> str:
         try:
-            return await asyncio.wait_for(self._token.get(), self._timeout)
+            return await asyncio.wait_for(cache.get(), self._timeout)
         except (OSError, httpx.HTTPError) as error:
             raise UnavailableError(f"The token function has failed: {error!r}.") from error
 
-    async def _send(
-        self, method: str, url: str, path: str, decode: Callable[[httpx.Response], T], body: bytes, headers: dict[bytes, bytes],
-        token: str | None, wait: float,
+    async def send(
+        self, url: str, token: str | None, method: str, path: str, decode: Callable[[httpx.Response], T], *, body: bytes,
+        headers: Mapping[str, str], wait: float = 0,
     ) -> T:
+        """Makes one attempt."""
+        fields = {name.encode(): value.encode() for name, value in headers.items()}
         if token is not None:
             if not token.strip().isprintable():
                 raise AuthenticationError("The token contains a line break or another character that a header cannot have. Check it.")
-            headers = headers | {b"Authorization": b"Bearer " + token.strip().encode()}
+            fields[b"Authorization"] = b"Bearer " + token.strip().encode()
         timeout = httpx.Timeout(self._timeout, read=self._timeout + wait)
         try:
-            response = await self._http.request(method, url + path, content=body, headers=headers, timeout=timeout)
+            response = await self._http.request(method, url + path, content=body, headers=fields, timeout=timeout)
         except httpx.InvalidURL:
             raise InvalidRequestError("The topic is too long. Use a shorter one.") from None
         except httpx.LocalProtocolError:
             # The original error could show the token.
-            raise InvalidRequestError("A key, type or token is empty or contains a line break or outer spaces. Remove them.") from None
+            raise InvalidRequestError("A key, type or token is empty, or contains a character that a header cannot have. Correct it.") from None
         except (httpx.RequestError, OSError) as cause:
             if "CERTIFICATE_VERIFY_FAILED" in str(cause) or "WRONG_VERSION_NUMBER" in str(cause):
                 raise AddressError(f"TLS with {url} has failed: {cause}. Check the address, or pass the node's CA in tls.") from cause
@@ -170,7 +206,7 @@ class Transport:
                 raise _error(url, path, response)
             result = decode(response)
         except (ValueError, LookupError, TypeError) as cause:
-            wrong = _not_a_node(url, response)
+            wrong = _not_a_node(url, response.status_code)
             wrong.outcome = "unknown"
             raise wrong from cause
         self._has_reached_node = True
@@ -192,34 +228,38 @@ def _checked_url(text: str) -> str:
     raise AddressError("An address is not valid. Write it like http://127.0.0.1:8080, and pass credentials in token or auth.")
 
 
-def _not_a_node(url: str, response: httpx.Response) -> TidingsError:
-    return AddressError(f"{url} answers with status {response.status_code}, but it is not a Tidings node. Check the address.")
+def _not_a_node(url: str, status: int) -> TidingsError:
+    return AddressError(f"{url} answers with status {status}, but it is not a Tidings node. Check the address.")
 
 
 def _error(url: str, path: str, response: httpx.Response) -> TidingsError:
     """Returns the exception for a response of a node, or of a proxy in front of it."""
-    status = response.status_code
     problem = response.json() if response.headers.get("Content-Type", "").startswith("application/problem+json") else {}
-    detail = problem.get("detail") or f"{response.reason_phrase}."
+    return refusal(url, path, response.status_code, problem, response.headers.get("Retry-After", ""))
+
+
+def refusal(url: str, path: str, status: int, problem: Mapping[str, Any], retry_after: str = "") -> TidingsError:
+    """Returns the exception for a request, or for one message of a batch. Only a node sends a `problem`."""
+    detail = problem.get("detail") or f"{httpx.codes.get_reason_phrase(status)}."
     error: TidingsError
     if status in (408, 425, 429) or (status >= 500 and status not in (501, 505)):
         error = UnavailableError(f"{url} answers with status {status}: {detail}")
-        if (seconds := response.headers.get("Retry-After", "")).isdecimal() and int(seconds) > 0:
+        if retry_after.isdecimal() and int(retry_after) > 0:
             error = _BusyError(*error.args)
-            error.retry_after = int(seconds)
+            error.retry_after = int(retry_after)
         if status >= 500 and problem.get("outcome") != "refused":
             error.outcome = "unknown"
     elif status == 401:
         error = AuthenticationError(f"{detail} Check the client's token or auth.")
     elif status == 403:
         error = ForbiddenError(f"{detail} Check the topic, the token and the node's access rules.")
-    elif status == 409 and path.startswith("/v1/topics/"):
+    elif status == 409 and path.startswith(("/v1/topics/", "/v1/publish")):
         error = TopicClosedError(detail)
     elif status in (409, 412):
         error = ConflictError(detail)
     elif status == 413 or (problem and (status != 404 or path.startswith("/v1/consumers/"))):
         error = InvalidRequestError(detail)
     else:
-        error = _not_a_node(url, response)
+        error = _not_a_node(url, status)
     error.status = status
     return error

@@ -1,0 +1,216 @@
+"""Lets the subscriptions of a client wait in one long-poll, because each connection makes all requests of httpx slower.
+
+A subscription reads alone until it has caught up, and then joins a shared poll. It leaves again whenever a response needs an answer of its own: a gap, a
+refusal or the end of a topic. So only the plain case is shared, and nobody waits for the old messages of another.
+"""
+
+import asyncio
+import collections
+import json
+import math
+from typing import Any
+
+from ._errors import AuthenticationError, ForbiddenError, InvalidRequestError
+from ._messages import CLOSED, Gap, Message, Page, decode_page, format_cursor, items_of, matches, parse_cursor
+from ._transport import Transport
+
+WAIT = 25  # seconds that a node may hold a long-poll, which is less than the timeout of common proxies
+MAX_FILTERS = 1_024  # in one request; this is the limit of a node
+MAX_BACKLOG = 1_048_576  # bytes that a shared poll keeps for a slow subscription. The log keeps the rest
+JOIN_DELAY = 0.05  # seconds for which new members are collected, because a long-poll that is interrupted costs its connection
+
+
+class Inbox:
+    """What a subscription has received and not yet returned, and where it continues."""
+
+    def __init__(self, filters: list[str], newest: bool) -> None:
+        self.filters = filters
+        self.newest = newest
+        self.items: collections.deque[Message | Gap] = collections.deque()
+        self.end = ""
+        """The cursor after the items. In a shared poll, `SharedPoll.settle` brings it up to date."""
+        self.is_closed = False
+        self.is_abandoned = False
+        self.caught_up_at = -math.inf
+        self.poll: SharedPoll | None = None
+        self.backlog = 0
+
+
+class Poller:
+    """The shared polls of a client. It has one, unless their filters do not fit into one request."""
+
+    def __init__(self, transport: Transport) -> None:
+        self.transport = transport
+        self.max_filters = MAX_FILTERS
+        self._polls: list[SharedPoll] = []
+
+    async def request(self, filters: list[str], parameters: dict[str, object], forever: bool = False) -> Page:
+        body = json.dumps({"topics": filters, **parameters}).encode()
+        return await self.transport.request("POST", "/v1/events", decode_page, body=body, forever=forever)
+
+    def join(self, inbox: Inbox) -> None:
+        cluster, offsets = parse_cursor(inbox.end)
+        self._polls = [poll for poll in self._polls if poll.filter_count > 0]
+        # With `newest`, the node must see how far behind this one subscription is.
+        usable = (poll for poll in self._polls if poll.cluster == cluster and not inbox.newest)
+        poll = next((poll for poll in usable if poll.filter_count + len(inbox.filters) <= self.max_filters), None)
+        if poll is None:
+            poll = SharedPoll(self, cluster, inbox.newest)
+            if not inbox.newest:
+                self._polls.append(poll)
+        poll.add(inbox, offsets)
+
+
+class SharedPoll:
+    """Polls with the filters of all its members, from the lowest of their cursors, while at least one of them waits."""
+
+    def __init__(self, poller: Poller, cluster: str, newest: bool) -> None:
+        self.cluster = cluster
+        self.filter_count = 0
+        self._poller = poller
+        self._newest = newest
+        self._joining: dict[Inbox, dict[int, int]] = {}
+        # A member is at its own offsets or at those of the poll, whichever are higher. So a response costs nothing for those that it has no message for.
+        self._members: dict[Inbox, dict[int, int]] = {}
+        self._offsets: dict[int, int] = {}
+        self._by_filter: dict[str, list[Inbox]] = {}
+        self._wildcards: list[str] = []
+        self._has_changed = False
+        self._waiters: dict[Inbox, asyncio.Future[None]] = {}
+        self._interruption: asyncio.Future[None] | None = None
+        self._task: asyncio.Task[None] | None = None
+
+    def add(self, inbox: Inbox, offsets: dict[int, int]) -> None:
+        inbox.poll = self
+        self._joining[inbox] = offsets
+        self.filter_count += len(inbox.filters)
+        self._has_changed = True
+        if self._interruption and not self._interruption.done():
+            self._interruption.set_result(None)
+
+    async def wait(self, inbox: Inbox) -> None:
+        """Returns when the member may have items, or has been removed."""
+        self._poller.transport.check_open()
+        waiter = self._waiters[inbox] = asyncio.get_running_loop().create_future()
+        if self._task is None or self._task.done():
+            self._task = self._poller.transport.spawn(self._run())
+            self._task.add_done_callback(self._finish)
+        try:
+            await waiter
+        finally:
+            self._waiters.pop(inbox, None)
+            if waiter.cancelled() and not self._waiters and self._task:
+                self._task.cancel()
+                self._task = None
+
+    def settle(self, inbox: Inbox) -> None:
+        if (offsets := self._members.get(inbox)) is not None:
+            for shard, offset in offsets.items():
+                offsets[shard] = max(offset, self._offsets[shard])
+            inbox.end = format_cursor(self.cluster, offsets)
+
+    def _remove(self, inbox: Inbox) -> None:
+        self.settle(inbox)
+        self._members.pop(inbox, None)
+        self._joining.pop(inbox, None)
+        self.filter_count -= len(inbox.filters)
+        self._has_changed = True
+        inbox.poll = None
+        inbox.caught_up_at = -math.inf
+        self._wake(inbox)
+
+    def _dissolve(self) -> None:
+        for inbox in [*self._members, *self._joining]:
+            self._remove(inbox)
+
+    def _wake(self, inbox: Inbox, error: BaseException | None = None) -> None:
+        waiter = self._waiters.pop(inbox, None)
+        if waiter is None or waiter.done():
+            return
+        if error:
+            waiter.set_exception(error)
+        else:
+            waiter.set_result(None)
+
+    def _finish(self, task: asyncio.Task[None]) -> None:
+        """Nobody may keep waiting for a task that has failed, or that the end of the client has cancelled."""
+        if task is self._task:
+            for inbox in list(self._waiters):
+                self._wake(inbox, None if task.cancelled() else task.exception())
+
+    async def _run(self) -> None:
+        wait = WAIT
+        while self._waiters:
+            self._admit()
+            try:
+                page = await self._request(wait)
+            except (AuthenticationError, ForbiddenError, InvalidRequestError) as error:
+                if len(self._members) == 1 and not self._joining:
+                    raise
+                if isinstance(error, InvalidRequestError):  # Each member was accepted alone, so they are too many together.
+                    self._poller.max_filters = min(self._poller.max_filters, self.filter_count // 2)
+                return self._dissolve()
+            # A request without a wait is never interrupted, so a stream of new members cannot keep the others from their messages.
+            wait = WAIT if page else 0
+            if page and page.gap:
+                self._dissolve()
+            elif page:
+                self._dispatch(page)
+
+    def _admit(self) -> None:
+        if not self._has_changed:
+            return
+        for inbox in list(self._members):
+            if inbox.is_abandoned:
+                self._remove(inbox)
+            else:
+                self.settle(inbox)
+        self._members |= self._joining
+        self._joining = {}
+        self._offsets = {}
+        self._by_filter = {}
+        for inbox, offsets in self._members.items():
+            for shard, offset in offsets.items():
+                self._offsets[shard] = min(offset, self._offsets.get(shard, offset))
+            for filter in inbox.filters:
+                self._by_filter.setdefault(filter, []).append(inbox)
+        self._wildcards = [filter for filter in self._by_filter if "+" in filter or "#" in filter]
+        self._has_changed = False
+
+    async def _request(self, wait: int) -> Page | None:
+        """Returns `None` if new members have interrupted the request."""
+        transport = self._poller.transport
+        query = {"topics": list(self._by_filter), "cursor": format_cursor(self.cluster, self._offsets), "newest": self._newest, "wait": wait}
+        # The members must not wait behind subscriptions that are only starting.
+        request = transport.spawn(transport.request(
+            "POST", "/v1/events", decode_page, body=json.dumps(query).encode(), wait=wait, forever=True, takes_turns=False))
+        self._interruption = asyncio.get_running_loop().create_future()
+        try:
+            either: list[asyncio.Future[Any]] = [request, self._interruption]
+            await asyncio.wait(either, return_when=asyncio.FIRST_COMPLETED)
+            if not request.done():
+                await asyncio.wait([request], timeout=JOIN_DELAY if wait else None)
+            return request.result() if request.done() else None
+        finally:
+            request.cancel()
+
+    def _dispatch(self, page: Page) -> None:
+        received: dict[Inbox, list[Any]] = {}
+        for event in page.events:
+            filters = [event["topic"], *(filter for filter in self._wildcards if matches(filter, event["topic"]))]
+            # An unstored message has no position.
+            shard, offset = map(int, event["position"].split(".")) if "position" in event else (-1, 1)
+            for inbox in {inbox for filter in filters for inbox in self._by_filter.get(filter, ())}:
+                if offset > self._members[inbox].get(shard, 0):
+                    received.setdefault(inbox, []).append(event)
+        for shard, offset in parse_cursor(page.cursor)[1].items():
+            self._offsets[shard] = max(offset, self._offsets.get(shard, 0))
+        for inbox, events in received.items():
+            self.settle(inbox)
+            inbox.backlog = (inbox.backlog if inbox.items else 0) + page.size * len(events) // len(page.events)
+            inbox.items.extend(items_of(events, inbox.end)[1])
+            self._wake(inbox)
+            if inbox.backlog >= MAX_BACKLOG or any(event.get("type") == CLOSED and event["topic"] in inbox.filters for event in events):
+                self._remove(inbox)
+        if page.is_closed:
+            self._dissolve()

@@ -1,0 +1,150 @@
+"""Sends the publishes of a client. Those that are made at the same time share a request, because a request costs far more than a message in it."""
+
+import asyncio
+import base64
+import collections
+import copy
+import dataclasses
+import json
+import urllib.parse
+from typing import Any
+
+import httpx
+
+from ._errors import InvalidRequestError, TidingsError
+from ._transport import Transport, refusal
+
+MAX_BATCH = 262_144  # bytes in one request, until a node or a proxy refuses that as too large
+STALL = 0.1  # seconds after which a request no longer holds up the next one, because its node or one of its shards may hang
+BATCH_PATH = "/v1/publish"
+# The header of a single publish for each field of an event. `retain` is its method.
+HEADERS = {
+    "datacontenttype": "Content-Type", "key": "Idempotency-Key", "type": "Tidings-Event", "ifMatch": "If-Match", "ttl": "Tidings-TTL",
+    "lease": "Tidings-Lease", "close": "Tidings-Close", "stored": "Tidings-Stored",
+}
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class Published:
+    """A message is on disk. If it is unstored, it has only been sent, and its position and cursor are empty."""
+
+    position: str
+    cursor: str
+    duplicate: bool
+    """Whether an earlier request with the same key has stored it. That can be an earlier attempt of the same call."""
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class _Route:
+    """Messages with the same route can share a request."""
+
+    url: str
+    token: str | None
+    can_wait: bool
+    """A response waits for its slowest shard. Retries and renewals keep coming for a shard that is down, so they stay apart from new messages."""
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class _Waiting:
+    line: bytes
+    result: asyncio.Future[Published | None]
+    """`None` if the request was too large."""
+
+
+class Publisher:
+    """Each message has its own retries. An attempt waits for the request that is in flight, and goes into the next one."""
+
+    def __init__(self, transport: Transport) -> None:
+        self._transport = transport
+        self._max_batch = MAX_BATCH
+        self._queues: dict[_Route, tuple[collections.deque[_Waiting], asyncio.Task[None]]] = {}
+
+    async def publish(self, topic: str, payload: bytes, fields: dict[str, str | bool]) -> Published:
+        """`fields` are those of an event in a batch."""
+        for name, value in fields.items():
+            # A batch would accept more than headers do, and the size of a message must not decide what is valid.
+            if isinstance(value, str) and (not value or value != value.strip() or "\n" in value or "\r" in value):
+                raise InvalidRequestError(f"The {name} is empty, or contains a line break or outer spaces. Correct it.")
+        line = None
+        if len(payload) <= self._max_batch:
+            event: dict[str, object] = {"topic": topic, "data_base64": base64.b64encode(payload).decode(), **fields}
+            line = json.dumps(event, ensure_ascii=False, separators=(",", ":")).encode() + b"\n"
+        can_wait = "lease" in fields and "type" not in fields and not payload
+
+        async def attempt(url: str, token: str | None) -> Published:
+            nonlocal can_wait
+            route = _Route(url, token, can_wait)
+            can_wait = True
+            while line and len(line) <= self._max_batch:
+                if published := await self._enqueue(route, line):
+                    return published
+            return await self._send_alone(route, topic, payload, fields)
+
+        return await self._transport.retry(attempt)
+
+    async def _send_alone(self, route: _Route, topic: str, payload: bytes, fields: dict[str, str | bool]) -> Published:
+        """Without base64 and the fields around it, a payload can be as large as the node allows."""
+        headers = {HEADERS[name]: value if isinstance(value, str) else json.dumps(value) for name, value in fields.items() if name != "retain"}
+        # httpx would resolve the levels `.` and `..`, and publish to another topic.
+        levels = [level.replace(".", "%2E") if level in (".", "..") else urllib.parse.quote(level) for level in topic.split("/")]
+        return await self._transport.send(
+            route.url, route.token, "PUT" if "retain" in fields else "POST", "/v1/topics/" + "/".join(levels),
+            lambda response: _published(response.json()), body=payload, headers=headers)
+
+    def _enqueue(self, route: _Route, line: bytes) -> asyncio.Future[Published | None]:
+        if route not in self._queues or self._queues[route][1].done():
+            queue: collections.deque[_Waiting] = collections.deque()
+            self._queues[route] = queue, self._transport.spawn(self._drain(route, queue))
+        waiting = _Waiting(line, asyncio.get_running_loop().create_future())
+        self._queues[route][0].append(waiting)
+        return waiting.result
+
+    async def _drain(self, route: _Route, queue: collections.deque[_Waiting]) -> None:
+        while queue:
+            batch: list[_Waiting] = []
+            size = 0
+            while queue and (not batch or size + len(queue[0].line) <= self._max_batch):
+                waiting = queue.popleft()
+                if not waiting.result.cancelled():
+                    batch.append(waiting)
+                    size += len(waiting.line)
+            if batch:
+                await asyncio.wait([self._transport.spawn(self._send_batch(route, batch))], timeout=STALL)
+        del self._queues[route]
+
+    async def _send_batch(self, route: _Route, batch: list[_Waiting]) -> None:
+        def decode(response: httpx.Response) -> list[Published | Exception | None]:
+            return [
+                refusal(route.url, BATCH_PATH, result["error"]["status"], result["error"]) if "error" in result else _published(result)
+                for _, result in zip(batch, response.json()["results"], strict=True)]
+
+        body = b"".join(waiting.line for waiting in batch)
+        try:
+            outcomes = await self._transport.send(
+                route.url, route.token, "POST", BATCH_PATH, decode, body=body, headers={"Content-Type": "application/x-ndjson"})
+        except Exception as error:
+            if isinstance(error, TidingsError) and error.status == 413:
+                self._max_batch = min(self._max_batch, len(body) // 2)
+                outcomes = [None] * len(batch)
+            else:
+                outcomes = [_copy(error) for _ in batch]
+        for waiting, outcome in zip(batch, outcomes):
+            if waiting.result.cancelled():
+                continue
+            if isinstance(outcome, Exception):
+                waiting.result.set_exception(outcome)
+            else:
+                waiting.result.set_result(outcome)
+
+
+def _copy(error: Exception) -> Exception:
+    """Each caller adds its own key and outcome to its error."""
+    own = copy.copy(error)
+    own.__cause__ = error.__cause__
+    return own
+
+
+def _published(result: Any) -> Published:
+    if "position" not in result and result["stored"] is False:
+        return Published("", "", False)
+    return Published(result["position"], result["cursor"], result["duplicate"])

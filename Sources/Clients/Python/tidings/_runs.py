@@ -1,0 +1,103 @@
+"""A run is the output of one producer on one topic: typed pieces, and then an ending."""
+
+import asyncio
+import dataclasses
+import urllib.parse
+from collections.abc import AsyncGenerator
+from typing import Any, Literal
+
+import httpx
+
+from ._messages import Gap, Message
+from ._subscription import AsyncSubscription
+from ._transport import Transport
+
+START_WITHIN = 5  # seconds after which a run that is not stored counts as expired
+CHECK_EVERY = 30  # seconds between the checks that a quiet run is still stored
+JOINED = ("text", "reasoning")  # the types whose consecutive pieces are one text
+STARTED = "started"
+DISAPPEARED = "The producer has disappeared."
+EXPIRED = "The run has expired, was deleted, or has never started."
+
+
+class RunError(Exception):
+    """A source raises this to tell the readers why its run has failed. Of other exceptions they only learn the class, because a text can hold secrets."""
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class Piece:
+    """A part of a run. The usual types are `text`, `reasoning`, `tool-call` and `tool-result`."""
+
+    type: str
+    data: Any
+
+    def __post_init__(self) -> None:
+        if self.type in (STARTED, "stopped", "failed"):
+            raise ValueError(f"The type '{self.type}' begins or ends a run. Raise RunError to fail, or choose another type.")
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class Run:
+    """What a reader has received of a run so far."""
+
+    state: Literal["running", "complete", "stopped", "failed", "expired"] = "running"
+    pieces: tuple[Piece, ...] = ()
+    reason: str | None = None
+    """Why it has failed or expired."""
+
+    @property
+    def text(self) -> str:
+        return "".join(piece.data for piece in self.pieces if piece.type == "text" and isinstance(piece.data, str))
+
+
+def _with_message(run: Run, message: Message) -> Run:
+    is_text = isinstance(message.data, str)
+    if message.type == STARTED:
+        return run
+    if message.type == "stopped":
+        return Run("stopped", run.pieces)
+    if message.type == "failed":
+        # The node writes no reason when a lease runs out.
+        return Run("failed", run.pieces, str(message.data or DISAPPEARED))
+    piece = Piece(message.type or ("text" if is_text else "data"), message.data)
+    is_joined = is_text and piece.type in JOINED
+    if piece.type.startswith("tidings.") or (is_joined and not piece.data):
+        return run
+    if is_joined and run.pieces and run.pieces[-1].type == piece.type and isinstance(run.pieces[-1].data, str):
+        return Run(pieces=(*run.pieces[:-1], Piece(piece.type, run.pieces[-1].data + piece.data)))
+    return Run(pieces=(*run.pieces, piece))
+
+
+async def read_run(transport: Transport, subscription: AsyncSubscription, topic: str, start_within: float) -> AsyncGenerator[Run, None]:
+    run = None
+    patience = start_within
+    while True:
+        try:
+            async with asyncio.timeout(patience):
+                item = await anext(subscription, None)
+        except TimeoutError:
+            if not await _may_be_stored(transport, topic):
+                break
+            patience = CHECK_EVERY
+            continue
+        if item is None and run:
+            yield Run("complete", run.pieces)
+            return
+        # A relay begins with a message, so a topic that is closed and empty has lost them.
+        if item is None or isinstance(item, Gap):
+            break
+        patience = CHECK_EVERY
+        run = _with_message(run or Run(), item)
+        yield run
+        if run.state != "running":
+            return
+    yield Run("expired", run.pieces if run else (), EXPIRED)
+
+
+async def _may_be_stored(transport: Transport, topic: str) -> bool:
+    def decode(response: httpx.Response) -> bool:
+        # A shard without a leader may lack the newest messages.
+        return bool(response.json()["events"]) or "Tidings-Behind" in response.headers
+
+    query = urllib.parse.urlencode({"topic": topic, "limit": 1}, quote_via=urllib.parse.quote)
+    return await transport.request("GET", f"/v1/history?{query}", decode, forever=True)

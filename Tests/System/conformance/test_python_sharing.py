@@ -1,0 +1,160 @@
+"""The publishes and subscriptions of a Python client share requests, and still succeed and fail one by one."""
+
+import asyncio
+import pathlib
+import secrets
+import tempfile
+import unittest
+
+from harness.clients import Balancer, running
+from harness.node import Node, until
+from harness.python_client import PATIENCE, Retries, data, tidings
+
+
+async def take(subscription, count):
+    return [await anext(subscription) for _ in range(count)]
+
+
+async def wait_together(subscriptions):
+    """Returns tasks for the next item of each subscription, when all of them wait in a shared poll."""
+    tasks = [asyncio.ensure_future(anext(subscription, None)) for subscription in subscriptions]
+    await asyncio.to_thread(until, lambda: all(each._inbox.poll for each in subscriptions), PATIENCE, "the subscriptions to wait")
+    return tasks
+
+
+class SharingTests(unittest.TestCase):
+    def setUp(self):
+        self.retries = Retries(self)
+
+    def run_client(self, url, function, **options):
+        async def run():
+            async with tidings.AsyncClient(url, **options) as client:
+                await asyncio.wait_for(function(client), 2 * PATIENCE)
+            self.assertEqual(asyncio.all_tasks(), {asyncio.current_task()})
+        asyncio.run(run())
+
+    def test_many_answers(self):
+        """Python: 100 answers that wait for a stop and have a reader hold one request, and each stop reaches only its own"""
+        async def source(number):
+            yield str(number)
+            await asyncio.Future()
+
+        async def run(client):
+            topics = [f"runs/{number}" for number in range(100)]
+            relays = [asyncio.create_task(client.relay(topic, source(number), lease=600)) for number, topic in enumerate(topics)]
+            readers = await asyncio.gather(*(client.subscribe(topic, since="earliest") for topic in topics))
+            beginnings = await asyncio.gather(*(take(reader, 2) for reader in readers))
+            self.assertEqual([data(each) for each in beginnings], [["", str(number)] for number in range(100)])
+            endings = await wait_together(readers)
+            await asyncio.to_thread(until, lambda: len(balancer.reading) == 1, PATIENCE, "one long-poll")
+            await client.stop(topics[7])
+            self.assertEqual(((await endings[7]).type, (await relays[7]).stopped, await anext(readers[7], None)), ("stopped", True, None))
+            self.assertEqual(sum(task.done() for task in relays + endings), 2)
+            await asyncio.gather(*map(client.stop, topics))
+            self.assertEqual({message.type for message in await asyncio.gather(*endings)}, {"stopped"})
+            await asyncio.gather(*relays)
+
+        with Node() as node, running(Balancer([node.port])) as balancer:
+            self.run_client(balancer.url, run)
+
+    def test_batches(self):
+        """Python: publishes that are made together share a request, have their own results, and fit a small --max-message"""
+        async def run(client):
+            await client.publish("closed", "", close=True)
+            # A request that is lost costs each of its messages one retry.
+            balancer.loses = b'"published":3,"failed":3'
+            results = asyncio.gather(
+                client.publish("a", "text"), client.publish("a/+", ""), client.publish("closed", "late"), client.publish("a", b"\xff", retain=True),
+                client.publish("b", "", if_match="9"), client.publish("c", {"a": 1}), return_exceptions=True)
+            await asyncio.to_thread(until, lambda: self.retries.records, PATIENCE, "the loss")
+            balancer.loses = None
+            self.assertEqual(
+                [result.duplicate if isinstance(result, tidings.Published) else type(result) for result in await results],
+                [True, tidings.InvalidRequestError, tidings.TopicClosedError, True, tidings.ConflictError, True])
+            payloads = [f"{number} " * 20 for number in range(60)] + ["x" * 2_000]
+            await asyncio.gather(*(client.publish("many", payload) for payload in payloads))
+            self.assertCountEqual(data(await client.history("many", limit=100)), payloads)
+
+        with Node("--max-message", "2KiB") as node, running(Balancer([node.port])) as balancer:
+            self.run_client(balancer.url, run)
+
+    def test_overlap(self):
+        """Python: subscriptions with overlapping filters each get their messages once, while others join, are slow and are dropped"""
+        async def run(client):
+            everything, one, slow = [await client.subscribe(filters) for filters in ("many/#", ["many/1", "many/+/none"], "many/+")]
+            firsts = await wait_together([everything, one, slow])
+            await client.publish("many/1", "first")
+            self.assertEqual(data(await asyncio.gather(*firsts)), ["first"] * 3)
+            # This is more than the slow subscription may keep.
+            sent = [(f"many/{number % 5}", f"{number} " + "x" * 30_000) for number in range(60)]
+            reading = [asyncio.create_task(take(everything, 60)), asyncio.create_task(take(one, 12))]
+            late = {}
+            for number, message in enumerate(sent):
+                if number % 10 == 0:
+                    late[number] = asyncio.create_task(take(await client.subscribe("many/+"), 60 - number))
+                await client.publish(*message)
+            received, only_one = await asyncio.gather(*reading)
+            self.assertCountEqual(data(received), [text for _, text in sent])
+            self.assertEqual(data(only_one), [text for topic, text in sent if topic == "many/1"])
+            for number, task in late.items():
+                self.assertCountEqual(data(await task), [text for _, text in sent[number:]])
+            self.assertIsNone(slow._inbox.poll)
+            self.assertCountEqual(data(await take(slow, 60)), data(received))
+            self.assertCountEqual(data(await take(await client.subscribe("many/#", cursor=received[29].cursor), 30)), data(received[30:]))
+
+        with Node() as node:
+            self.run_client(node.url, run)
+
+    def test_busy_topic(self):
+        """Python: a subscription that always finds a new message shares its poll too"""
+        async def run(client):
+            subscription = await client.subscribe("busy", last=1)
+            # It must come back within a second, which a busy machine can miss.
+            while not subscription._inbox.poll:
+                await client.publish("busy", "more")
+                await anext(subscription)
+
+        with Node() as node:
+            node.publish("busy", "first")
+            self.run_client(node.url, run)
+
+    def test_too_many_filters(self):
+        """Python: subscriptions whose filters do not fit into one request are divided"""
+        async def run(client):
+            topics = [f"{'long' * 25}/{number}" for number in range(40)]
+            tasks = await wait_together([await client.subscribe(topic) for topic in topics])
+            for topic in topics:
+                await client.publish(topic, topic)
+            self.assertEqual(data(await asyncio.gather(*tasks)), topics)
+
+        with Node("--max-message", "2KiB") as node:
+            self.run_client(node.url, run)
+
+    def test_revocation_and_gap(self):
+        """Python: a revocation ends only its own subscription, and each of the others gets its own gap"""
+        async def run(client):
+            lost, *kept = [await client.subscribe(topic) for topic in ("lost", "kept/1", "kept/2")]
+            refused, *gaps = await wait_together([lost, *kept])
+            (folder / "new").write_text("user ann subscribe kept/#, publish kept/#\n")
+            (folder / "new").rename(folder / "rules")
+            with self.assertRaisesRegex(tidings.ForbiddenError, "lost"):
+                await refused
+            other.publish("kept/2", "elsewhere", {"Authorization": f"Bearer {token}"})
+            balancer.ports = [other.port]
+            balancer.cut()
+            self.assertEqual([gap.reason for gap in await asyncio.gather(*gaps)], ["foreign"] * 2)
+            await client.publish("kept/1", "new")
+            self.assertEqual(data([await anext(each) for each in kept]), ["new", "elsewhere"])
+
+        folder = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory()))
+        secret = secrets.token_hex(32)
+        token = tidings.create_token(secret, "ann")
+        (folder / "secret").write_text(secret)
+        (folder / "rules").write_text("user ann subscribe #, publish #\n")
+        options = ("--jwt-secret-file", f"{folder}/secret", "--access", f"{folder}/rules")
+        with Node(*options) as node, Node(*options) as other, running(Balancer([node.port])) as balancer:
+            self.run_client(balancer.url, run, token=token)
+
+
+if __name__ == "__main__":
+    unittest.main()
