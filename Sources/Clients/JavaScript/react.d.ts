@@ -1,4 +1,4 @@
-import type { Client, Filters, Gap, Member, Start, TidingsError, TidingsEvent } from "./tidings.js";
+import type { Client, Filters, Gap, Member, Run, RunOptions, Start, TidingsError, TidingsEvent } from "./tidings.js";
 
 export interface Live {
   /** Why the hook receives nothing more. */
@@ -19,12 +19,20 @@ export function useSubscription<Data = unknown>(
   client: Client | null, filters: Filters | null, options?: SubscriptionHookOptions<Data>,
 ): Live & { events: readonly TidingsEvent<Data>[]; ended: boolean };
 
+/** Returns the latest events of one topic and all that follow, oldest first. `loadOlder` puts the previous page before them. */
+export function useHistory<Data = unknown>(client: Client | null, topic: string | null, options?: { pageSize?: number }): Live & {
+  events: readonly TidingsEvent<Data>[];
+  hasOlder: boolean;
+  isLoading: boolean;
+  loadOlder(): Promise<void>;
+  /** Why the last page could not be loaded. New events still arrive. */
+  loadError?: TidingsError;
+};
+
 /** Returns the members of a topic. With `enter`, the client's `member` is one of them while the component is mounted. */
 export function usePresence<Data = unknown>(
   client: Client | null, topic: string | null, options?: { enter?: boolean },
 ): Live & { members: readonly Member<Data>[]; count: number };
 
-/** Returns the text that a producer writes to a topic, from its beginning. It fails if nothing arrives for `timeout` milliseconds. */
-export function useRun(
-  client: Client | null, topic: string | null, options?: { timeout?: number },
-): Live & { text: string; state: "running" | "complete" | "stopped" | "failed"; stop(): Promise<void> };
+/** Returns what a producer writes to a topic, from its beginning. It fails if nothing arrives for `timeout` milliseconds. */
+export function useRun(client: Client | null, topic: string | null, options?: Omit<RunOptions, "signal">): Live & Run & { stop(): Promise<void> };

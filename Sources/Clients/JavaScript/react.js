@@ -1,12 +1,12 @@
 // React hooks for the Tidings client. Each hook subscribes in an effect and undoes this in its cleanup, so StrictMode can run it twice.
 
 import { useCallback, useEffect, useMemo, useRef, useState } from "react";
-import { TidingsError } from "./tidings.js";
 
 const KEEP = 1_000; // events that useSubscription returns by default
 const NO_EVENTS = { events: [], ended: false };
 const NO_MEMBERS = { members: [], count: 0 };
-const NO_TEXT = { text: "", state: "running" };
+const NO_HISTORY = { events: [], hasOlder: false, isLoading: false, loadOlder: async () => {} };
+const NO_RUN = { text: "", pieces: [], state: "running" };
 
 /**
  * Runs `start(update, signal)` for a client and a target, and returns the state that it builds. The state belongs to one start, so that no render
@@ -51,6 +51,47 @@ export function useSubscription(client, filters, options = {}) {
   });
 }
 
+export function useHistory(client, topic, { pageSize = 50 } = {}) {
+  return useLive(client, topic && [topic, pageSize], NO_HISTORY, (update, signal) => {
+    let oldest = null; // the position of the first event
+    let loading = null;
+    // Each page ends exactly before the oldest event, so it fits whatever arrives meanwhile.
+    const load = async (count) => {
+      const before = oldest;
+      update({ isLoading: true });
+      try {
+        // One more event says whether there are older ones.
+        const found = await client.history(topic, { before, limit: count + 1, signal });
+        if (oldest !== before) return;
+        const page = found.length > count ? found.slice(1) : found;
+        oldest = page[0]?.position ?? before;
+        update(({ events }) => ({ events: [...page, ...events], hasOlder: found.length > count, loadError: undefined }));
+      } catch (loadError) {
+        update({ hasOlder: true, loadError });
+      } finally {
+        update({ isLoading: false });
+      }
+    };
+    const loadOnce = (count) => (loading ??= load(count).finally(() => (loading = null)));
+    update({ loadOlder: async () => void (oldest && (await loadOnce(pageSize))) });
+    client.subscribe(topic, (event) => {
+      update(({ events }) => ({ events: [...events, event] }));
+      if (oldest || !event.position) return;
+      oldest = event.position;
+      loadOnce(0);
+    }, {
+      last: pageSize,
+      signal,
+      // The list must have no hole, and what was before a gap is gone.
+      onGap: () => {
+        oldest = null;
+        update({ events: [], hasOlder: false });
+      },
+      onError: (error) => update({ error }),
+    });
+  });
+}
+
 // A client watches a topic only once, so components share the room. Its users are `{update, enter}`.
 const usersOfRoom = new WeakMap();
 
@@ -80,19 +121,12 @@ export function usePresence(client, topic, { enter = false } = {}) {
   });
 }
 
-export function useRun(client, topic, { timeout } = {}) {
-  const run = useLive(client, topic && [topic, timeout], NO_TEXT, async (update, signal) => {
-    let state = "complete";
-    let gap;
+export function useRun(client, topic, { timeout, startWithin } = {}) {
+  const run = useLive(client, topic && [topic, String(timeout), String(startWithin)], NO_RUN, async (update, signal) => {
     try {
-      for await (const { type, data } of client.events(topic, { since: "earliest", timeout, signal, onGap: (each) => (gap = each) })) {
-        if (type === "stopped" || type === "failed") state = type;
-        else if (typeof data === "string" && !type?.startsWith("tidings.")) update(({ text }) => ({ text: text + data }));
-      }
-      if (gap) throw new TidingsError(`A part of '${topic}' is no longer available (${gap.reason}).`);
-      update({ state });
+      for await (const each of client.readRun(topic, { timeout, startWithin, signal })) update(each);
     } catch (error) {
-      update({ state: "failed", error });
+      update({ state: "failed", reason: error.message, error });
     }
   });
   const stop = useCallback(async () => void (topic && (await client?.stop(topic))), [client, topic]);

@@ -14,7 +14,7 @@ export interface ClientOptions {
   transports?: readonly Transport[];
   /** The name and data with which this client enters topics. Without `id`, it has the name of its user. */
   member?: { id?: string; data?: unknown };
-  /** Milliseconds for which a publish is retried; 60,000 by default. */
+  /** Milliseconds for which a publish or a request for history is retried; 60,000 by default. */
   retryFor?: number;
   /** While the client is behind, all its subscriptions get only the newest message of each topic. */
   newest?: boolean;
@@ -41,6 +41,10 @@ export interface Client {
   subscribe<Data = unknown>(filters: Filters, handler: (event: TidingsEvent<Data>, subscription: Subscription) => void, options?: SubscribeOptions): Subscription;
   /** Returns the same events for `for await`. The loop ends when all topics are closed. */
   events<Data = unknown>(filters: Filters, options?: EventsOptions): AsyncGenerator<TidingsEvent<Data>, void, undefined>;
+  /** Returns the newest events of a topic, or those before a position, oldest first. There are fewer than `limit` only at the beginning. */
+  history<Data = unknown>(topic: string, options?: HistoryOptions): Promise<TidingsEvent<Data>[]>;
+  /** Reads a run from its beginning, and yields all that has arrived after each message. The last value has the ending. */
+  readRun(topic: string, options?: RunOptions): AsyncGenerator<Run, void, undefined>;
   /** Publishes text, bytes or JSON, and resolves when the message is on disk. Retries store no duplicates. */
   publish(topic: string, data?: unknown, options?: PublishOptions): Promise<Published>;
   /** Publishes what the source yields, and then closes the topic. */
@@ -117,8 +121,37 @@ export interface Gap {
   skipped?: number;
 }
 
+export interface HistoryOptions extends Abortable {
+  /** The `position` of an event of this topic. */
+  before?: string;
+  /** 50 by default. */
+  limit?: number;
+}
+
+/** A part of a run. The usual types are `text`, `reasoning`, `tool-call` and `tool-result`. */
+export class Piece<Data = unknown> {
+  constructor(type: string, data: Data);
+  readonly type: string;
+  readonly data: Data;
+}
+
+export interface Run {
+  state: "running" | "complete" | "stopped" | "failed" | "expired";
+  /** The pieces of the type `text`, joined. */
+  text: string;
+  pieces: readonly Piece[];
+  /** Why it has failed or expired. */
+  reason?: string;
+}
+
+export interface RunOptions extends Abortable {
+  /** Milliseconds after which a run that is not stored counts as expired; 5,000 by default. */
+  startWithin?: number;
+  /** Milliseconds without a message after which the loop throws a `TimeoutError`. */
+  timeout?: number;
+}
+
 export interface RelayOptions extends Abortable {
-  type?: string;
   /** A duration such as `"30s"`. */
   ttl?: string;
   contentType?: string;
@@ -127,6 +160,7 @@ export interface RelayOptions extends Abortable {
 }
 
 export interface PublishOptions extends RelayOptions {
+  type?: string;
   /** Makes the message the current value of its topic. */
   retain?: boolean;
   /** The idempotency key; random by default. */
@@ -191,6 +225,8 @@ export class TidingsError extends Error {
 export class UnavailableError extends TidingsError { name: "UnavailableError"; }
 /** `events` has waited too long for the next event. */
 export class TimeoutError extends TidingsError { name: "TimeoutError"; }
+/** A source throws this to tell the readers why its run has failed. */
+export class RunError extends Error { name: "RunError"; }
 /** The base of the errors that a retry would cause again. */
 export class Refused extends TidingsError {
   /** The node's answer. It has `status` over HTTP, and `code` over a WebSocket. */

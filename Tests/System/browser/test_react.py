@@ -184,3 +184,38 @@ class ReactTests(BrowserTestCase):
                 page.run("show({})")
                 page.until('client.status.state === "closed"')
                 self.assertEqual(page.console, [])
+
+    def test_history(self):
+        """JavaScript: a page scrolls back through 500 messages while new ones arrive, and keeps its connection"""
+        page = self.browser.open(f"{self.site}/hooks/ann")
+        batch = json.dumps([{"topic": "scroll", "data": number} for number in range(500)])
+        self.node.request("POST", "/v1/publish", batch, {"Authorization": f"Bearer {self.everything}"})
+        page.run(f"""
+          window.states = [];
+          window.client = connect("{self.node.url}", {{ token: "{self.everything}", onStatus: ({{ state }}) => states.push(state) }});
+          window.enter = () => usePresence(client, "scroll/people", {{ enter: true }});
+          show({{ enter }});
+        """)
+        page.until("seen.enter.count === 1")
+        page.run('states.length = 0; show({ enter, chat: () => useHistory(client, "scroll") })')
+        page.until("seen.chat.events.length === 50 && seen.chat.hasOlder && !seen.chat.isLoading")
+        for step in range(1, 10):
+            page.run(f"await Promise.all([client.publish('scroll', {499 + step}), seen.chat.loadOlder(), seen.chat.loadOlder()])")
+            page.until(f"seen.chat.events.length === {50 + 51 * step} && seen.chat.hasOlder === {json.dumps(step < 9)}")
+        self.assertEqual(page.evaluate("seen.chat.events.map(({ data }) => data)"), list(range(509)))
+        page.run("show({ enter })")
+        self.assertEqual((page.evaluate("client.publish('scroll', 0).then(() => states)"), page.console), ([], []))
+
+    def test_runs(self):
+        """JavaScript: useRun has the typed pieces and the reason of a run, and says when it has expired"""
+        self.publish("typed", "Let me see.", Tidings_Event="reasoning")
+        self.publish("typed", '{"name":"multiply"}', Tidings_Event="tool-call", Content_Type="application/json")
+        self.publish("typed", "No tools today.", Tidings_Event="failed", Tidings_Close="true")
+        page = self.browser.open(f"{self.site}/hooks/ann")
+        page.run(f"""
+          const client = connect("{self.node.url}", {{ token: "{self.everything}" }});
+          show({{ typed: () => useRun(client, "typed"), old: () => useRun(client, "yesterday", {{ startWithin: 0 }}) }});
+        """)
+        page.until('seen.typed.state === "failed" && seen.old.state === "expired"')
+        self.assertEqual(page.evaluate("[seen.typed.pieces, seen.typed.text, seen.typed.reason]"), [
+            [{"type": "reasoning", "data": "Let me see."}, {"type": "tool-call", "data": {"name": "multiply"}}], "", "No tools today."])

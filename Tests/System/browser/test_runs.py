@@ -28,9 +28,10 @@ READ = """
   const { connect } = await import("/tidings.js");
   window.text = ""; window.ending = null;
   (async () => {
-    let type;
-    for await (const event of connect().events("%s", { since: "earliest" })) { window.text += event.data; type = event.type; }
-    window.ending = type ?? "complete";
+    for await (const run of connect().readRun("%s", { startWithin: Infinity })) {
+      window.text = run.text;
+      if (run.state !== "running") window.ending = run.state;
+    }
   })();
 """
 

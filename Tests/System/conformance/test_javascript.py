@@ -78,7 +78,7 @@ class ClientTests(JavaScriptTestCase):
         javascript.run("tsc", "--strict", "--skipDefaultLibCheck", "--target", "es2022", "--module", "node16", "--typeRoots", "none", "usage.ts", cwd=self.project)
         self.assertEqual(
             javascript.run("timeout", "30", "node", "usage.js", self.node.url, cwd=self.project),
-            "2 true false true\n4 false FORTY-TWO\ntrue refused true connecting\n")
+            "2 true false true\n4 false FORTY-TWO\n9 2\ntrue refused true connecting\n")
 
     def test_drain(self):
         """JavaScript: after a drain, a client waits as long as the node has told it"""
@@ -116,7 +116,7 @@ class ClientTests(JavaScriptTestCase):
           record.loop = failure(collect(client.events("quiet", {{ signal }})));
           record.publish = failure(connect("http://127.0.0.1:{free_port()}").publish("a", "", {{ signal }}));
           record.relay = client.relay(`runs/${{transport}}`, async function* () {{ yield "word"; await new Promise(() => {{}}); }}, {{ signal }});
-          await client.events(`runs/${{transport}}`, {{ since: "earliest", signal }}).next();
+          for await (const {{ text }} of client.readRun(`runs/${{transport}}`, {{ startWithin: Infinity, signal }})) if (text) break;
         """)
         self.each("record.control.abort()")
         self.assertEqual(self.each("return Promise.all([record.loop, record.publish, record.relay])"), [["AbortError", "AbortError", {"messages": 1, "stopped": True}]] * 3)
@@ -134,14 +134,14 @@ class ClientTests(JavaScriptTestCase):
                   async function* pieces() {{ yield "half"; await new Promise(() => {{}}); }}
                   connect("{self.node.url}").relay("lost", pieces, {{ lease: 5_000 }});
                 """)
-                self.expect("got", ["half"])
+                self.expect("got", ["started", "half"])
                 self.each("""
                   async function* pieces() { await record.loop; yield "at last"; }
                   record.relay = client.relay(`slow/${transport}`, pieces, { lease: 4_000 });
                 """)
             finally:
                 producer.process.kill()
-        self.expect("got", ["half", "failed"])
+        self.expect("got", ["started", "half", "failed"])
         self.assertEqual(self.each("return record.relay"), [{"messages": 1, "stopped": False}] * 3)
         self.assertEqual(self.each("return failure(collect(client.events('silent', { timeout: 50 })))"), ["TimeoutError"] * 3)
 
@@ -152,7 +152,7 @@ class ClientTests(JavaScriptTestCase):
           const [{ client }] = clients;
           await client.relay("fast", [null, undefined, "", ...Array(12).fill("x".repeat(100_000))]);
           return (await collect(client.events("fast", { since: "earliest" }))).map((data) => data?.length);
-        """), [100_000] * 12)
+        """), [0] + [100_000] * 12)
 
     def test_errors(self):
         """JavaScript: data that cannot be encoded and a node that does not answer have their own errors"""

@@ -1,7 +1,7 @@
 // Uses the declarations of the JavaScript package. test_javascript.py checks this file with `tsc --strict`, and then runs it against a node.
 
-import { connect, Cursor, matches, Published, Refused, Status, TidingsEvent, TopicClosedError } from "tidings";
-import { usePresence, useRun, useSubscription } from "tidings/react";
+import { connect, Cursor, matches, Piece, Published, Refused, Status, TidingsEvent, TopicClosedError } from "tidings";
+import { useHistory, usePresence, useRun, useSubscription } from "tidings/react";
 
 declare const process: { argv: string[] };
 type Order = { cups: number };
@@ -16,8 +16,9 @@ console.log(event.data.cups, event.position === published.position, published.du
 
 const seat = await new Promise<number | undefined>((resolve) =>
   client.presence<number>("typed/room", (room) => room.count > 0 && resolve(room.members.get("ann")?.data), { enter: true }));
-const { stopped } = await client.relay("typed/run", async function* () { yield "forty-two"; });
-for await (const { data } of client.events<string>("typed/run", { since: "earliest", timeout: 10_000 })) console.log(seat, stopped, data.toUpperCase());
+const { stopped } = await client.relay("typed/run", async function* () { yield new Piece("reasoning", "6 × 7"); yield "forty-two"; });
+for await (const { state, text } of client.readRun("typed/run", { timeout: 10_000 })) if (state === "complete") console.log(seat, stopped, text.toUpperCase());
+for await (const { data } of client.events<string>("typed/run", { last: 2, timeout: 10_000 })) console.log(data.length, (await client.history<Order>("typed/1"))[0].data.cups);
 
 try {
   await client.publish("typed/run", "more");
@@ -29,6 +30,11 @@ client.close();
 export function useAll(): [number, string | undefined, Promise<void>] {
   const { events } = useSubscription<Order>(client, "typed/+", { last: 1, keep: 5, onEvent: ({ data }) => data.cups });
   return [events[0].data.cups, usePresence<string>(null, null).members[0].data, useRun(client, "typed/run", { timeout: 1 }).stop()];
+}
+
+export function useOlder(): Promise<void> | false {
+  const { events, hasOlder, loadOlder } = useHistory<Order>(client, "typed/1", { pageSize: 10 });
+  return hasOlder && events[0].data.cups > 0 && loadOlder();
 }
 
 export function useWrongly() {

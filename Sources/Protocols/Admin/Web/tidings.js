@@ -13,6 +13,7 @@
 // best available transport (WebSocket, then Server-Sent Events, then long-polling). The stream starts at the lowest of
 // their cursors. Each subscription skips messages that it has already received, by their position. After a disconnect,
 // a change of transport or a repeated message, each handler therefore still receives each message once and in order.
+// An open WebSocket stays when subscriptions come and go: a new one polls for its older messages, and then joins the stream.
 
 const TRANSPORTS = ["websocket", "sse", "longpoll"];
 const OPENING = 8_000; // ms to wait for the first message of a transport before trying the next one
@@ -21,15 +22,20 @@ const SETTLING = { first: 60_000, most: 600_000 }; // ms on a fallback transport
 const BACKOFF = { first: 500, most: 15_000 }; // maximum ms between attempts; it doubles, and the actual delay is random
 const WAITING = 25; // s that a long-poll waits, which is less than the timeout of common proxies
 const ASKING = 5; // s that a long-poll waits if presence has to be queried after each one
-const PUBLISHING = 60_000; // ms for which a publish is repeated
+const RETRYING = 60_000; // ms for which a publish or a request for history is repeated
 const RENEWING = 30_000; // ms before its expiry at which a token is replaced
-const BUFFERING = 1_000; // events that wait for a slow `for await` loop before its subscription pauses
+const BUFFERING = 1_000; // events that wait for a slow `for await` loop, or for the older messages of their subscription
+const CHANGING = 100; // unanswered requests to subscribe or unsubscribe; the node closes a WebSocket on which 256 wait
 // The HTTP status for WebSocket error codes. All others count as 400.
 const STATUS = { unauthorized: 401, forbidden: 403, overloaded: 429, "too-many-connections": 429, "disk-full": 507, "retained-full": 507, "user-full": 507, unavailable: 503 };
 const CLOSED = "tidings.closed"; // the type of the notice that no message follows on a topic
 const LEASE = 20_000; // ms after which the node ends the topic of a relay that has disappeared
 const RELAYING = 1_000; // pieces that a relay reads before the earlier ones are stored
 const JOINING = 8_192; // characters of text that a relay joins into one message
+const JOINED = ["text", "reasoning"]; // the types whose consecutive pieces are one text
+const LONGEST_REASON = 500; // characters, so that the message that closes a topic is never too large
+const STARTING = 5_000; // ms after which a run that is not stored counts as expired
+const CHECKING = 30_000; // ms between the checks that a run is still stored
 const LONGEST_TIMER = 2 ** 31 - 1; // ms; `setTimeout` fires immediately for more
 const NOT_A_NODE = "answers, but it is not a Tidings node";
 const LONGEST_URL = 1_800; // characters; longer requests use POST
@@ -65,6 +71,18 @@ export class UnavailableError extends TidingsError { name = "UnavailableError"; 
 
 /** `events` has waited too long for the next event. */
 export class TimeoutError extends TidingsError { name = "TimeoutError"; }
+
+/** A source throws this to tell the readers why its run has failed. Of other errors they only learn the name, because a message can hold secrets. */
+export class RunError extends Error { name = "RunError"; }
+
+/** A part of a run. The usual types are "text", "reasoning", "tool-call" and "tool-result". */
+export class Piece {
+  constructor(type, data) {
+    if (["started", "stopped", "failed"].includes(type)) throw new TypeError(`The type '${type}' begins or ends a run. Throw a RunError to fail, or choose another type.`);
+    this.type = type;
+    this.data = data;
+  }
+}
 
 /** The server rejected a request, and would reject it again. `problem` contains the reason. */
 export class Refused extends TidingsError {
@@ -148,6 +166,7 @@ export class Cursor {
 class Subscription {
   received = null; // known when the server has sent the start cursor
   wire = null; // the subscription ID on the WebSocket; several subscriptions can share one
+  joining = null; // `{target, events, isClosed}` while it catches up with an open WebSocket
   latest = null; // the position of the last message, until a notice about it follows
   #closed = new Set(); // topics without further messages
   #saving = false;
@@ -181,6 +200,42 @@ class Subscription {
   moveTo(cursor) {
     this.received = cursor;
     this.keep();
+  }
+
+  /** Handles an event of the client's stream, which contains each shard in order. */
+  receive(event, position) {
+    if (!this.joining) return this.accept(event, position);
+    const { target, events } = this.joining;
+    if (!target || !this.wants(event.topic)) return;
+    // The log has what does not fit, so the polls continue up to there.
+    if (events.length >= BUFFERING) for (const [, dropped] of events.splice(0)) if (dropped) target.advance(...dropped);
+    events.push([event, position]);
+  }
+
+  /** The polls have reached the WebSocket, so the events that have waited follow. */
+  finishJoining() {
+    const { events, isClosed } = this.joining;
+    this.joining = null;
+    for (const [event, position] of events) {
+      this.accept(event, position);
+      // The handler may unsubscribe, and then continue from the cursor.
+      if (!this.client.subscriptions.has(this)) return;
+    }
+    if (isClosed) this.endAll();
+  }
+
+  /** Calls the handler if the event matches and is new. An unstored message has no position, and moves no cursor. */
+  accept(event, position) {
+    if (!this.received) return;
+    if (position) {
+      // The notice that a topic is closed has the position of the last message.
+      const isNotice = event.type === CLOSED && this.latest === event.position;
+      if (this.received.has(...position) && !isNotice) return;
+      this.received.advance(...position);
+      this.latest = event.type === CLOSED ? null : event.position;
+      this.keep();
+    }
+    if (this.wants(event.topic)) this.notify(event);
   }
 
   notify(event) {
@@ -375,6 +430,9 @@ class Client {
   #isAway = false; // the page is in the back/forward cache
   #lesser = { index: 0, until: 0, settling: SETTLING.first };
   #token;
+  #wires = new Map(); // the subscriptions of the WebSocket by ID, as `{filters, successor}`
+  #changes = []; // requests to subscribe or unsubscribe that wait for their turn
+  #unanswered = new Set(); // the IDs of those that were sent
   #socketToken = ""; // the token that was last sent on the WebSocket
   #published = new Map(); // publishes without a result on the WebSocket, by reference
   #counter = 0;
@@ -418,9 +476,7 @@ class Client {
     if (options.signal?.aborted) return subscription;
     this.subscriptions.add(subscription);
     subscription.detach = onAbort(options.signal, () => subscription.unsubscribe());
-    // Subscriptions that are created together are sent together.
-    if (!this.#changed) queueMicrotask(() => this.#admit());
-    this.#changed = true;
+    this.#scheduleChanges();
     return subscription;
   }
 
@@ -464,28 +520,121 @@ class Client {
     }
   }
 
-  #admit() {
-    this.#changed = false;
-    if (!this.#running) return void this.#run();
-    const added = [...this.subscriptions].filter((subscription) => !subscription.received && !subscription.wire);
-    // A subscription that starts with new messages uses the open WebSocket. All others must first receive their older
-    // messages, in order.
-    if (this.#socket && added.every((subscription) => subscription.beginsNow)) this.#subscribeOnSocket(added);
-    else this.#replace();
+  /**
+   * Reads a run from its beginning, and yields `{state, text, pieces, reason}` after each message. The last value has the
+   * ending: "complete", "stopped", "failed" or "expired". A run that is not stored after `startWithin` ms has expired.
+   * `signal` and `timeout` are the same as for `events`.
+   */
+  async *readRun(topic, { startWithin = STARTING, signal, timeout } = {}) {
+    const control = new AbortController();
+    const detach = onAbort(signal, () => control.abort(signal.reason));
+    const expired = Symbol("expired");
+    this.#whileStored(topic, startWithin, control.signal).then(() => control.abort(expired), (error) => control.abort(error));
+    let run = null;
+    try {
+      for await (const event of this.events(topic, { since: "earliest", timeout, signal: control.signal, onGap: () => control.abort(expired) })) {
+        run = withEvent(run ?? NO_RUN, event);
+        yield run;
+        if (run.state !== "running") return;
+      }
+      // A relay begins with a message, so a topic that is closed and empty has lost them.
+      if (!run) throw expired;
+      yield { ...run, state: "complete" };
+    } catch (error) {
+      if (error !== expired) throw error;
+      yield { ...(run ?? NO_RUN), state: "expired", reason: "The run has expired, was deleted, or has never started." };
+    } finally {
+      detach();
+      control.abort();
+    }
+  }
+
+  /** Returns when the topic is found not to be stored. */
+  async #whileStored(topic, firstDelay, signal) {
+    for (let delay = firstDelay; ; delay = CHECKING) {
+      await pause(Math.min(delay, LONGEST_TIMER), signal);
+      const { events, isBehind } = await this.#retry((each) => this.#get("v1/history", { topic, limit: 1 }, "events", each), signal, Infinity);
+      if (events.length === 0 && !isBehind) return;
+    }
+  }
+
+  /**
+   * Returns the newest `limit` events of a topic, or those before the event at the position `before`, oldest first.
+   * There are fewer only at the beginning of what is stored.
+   */
+  async history(topic, { before, limit = 50, signal } = {}) {
+    const get = (path, parameters, field) => this.#retry((each) => this.#get(path, { topic, ...parameters }, field, each), signal);
+    // The node takes a cursor, which is a position with the ID of its cluster.
+    const { cluster, places } = new Cursor((await get("v1/events", {}, "cursor")).cursor);
+    if (before !== undefined && !(/^\d+\.\d+$/.test(before) && places.has(parsePosition(before)[0]))) {
+      throw new InvalidRequestError({ detail: `'${before}' is not the position of a message on '${topic}'. Pass event.position as 'before'.` });
+    }
+    let cursor = before && `v1~${cluster}~${before}`;
+    const found = [];
+    while (found.length < limit) {
+      const page = await get("v1/history", { limit, ...(cursor && { before: cursor }) }, "events");
+      found.push(...page.events.filter(({ type }) => type !== CLOSED).map(readable));
+      // A page can be short although more follows: the end of a topic counts for its limit, and one that is too large has no cursor.
+      if (!page.before && page.events.length === 0) break;
+      cursor = page.before ?? `v1~${cluster}~${page.events.at(-1).position}`;
+    }
+    return found.slice(0, limit).reverse();
+  }
+
+  /** Returns the JSON of a response that has this field. With `isBehind`, its shard has no leader, and may lack the newest messages. */
+  async #get(path, parameters, field, signal) {
+    const url = new URL(path, this.base);
+    url.search = Object.entries(parameters).map(([name, value]) => `${name}=${encodeURIComponent(value)}`).join("&");
+    const response = await this.#fetch(url, { signal, cache: "no-store" });
+    return { ...(await this.#read(response, field)), isBehind: response.headers.has("Tidings-Behind") };
+  }
+
+  /** Repeats a read that can succeed later, for `retryFor` ms. Each attempt gets a signal that limits its time. */
+  async #retry(read, signal, retryFor = this.options.retryFor ?? RETRYING) {
+    const deadline = Date.now() + retryFor;
+    for (let attempt = 0; ; attempt += 1) {
+      signal?.throwIfAborted();
+      const control = new AbortController();
+      const timer = setTimeout(() => control.abort(new Error("no response in time")), LISTENING);
+      const detach = onAbort(signal, () => control.abort());
+      let error;
+      try {
+        return await read(control.signal);
+      } catch (problem) {
+        signal?.throwIfAborted();
+        error = this.#typed(problem);
+      } finally {
+        clearTimeout(timer);
+        detach();
+      }
+      if (error instanceof Refused || Date.now() >= deadline) throw error;
+      await pause(error.delay ?? backoff(attempt), signal);
+    }
+  }
+
+  /** Subscriptions that are created or ended together are handled together. */
+  #scheduleChanges() {
+    if (this.#changed) return;
+    this.#changed = true;
+    queueMicrotask(() => {
+      this.#changed = false;
+      if (this.#socket) return this.#changeSocket();
+      if (![...this.subscriptions].some((subscription) => !subscription.received)) return;
+      // The filters of the other transports are part of their request.
+      if (this.#running) this.#replace();
+      else this.#run();
+    });
   }
 
   /** Returns whether the subscription was active. */
   remove(subscription) {
     subscription.detach?.();
+    if (this.#socket) this.#scheduleChanges();
     return this.subscriptions.delete(subscription);
   }
 
   forget(subscription) {
-    if (!this.remove(subscription)) return;
-    const { wire } = subscription;
-    const isShared = [...this.subscriptions].some((other) => other.wire === wire);
-    if (this.#socket && wire && !isShared && !this.#isIdle) this.#send({ op: "unsubscribe", id: wire });
-    else this.#replace();
+    if (this.remove(subscription) && (!this.#socket || this.#isIdle)) this.#replace();
   }
 
   /** A subscription has ended. Without any, the client needs no connection. */
@@ -595,9 +744,8 @@ class Client {
     }));
   }
 
-  async #askRoom(room, { signal }) {
-    const url = new URL(`v1/presence?limit=1000&topic=${encodeURIComponent(room.topic)}`, this.base);
-    return this.#read(await this.#fetch(url, { signal, cache: "no-store" }), "count");
+  #askRoom({ topic }, { signal }) {
+    return this.#get("v1/presence", { limit: 1000, topic }, "count", signal);
   }
 
   // -- Connecting and reconnecting
@@ -667,26 +815,42 @@ class Client {
     stream.after(settling, () => this.#replace());
   }
 
-  /** Reads the start of every subscription: older messages or current values, and the cursor after them. */
+  /** Reads the start of every subscription that has none. */
   async begin(stream, without = () => false) {
     const waiting = [...this.subscriptions].filter((subscription) => !subscription.received && !without(subscription));
-    await Promise.all(waiting.map(async (subscription) => {
-      try {
-        let answer;
-        do {
-          answer = await this.ask(subscription.filters, answer ? { cursor: answer.cursor } : subscription.start, stream);
-          if (!this.subscriptions.has(subscription)) return;
-          if (answer.gap) subscription.options.onGap?.(answer.gap, subscription);
-          for (const event of answer.events) subscription.notify(readable(event));
-        } while (answer.cursor.includes("~values~")); // More current values follow.
-        subscription.moveTo(new Cursor(answer.cursor));
-        if (answer.closed) subscription.endAll();
-      } catch (error) {
-        if (!(error instanceof Refused)) throw error;
-        this.#refuse(subscription, error);
-      }
-    }));
+    await Promise.all(waiting.map((subscription) => this.#begin(subscription, stream)));
     if (this.#isIdle) this.#replace();
+  }
+
+  /** Reads the older messages or current values with which a subscription starts, and the cursor after them. */
+  async #begin(subscription, stream) {
+    let question = subscription.start;
+    // More current values follow while there is no plain cursor.
+    while (!subscription.received && this.subscriptions.has(subscription)) question = { cursor: await this.#poll(subscription, question, stream) };
+  }
+
+  /** Delivers one response to one subscription, and returns its cursor. */
+  async #poll(subscription, question, stream) {
+    let answer;
+    try {
+      answer = await this.ask(subscription.filters, question, stream);
+      if (answer.closed && subscription.start.retained && !subscription.received) {
+        // A current value does not say how its topic has ended. The last message does, for example with the type "failed".
+        const known = new Set(answer.events.map(({ position }) => position));
+        const { events } = await this.ask(subscription.filters, { last: 1 }, stream);
+        answer.events.push(...events.filter(({ position }) => !known.has(position)));
+      }
+    } catch (error) {
+      if (!(error instanceof Refused)) throw error;
+      return this.#refuse(subscription, error);
+    }
+    stream.signal.throwIfAborted();
+    if (!this.subscriptions.has(subscription)) return undefined;
+    if (answer.gap) subscription.options.onGap?.(answer.gap, subscription);
+    for (const event of answer.events) subscription.notify(readable(event));
+    if (!answer.cursor.includes("~values~")) subscription.moveTo(new Cursor(answer.cursor));
+    if (answer.closed) subscription.endAll();
+    return answer.cursor;
   }
 
   /** The filters and the lowest cursor of all subscriptions that have started. */
@@ -699,33 +863,18 @@ class Client {
     };
   }
 
-  /** Delivers an event to each subscription that matches and has not received it. A stream contains each shard in order. */
+  /** Delivers an event to each subscription that matches and has not received it. */
   deliver(event) {
-    if (event.stored === false) {
-      // It has no position, so it moves no cursor.
-      const message = readable(event);
-      for (const subscription of this.subscriptions) if (subscription.received && subscription.wants(event.topic)) subscription.notify(message);
-      return;
-    }
-    const [shard, offset] = event.position.split(".");
-    const position = [Number(shard), BigInt(offset)];
+    const position = event.stored === false ? null : parsePosition(event.position);
     const message = readable(event);
-    for (const subscription of this.subscriptions) {
-      // The notice that a topic is closed has the position of the last message.
-      const isNotice = event.type === CLOSED && subscription.latest === event.position;
-      if (!subscription.received || (subscription.received.has(...position) && !isNotice)) continue;
-      subscription.received.advance(...position);
-      subscription.latest = event.type === CLOSED ? null : event.position;
-      if (subscription.wants(event.topic)) subscription.notify(message);
-      subscription.keep();
-    }
+    for (const subscription of this.subscriptions) subscription.receive(message, position);
   }
 
   /** The stream has reached `cursor`, so all its subscriptions have as well, even if no message matched. */
   reached(cursor) {
     const { places } = new Cursor(cursor);
     for (const subscription of this.subscriptions) {
-      if (!subscription.received) continue;
+      if (!subscription.received || subscription.joining) continue;
       for (const [shard, offset] of places) subscription.received.advance(shard, offset);
       subscription.keep();
     }
@@ -739,8 +888,10 @@ class Client {
     const to = new Cursor(gap.to);
     const from = new Cursor(gap.from);
     for (const subscription of this.subscriptions) {
-      const { received } = subscription;
-      if (!received) continue;
+      const { received, joining } = subscription;
+      // Its own polls report the gap, if that concerns it.
+      for (const place of joining?.target ? to.places : []) joining.target.advance(...place);
+      if (!received || joining) continue;
       let isHit = false;
       if (received.cluster !== to.cluster) {
         subscription.received = new Cursor(gap.to);
@@ -853,25 +1004,115 @@ class Client {
     this.#socketToken = token;
     this.#sendToken();
     const { started, filters, cursor } = this.union();
-    for (const subscription of this.subscriptions) subscription.wire = null;
     if (started.length > 0) {
       // All existing subscriptions share one: a connection reads each shard once, and a second subscription would be
       // read separately.
-      const id = this.#name("s");
+      const id = this.#openWire(filters, { cursor });
       for (const subscription of started) subscription.wire = id;
-      this.#send({ op: "subscribe", id, topics: filters, cursor, ...this.#common });
     }
-    this.#subscribeOnSocket([...this.subscriptions].filter((subscription) => !subscription.received));
+    this.#changeSocket();
     for (const room of this.rooms.values()) {
       room.isOnSocket = false;
       this.#enterOnSocket(room);
     }
   }
 
-  #subscribeOnSocket(beginners, id) {
-    for (const subscription of beginners) {
-      subscription.wire = id ?? this.#name("s");
-      this.#send({ op: "subscribe", id: subscription.wire, topics: subscription.filters, ...this.#common });
+  /** Brings the subscriptions of the WebSocket into line with those of the client. */
+  #changeSocket() {
+    const needed = new Map([...this.#wires.keys()].map((id) => [id, new Set()]));
+    for (const subscription of this.subscriptions) {
+      if (subscription.wire) subscription.filters.forEach((filter) => needed.get(subscription.wire)?.add(filter));
+      else if (subscription.beginsNow) subscription.wire = this.#openWire(subscription.filters);
+      else if (!subscription.joining) this.#join(subscription, this.#stream);
+    }
+    const successors = new Set([...this.#wires.values()].map(({ successor }) => successor));
+    for (const [id, filters] of needed) {
+      const wire = this.#wires.get(id);
+      if (wire.successor || successors.has(id)) continue;
+      if (filters.size === 0) this.#closeWire(id);
+      // The node confirms the successor when this one has caught up, and sends a message that matches both only once.
+      else if (filters.size < new Set(wire.filters).size) wire.successor = this.#openWire([...filters]);
+    }
+  }
+
+  /**
+   * Starts a subscription in the past, without disturbing the others. The WebSocket cannot send its older messages,
+   * because it leaves out those that it has sent for another subscription. So polls read up to `target`, where the
+   * WebSocket begins, and the events of the WebSocket wait for them.
+   */
+  async #join(subscription, stream) {
+    subscription.joining = { target: null, events: [], isClosed: false };
+    await this.#persist((attempt) => this.#begin(subscription, attempt), stream);
+    if (!stream.signal.aborted && this.subscriptions.has(subscription)) subscription.wire = this.#openWire(subscription.filters);
+  }
+
+  async #catchUp(subscription, target, stream) {
+    subscription.joining.target = target;
+    const isBehind = () => [...target.places].some(([shard, offset]) => !subscription.received.has(shard, offset));
+    while (!stream.signal.aborted && this.subscriptions.has(subscription)) {
+      if (!isBehind()) return subscription.finishJoining();
+      const before = subscription.cursor;
+      await this.#persist((attempt) => this.#poll(subscription, { cursor: before }, attempt), stream);
+      // A node that has lost its leader can be behind the WebSocket.
+      if (subscription.cursor === before) await pause(BACKOFF.first, stream.signal);
+    }
+  }
+
+  /** Repeats a request until it succeeds or the stream ends. The next stream then continues the work. */
+  async #persist(request, stream) {
+    try {
+      await this.#retry((signal) => request({ signal }), stream.signal, Infinity);
+    } catch (error) {
+      stream.end(error);
+    }
+  }
+
+  #openWire(filters, start = {}, id = this.#name("s")) {
+    this.#wires.set(id, { filters, successor: null });
+    this.#change({ op: "subscribe", id, topics: filters, ...start, ...this.#common });
+    return id;
+  }
+
+  #closeWire(id) {
+    if (this.#wires.delete(id)) this.#change({ op: "unsubscribe", id });
+  }
+
+  /** Sends a request, or the next ones after an answer, as far as the node has room for them. */
+  #change(...requests) {
+    this.#changes.push(...requests);
+    while (this.#changes.length > 0 && this.#unanswered.size < CHANGING) {
+      const request = this.#changes.shift();
+      this.#unanswered.add(`${request.op} ${request.id}`);
+      this.#send(request);
+    }
+  }
+
+  #changeAnswered(id) {
+    if (this.#unanswered.delete(`subscribe ${id}`) || this.#unanswered.delete(`unsubscribe ${id}`)) this.#change();
+  }
+
+  #predecessor(id) {
+    return [...this.#wires].find(([, { successor }]) => successor === id)?.[0];
+  }
+
+  #subscribed({ id, cursor }, stream) {
+    for (const subscription of this.#senders(id)) {
+      if (subscription.joining) this.#catchUp(subscription, new Cursor(cursor), stream);
+      else if (!subscription.received) subscription.moveTo(new Cursor(cursor));
+    }
+    const predecessor = this.#predecessor(id);
+    if (!predecessor) return;
+    for (const subscription of this.#senders(predecessor)) subscription.wire = id;
+    this.#closeWire(predecessor);
+    this.#scheduleChanges();
+  }
+
+  /** The node has ended a subscription of the WebSocket, because all its topics are closed. */
+  #closed({ id }) {
+    this.#wires.delete(id);
+    for (const subscription of this.#senders(id)) {
+      if (subscription.joining) subscription.joining.isClosed = true;
+      else subscription.endAll();
     }
   }
 
@@ -879,18 +1120,20 @@ class Client {
   abandon(socket) {
     if (this.#socket !== socket) return;
     this.#socket = null;
+    this.#wires.clear();
+    this.#changes = [];
+    this.#unanswered.clear();
+    for (const subscription of this.subscriptions) subscription.wire = subscription.joining = null;
     for (const { reject } of this.#published.values()) reject(new Error("the connection closed"));
     this.#published.clear();
   }
 
   receive(message, stream) {
+    if (["subscribed", "unsubscribed", "error"].includes(message.op)) this.#changeAnswered(message.id);
     switch (message.op) {
       case "event": return this.deliver(message);
-      case "subscribed": {
-        const beginner = [...this.subscriptions].find((each) => each.wire === message.id && !each.received);
-        return beginner?.moveTo(new Cursor(message.cursor));
-      }
-      case "closed": return [...this.subscriptions].filter((each) => each.wire === message.id).forEach((each) => each.endAll());
+      case "subscribed": return this.#subscribed(message, stream);
+      case "closed": return this.#closed(message);
       case "gap": return this.skip(message);
       case "presence": return this.takePresence(message);
       case "cursor": return this.reached(message.cursor);
@@ -913,8 +1156,11 @@ class Client {
     const error = refusal(message);
     const senders = this.#senders(message.id);
     const [first] = senders;
+    // The node has no room for both. A new connection needs only the successor.
+    if (this.#predecessor(message.id)) return this.#replace();
+    this.#wires.delete(message.id);
     if (!first) return;
-    if (first instanceof Subscription && (first.received || !(error instanceof Refused))) {
+    if (first instanceof Subscription && ((first.received && !first.joining) || !(error instanceof Refused))) {
       // The stream must end now, because its other events would move the cursors of these subscriptions.
       stream.suspects = senders;
       stream.end(error);
@@ -935,7 +1181,7 @@ class Client {
     const [sender] = this.#senders(id);
     if (!sender || stream.signal.aborted) return;
     if (sender instanceof Room) this.#enterOnSocket(sender, `${id}-again`);
-    else this.#subscribeOnSocket([sender], `${id}-again`);
+    else sender.wire = this.#openWire(sender.filters, {}, `${id}-again`);
   }
 
   /** Sends a new token before the current one expires, so the connection can stay. */
@@ -973,7 +1219,7 @@ class Client {
     if (lease !== undefined) message.lease = `${Math.ceil(lease)}ms`;
     JSON.stringify(message); // Data that cannot be encoded must fail now, and not look like a failure of the network.
     const attempts = new AbortController();
-    const timer = setTimeout(() => attempts.abort(new Error("no response in time")), Math.min(this.options.retryFor ?? PUBLISHING, LONGEST_TIMER));
+    const timer = setTimeout(() => attempts.abort(new Error("no response in time")), Math.min(this.options.retryFor ?? RETRYING, LONGEST_TIMER));
     const detach = onAbort(signal, () => attempts.abort());
     let outcome = "refused";
     let error;
@@ -999,18 +1245,20 @@ class Client {
 
   /**
    * Publishes everything that `source` yields, while it does, and then closes the topic. `source` is an iterable, or a
-   * function that gets an `AbortSignal` and returns one. Pieces of text that arrive together become one message. If
-   * somebody calls `stop(topic)`, on any node, the signal is aborted and the last message has the type "stopped". If the
-   * source fails, it has the type "failed", and the error is thrown. Aborting `signal` is the same as `stop`.
+   * function that gets an `AbortSignal` and returns one. It yields text, or a `Piece` with another type. Text of one type
+   * that arrives together becomes one message. If somebody calls `stop(topic)`, on any node, the signal is aborted and the
+   * last message has the type "stopped". If the source fails, it has the type "failed" and a reason (see `RunError`), and
+   * the error is thrown. Aborting `signal` is the same as `stop`.
    * If this process disappears, the node writes "failed" after `lease` ms. Returns `{messages, stopped}`.
    */
-  async relay(topic, source, { type, ttl, contentType, lease = LEASE, signal } = {}) {
+  async relay(topic, source, { ttl, contentType, lease = LEASE, signal } = {}) {
     const control = new AbortController();
     const stopped = new Promise((resolve) => control.signal.addEventListener("abort", () => resolve({ done: true })));
     // A request to stop that came before this call counts as well.
     const requests = this.subscribe(`${topic}/stop`, () => control.abort(), { since: "earliest" });
     const detach = onAbort(signal, () => control.abort());
-    const pieces = [];
+    // Readers cannot see a lease. Without a message, a model that thinks would look like a run that has expired.
+    const pieces = [{ type: "started", data: "" }];
     let messages = 0;
     let storing = null;
     let problem;
@@ -1020,10 +1268,10 @@ class Client {
     const store = async () => {
       try {
         while (pieces.length > 0) {
-          let piece = pieces.shift();
-          while (typeof piece === "string" && typeof pieces[0] === "string" && piece.length + pieces[0].length <= JOINING) piece += pieces.shift();
-          await this.publish(topic, piece, { type, ttl, contentType });
-          messages += 1;
+          const { type, data } = nextMessage(pieces);
+          // Plain text has no event type, so that `EventSource` passes it to `onmessage`.
+          await this.publish(topic, data, type === "text" ? { ttl, contentType } : { ttl, type });
+          if (type !== "started") messages += 1;
         }
       } catch (error) {
         problem = error;
@@ -1031,14 +1279,17 @@ class Client {
         storing = null;
       }
     };
+    storing = store();
     try {
       const iterable = typeof source === "function" ? await source(control.signal) : source;
       const steps = (iterable[Symbol.asyncIterator] ?? iterable[Symbol.iterator]).call(iterable);
       for (;;) {
         const { done, value } = await Promise.race([stopped, steps.next()]);
         if (done || problem) break;
-        if (value === undefined || value === null || value === "") continue;
-        pieces.push(value);
+        const piece = value instanceof Piece ? value : new Piece("text", value);
+        // Models send empty text between their words. The result of a tool counts even if it is empty.
+        if (JOINED.includes(piece.type) && (piece.data ?? "") === "") continue;
+        pieces.push(piece);
         storing ??= store();
         if (pieces.length >= RELAYING) await storing;
       }
@@ -1053,7 +1304,7 @@ class Client {
     await storing;
     isClosing = true;
     const ending = problem ? "failed" : control.signal.aborted ? "stopped" : undefined;
-    await this.publish(topic, ending && "", { type: ending, close: true }).catch((error) => (problem ??= error));
+    await this.publish(topic, ending && (problem ? reasonOf(problem) : ""), { type: ending, ttl: ending && ttl, close: true }).catch((error) => (problem ??= error));
     // Only now, so that a complete text does not fail while its end is retried.
     endRenewals();
     if (problem) throw problem;
@@ -1215,6 +1466,7 @@ const TRANSPORT = {
         };
       });
     } finally {
+      stream.end("over");
       client.abandon(socket);
       socket.close();
     }
@@ -1285,6 +1537,39 @@ async function* serverSentEvents(body, signal, heard) {
   }
 }
 
+// -- Runs
+
+const NO_RUN = { state: "running", text: "", pieces: [] };
+
+const isText = ({ type, data }) => JOINED.includes(type) && typeof data === "string";
+
+/** Removes the first piece, and the text that continues it. */
+function nextMessage(pieces) {
+  const first = { ...pieces.shift() };
+  const continues = (next) => next?.type === first.type && isText(next) && first.data.length + next.data.length <= JOINING;
+  while (isText(first) && continues(pieces[0])) first.data += pieces.shift().data;
+  return first;
+}
+
+function reasonOf(error) {
+  // The limit must not divide a character.
+  if (error instanceof RunError && error.message) return [...error.message].slice(0, LONGEST_REASON).join("");
+  return `The producer has failed (${error.name ?? "Error"}).`;
+}
+
+/** Returns the run after this event. */
+function withEvent(run, { type, data }) {
+  if (type === "stopped") return { ...run, state: type };
+  // The node writes no reason when a lease runs out.
+  if (type === "failed") return { ...run, state: type, reason: (typeof data === "string" ? data : JSON.stringify(data)) || "The producer has disappeared." };
+  const piece = { type: type ?? (typeof data === "string" ? "text" : "data"), data };
+  if (type === "started" || piece.type.startsWith("tidings.") || (isText(piece) && data === "")) return run;
+  const text = piece.type === "text" && isText(piece) ? run.text + data : run.text;
+  const last = run.pieces.at(-1);
+  if (last?.type !== piece.type || !isText(last) || !isText(piece)) return { ...run, text, pieces: [...run.pieces, piece] };
+  return { ...run, text, pieces: [...run.pieces.slice(0, -1), { type: piece.type, data: last.data + data }] };
+}
+
 // -- Helpers
 
 /** Returns the root of a node's address. The error does not repeat the address, which may contain a password. */
@@ -1297,6 +1582,12 @@ function baseOf(url) {
     // The error below says more.
   }
   throw new AddressError({ detail: "The address is not valid. Write it like http://127.0.0.1:8080, and pass credentials in the option 'token'." });
+}
+
+/** Returns the shard and the offset of a position, `SHARD.OFFSET`. */
+function parsePosition(text) {
+  const [shard, offset] = text.split(".");
+  return [Number(shard), BigInt(offset)];
 }
 
 /** Converts an event for handlers: `data` is a value parsed from JSON, text, or a Uint8Array. */

@@ -1,0 +1,123 @@
+"""Subscriptions of the JavaScript package come and go on an open WebSocket."""
+
+import json
+import unittest
+
+from harness import javascript
+from harness.javascript import NodeJS
+from harness.node import Node
+
+# The client records its sockets, what they send and receive, and its statuses. While `gate` is set, the responses to its polls wait for it.
+PRELUDE = """
+  Object.assign(globalThis, { sockets: [], sent: [], heard: [], got: {}, errors: [], gate: null, held: 0 });
+  class Watched extends Socket {
+    constructor(...options) {
+      super(...options).on("message", (text) => heard.push(JSON.parse(text)));
+      sockets.push(this);
+    }
+    send(text) { sent.push(JSON.parse(text)); super.send(text); }
+  }
+  const send = fetch;
+  globalThis.fetch = async (url, init) => {
+    const response = await send(url, init);
+    if (gate && url.pathname === "/v1/events") { held += 1; await new Promise((resolve, reject) => gate.push({ resolve, reject })); }
+    return response;
+  };
+  globalThis.client = connect("%s", { WebSocket: Watched, transports: ["websocket"], member: { id: "ann" }, onError: (error) => errors.push(error.message) });
+  globalThis.follow = (name, filters, options) => client.subscribe(filters, ({ data }) => got[name].push(data), (got[name] = [], options));
+  globalThis.room = client.presence("room", undefined, { enter: true });
+"""
+
+
+class JoiningTests(unittest.TestCase):
+    @classmethod
+    def setUpClass(cls):
+        cls.project = javascript.install(cls)
+        cls.node = cls.enterClassContext(Node())
+
+    def setUp(self):
+        self.js = self.enterContext(NodeJS(self.project))
+        self.js.run(PRELUDE % self.node.url)
+        self.addCleanup(self.js.run, "client.close()")
+        self.js.until("room.count > 0")
+
+    def publish(self, topic, numbers, **fields):
+        batch = [{"topic": topic, "data": number, **fields} for number in numbers]
+        self.assertEqual(self.js.run(f"""
+          const response = await fetch(new URL("{self.node.url}/v1/publish"), {{ method: "POST", body: JSON.stringify({json.dumps(batch)}) }});
+          return (await response.json()).failed;"""), 0)
+
+    def expect(self, name, numbers):
+        self.js.until(f"got.{name}.length >= {len(numbers)}", 30)
+        self.assertEqual(self.js.evaluate(f"got.{name}"), list(numbers))
+
+    def assert_sockets(self, count):
+        self.assertEqual(self.js.evaluate("[sockets.length, errors]"), [count, []])
+
+    def test_starts(self):
+        """JavaScript: subscriptions with every start are opened and closed on one WebSocket"""
+        cursor = self.node.publish("starts", "before")["cursor"]
+        self.publish("starts", range(3), retain=True)
+        self.js.run(f"""globalThis.all = [
+          follow("last", "starts", {{ last: 2 }}), follow("retained", "starts", {{ retained: true }}), follow("cursor", "starts", {{ cursor: "{cursor}" }})]""")
+        self.js.until("all.every(({ cursor }) => cursor)")
+        self.publish("starts", [3])
+        for name, first in (("last", 1), ("retained", 2), ("cursor", 0)):
+            self.expect(name, range(first, 4))
+        self.js.run("all.forEach((each) => each.unsubscribe())")
+        self.js.until("heard.filter(({ op }) => op === 'unsubscribed').length === sent.filter(({ op }) => op === 'subscribe').length")
+        self.assert_sockets(1)
+
+    def test_overlap(self):
+        """JavaScript: a new subscription misses nothing that the WebSocket has sent for another one, although a poll fails and its buffer overflows"""
+        self.js.run("globalThis.wide = follow('wide', 'overlap/#')")
+        self.js.until("wide.cursor")
+        self.publish("overlap/1", range(5))
+        self.js.run("gate = []; follow('late', 'overlap/1', { since: 'earliest', onClose: () => got.late.push('closed') })")
+        self.js.until("held === 1")
+        # These are newer than its first response, and older than its start on the WebSocket.
+        self.publish("overlap/1", range(5, 10))
+        self.expect("wide", range(10))
+        self.js.run("gate.pop().resolve()")
+        self.js.until("held === 2")
+        self.js.run("gate.pop().reject(new Error('lost'))")
+        self.js.until("held === 3")
+        self.publish("overlap/1", range(10, 2_500))
+        self.publish("overlap/1", [2_500], close=True)
+        self.expect("wide", range(2_501))
+        self.js.run("gate.pop().resolve(); gate = null")
+        self.expect("late", [*range(2_501), "closed"])
+        self.assert_sockets(1)
+
+    def test_shared(self):
+        """JavaScript: after a reconnect, subscriptions share one of the node. Closing one keeps the WebSocket, and its messages are no longer sent"""
+        self.js.run("globalThis.all = [follow('kept', 'shared/kept'), follow('gone', 'shared/gone')]")
+        self.js.until("all.every(({ cursor }) => cursor)")
+        self.js.run("heard.length = 0; sockets[0].terminate()")
+        self.js.until("heard.some(({ op }) => op === 'subscribed')")
+        self.js.run("""
+          const published = Array.from({ length: 200 }, (_, number) => client.publish("shared/kept", number));
+          all[1].unsubscribe();
+          await Promise.all(published);""")
+        self.js.until("heard.some(({ op }) => op === 'unsubscribed')")
+        self.publish("shared/gone", ["unwanted"])
+        self.publish("shared/kept", [200])
+        self.js.until("got.kept.includes(200)")
+        stored = [event["data"] for event in self.node.json("/v1/events?topic=shared/kept&since=earliest")["events"]]
+        self.expect("kept", stored)
+        self.assertFalse(self.js.evaluate("heard.some(({ data }) => data === 'unwanted')"))
+        self.assert_sockets(2)
+
+    def test_many(self):
+        """JavaScript: 600 subscriptions that are opened and closed at once do not make the node close the WebSocket"""
+        self.js.run("globalThis.all = Array.from({ length: 600 }, (_, number) => follow(`room${number}`, `many/${number}`))")
+        self.js.until("all.every(({ cursor }) => cursor)", 60)
+        self.js.run("all.slice(1).forEach((each) => each.unsubscribe())")
+        self.js.until("heard.filter(({ op }) => op === 'unsubscribed').length === 599", 60)
+        self.publish("many/0", [1])
+        self.expect("room0", [1])
+        self.assert_sockets(1)
+
+
+if __name__ == "__main__":
+    unittest.main()
