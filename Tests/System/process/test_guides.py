@@ -125,6 +125,10 @@ def test_postgresql(postgres, tmp_path):
             assert postgres.query("SELECT detail FROM problems") == [(r"sensors/0/temperature is not a number: 'warm\x00'",)]
             assert shell(measure).wait() == 0
             until(lambda: shell(show).communicate()[0] == "kitchen|21.5\n", PATIENCE, "the reading of the guide")
+            # The second reading comes too soon for an acknowledgement of its own, and nothing follows.
+            publish(2)
+            lag = "/v1/events?topic=sensors/%2B/temperature&cursor="
+            until(lambda: not node.json(lag + acknowledged())["events"], PATIENCE, "the last readings to be acknowledged")
         finally:
             worker.kill()
             worker.wait()
