@@ -16,7 +16,7 @@ from harness.documents import PYTHON_CLIENT, blocks
 from harness.node import ROOT
 from harness import tools
 from harness.node_test import NodeTest
-from harness.python_client import PATIENCE, data, serve, tidings
+from harness.python_client import PATIENCE, data, serve, take, tidings
 
 REQUIREMENTS = ("openai==3.74.1", "anthropic==2.24.0", "httpx==0.29.0", "fastapi==0.168.5", "uvicorn==0.58.0")
 WORDS = ["Six times ", "", "seven ", "is ", "42 – of course."]
@@ -60,11 +60,12 @@ class FakeModel(http.server.BaseHTTPRequestHandler):
     """Answers like the servers of OpenAI and Anthropic, as far as their clients need it."""
 
     def do_POST(self):
-        question = json.loads(self.rfile.read(int(self.headers["Content-Length"])))["messages"][0]["content"]
+        request = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
+        question = request["messages"][0]["content"]
         self.send_response(200)
         self.send_header("Content-Type", "text/event-stream")
         self.end_headers()
-        for kind, data in self.openai() if "completions" in self.path else self.anthropic():
+        for kind, data in self.openai(request) if "completions" in self.path else self.anthropic():
             event = f"event: {kind}\n" if kind else ""
             self.wfile.write(f"{event}data: {data if isinstance(data, str) else json.dumps(data)}\n\n".encode())
             if question == "Think forever":
@@ -73,10 +74,16 @@ class FakeModel(http.server.BaseHTTPRequestHandler):
             if question == "Wait for me":
                 self.server.may_continue.wait(PATIENCE)
 
-    def openai(self):
+    def openai(self, request):
         frame = {"id": "1", "object": "chat.completion.chunk", "created": 1, "model": "fake"}
-        for word in WORDS:
-            yield None, frame | {"choices": [{"index": 0, "delta": {"content": word}, "finish_reason": None}]}
+        deltas = [{"content": word} for word in WORDS]
+        if "tools" in request and request["messages"][-1] != {"role": "tool", "tool_call_id": "c1", "content": "42"}:
+            deltas = [
+                {"role": "assistant", "reasoning_content": "I need "}, {"reasoning_content": "a tool."},
+                {"tool_calls": [{"index": 0, "id": "c1", "type": "function", "function": {"name": "multiply", "arguments": '{"a": 6,'}}]},
+                {"tool_calls": [{"index": 0, "function": {"arguments": ' "b": 7}'}}]}]
+        for delta in deltas:
+            yield None, frame | {"choices": [{"index": 0, "delta": delta, "finish_reason": None}]}
         yield None, frame | {"choices": []}
         yield None, "[DONE]"
 
@@ -126,7 +133,7 @@ class ModelTests(NodeTest):
             with urllib.request.urlopen(request, timeout=60) as response:
                 topic = json.load(response)["topic"]
             page = client.subscribe(topic, since="earliest", timeout=PATIENCE)
-            self.assertEqual(next(page).data, WORDS[0])
+            self.assertEqual(data(take(page, 2)), ["", WORDS[0]])
             return topic, page
 
         topic, page = ask("Wait for me")
@@ -154,6 +161,18 @@ class ModelTests(NodeTest):
                 self.assertEqual(done.returncode, 0, done.stderr)
                 answer = self.fetch("GET", f"/v1/streams/{topic}")
                 self.assertEqual((answer.body.decode(), answer["Stream-Closed"]), (ANSWER, "true"))
+
+    def test_agent(self):
+        """A late reader gets the reasoning, the tool call, its result and the answer of OpenAI's client"""
+        _, python, environment = self.start_model()
+        (recipe,) = [block for block in blocks(ROOT / "docs" / "guides" / "models.md") if block.words == ["agent.py"]]
+        program = "\n".join(recipe.lines).replace("127.0.0.1:8080", self.node.address)
+        done = subprocess.run([python, "-c", program], capture_output=True, text=True, timeout=60, env=environment)
+        self.assertEqual(done.returncode, 0, done.stderr)
+        *_, run = self.enterContext(tidings.Client(self.node.url)).read_run("runs/44")
+        self.assertEqual(run, tidings.Run("complete", (
+            tidings.Piece("reasoning", "I need a tool."), tidings.Piece("tool-call", {"id": "c1", "name": "multiply", "arguments": {"a": 6, "b": 7}}),
+            tidings.Piece("tool-result", {"id": "c1", "result": 42}), tidings.Piece("text", ANSWER))))
 
     def test_resuming(self):
         """With the recipe for the AI SDK, an answer can be read from its beginning while it is written, and afterwards there is none"""
