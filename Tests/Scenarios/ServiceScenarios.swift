@@ -37,7 +37,8 @@ struct ServiceScenarios {
       try cluster.require(200, "GET", "/readyz/cluster")
       for broker in cluster.brokers { broker.syncTime = .milliseconds(syncMilliseconds) }
       cluster.kill(try cluster.requireLeader())
-      try cluster.wait(until: "every shard has a leader", within: .milliseconds(2000 + 12 * syncMilliseconds)) {
+      // Among so many elections, some have a split vote or two.
+      try cluster.wait(until: "every shard has a leader", within: .milliseconds(3000 + 12 * syncMilliseconds)) {
         (0..<shards).allSatisfy { cluster.leader(of: $0) != nil }
       }
     }

@@ -162,7 +162,7 @@ public struct RaftGroup: ~Copyable {
     let extra = Int64(random.next() % UInt64(spread))
     // Only votes wait for a disk. Heartbeats and pre-votes do not, so their timeouts stay short.
     let isElecting = leader == nil && role != .preCandidate
-    let doublings = isElecting ? min(max(0, electionsWithoutLeader - 1), settings.maximumElectionDoublings) : 0
+    let doublings = isElecting ? min(max(0, electionsWithoutLeader - settings.electionsBeforeDoubling), settings.maximumElectionDoublings) : 0
     electionDeadline = clock + TimeSpan(nanoseconds: (settings.minimumElectionTimeout.nanoseconds + extra) << doublings)
   }
 }

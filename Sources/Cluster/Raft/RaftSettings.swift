@@ -10,7 +10,9 @@ public struct RaftSettings: Sendable {
   public var minimumElectionTimeout = TimeSpan.milliseconds(500)
   /// The maximum election timeout. A follower without a leader campaigns at a random time between the two.
   public var maximumElectionTimeout = TimeSpan.milliseconds(1000)
-  /// How often the election timeout is doubled while elections end without a leader, for example because the voters' disks are slow.
+  /// The elections without a leader that keep the usual timeout. Split votes cause these, and a longer timeout would only delay the next one.
+  public var electionsBeforeDoubling = 2
+  /// How often the election timeout is doubled if further elections fail, for example because the voters' disks are slow.
   public var maximumElectionDoublings = 4
   /// How long to wait before a leader that contradicts a committed entry counts as accepted by a majority.
   ///

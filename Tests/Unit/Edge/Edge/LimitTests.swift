@@ -62,7 +62,7 @@ struct LimitTests {
     let harness = try EdgeHarness { $0.maximumConnections = 2 }
     let first = try harness.connect()
     _ = try harness.connect()
-    let third = try harness.connect(sending: request("/v1/cluster"))
+    let third = try harness.connect(sending: request("/v1/events?topic=a"))
     harness.settle()
     #expect(third.responses().first?.status == 503)
     #expect(third.hasEnded)
