@@ -121,6 +121,21 @@ struct StorageScenarios {
     }
   }
 
+  @Test("A damaged replica of a quiet shard keeps its vote while the disk of another follower hangs")
+  func damageWhileDiskHangs() {
+    scenario(with: checkedShard) { cluster in
+      try cluster.fillSegments()
+      try cluster.stopPublishers()
+      try cluster.wait(.seconds(3))
+      let leader = try cluster.requireLeader()
+      let followers = cluster.brokers.filter { $0 !== leader }
+      followers[0].isDiskHung = true
+      try cluster.wait(until: followers[1], logs: cluster.damageFile(".log", of: followers[1], byDeleting: false))
+      try cluster.wait(.seconds(8))
+      #expect(try cluster.ask(cluster.edges[0], "POST", "/v1/topics/h/later", body: "x").status == 200)
+    }
+  }
+
   @Test("A damaged replica keeps its vote while another broker is down, and the cluster is not called safe")
   func damageWhileBrokerIsDown() {
     scenario(with: checkedShard) { cluster in

@@ -17,6 +17,11 @@ struct DamagedMembers {
   /// A member that the leader has not heard from for this long cannot be relied on.
   private static var silenceLimit: TimeSpan { .seconds(1) }
 
+  /// How long a stored entry counts as proof that a member's disk works.
+  private static var proofValidity: TimeSpan { .seconds(5) }
+
+  /// The entry that the remaining voters must store before a vote is removed. On a quiet shard, a member whose disk hangs looks like any other.
+  private var proof: (offset: Offset, at: Instant)?
   private var reports: [(node: NodeID, at: Instant)] = []
   private var nextReportAt = Instant.zero
   private var handOver = RetrySchedule(first: .seconds(1), longest: .seconds(8))
@@ -49,23 +54,37 @@ struct DamagedMembers {
     guard handOver.isDue(at: now) else { return }
     let able = Self.workingVoters(of: group, avoiding: full, at: now)
     let intact = able.filter { !contains($0.node) }
-    guard let successor = (intact.isEmpty && isDataNeeded ? able : intact).max(by: { $0.match < $1.match }) else { return }
+    // Damaged voters take turns, so that each is tried.
+    let own = group.node
+    let next = isDataNeeded ? able.first { $0.node > own } ?? able.first : nil
+    guard let successor = intact.max(by: { $0.match < $1.match }) ?? next else { return }
     // A change of members can be waiting for a new voter, which is waiting for the damaged entries.
     guard case .started = group.transferLeadership(to: successor.node, evenIfJoint: true, at: now, into: &consensus) else { return }
     isDataNeeded = false
     handOver.failed(at: now)
   }
 
-  /// As an intact leader: makes one damaged voter a learner, if the shard can do without it.
-  func removeVote(in group: inout RaftGroup, avoiding full: [NodeID], at now: Instant, _ consensus: inout RaftOutput) {
-    guard !reports.isEmpty else { return }
+  /// As an intact leader: makes one damaged voter a learner, if the shard can do without it. Returns true if it needs a new entry to find that out.
+  mutating func removeVote(in group: inout RaftGroup, avoiding full: [NodeID], at now: Instant, _ consensus: inout RaftOutput) -> Bool {
+    guard !reports.isEmpty else { return false }
     let membership = group.membership
-    guard !membership.isJoint, membership.learners.isEmpty else { return }
-    let working = Self.workingVoters(of: group, avoiding: full, at: now).map(\.node) + [group.node]
-    let spare = membership.voters.first { voter in contains(voter) && membership.isQuorum { $0 != voter && working.contains($0) } }
-    guard let spare else { return }
+    guard !membership.isJoint, membership.learners.isEmpty else { return false }
+    let working = Self.workingVoters(of: group, avoiding: full, at: now)
+    guard spareVoter(of: membership, given: working.map(\.node) + [group.node]) != nil else { return false }
+    guard let proof, now - proof.at < Self.proofValidity else {
+      self.proof = (group.last.next, now)
+      return true
+    }
+    let proven = working.filter { $0.match >= proof.offset }.map(\.node) + (group.durable >= proof.offset ? [group.node] : [])
+    guard let spare = spareVoter(of: membership, given: proven) else { return false }
     // If this is refused, the next tick repeats it.
     _ = group.changeMembership(to: Membership(voters: membership.voters.filter { $0 != spare }, learners: [spare]), at: now, into: &consensus)
+    return false
+  }
+
+  /// A damaged voter without which the `working` ones are a majority.
+  private func spareVoter(of membership: Membership, given working: [NodeID]) -> NodeID? {
+    membership.voters.first { voter in contains(voter) && membership.isQuorum { $0 != voter && working.contains($0) } }
   }
 
   private static func workingVoters(of group: borrowing RaftGroup, avoiding full: [NodeID], at now: Instant) -> [RaftStatus.Member] {

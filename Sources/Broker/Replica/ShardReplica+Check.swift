@@ -1,4 +1,5 @@
 public import Core
+internal import Feeds
 public import Journal
 internal import Raft
 
@@ -10,7 +11,7 @@ extension ShardReplica {
   /// Requests the next read for the check of the files, if one is due. Returns its size. The owner sets the pace, for all its shards together.
   public func continueCheck(at now: Instant, into output: inout ReplicaOutput) -> Int? { mayCheck ? check.readNext(at: now, into: &output) : nil }
 
-  private var mayCheck: Bool { isParticipating && !transfers.isInstalling && !maintenance.isClosing }
+  var mayCheck: Bool { isParticipating && !transfers.isInstalling && !maintenance.isClosing }
 
   /// Handles the result of a read from the disk.
   public func readCompleted(
@@ -40,7 +41,8 @@ extension ShardReplica {
     guard mayCheck else { return }
     check.tick(at: clock, into: &output)
     guard let damage = check.segmentDamage else {
-      if isServing { damagedMembers.removeVote(in: &group, avoiding: space.fullMembers, at: clock, &consensus) }
+      guard isServing, damagedMembers.removeVote(in: &group, avoiding: space.fullMembers, at: clock, &consensus) else { return }
+      if appendRefusal == nil { appendNonMessage(.noOp, body: ByteBuffer(), [], wall: features.time, into: &output) }
       return
     }
     let membership = group.membership
