@@ -13,7 +13,8 @@ extension ShardReplica {
       pendingBytes: max(store.pendingBytes, store.log.undurableBytes), topics: state.topics.count, retainedValues: state.topics.retainedCount,
       keys: state.keys.count, feeds: feeds.count, waitingReads: reader.waitingCount,
       counters: counters, damagedMembers: damagedMembers.nodes + (check.segmentDamage == nil ? [] : [settings.node]), checkedAt: check.completedAt,
-      readsFailingSince: check.readsFailingSince)
+      // A replica that has stopped reads nothing that could show the end of a failure.
+      readsFailingSince: mayCheck ? check.readsFailingSince : nil)
   }
 
   /// What the features report.

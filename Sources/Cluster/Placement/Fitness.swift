@@ -84,12 +84,16 @@ public struct FitnessJudge: Sendable {
   static let firstPenalty = TimeSpan.seconds(10)
   static let longestPenalty = TimeSpan.seconds(640)
 
+  /// After this time with a handicap that keeps clients from being served, the penalties of the others no longer count.
+  static let longestSuffering = TimeSpan.seconds(4)
+
   /// What the broker reports.
   public private(set) var handicap = Handicap()
   /// The brokers to hand over to, the best first. Those in one list are equally good.
   public private(set) var fitterBrokers: [[NodeID]] = []
   /// When the next `update` can confirm a hand-over.
   public private(set) var confirmsAt: Instant?
+  private var suffersSince: Instant?
   private var held: (handicap: Handicap, until: Instant)?
   private var penalty = FitnessJudge.firstPenalty
   private var releasedAt = Instant.zero
@@ -99,7 +103,11 @@ public struct FitnessJudge: Sendable {
   /// `nodes` includes `own`. `successors` are the brokers that may take shards at all.
   public mutating func update(own: NodeView, nodes: [NodeView], successors: [NodeView], leadsShards: Bool, at now: Instant) {
     let present = Handicap(of: own, among: nodes)
-    let fitter = successors.filter { $0.state == .alive && $0.fitness.handicap < present }
+    suffersSince = present.hasBadDisk || present.unreachedBy > 0 ? suffersSince ?? now : nil
+    let ignoresPenalties = suffersSince.map { now - $0 >= Self.longestSuffering } == true
+    let fitter = successors.filter { other in
+      other.state == .alive && (other.fitness.handicap < present || (ignoresPenalties && Handicap(of: other, among: nodes) < present))
+    }
     confirmsAt = fitter.isEmpty ? nil : confirmsAt ?? now + Self.confirmationTime
     let confirmed = confirmsAt.map { now >= $0 } == true ? fitter : []
     fitterBrokers = Dictionary(grouping: confirmed, by: \.fitness.handicap).sorted { $0.key < $1.key }.map { $0.value.map(\.id).sorted() }

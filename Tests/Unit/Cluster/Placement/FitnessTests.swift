@@ -37,8 +37,19 @@ struct FitnessTests {
   @Test("Brokers that are equally bad keep their shards")
   mutating func equallyBad() {
     nodes[0].fitness.disk = .fails
+    for index in 1...2 {
+      nodes[index].fitness.disk = .fails
+      nodes[index].fitness.handicap.hasBadDisk = true
+    }
+    #expect(pass(seconds: 30) == [])
+  }
+
+  @Test("The penalties of brokers that are well again delay a hand-over only by seconds")
+  mutating func penaltiesOfOthers() {
+    nodes[3].unreachable = [NodeID(1)]
     for index in 1...2 { nodes[index].fitness.handicap.hasBadDisk = true }
     #expect(pass() == [])
+    #expect(pass(seconds: 4) == [[2, 3]])
   }
 
   @Test("A disk is slow only if its best sync is far slower than the worst of another broker")
