@@ -287,7 +287,10 @@ class Flood(NodeTest):
                     response = wire.send(request("GET", "/healthz")).response()
                     self.assertEqual((response.status, response.announces_close), (200, True))
                 with Wire(self.port) as wire:
-                    wire.send(request("GET", "/v1/cluster"))
+                    response = wire.send(request("GET", "/v1/cluster")).response()
+                    self.assertEqual((response.status, response.announces_close), (200, True))
+                with Wire(self.port) as wire:
+                    wire.send(request("GET", "/v1/events?topic=a"))
                     response = wire.head()
                     self.assertEqual(response.status, 503)
                     self.assertIn("Retry-After", response)

@@ -60,9 +60,13 @@ class Cluster:
     """Brokers and edges. `with Cluster() as cluster:` starts them and waits until the cluster is healthy.
 
     Unless the options say otherwise, it has fewer shards than a user's cluster, because each one costs time to create and to keep alive.
+    With fewer than three brokers, it has as many replicas as brokers. If it `grows`, it wants three, and starts degraded.
     """
 
-    def __init__(self, brokers=3, edges=2, broker_options=(), edge_options=(), options=(), folder=None, shards=4):
+    def __init__(self, brokers=3, edges=2, broker_options=(), edge_options=(), options=(), folder=None, shards=4, grows=False):
+        self.grows = grows
+        if brokers < 3 and not grows and "--replicas" not in (*options, *broker_options):
+            broker_options = ("--replicas", str(brokers), *broker_options)
         if "--shards" not in (*options, *broker_options):
             broker_options = ("--shards", str(shards), *broker_options)
         self.folder = pathlib.Path(folder or tempfile.mkdtemp(prefix="tidings-cluster-"))
@@ -103,8 +107,21 @@ class Cluster:
     def start(self):
         for node in self.nodes:
             node.start(wait=False)
-        self.wait_healthy()
+        if self.grows:
+            self._wait_for_missing_brokers()
+        else:
+            self.wait_healthy()
         return self
+
+    def _wait_for_missing_brokers(self):
+        for node in self.nodes:
+            def serves_but_lacks_brokers():
+                try:
+                    status = node.status()["cluster"]
+                except OSError:
+                    return False
+                return status["publishing"] == "ok" and status["state"] == "degraded" and any("need 3 brokers" in reason for reason in status["why"])
+            until(serves_but_lacks_brokers, 30, f"{node.name} to serve, and to ask for more brokers")
 
     def stop(self):
         for node in self.nodes + self.extra:

@@ -33,7 +33,7 @@ class KeptNode(Node):
     def __init__(self, folder, kind, moment):
         self.mqtt = free_port()
         self.clock = Clock(folder, ahead=round(moment - time.time()))
-        cluster = ["--cluster", f"127.0.0.1:{free_port()}"] if kind == "cluster" else []
+        cluster = ["--cluster", f"127.0.0.1:{free_port()}", "--replicas", "1"] if kind == "cluster" else []
         super().__init__("--node", "kept", "--shards", "2", "--mqtt", f"127.0.0.1:{self.mqtt}", *cluster, data=str(folder / kind))
 
     def command(self):

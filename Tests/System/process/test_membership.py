@@ -43,7 +43,7 @@ class GrowthTests(unittest.TestCase):
 
     def test_standalone_node_grows(self):
         """When two brokers join a standalone node, its data is copied to all three and survives the loss of the first"""
-        cluster = Cluster(brokers=1, edges=1)
+        cluster = Cluster(brokers=1, edges=1, grows=True)
         first, edge = cluster.brokers[0], cluster.edges[0]
         with Node() as alone:
             for number in range(20):
