@@ -12,6 +12,8 @@ extension Ticket.Owner {
 extension ShardError {
   /// The client has connected elsewhere, or its session has ended.
   public static let sessionLost = feature(.sessions, code: 1)
+  /// An earlier change of the session was refused. Repeat this one.
+  public static let sessionDiffers = feature(.sessions, code: 2)
 }
 
 extension ShardRequest.Operation {
@@ -69,7 +71,9 @@ extension SessionNotice: FeatureValue {
 }
 
 extension SessionChange: Coded {
-  public static let blanks: [Self] = [.open(.blank), .save(.blank), .close(.blank), .ownerLost(.blank), .expire(.blank), .removeWill(0)]
+  public static let blanks: [Self] = [
+    .open(.blank), .save(.blank), .close(.blank), .ownerLost(.blank), .expire(.blank), .removeWill(0), .saveByPatch(.blank), .closeByPatch(.blank),
+  ]
 
   public func coded(by c: Coder) -> Self {
     switch self {
@@ -79,6 +83,8 @@ extension SessionChange: Coded {
     case .ownerLost(let owner): c.kind(3, .ownerLost(c.value(owner)))
     case .expire(let claim): c.kind(4, .expire(c.value(claim)))
     case .removeWill(let number): c.kind(5, .removeWill(c.number(number)))
+    case .saveByPatch(let save): c.kind(6, .saveByPatch(c.value(save)))
+    case .closeByPatch(let closing): c.kind(7, .closeByPatch(c.value(closing)))
     }
   }
 }

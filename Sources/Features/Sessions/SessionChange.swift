@@ -110,6 +110,9 @@ public enum SessionChange: Hashable, Sendable {
   case expire(SessionClaim)
   /// A due will was published.
   case removeWill(UInt64)
+  /// The same as `save` and `close`, with a `Patch` in place of each part. Only leaders make them.
+  case saveByPatch(SessionSave)
+  case closeByPatch(SessionClosing)
 
   /// The maximum size of a client identifier with its `Owner`.
   public static let maximumClientLength = Owner.maximumStoredNameLength

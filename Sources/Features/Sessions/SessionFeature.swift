@@ -14,6 +14,7 @@ public final class SessionFeature: ShardFeature {
   public static let gauges = [stored, connected]
 
   private var ownership = SessionOwnership()
+  private var patches = SessionPatches()
 
   public init(shard: ShardID, settlingTime: TimeSpan) {}
 
@@ -71,7 +72,9 @@ public final class SessionFeature: ShardFeature {
   private func reply(to requester: Requester, _ result: Result<SessionAnswer, ShardError>, _ shard: Shard) { shard.reply(to: requester, result) }
 
   private func propose(_ change: SessionChange, for requester: Requester, _ shard: Shard) {
-    shard.propose(change) { [self] result in
+    let patched = patches.patch(change, of: shard.table)
+    shard.propose(patched?.change ?? change) { [self] result in
+      if let patched { patches.finished(patched.client) }
       guard case .success(.opened(let opened, let client, let ended, let holder)) = result else {
         return reply(to: requester, result.map { _ in .done }, shard)
       }

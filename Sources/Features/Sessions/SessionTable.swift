@@ -61,6 +61,13 @@ public struct SessionTable: FeatureTable {
     case .open(let opening): return open(opening, at: time, offset)
     case .save(let save): return apply(save)
     case .close(let closing): return close(closing, at: time)
+    case .saveByPatch(let patches):
+      guard let save = patches.applyingPatches(to: self[patches.claim.client]) else { return .failure(.sessionDiffers) }
+      return apply(save)
+    case .closeByPatch(var closing):
+      guard let save = closing.save.applyingPatches(to: self[closing.save.claim.client]) else { return .failure(.sessionDiffers) }
+      closing.save = save
+      return close(closing, at: time)
     case .ownerLost(let owner): disconnectAll(of: owner, at: time)
     case .expire(let claim): expire(claim, at: time)
     case .removeWill(let number): removeWill(number)

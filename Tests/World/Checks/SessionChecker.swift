@@ -79,8 +79,8 @@ struct SessionChecker {
       guard let client = Self.clientIndex(opening.client) else { return }
       shards[client] = shard
       open(client, opening, offset, time)
-    case .save(let save): recordSave(save)
-    case .close(let closing): close(closing, time)
+    case .save(let save), .saveByPatch(let save): recordSave(save)
+    case .close(let closing), .closeByPatch(let closing): close(closing, time)
     case .ownerLost(let owner):
       for client in sessions.indices where shards[client] == shard && sessions[client]?.owner == owner {
         disconnect(client, isNormal: false)

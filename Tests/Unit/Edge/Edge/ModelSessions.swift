@@ -38,6 +38,7 @@ struct ModelSessions {
         if closing.expiry == 0 { byClient[client] = nil }
         return .success(.done)
       case .ownerLost, .expire, .removeWill: return .success(.done)
+      case .saveByPatch, .closeByPatch: preconditionFailure("only leaders make patches")
       }
     }
   }

@@ -1,0 +1,71 @@
+internal import Core
+
+/// Describes new bytes by what they share with old ones, so that a small change of a large session writes little to the log.
+///
+/// ```
+///   u32 checksum of the new bytes, then any number of:  u32 length, new bytes,  u32 start and u32 length of old bytes
+/// ```
+enum Patch {
+  /// Shorter common parts are not found.
+  private static let blockSize = 64
+
+  static func make(from old: Bytes, to new: Bytes) -> Bytes {
+    old.withUnsafeBytes { old in new.withUnsafeBytes { new in make(from: old, to: new) } }
+  }
+
+  private static func make(from old: UnsafeRawBufferPointer, to new: UnsafeRawBufferPointer) -> Bytes {
+    var starts = ByteKeyTable<Int>()
+    for start in stride(from: 0, through: old.count - blockSize, by: blockSize) { starts.insert(block(of: old, at: start), default: start) }
+    var patch = ByteBuffer()
+    patch.append(littleEndian: CRC32C.of(new))
+    /// The new bytes before this position are in the patch.
+    var done = 0
+    func append(upTo end: Int, then common: Range<Int>) {
+      patch.append(littleEndian: UInt32(end - done))
+      patch.append(UnsafeRawBufferPointer(rebasing: new[done..<end]))
+      patch.append(littleEndian: UInt32(common.lowerBound))
+      patch.append(littleEndian: UInt32(common.count))
+      done = end + common.count
+    }
+    var position = 0
+    while position + blockSize <= new.count {
+      guard let start = starts[block(of: new, at: position)] else {
+        position += 1
+        continue
+      }
+      var length = blockSize
+      while start + length < old.count, position + length < new.count, old[start + length] == new[position + length] { length += 1 }
+      append(upTo: position, then: start..<start + length)
+      position = done
+    }
+    if done < new.count { append(upTo: new.count, then: 0..<0) }
+    return patch.freeze()
+  }
+
+  private static func block(of bytes: UnsafeRawBufferPointer, at start: Int) -> UnsafeRawBufferPointer {
+    UnsafeRawBufferPointer(rebasing: bytes[start..<start + blockSize])
+  }
+
+  /// Returns nil if the patch was made from other bytes, is invalid, or gives more than `maximumLength`.
+  static func apply(_ patch: Bytes, to old: Bytes, maximumLength: Int) -> Bytes? {
+    var reader = FieldReader<Invalid>(patch.bytes)
+    var new = ByteBuffer()
+    do throws(Invalid) {
+      let checksum = try reader.u32()
+      while !reader.isAtEnd {
+        let added = try reader.skip(Int(try reader.u32()))
+        let start = Int(try reader.u32())
+        let length = Int(try reader.u32())
+        guard start + length <= old.count, new.count + added.count + length <= maximumLength else { return nil }
+        new.append(patch.bytes.extracting(added))
+        new.append(old.bytes.extracting(start..<start + length))
+      }
+      // The session keeps the result, so it should have no spare capacity.
+      return new.withUnsafeBytes { CRC32C.of($0) == checksum ? Bytes(copying: $0) : nil }
+    } catch {
+      return nil
+    }
+  }
+
+  private enum Invalid: FieldReaderError { case truncated }
+}
