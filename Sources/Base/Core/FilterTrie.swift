@@ -136,14 +136,27 @@ public struct FilterTrie {
       found.append(exactFilters[at: index].first)
       if exactFilters[at: index].hasOthers, let others = otherValues[topic] { found += others }
     }
-    if wildcardCount > 0 { matchWildcards(topic, into: &found) }
+    if wildcardCount > 0 { _ = matchWildcards(topic, into: &found, stopsAtFirst: false) }
   }
 
-  private mutating func matchWildcards(_ topic: UnsafeRawBufferPointer, into found: inout [UInt32]) {
+  /// Whether any filter matches `topic`. Adds the levels that it has examined to `steps`: overlapping filters can make them many.
+  public mutating func matches(_ topic: UnsafeRawBufferPointer, scratch found: inout [UInt32], steps: inout Int) -> Bool {
+    steps += 1
+    if exactFilters.index(of: topic) != nil { return true }
+    guard wildcardCount > 0 else { return false }
+    found.clear()
+    steps += matchWildcards(topic, into: &found, stopsAtFirst: true)
+    return !found.isEmpty
+  }
+
+  /// Returns the number of visited nodes.
+  @inline(__always) private mutating func matchWildcards(_ topic: UnsafeRawBufferPointer, into found: inout [UInt32], stopsAtFirst: Bool) -> Int {
     let isSystem = Topic.isSystem(topic)
+    var visited = 0
     stack.clear()
     stack.append((0, 0))
-    while let (node, at) = stack.popLast() {
+    while !stopsAtFirst || found.isEmpty, let (node, at) = stack.popLast() {
+      visited += 1
       let here = nodes[Int(node)]
       let wildcardsCount = !(isSystem && at == 0)
       if wildcardsCount, !here.multiLevelValues.isEmpty { found.append(contentsOf: here.multiLevelValues) }
@@ -158,6 +171,7 @@ public struct FilterTrie {
         stack.append((children[at: next], end + 1))
       }
     }
+    return visited
   }
 
   /// Calls `body` for each level until it returns true. Returns whether it did.

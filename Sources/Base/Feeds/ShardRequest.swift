@@ -134,6 +134,9 @@ public struct ReadRequest: Sendable {
 
 /// Requests the messages of one topic, newest first.
 public struct HistoryRequest: Sendable {
+  /// A reply ends with the record that reaches this size.
+  public static var pageBytes: Int { 1 << 20 }
+
   public var topic: Topic
   /// Only messages before this offset. Nil means from the newest one on.
   public var before: Offset?

@@ -15,7 +15,7 @@ public import Replica
 /// mailbox ──▶ receive ──▶ replicas ──▶ finishTurn ──▶ journal thread, read thread, edges
 /// ```
 ///
-/// It must only be used on its reactor's thread. Call `open`, then `receive` and `finishTurn` in every turn and `tick`
+/// It must only be used on its reactor's thread. Call `open`, then `receive`, `continueReads` and `finishTurn` in every turn and `tick`
 /// regularly. To stop, call `close` and continue with turns and ticks until `isClosed`.
 public final class BrokerReactor {
   private let shards: [ShardID]
@@ -49,6 +49,9 @@ public final class BrokerReactor {
   /// With more free disk space than this, the appends in progress cannot matter.
   private static let watchedFreeBytes = 4 << 30
   private var checkPace = CheckPace()
+  private let readAllowance: ReadAllowance
+  /// The shards whose reads wait for their turn.
+  private var readingShards = Queue<HostedShard>()
   private let seed: UInt64
   var isClosing = false
   /// Whether entries may get the node's time.
@@ -88,6 +91,7 @@ public final class BrokerReactor {
     self.postToPeer = postToPeer
     self.postOrder = postOrder
     self.onFact = onFact
+    readAllowance = ReadAllowance(stepsPerTurn: settings.readStepsPerTurn)
     journals = store.journals.group { results in postToSelf(.written(results)) }
   }
 
@@ -99,6 +103,7 @@ public final class BrokerReactor {
 
   func register(_ shard: HostedShard) {
     journals.attach(shard.directory, as: shard.id.index)
+    shard.replica.limitReads(to: readAllowance)
     hosted.append(shard)
     while shardsByNumber.count <= shard.id.index { shardsByNumber.append(nil) }
     shardsByNumber[shard.id.index] = shard
@@ -197,6 +202,22 @@ public final class BrokerReactor {
     }
   }
 
+  /// While this is true, the next turn should follow at once.
+  public var hasQueuedReads: Bool { !readingShards.isEmpty }
+
+  /// Call this once in every turn. The reads that wait get one allowance, and those that arrive until the next call get another.
+  public func continueReads(at now: Instant, wall: WallTime) {
+    readAllowance.renew()
+    while !readingShards.isEmpty, !readAllowance.isUsedUp {
+      let shard = readingShards.removeFirst()
+      shard.isReading = false
+      guard self.shard(shard.id) === shard else { continue }
+      shard.replica.continueRead(at: now, wall: wall, into: &output)
+      collectOutput(of: shard)
+    }
+    readAllowance.renew()
+  }
+
   /// Ends a turn: submits all writes to the journal thread together, and sends each edge its replies in one message.
   public func finishTurn(at now: Instant, wall: WallTime) {
     var entries = 0
@@ -291,6 +312,7 @@ public final class BrokerReactor {
       shard.isDirty = true
       changedShards.append(shard)
     }
+    if shard.replica.hasQueuedReads, !exchange(&shard.isReading, with: true) { readingShards.append(shard) }
     if let observer = settings.observer {
       observer.produced(output, by: shard.id, committed: shard.replica.committed)
       output.commits.clear()

@@ -14,6 +14,8 @@ public struct BrokerSettings: Sendable {
   public var topicTimeToLive: [TopicTimeToLive] = []
   public var maximumRetainedBytes = ReplicaSettings.largestRetainedBytes
   public var features: [any ShardFeature.Type] = []
+  /// See `ReadAllowance`. This is about two milliseconds.
+  package var readStepsPerTurn = 1 << 16
   public var durability = Durability.fsync
   package var groupLog = GroupLogSettings()
   public var journal = JournalSettings()

@@ -18,6 +18,8 @@ final class HostedShard {
   /// The replica's `appendedCount` when batches were last submitted.
   var submittedEntries: UInt64 = 0
   var isDirty = false
+  /// Whether it is in the line of shards whose reads wait for their turn.
+  var isReading = false
   var hasClosed = false
 
   init(id: ShardID, replica: ShardReplica, directory: DirectoryHandle) {

@@ -58,7 +58,9 @@ struct ReplicaFeatureHost: FeatureHost {
   }
 
   func newestOffsets(matching filters: [Filter], after offset: Offset, atMost most: Int) -> [Offset]? {
-    replica.state.topics.newest(matching: filters, after: offset, atMost: most)
+    var steps = 0
+    defer { replica.reader.allowance.use(steps) }
+    return replica.state.topics.newest(matching: filters, after: offset, atMost: most, steps: &steps)
   }
 
   func feature<Feature: ShardFeature>(_ type: Feature.Type) -> Feature? { replica.features[type.tag] as? Feature }

@@ -8,6 +8,8 @@ internal import Shard
 struct LogScan {
   /// If less than 1/8 of the bytes read match, the matches are copied, so that a few messages do not keep all these bytes in memory.
   private static let sparseDivisor = 8
+  /// A page ends after this much matching, however little it has found. Its reader then asks for the next one, and others have their turn first.
+  private static let stepsPerPage = 1 << 17
 
   /// Set if the messages are for a feature instead of an edge.
   var completion: ((Result<LogPage, ShardError>) -> Void)?
@@ -34,6 +36,17 @@ struct LogScan {
   /// The offset of the previous message in the topic of the first match. It shows whether a gap contained any messages.
   private(set) var previousOfFirst: Offset?
 
+  private var examinedEntries = 0
+  private var paidSteps = 0
+
+  var isExhausted: Bool { filters.steps >= LogScan.stepsPerPage }
+
+  /// The work since the last call.
+  mutating func removeUnpaidSteps() -> Int {
+    let steps = examinedEntries + filters.steps
+    return steps - exchange(&paidSteps, with: steps)
+  }
+
   /// Whether so little space is left that another read from the disk would be mostly wasted.
   var isNearlyFull: Bool { isFull || bytes > maximumBytes - maximumBytes / 4 }
 
@@ -58,11 +71,17 @@ struct LogScan {
       for entry in RecordSequence(trusting: memory) {
         let start = end
         end += entry.length
+        examinedEntries += 1
         let offset = entry.lastOffset
         if offset <= position { continue }
         if offset > committed { break }
-        if entry.kind == .record, !entry.topic.isEqual(to: last.topic) { last = (entry.topic, filters.matches(entry.topic)) }
-        if entry.kind == .record, last.isWanted, isVisible(entry, visibility, wall) {
+        // A page must not end before the time at which it begins, because the next one would not know of that time.
+        let isCandidate = entry.kind == .record && entry.time >= notBefore
+        if isCandidate, !entry.topic.isEqual(to: last.topic) {
+          if isExhausted { break }
+          last = (entry.topic, filters.matches(entry.topic))
+        }
+        if isCandidate, last.isWanted, isVisible(entry, visibility, wall) {
           if bytes > 0, bytes + entry.length > maximumBytes {
             isFull = true
             break
@@ -85,7 +104,7 @@ struct LogScan {
   }
 
   @inline(__always) private mutating func isVisible(_ entry: RecordView, _ visibility: RecordVisibility, _ wall: WallTime) -> Bool {
-    guard entry.time >= notBefore, !entry.isSilent else { return false }
+    guard !entry.isSilent else { return false }
     if visibility.hasDeletions, entry.offset <= visibility.start(of: entry.topic) { return false }
     if visibility.isIncomplete(entry.offset) { return false }
     if previousOfFirst == nil { previousOfFirst = entry.previous }

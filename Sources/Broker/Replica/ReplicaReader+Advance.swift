@@ -15,7 +15,7 @@ extension ReplicaReader {
   /// Continues a scan to the end of its page, or to the next read from the disk.
   func advance(_ scan: inout LogScan, _ context: ReadContext) -> ReadStep {
     while scan.position < store.committed {
-      if scan.isFull || scan.examined >= settings.examinedBytesPerRead { return .done }
+      if scan.isFull || scan.isExhausted || scan.examined >= settings.examinedBytesPerRead { return .done }
       if hasNothing(after: scan.position, for: scan.filters) {
         scan.position = store.committed
         return .done
@@ -75,28 +75,12 @@ extension ReplicaReader {
   /// The gap to report. There is none if the oldest message of the only topic directly follows what the subscriber has seen.
   func gap(of scan: LogScan) -> ReadGap? {
     guard var gap = scan.gap, gap.reason == .expired else { return scan.gap }
+    allowance.use(store.state.topics.count)
     gap.skipped = store.state.messages(matching: scan.filters.filters, after: gap.from, upTo: gap.to)
     guard scan.filters.isExact, scan.filters.filters.count == 1, let previous = scan.previousOfFirst else { return gap }
     if previous == .zero, store.state.mayHaveForgotten(after: gap.from) { return gap }
     if previous == gap.from.next { gap.skipped = 1 }
     return previous <= gap.from ? nil : gap
-  }
-
-  func lastMessagesRead(_ request: ReadRequest, for requester: Requester, _ count: Int) -> TopicChainRead {
-    let limit = settings.maximumChainRecords
-    var chain = TopicChainRead(
-      edge: requester.edge, ticket: requester.ticket, purpose: .last(upTo: store.committed), maximumRecords: limit,
-      maximumBytes: request.maximumBytes)
-    chain.isLast = store.state.topics.areClosed(request.filters)
-    guard count > 0 else { return chain }
-    var heads = store.state.topics.indices(matching: request.filters).map { store.state.topics.head(at: $0).newest }
-    if heads.count > limit {
-      // The newest messages of all topics are on the chains with the newest heads.
-      heads.sort(by: >)
-      heads.removeLast(heads.count - limit)
-    }
-    for head in heads where head >= store.log.first { chain.push(TopicChainRead.Step(offset: head, remaining: min(count, limit))) }
-    return chain
   }
 
   /// Reads back along the matching topics, for a subscriber that is far behind, if that costs less than examining everything since. A client that was
@@ -106,9 +90,10 @@ extension ReplicaReader {
     guard !scan.followsFullPage else { return nil }
     let span = store.committed.value - scan.position.value
     let limit = min(Int(clamping: span / settings.scannedEntriesPerRecord), settings.maximumSparseRecords)
-    guard limit > 0, scan.filters.isExact || UInt64(store.state.topics.count) * 16 <= span,
-      let heads = store.state.topics.newest(matching: request.filters, after: scan.position, atMost: limit)
-    else { return nil }
+    guard limit > 0, scan.filters.isExact || UInt64(store.state.topics.count) * 16 <= span else { return nil }
+    var steps = 0
+    defer { allowance.use(steps) }
+    guard let heads = store.state.topics.newest(matching: request.filters, after: scan.position, atMost: limit, steps: &steps) else { return nil }
     var chain = TopicChainRead(
       edge: requester.edge, ticket: requester.ticket, purpose: .since(scan, upTo: store.committed), maximumRecords: limit + 1,
       maximumBytes: request.maximumBytes)
@@ -130,6 +115,7 @@ extension ReplicaReader {
 
   func advance(_ chain: inout TopicChainRead, _ context: ReadContext) -> ReadStep {
     var search = BackwardSearch()
+    defer { allowance.use(search.examined) }
     while true {
       chain.dropTrimmed(before: store.log.first)
       guard !chain.isDone, let offset = chain.steps.first?.offset else { return .done }

@@ -28,6 +28,11 @@ final class ReplicaReader {
   var readAhead: ReadAhead?
   private var pendingReads = PendingReads()
   private var exporter = StateExporter()
+  /// Without limit, until the owner of the replica shares one among its shards.
+  var allowance = ReadAllowance(stepsPerTurn: .max)
+  /// The reads that wait for their turn, and how many of them are searches that have begun.
+  var queue = Queue<Work>()
+  var searchCount = 0
 
   init(_ settings: ReplicaSettings, _ store: ReplicaStore) {
     self.settings = settings
@@ -40,6 +45,18 @@ final class ReplicaReader {
 
   func read(_ request: ReadRequest, for requester: Requester, _ context: ReadContext, into output: inout ReplicaOutput) {
     store.counters.reads += 1
+    guard mustWait(request) else { return begin(request, for: requester, context, into: &output) }
+    enqueue(
+      since: context.now, refuse: { [unowned self] in answer(requester, .failure(.overloaded), into: &$0) },
+      begin: { [unowned self] context, output in
+        guard !mustWait(request) else { return false }
+        begin(request, for: requester, context, into: &output)
+        return true
+      }, into: &output)
+  }
+
+  private func begin(_ request: ReadRequest, for requester: Requester, _ context: ReadContext, into output: inout ReplicaOutput) {
+    allowance.use(request.filters.count)
     guard context.canRead else { return answer(requester, .failure(context.refusal), into: &output) }
     guard hasRoom else {
       answer(requester, .failure(.overloaded), into: &output)
@@ -67,8 +84,7 @@ final class ReplicaReader {
     case .topics(let after):
       // A list that lacks the newest topics would let their deletion seem complete.
       if let doubt = context.doubt { return answer(requester, .failure(doubt), into: &output) }
-      let (names, upTo) = store.state.topicNames(matching: request.filters, after: after, maximumBytes: request.maximumBytes)
-      answer(requester, .success(ReadReply.Page(pieces: names.isEmpty ? [] : [names], upTo: upTo, committed: store.committed)), into: &output)
+      findNames(request, after: after, for: requester, context, into: &output)
     case .state(let offset, let position): answer(requester, exporter.page(of: store, at: offset, from: position, context), into: &output)
     case .earliest:
       continueRead(.scan(LogScan(request, for: requester, position: store.beforeFirst)), context, into: &output)
@@ -82,29 +98,69 @@ final class ReplicaReader {
       case .read(let plan):
         wait(.time(scan), for: plan, into: &output)
       }
-    case .last(let count):
-      continueRead(.chain(lastMessagesRead(request, for: requester, count)), context, into: &output)
-    case .current:
-      answer(requester, .success(currentValues(request, after: .zero, upTo: store.committed, context)), into: &output)
+    case .last(let count): findLastMessages(request, count, for: requester, context, into: &output)
+    case .current: findValues(request, after: .zero, upTo: store.committed, for: requester, context, into: &output)
     case .values(let after, let upTo):
       guard upTo <= store.committed || context.doubt == nil else { return answer(requester, .failure(context.refusal), into: &output) }
-      answer(requester, .success(currentValues(request, after: after, upTo: min(upTo, store.committed), context)), into: &output)
+      findValues(request, after: after, upTo: min(upTo, store.committed), for: requester, context, into: &output)
     }
   }
 
   /// One page of the current values that were set after one offset and up to another.
-  private func currentValues(_ request: ReadRequest, after: Offset, upTo: Offset, _ context: ReadContext) -> ReadReply.Page {
+  private func findValues(
+    _ request: ReadRequest, after: Offset, upTo: Offset, for requester: Requester, _ context: ReadContext, into output: inout ReplicaOutput
+  ) {
     let limit = request.start == .current ? settings.firstValuesPageBytes : settings.valuesPageBytes
-    let found = store.state.topics.currentValues(matching: request.filters, at: context.wall, after: after, upTo: upTo, maximumBytes: limit)
-    var page = ReadReply.Page(
-      pieces: found.values, upTo: upTo, committed: store.committed, isCurrentValues: true, isBehind: context.isBehind,
-      isLast: upTo == store.committed && store.state.topics.areClosed(request.filters))
-    page.hasMoreValues = found.hasMore
-    return page
+    let search = TopicSearch(for: .values(at: context.wall, maximumBytes: limit), matching: request.filters, after: after, upTo: upTo)
+    run(search, for: requester, context, into: &output) { [unowned self] found, context, output in
+      var page = ReadReply.Page(
+        pieces: found.values, upTo: upTo, committed: store.committed, isCurrentValues: true, isBehind: context.isBehind,
+        isLast: upTo == store.committed && store.state.topics.areClosed(request.filters))
+      page.hasMoreValues = found.hasMore
+      answer(requester, .success(page), into: &output)
+    }
+  }
+
+  private func findNames(_ request: ReadRequest, after: Offset, for requester: Requester, _ context: ReadContext, into output: inout ReplicaOutput) {
+    let search = TopicSearch(for: .names(maximumBytes: request.maximumBytes), matching: request.filters, after: after, upTo: store.committed)
+    run(search, for: requester, context, into: &output) { [unowned self] found, _, output in
+      let (names, upTo) = store.state.names(of: &found)
+      answer(requester, .success(ReadReply.Page(pieces: names.isEmpty ? [] : [names], upTo: upTo, committed: store.committed)), into: &output)
+    }
+  }
+
+  private func findLastMessages(
+    _ request: ReadRequest, _ count: Int, for requester: Requester, _ context: ReadContext, into output: inout ReplicaOutput
+  ) {
+    let limit = settings.maximumChainRecords
+    var chain = TopicChainRead(
+      edge: requester.edge, ticket: requester.ticket, purpose: .last(upTo: store.committed), maximumRecords: limit,
+      maximumBytes: request.maximumBytes)
+    chain.isLast = store.state.topics.areClosed(request.filters)
+    // Topics can get newer messages during the search.
+    chain.before = store.committed.next
+    guard count > 0 else { return continueRead(.chain(chain), context, into: &output) }
+    // The newest messages of all topics are on the chains with the newest heads.
+    let search = TopicSearch(for: .heads(atMost: limit), matching: request.filters, after: store.beforeFirst)
+    run(search, for: requester, context, into: &output) { [unowned self] found, context, output in
+      for head in found.heads { chain.push(TopicChainRead.Step(offset: head, remaining: min(count, limit))) }
+      continueRead(.chain(chain), context, into: &output)
+    }
   }
 
   func history(_ request: HistoryRequest, for requester: Requester, _ context: ReadContext, into output: inout ReplicaOutput) {
     store.counters.histories += 1
+    guard allowance.isUsedUp else { return begin(request, for: requester, context, into: &output) }
+    let refusal = HistoryReply(shard: settings.shard, ticket: requester.ticket, result: .failure(.overloaded))
+    enqueue(
+      since: context.now, refuse: { [unowned self] in answer(requester.edge, refusal, into: &$0) },
+      begin: { [unowned self] context, output in
+        begin(request, for: requester, context, into: &output)
+        return true
+      }, into: &output)
+  }
+
+  private func begin(_ request: HistoryRequest, for requester: Requester, _ context: ReadContext, into output: inout ReplicaOutput) {
     guard context.canRead else {
       answer(requester.edge, HistoryReply(shard: settings.shard, ticket: requester.ticket, result: .failure(context.refusal)), into: &output)
       return
@@ -116,7 +172,7 @@ final class ReplicaReader {
     let limit = min(request.limit, settings.maximumChainRecords)
     var chain = TopicChainRead(
       edge: requester.edge, ticket: requester.ticket, purpose: .history, maximumRecords: limit,
-      maximumBytes: settings.maximumHistoryBytes)
+      maximumBytes: HistoryRequest.pageBytes)
     let head = request.topic.bytes.withUnsafeBytes { store.state.topics.newest($0) }
     chain.after = request.topic.bytes.withUnsafeBytes { store.state.visibility.start(of: $0) }
     if head > .zero, limit > 0 {
@@ -144,6 +200,11 @@ final class ReplicaReader {
     let refusal: ShardError = context.isServing ? .electing : .notLeader(nil)
     for waiting in read.operations {
       switch finished.outcome {
+      case .entries(let entries) where allowance.isUsedUp:
+        queue.append { [unowned self] context, output in
+          guard read.cuts == store.log.counters.cuts else { return continueRead(waiting, context, into: &output) }
+          resumeRead(waiting, read.plan, entries, context, into: &output)
+        }
       case .entries(let entries): resumeRead(waiting, read.plan, entries, context, into: &output)
       // The read is planned again, and reports a gap if necessary.
       case .outdated, .snapshotPart: continueRead(waiting, context, into: &output)
@@ -184,7 +245,9 @@ final class ReplicaReader {
     guard context.canRead else { return refuse(waiting, context.refusal, into: &output) }
     switch waiting {
     case .scan(var scan):
-      switch advance(&scan, context) {
+      let step = advance(&scan, context)
+      allowance.use(scan.removeUnpaidSteps())
+      switch step {
       case .read(let plan): wait(.scan(scan), for: plan, into: &output)
       case .done:
         guard let completion = scan.completion else { return answer(scan, context, into: &output) }
@@ -217,7 +280,7 @@ final class ReplicaReader {
     return true
   }
 
-  private func answer(_ requester: Requester, _ result: Result<ReadReply.Page, ShardError>, into output: inout ReplicaOutput) {
+  func answer(_ requester: Requester, _ result: Result<ReadReply.Page, ShardError>, into output: inout ReplicaOutput) {
     let reply = ReadReply(shard: settings.shard, ticket: requester.ticket, result: result)
     output.replies.append(AddressedReply(edge: requester.edge, reply: .read(reply)))
   }

@@ -42,8 +42,6 @@ public struct ReplicaSettings: Sendable {
   public var maximumSparseRecords = 1000
   /// The maximum number of records that are examined for such a request.
   public var maximumChainSteps = 100_000
-  /// The maximum size of a history.
-  public var maximumHistoryBytes = 8 << 20
   /// The maximum number of reads and histories that wait for the disk. Beyond it, they are refused as overloaded.
   public var maximumWaitingReads = 1024
   /// A snapshot is taken after this many new bytes.

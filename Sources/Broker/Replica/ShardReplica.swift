@@ -120,6 +120,19 @@ public final class ShardReplica {
     processEvents(into: &output)
   }
 
+  /// From now on, reads that exceed this allowance wait for `continueRead`.
+  public func limitReads(to allowance: ReadAllowance) { reader.allowance = allowance }
+
+  public var hasQueuedReads: Bool { !reader.queue.isEmpty }
+
+  /// Does the next part of one read that waits for its turn.
+  public func continueRead(at now: Instant, wall: WallTime, into output: inout ReplicaOutput) {
+    clock = now
+    _ = shardTime(of: wall)
+    reader.continueQueued(readContext, into: &output)
+    processEvents(into: &output)
+  }
+
   /// The disk has completed a batch, including the syncs.
   public func completed(_ ticket: JournalTicket, at now: Instant, into output: inout ReplicaOutput) {
     clock = now

@@ -52,6 +52,8 @@ struct TopicChainRead {
     self.maximumBytes = maximumBytes
   }
 
+  /// The last record of a history may exceed the maximum. That shows the edge that the page is full.
+  private var isHistory: Bool { if case .history = purpose { true } else { false } }
   var isDone: Bool { steps.isEmpty || found.count >= maximumRecords || bytes >= maximumBytes }
 
   mutating func push(_ step: Step) { steps.add(step) }
@@ -59,6 +61,8 @@ struct TopicChainRead {
   /// Processes the record of the newest step, and continues with the topic's previous record.
   mutating func process(_ record: RecordView, first: Offset, wall: WallTime) {
     var step = steps.removeFirst()
+    // A search can find a topic twice.
+    while steps.first?.offset == step.offset { steps.removeFirst() }
     examined += 1
     wantsSingle = false
     if let (topic, fallback) = probe {
@@ -66,8 +70,10 @@ struct TopicChainRead {
       let isTopics = record.kind == .record && topic.bytes.withUnsafeBytes { $0.elementsEqual(record.topic) }
       step.offset = isTopics ? record.previous : fallback
     } else {
+      // The topic was deleted and erased while the read waited.
+      guard record.kind == .record else { return }
       if step.offset < before, !record.isExpired(at: wall) {
-        guard found.isEmpty || bytes + record.length <= maximumBytes else {
+        guard found.isEmpty || isHistory || bytes + record.length <= maximumBytes else {
           bytes = maximumBytes
           return
         }

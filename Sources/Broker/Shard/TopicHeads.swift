@@ -68,7 +68,7 @@ public struct TopicHeads {
 
   private var table = ByteKeyTable<Head>()
   /// In the order of `table`.
-  private var signatures: [TopicSignature] = []
+  private(set) var signatures: [TopicSignature] = []
   /// Complete records. An empty one marks a free index.
   private var retained: [Bytes] = []
   private var freeRetained: [UInt32] = []
@@ -267,81 +267,30 @@ extension Filter {
 }
 
 extension TopicHeads {
-  /// With more topics than this, a search that would have to examine all of them gives up.
-  static let maximumExamined = 1 << 16
-  /// Matching one current value takes about as long as comparing this many signatures.
-  private static let signaturesPerMatch = 64
+  /// A question that has a cheaper way out gives up after this much work.
+  private static let stepsPerGuess = 1 << 17
 
-  /// Whether the filters match every topic. Also false if there are too many topics to examine.
+  /// Whether the filters match every topic. Also false if that is too much work to find out.
   func areAllMatched(by filters: [Filter]) -> Bool {
     if filters.contains(where: \.isEverything) { return true }
-    guard table.count <= Self.maximumExamined else { return false }
-    let (names, wildcards) = (Set(filters.lazy.filter { !$0.hasWildcard }.map(\.bytes)), filters.filter(\.hasWildcard))
-    return (0..<table.count).allSatisfy { index in
-      table.withKey(at: index) { topic in wildcards.contains { $0.matches(topic) } || names.contains(Bytes(copying: topic)) }
-    }
+    var set = FilterSet(filters)
+    return (0..<table.count).allSatisfy { index in set.steps < Self.stepsPerGuess && table.withKey(at: index) { set.matches($0) } }
   }
 
-  /// The indices of the topics that match any of `filters` and are wanted, in ascending order. Nil if there are more than `most`.
-  private func indices(matching filters: [Filter], atMost most: Int = .max, where isWanted: (Head) -> Bool) -> [Int]? {
-    var found: [Int] = []
-    for filter in filters {
-      let before = found.count
-      if filter.hasWildcard {
-        let pattern = filter.bytes.withUnsafeBytes(TopicSignature.Pattern.init)
-        var start = 0
-        while found.count - before <= most, let index = nextCandidate(for: pattern, from: start) {
-          start = index + 1
-          if isWanted(table[at: index]), table.withKey(at: index, filter.matches) { found.append(index) }
-        }
-      } else if let index = filter.bytes.withUnsafeBytes({ table.index(of: $0) }), isWanted(table[at: index]) {
-        found.append(index)
-      }
-      // Filters can overlap. Their common topics must not fill the memory.
-      if found.count > 2 * table.count { found = Set(found).sorted() }
-    }
-    if filters.count > 1 { found = Set(found).sorted() }
-    return found.count <= most ? found : nil
+  /// The newest offset of every topic that matches `filters` and has messages after `offset`, the highest first. Nil if there are more than `most`
+  /// such topics, or if it is too much work to find them.
+  public func newest(matching filters: [Filter], after offset: Offset, atMost most: Int, steps: inout Int) -> [Offset]? {
+    var search = TopicSearch(for: .heads(atMost: most), matching: filters, after: offset)
+    let isComplete = search.advance(in: self, by: Self.stepsPerGuess)
+    steps += search.steps
+    return isComplete && !search.hasMore && search.page.items.count <= most ? search.heads : nil
   }
 
-  private func nextCandidate(for pattern: TopicSignature.Pattern, from start: Int) -> Int? {
-    signatures.withUnsafeBufferPointer { $0[start...].firstIndex(where: pattern.mayMatch) }
-  }
-
-  /// The indices of all topics that match any of `filters`, without duplicates. Needs one lookup per exact filter, and one scan of all
-  /// signatures per filter with wildcards.
-  public func indices(matching filters: [Filter]) -> [Int] { indices(matching: filters) { _ in true } ?? [] }
-
-  /// The newest offset of every topic that matches `filters` and has messages after `offset`. Nil if there are more than `most` such
-  /// topics, or too many topics to examine.
-  public func newest(matching filters: [Filter], after offset: Offset, atMost most: Int) -> [Offset]? {
-    guard table.count <= Self.maximumExamined || !filters.contains(where: \.hasWildcard) else { return nil }
-    return indices(matching: filters, atMost: most) { $0.newest > offset }?.map { table[at: $0].newest }
-  }
-
-  /// The current values that match any of `filters` and have not expired at `now`, in order of offset.
+  /// The current values that match any of `filters` and have not expired at `now`, in order of offset. Not for a node, which works in steps.
   public func currentValues(matching filters: [Filter], at now: WallTime) -> [Bytes] {
-    currentValues(matching: filters, at: now, after: .zero, upTo: Offset(.max), maximumBytes: .max).values
-  }
-
-  /// The first of these values within a range of offsets: as many as fit into `maximumBytes`, and at least one.
-  public func currentValues(
-    matching filters: [Filter], at now: WallTime, after: Offset, upTo: Offset, maximumBytes: Int
-  ) -> (values: [Bytes], hasMore: Bool) {
-    var page = ValuePage(after: after, upTo: upTo, maximumBytes: maximumBytes)
-    // Once a page is full, the offset alone rules out most values, which is cheaper than any search by name.
-    let isSparse = retained.count * Self.signaturesPerMatch < table.count
-    if isSparse || after > .zero, filters.contains(where: \.hasWildcard) {
-      for value in retained where !value.isEmpty && page.wants(value, at: now) {
-        if withExtendedLifetime(value, { filters.contains { $0.matches(value.recordView.topic) } }) { page.add(value) }
-      }
-    } else {
-      for index in indices(matching: filters, where: { $0.retained != 0 }) ?? [] {
-        if let value = retainedValue(at: index), page.wants(value, at: now) { page.add(value) }
-      }
-    }
-    page.trim()
-    return (page.values, page.hasMore)
+    var search = TopicSearch(for: .values(at: now, maximumBytes: .max), matching: filters)
+    _ = search.advance(in: self)
+    return search.values
   }
 }
 

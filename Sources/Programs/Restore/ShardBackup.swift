@@ -76,7 +76,9 @@ public final class ShardBackup {
   func hasMessages(matching filter: Filter, after offset: Offset) -> Bool {
     guard offset < state.applied else { return false }
     if let newest = newestMatch[filter] { return newest > offset }
-    let heads = state.topics.indices(matching: [filter]).map { state.topics.head(at: $0).newest }
+    var search = TopicSearch(for: .heads(atMost: 1), matching: [filter])
+    _ = search.advance(in: state.topics)
+    let heads = search.heads
     let newest = (heads + (filter.hasWildcard || heads.isEmpty ? [state.newestForgotten] : [])).max() ?? .zero
     if filter.hasWildcard { newestMatch[filter] = newest }
     return newest > offset

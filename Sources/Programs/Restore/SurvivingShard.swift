@@ -105,9 +105,10 @@ private struct Candidate<Storage: Disk> {
       case .lost(let offsets):
         // The state has a copy of each current value.
         let before = Offset(offsets.lowerBound.value - 1)
-        let found = topics.currentValues(
-          matching: [everything], at: WallTime(milliseconds: 0), after: before, upTo: offsets.upperBound, maximumBytes: .max)
-        return Bytes(joining: found.values)
+        let goal = TopicSearch.Goal.values(at: WallTime(milliseconds: 0), maximumBytes: .max)
+        var search = TopicSearch(for: goal, matching: [everything], after: before, upTo: offsets.upperBound)
+        _ = search.advance(in: topics)
+        return Bytes(joining: search.values)
       }
     }
   }

@@ -136,16 +136,19 @@ final class TopicReads {
       let records = try reply.result.mapError { Problem($0) }.get()
       var events = ByteBuffer(capacity: 4096)
       var before: Offset?
-      for record in records {
+      var rendered = 0
+      for record in records where events.count < RequestLimits.bytesPerResponse {
+        rendered += 1
         record.withUnsafeBytes { bytes in
           let view = RecordView(trusting: bytes.baseAddress.unsafelyUnwrapped)
           encoder.appendMessage(view, shard, at: edge.time(of: view, shard), isCurrent: false, into: &events)
           before = view.previous > .zero ? view.offset : nil
         }
       }
+      let isFull = rendered < records.count || rendered == limit || records.reduce(0) { $0 + $1.count } >= HistoryRequest.pageBytes
       let body = Bytes.object { json in
         events.withUnsafeBytes { json.member(events: $0) }
-        if let before, records.count == limit { json.member("before", text: edge.renderer.text(of: [Position(shard, before)])) }
+        if let before, isFull { json.member("before", text: edge.renderer.text(of: [Position(shard, before)])) }
       }
       request.respond(.ok, body) { $0.appendBehindField(if: reply.isBehind) }
     }

@@ -12,7 +12,6 @@ import Testing
     let harness = try Harness {
       $0.recentTailBytes = 1000
       $0.readChunkBytes = 600
-      $0.maximumHistoryBytes = 1 << 20
     }
     var random = SeededGenerator(seed: seed)
     var seen: [Seen] = []

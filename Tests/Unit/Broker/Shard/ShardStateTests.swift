@@ -108,9 +108,9 @@ import Testing
     var log = LogWriter()
     var state = ShardState(tables: .ofFeatures)
     for topic in ["a/1", "a/2", "b/1", "c"] { try state.apply(log.record(topic)) }
-    let found = state.topics.indices(matching: [try Filter("a/1"), try Filter("a/#"), try Filter("+/1"), try Filter("none")])
-    let names = found.map { index in state.topics.withTopic(at: index) { String(decoding: $0, as: UTF8.self) } }
-    #expect(names.sorted() == ["a/1", "a/2", "b/1"])
+    var search = TopicSearch(for: .heads(atMost: 10), matching: try ["a/1", "a/#", "+/1", "none"].map { try Filter($0) })
+    let isComplete = search.advance(in: state.topics)
+    #expect(isComplete && search.heads.map(\.value) == [3, 2, 1])
   }
 
   @Test("Topics without remaining messages are removed, unless they have a current value")
@@ -156,7 +156,9 @@ import Testing
     var state = ShardState(tables: .ofFeatures)
     for number in 0..<50 { try state.apply(log.record("t/\(number)")) }
     func found(_ filters: [String], after: UInt64, atMost: Int = 100) throws -> [UInt64]? {
-      state.topics.newest(matching: try filters.map { try Filter($0) }, after: Offset(after), atMost: atMost)?.map(\.value)
+      var steps = 0
+      return state.topics.newest(matching: try filters.map { try Filter($0) }, after: Offset(after), atMost: atMost, steps: &steps)?.map(\.value)
+        .sorted()
     }
     #expect(try found(["t/+"], after: 47) == [48, 49, 50])
     #expect(try found(["t/+", "t/48", "#"], after: 47) == [48, 49, 50])
@@ -181,12 +183,44 @@ import Testing
       if round == 2 { state = try ShardState(snapshot: state.snapshot(), tables: .ofFeatures) }
       let topics = state.topics
       for _ in 0..<30 {
-        let filters = try (0...random.below(2)).map { _ in try Filter(name(["a", "b", "", "+", "+"]) + ["", "/#"][random.below(2)]) }
+        let filters = try (0...random.below([2, 50][round % 2])).map { _ in try Filter(name(["a", "b", "", "+", "+"]) + ["", "/#"][random.below(2)]) }
         let expected = (0..<topics.count).filter { index in topics.withTopic(at: index) { topic in filters.contains { $0.matches(topic) } } }
-        #expect(topics.indices(matching: filters) == expected, "\(filters)")
+        var search = TopicSearch(for: .heads(atMost: .max), matching: filters)
+        while !search.advance(in: topics, by: 1) {}
+        #expect(search.heads == expected.map { topics.head(at: $0).newest }.sorted(by: >), "\(filters)")
         #expect(Set(topics.currentValues(matching: filters, at: log.time)) == Set(expected.compactMap(topics.retainedValue(at:))), "\(filters)")
       }
     }
+  }
+
+  @Test("A search misses no topic and repeats none, although others are removed and added between its steps")
+  func changingTopics() throws {
+    var log = LogWriter()
+    var state = ShardState(tables: .ofFeatures)
+    for number in 0..<1000 { try state.apply(log.record("t/\(number)", flags: number.isMultiple(of: 2) ? [] : .retain)) }
+    let (filters, start) = ([try Filter("t/+")], log.nextOffset)
+    let expected = state.topics.currentValues(matching: filters, at: log.time)
+    var search = TopicSearch(for: .values(at: log.time, maximumBytes: .max), matching: filters, upTo: Offset(start.value - 1))
+    var steps: UInt64 = 0
+    while !search.advance(in: state.topics, by: 1) {
+      steps += 1
+      try state.apply(log.record("t/new\(steps)", flags: .retain))
+      try state.apply(log.command([.forgetTopics(before: Offset(min(steps * 80, start.value)))]))
+    }
+    #expect(steps > 5 && state.topics.count < 700)
+    #expect(expected.count == 500 && search.values == expected)
+  }
+
+  @Test("Overlapping filters make a search take more steps, and no step longer")
+  func overlappingFilters() throws {
+    var log = LogWriter()
+    var state = ShardState(tables: .ofFeatures)
+    for number in 0..<2000 { try state.apply(log.record("a/a/a/a/a/a/a/a/a/\(number)")) }
+    let filters = try (0..<512).map { bits in try Filter((0..<9).map { bits >> $0 & 1 == 0 ? "a/" : "+/" }.joined() + "none") }
+    var search = TopicSearch(for: .heads(atMost: 10), matching: filters)
+    var (before, longest) = (0, 0)
+    while !search.advance(in: state.topics, by: 10_000) { longest = max(longest, search.steps - exchange(&before, with: search.steps)) }
+    #expect(search.heads.isEmpty && search.steps > 2_000_000 && longest < 100_000)
   }
 
   @Test("The filter of one device needs to examine hardly any topics of other devices")

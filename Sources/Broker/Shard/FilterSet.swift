@@ -1,0 +1,40 @@
+public import Core
+
+/// The filters of one read, and the work that they have caused.
+public struct FilterSet {
+  /// With more filters than this, a trie replaces the comparison with each filter.
+  private static let linearLimit = 4
+  private static let stepsPerInsertion = 8
+
+  public let filters: [Filter]
+  /// Whether no filter has wildcards.
+  public let isExact: Bool
+  /// The work of matching so far. A step is about the work of comparing one level of a topic.
+  public private(set) var steps = 0
+  private var trie: FilterTrie?
+  private var scratch: [UInt32] = []
+
+  public init(_ filters: [Filter]) {
+    self.filters = filters
+    isExact = !filters.contains(where: \.hasWildcard)
+  }
+
+  public mutating func matches(_ topic: UnsafeRawBufferPointer) -> Bool {
+    guard filters.count > FilterSet.linearLimit else {
+      steps += filters.count * (1 + topic.count / 32)
+      return filters.contains { $0.matches(topic) }
+    }
+    if trie == nil { makeTrie() }
+    return trie!.matches(topic, scratch: &scratch, steps: &steps)
+  }
+
+  /// Many reads are answered by looking up their filters, and never need it.
+  private mutating func makeTrie() {
+    var made = FilterTrie()
+    for filter in filters {
+      made.insert(filter, 0)
+      steps += Self.stepsPerInsertion * (filter.hasWildcard ? 1 + filter.bytes.count / 8 : 1)
+    }
+    trie = made
+  }
+}

@@ -1,0 +1,118 @@
+public import Core
+
+/// Finds one page of the topics that match some filters. Clients choose the filters and create the topics, so it works in steps.
+///
+/// The topics may change between two steps. The search goes from the last index to the first, and a removal moves the last topic to a lower index.
+/// So a topic can be visited twice, but it cannot be missed.
+public struct TopicSearch {
+  public enum Goal {
+    /// The current values that have not expired at this time, the oldest first.
+    case values(at: WallTime, maximumBytes: Int)
+    /// The names, in the order of their newest offsets.
+    case names(maximumBytes: Int)
+    /// The newest offsets, the highest first.
+    case heads(atMost: Int)
+  }
+
+  /// With more wildcard patterns than this, comparing signatures is slower than matching.
+  private static let mostPatterns = 32
+  private static let signaturesPerStep = 16
+  private static let stepsPerItem = 8
+  /// The topics that are examined between two looks at the steps.
+  private static let stride = 64
+
+  public let goal: Goal
+  private(set) var page: TopicPage
+  private(set) var filters: FilterSet
+  /// Empty if every topic is a candidate.
+  private let patterns: [TopicSignature.Pattern]
+  /// The topics below this index have not been visited.
+  private var remaining = Int.max
+  private var ownSteps = 0
+
+  /// Only for values or newest messages after one offset and up to another.
+  public init(for goal: Goal, matching filters: [Filter], after: Offset = .zero, upTo: Offset = Offset(.max)) {
+    self.goal = goal
+    self.filters = FilterSet(filters)
+    patterns = self.filters.isExact || filters.count > Self.mostPatterns ? [] : filters.map { $0.bytes.withUnsafeBytes(TopicSignature.Pattern.init) }
+    let first = after.value == .max ? .max : after.value + 1
+    page =
+      switch goal {
+      case .values(_, let bytes), .names(let bytes): TopicPage(lowestRank: first, highestRank: upTo.value, capacity: bytes)
+      case .heads(let count): TopicPage(lowestRank: ~upTo.value, highestRank: ~first, capacity: count)
+      }
+  }
+
+  /// The work so far.
+  public var steps: Int { ownSteps + filters.steps }
+  /// Whether the page could not take everything.
+  public var hasMore: Bool { page.hasMore }
+  public var values: [Bytes] { page.items.map(\.bytes) }
+  public var heads: [Offset] { page.items.map { Offset(~$0.rank) } }
+
+  /// Continues for about this many steps. Returns whether the search is complete.
+  public mutating func advance(in topics: TopicHeads, by allowed: Int = .max) -> Bool {
+    if filters.isExact {
+      ownSteps += filters.filters.count
+      for filter in filters.filters {
+        if let index = filter.bytes.withUnsafeBytes(topics.index(of:)), let rank = wantedRank(at: index, in: topics) { add(index, rank, in: topics) }
+      }
+    } else {
+      let before = steps
+      remaining = min(remaining, topics.count)
+      while remaining > 0 {
+        let part = max(0, remaining - Self.stride)..<remaining
+        remaining = part.lowerBound
+        visit(part, in: topics)
+        if remaining > 0, steps - before >= allowed { return false }
+      }
+    }
+    page.trim()
+    return true
+  }
+
+  private mutating func visit(_ indices: Range<Int>, in topics: TopicHeads) {
+    ownSteps += indices.count * patterns.count / Self.signaturesPerStep
+    for index in indices {
+      let signature = topics.signatures[index]
+      guard patterns.isEmpty || patterns.contains(where: { $0.mayMatch(signature) }) else { continue }
+      ownSteps += 1
+      // Once a page is full, the offset alone rules out most topics, which is cheaper than matching.
+      guard let rank = wantedRank(at: index, in: topics), topics.withTopic(at: index, { filters.matches($0) }) else { continue }
+      add(index, rank, in: topics)
+    }
+  }
+
+  private func wantedRank(at index: Int, in topics: TopicHeads) -> UInt64? {
+    let rank: UInt64
+    switch goal {
+    case .values(let now, _):
+      guard let value = topics.retainedValue(at: index) else { return nil }
+      guard let offset = withExtendedLifetime(value, { value.recordView.isExpired(at: now) ? nil : value.recordView.offset }) else { return nil }
+      rank = offset.value
+    case .names: rank = topics.head(at: index).newest.value
+    case .heads: rank = ~topics.head(at: index).newest.value
+    }
+    return page.wants(rank) ? rank : nil
+  }
+
+  private mutating func add(_ index: Int, _ rank: UInt64, in topics: TopicHeads) {
+    ownSteps += Self.stepsPerItem
+    switch goal {
+    case .values: if let value = topics.retainedValue(at: index) { page.add(TopicPage.Item(rank: rank, bytes: value, size: value.count)) }
+    case .names: topics.withTopic(at: index) { add(name: $0, rank) }
+    case .heads: page.add(TopicPage.Item(rank: rank, bytes: Bytes(), size: 1))
+    }
+  }
+
+  private mutating func add(name: UnsafeRawBufferPointer, _ rank: UInt64) {
+    page.add(TopicPage.Item(rank: rank, bytes: Bytes(copying: name), size: RecordLayout.headerSize + name.count))
+  }
+
+  /// Adds a topic that has no messages, and that only a feature keeps.
+  mutating func offer(name: UnsafeRawBufferPointer, at offset: Offset) {
+    if page.wants(offset.value), filters.matches(name) { add(name: name, offset.value) }
+  }
+
+  mutating func trim() { page.trim() }
+}
