@@ -154,6 +154,7 @@ public struct SimulationPlan: Sendable {
     sizes.page = draw(500, 4 << 10, 32 << 10)
     sizes.readerBuffer = draw(500, 4 << 10, 64 << 10)
     sizes.sharedFilters = [64, 0, 2][Int(seed % 3)]
+    sizes.hasShortTurns = seed % 5 == 1
     sizes.limitsReads = seed % 5 < 2
     sizes.window = draw(500, 4 << 10, 64 << 10)
     sizes.snapshotEveryEntries = draw(50, 300, 2000)
@@ -329,6 +330,8 @@ struct NodeSizes {
   var sharedFilters = 2
   /// Whether one page fills a link, and few reads fill the window of a router.
   var limitsReads = false
+  /// Whether all input and nearly all reads must wait for their turn, as beside an expensive client.
+  var hasShortTurns = false
   var tail = 16 << 10
   var append = 8 << 10
   var snapshotEveryEntries = 400
@@ -356,10 +359,12 @@ struct NodeSizes {
     settings.reading.pageBytes = page
     settings.reading.smallestPageBytes = min(page, settings.reading.smallestPageBytes)
     settings.reading.window = window
+    if hasShortTurns { settings.inputTime = .zero }
   }
 
   func adjust(_ settings: inout BrokerSettings) {
     if let logBytes { settings.retention.bytes = logBytes }
+    if hasShortTurns { settings.readStepsPerTurn = 1 }
     settings.groupLog.length = groupLog
     settings.groupLog.checkpointAfter = checkpointAfter
     settings.journal.segmentBytes = segment

@@ -65,6 +65,9 @@ public final class EventLoop<Application: EventLoopApplication> {
   /// Requests a turn at this time, instead of the one that was requested before. Unlike a timer, it is not rounded to milliseconds.
   public func requestTurn(at deadline: Instant) { poller.wake(after: deadline - machine.monotonicTime()) }
 
+  /// The monotonic time at this moment. Unlike `now`, it advances within a turn.
+  public func readClock() -> Instant { machine.monotonicTime() }
+
   /// Updates `now` and `wallTime`. Use it within a long turn.
   public func refreshClock() {
     now = machine.monotonicTime()

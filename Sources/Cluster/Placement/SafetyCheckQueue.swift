@@ -5,14 +5,12 @@ public import Core
 /// What a node knows about others is a few seconds old, so a broker that just lost power still counts as healthy.
 /// Therefore the answer is `safe` only if nothing was missing for `confirmationTime` after the request, and if every
 /// replica has on disk what was committed at the start of that time.
-public struct SafetyCheckQueue<Request: Sendable>: Sendable {
+public struct SafetyCheckQueue<Request> {
   /// Longer than it takes until a leader notices a silent broker (1 s), reports it (1 s), and the report reaches the
   /// edges (1 s).
   public var confirmationTime = TimeSpan.seconds(4)
   /// How old the offsets in a report can be. Only a report that arrives this much later has all that was committed at the time of a request.
   private static var reportAge: TimeSpan { .milliseconds(2250) }
-  /// The maximum number of waiting requests. Further ones are refused immediately.
-  public static var maximumRequests: Int { 1000 }
 
   public enum Answer: Sendable, Equatable {
     case safe
@@ -33,33 +31,31 @@ public struct SafetyCheckQueue<Request: Sendable>: Sendable {
 
   public var isEmpty: Bool { waiting.isEmpty }
 
-  /// Adds a request. Returns false if the queue is full.
-  @discardableResult
-  public mutating func add(_ request: Request, until deadline: Instant) -> Bool {
-    guard waiting.count < Self.maximumRequests else { return false }
-    waiting.append(Waiting(request: request, deadline: deadline))
-    return true
-  }
+  /// Anybody may ask, so a limit here would let anybody keep the operator out. Each request needs a connection instead.
+  public mutating func add(_ request: Request, until deadline: Instant) { waiting.append(Waiting(request: request, deadline: deadline)) }
+
+  public mutating func removeAll(where isGone: (Request) -> Bool) { waiting.removeAll { isGone($0.request) } }
 
   /// Checks the requests against the current health, and removes and returns those that have an answer.
   public mutating func evaluate(_ health: ClusterHealth, at now: Instant) -> [(request: Request, answer: Answer)] {
     var answers: [(request: Request, answer: Answer)] = []
     var remaining: [Waiting] = []
+    let committed = health.progress.mapValues(\.committed)
     for var entry in waiting {
-      if let answer = evaluate(health, for: &entry, at: now) { answers.append((entry.request, answer)) } else { remaining.append(entry) }
+      if let answer = evaluate(health, committed, for: &entry, at: now) { answers.append((entry.request, answer)) } else { remaining.append(entry) }
     }
     waiting = remaining
     return answers
   }
 
-  private func evaluate(_ health: ClusterHealth, for entry: inout Waiting, at now: Instant) -> Answer? {
+  private func evaluate(_ health: ClusterHealth, _ committed: [ShardID: Offset], for entry: inout Waiting, at now: Instant) -> Answer? {
     guard health.isSafeToContinue else {
       entry.safe = nil
       let reasons = health.reasons.isEmpty ? ["a shard is changing its members"] : health.reasons
       return now >= entry.deadline ? .unsafe(reasons) : nil
     }
     var safe = entry.safe ?? (now, [:])
-    if now - safe.since <= Self.reportAge { safe.committed = health.progress.mapValues(\.committed) }
+    if now - safe.since <= Self.reportAge { safe.committed = committed }
     entry.safe = safe
     // A request that arrives in a safe period gets the full confirmation, even past its deadline.
     guard now - safe.since >= confirmationTime else { return nil }

@@ -54,6 +54,8 @@ public enum ApplicationQuestion {
       if let end = claims["exp"]?.double, end * 1000 <= Double(now.milliseconds) { return .refused("Your access has expired.") }
       // The name as the client wrote it could differ from the one that the rules know, for example in upper case.
       if case .password = credentials, claims["sub"] == nil { return .unavailable("its answer has no 'sub' with the name of the user") }
+      // Some applications report an error with the status 200.
+      guard claims["sub"] != nil || claims["tidings"] != nil else { return .unavailable("its answer has neither 'sub' nor 'tidings'") }
       do throws(TokenError) { identity = try Identity(claims: claims, at: now) } catch { return .unavailable("its answer cannot be used: \(error)") }
     } catch { return .unavailable("its answer is not JSON: \(error.description)") }
     if case .token(let token) = credentials {

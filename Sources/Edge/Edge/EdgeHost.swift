@@ -8,6 +8,8 @@ public protocol EdgeHost: AnyObject {
   /// The monotonic time and the time of day of the current turn.
   var instant: Instant { get }
   var wallTime: WallTime { get }
+  /// The monotonic time at this moment, to measure work within a turn.
+  func readClock() -> Instant
 
   func schedule(_ timer: TimerKey, at deadline: Instant) -> TimerID
   func cancel(_ timer: TimerID)

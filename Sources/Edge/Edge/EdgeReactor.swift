@@ -47,6 +47,7 @@ public final class EdgeReactor: EdgeState {
   private(set) var closingProtocols: [ClosingProtocol] = []
   /// Connections to write to at the end of this turn.
   var connectionsToWrite: [Connection] = []
+  var turns: InputTurns
   /// Connections to read again in the next turn.
   var connectionsToRead: [SlotKey] = []
   /// Connections whose sockets are full, or were full a second ago.
@@ -66,6 +67,7 @@ public final class EdgeReactor: EdgeState {
   var sweptGauges = ClientGauges()
   var lastGauges = ClientGauges()
   let readBuffer = UnsafeMutableRawBufferPointer.allocate(byteCount: EdgeReactor.readBufferSize, alignment: 64)
+  let carriedReadBuffer = UnsafeMutableRawBufferPointer.allocate(byteCount: EdgeReactor.readBufferSize, alignment: 64)
   static let readBufferSize = 128 << 10
   /// The maximum number of reads per connection and turn, so that a fast sender does not delay others.
   static let readsPerTurn = 8
@@ -77,6 +79,7 @@ public final class EdgeReactor: EdgeState {
     self.host = host
     sockets = EdgeSockets(host)
     connectionBudget = ConnectionBudget(limit: settings.maximumConnections, host: host)
+    turns = InputTurns(host: host, limit: settings.inputTime)
     self.shards = shards
     examinesPublishes = !settings.unstoredTopics.isEmpty
     self.nodeServices = nodeServices
@@ -97,7 +100,10 @@ public final class EdgeReactor: EdgeState {
     scheduleMaintenance()
   }
 
-  deinit { readBuffer.deallocate() }
+  deinit {
+    readBuffer.deallocate()
+    carriedReadBuffer.deallocate()
+  }
 
   /// While the node's time may be ahead, only the times of the messages decide what has expired.
   public func setTimeUsable(_ isUsable: Bool) { fanout.isNodeTimeUsable = isUsable }
@@ -139,12 +145,8 @@ public final class EdgeReactor: EdgeState {
       write(connection)
     }
     if events.contains(.peerFinished) || events.contains(.hangup) { connection.peerHasShutDown = true }
-    if events.contains(.readable) || connection.peerHasShutDown {
-      if !connection.isClosed { read(connection) }
-      if events.contains(.hangup), !connection.isClosed { connection.notify(.disconnected) }
-    }
-    guard events.contains(.error), !connection.isClosed else { return }
-    if connection.traits.contains(.finishesInput) { read(connection) } else { connection.notify(.socketFailed) }
+    if events.contains(.readable) || connection.peerHasShutDown, !connection.isClosed { read(connection) }
+    handleEnd(of: connection, events)
   }
 
   public func timerFired(_ timer: TimerKey) {
@@ -266,8 +268,10 @@ public final class EdgeReactor: EdgeState {
       connectionsToRead.removeAll(keepingCapacity: true)
       for key in again { if let connection = connections[key], !connection.isClosed { read(connection) } }
     }
+    serveWaitingInput()
+    let hasInput = !connectionsToRead.isEmpty || turns.waitingCount > 0
     let hasOutput = !connectionsToWrite.isEmpty || registry.carriedOutput.isDue
-    if !connectionsToRead.isEmpty || hasOutput || hasRequests || hasLateRequests { host.requestImmediateTurn() }
+    if hasInput || hasOutput || hasRequests || hasLateRequests { host.requestImmediateTurn() }
     if publishing.hasMessages { requestTurnForPublishes() }
   }
 

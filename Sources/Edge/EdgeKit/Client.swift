@@ -73,6 +73,8 @@ public protocol ConnectionCommands: ClientState {
   func scheduleWrite()
   /// Call this when the protocol no longer pauses the input, or with `evenIfEmpty` when it can continue without further input.
   func resumeInput(evenIfEmpty: Bool)
+  /// Within `receive`: whether it should return now, because others must have their turn. It then gets the rest of its input later.
+  func yieldTurn() -> Bool
   /// The input that `receive` has not consumed.
   var undecodedBytes: Int { get }
   /// Call this when `ClientStatus.heldBytes` has changed.
@@ -175,6 +177,9 @@ extension ClientCommands {
   public func allows(_ action: Permissions.Action, _ text: UnsafeRawBufferPointer) -> Bool { access.permissions.allows(action, text) }
   public func allows(_ action: Permissions.Action, _ text: Bytes) -> Bool { text.withUnsafeBytes { allows(action, $0) } }
   public var isAdministrator: Bool { access.permissions.allows(.admin) }
+
+  /// Whether the client may do nothing but sign in.
+  @inline(__always) public var isStranger: Bool { context.isAccessEnforced && !access.identity.isSignedIn && access.permissions == .nothing }
 
   /// The owner of what the client creates now.
   public var owner: Owner { context.isAccessEnforced ? access.owner : .implicit }

@@ -26,6 +26,8 @@ public final class ClientAccess {
   package var connections: Set<SlotKey> = []
   /// Only for answers of the operator's application: it is asked again with these credentials at this time.
   package var renewal: (credentials: Credentials, at: Instant)?
+  /// When the time of the last such answer is over.
+  package var outdatedAt: Instant?
 
   package init(
     _ identity: Identity, _ permissions: Permissions, _ limits: UserLimits = UserLimits(), usage: (any SharedUserUsage)? = nil,
@@ -39,6 +41,7 @@ public final class ClientAccess {
     self.password = password
   }
 
+  package func isOutdated(at now: Instant) -> Bool { outdatedAt.map { $0 <= now } ?? false }
   package func isExpired(at now: WallTime) -> Bool { identity.expiresAt.map { $0 <= now } ?? false }
 
   /// The name with which a message on this topic is stamped; empty if it gets none.

@@ -17,7 +17,12 @@ public protocol ClientProtocol: AnyObject {
   func status(of client: Client) -> ClientStatus
 
   /// Handles input, and returns how many bytes it has consumed. The rest is passed again, with newer input after it.
+  ///
+  /// The edge passes input in portions, and lets other clients go first when the turn's time is used up. If little input can be much work, as after
+  /// decompression, also call `yieldTurn` between two messages.
   func receive(_ input: UnsafeMutableRawBufferPointer, from client: Client) -> Int
+  /// The memory for input that the protocol has consumed, and keeps until its message is complete. The edge counts the input that is not consumed.
+  var unfinishedBytes: Int { get }
   /// Whether further input must wait, for example for a response.
   func isInputPaused(_ client: Client) -> Bool
   /// Pass the events that need nothing special to `handleByDefault`.
@@ -79,6 +84,7 @@ public struct ClientTraits: OptionSet, Sendable {
 /// What most protocols do.
 extension ClientProtocol {
   public func status(of client: Client) -> ClientStatus { ClientStatus() }
+  public var unfinishedBytes: Int { 0 }
   public func isInputPaused(_ client: Client) -> Bool { client.output.pendingBytes > RequestLimits.queuedResponseBytes }
   public func handle(_ event: ClientEvent, _ client: Client) { client.handleByDefault(event) }
   public func handle(_ event: SubscriptionEvent, _ client: Client) { client.handleByDefault(event) }

@@ -25,8 +25,10 @@ public struct EdgeSettings: Sendable {
   public var maximumMessage = 1 << 20
   /// The maximum number of connections of the node. Further ones are refused.
   public var maximumConnections = 1_000_000
-  /// The memory for the filters of one user's clients on this node, and again for their unsent output; see `MemoryBudgets`.
+  /// The memory for the filters of one user's clients on this node, and again for their unfinished input and unsent output; see `MemoryBudgets`.
   public var userMemory = 128 << 20
+  /// How long the input of all clients may take in one turn; see `InputTurns`.
+  public var inputTime = TimeSpan.milliseconds(4)
   /// The filters of all subscriptions of one connection.
   public var maximumFilters = 100_000
   public var heartbeat = defaultHeartbeat
@@ -61,6 +63,12 @@ public enum RequestLimits {
   public static var filterBytes: Int { 16 << 20 }
   /// Filters of one request.
   public static var filters: Int { 1024 }
+  /// Parameters of one request, including its filters and repeated ones.
+  public static var parameters: Int { 4096 }
+  /// The largest message or body of a client that has no grant. It is enough for any token.
+  public static var strangerBytes: Int { 32 << 10 }
+  /// How long such a client has to sign in.
+  public static var signInTime: TimeSpan { .seconds(10) }
   /// Bytes of events in the response to a poll.
   public static var bytesPerResponse: Int { 1 << 20 }
   /// Bytes that may be queued for a connection that does not receive its responses. Beyond this, no more requests are

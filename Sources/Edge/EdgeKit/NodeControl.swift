@@ -17,7 +17,7 @@ public protocol NodeControl: AnyObject {
   /// The result is a JSON object. The command is then being carried out.
   func run(_ command: AdminCommand, on node: String, then: @escaping (Result<Bytes, Problem>) -> Void)
   /// Waits until a broker can be stopped safely. `then` gets a line that says so, or the reason if that takes longer than `wait`.
-  func awaitMaintenance(within wait: TimeSpan, then: @escaping (Result<Bytes, Problem>) -> Void)
+  func awaitMaintenance(within wait: TimeSpan, while isWanted: @escaping () -> Bool, then: @escaping (Result<Bytes, Problem>) -> Void)
 
   /// Passes a new token to the client that has got this number from `expectToken`, on any event loop.
   func replaceToken(ofStream number: UInt64, by token: Bytes)

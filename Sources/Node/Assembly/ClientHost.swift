@@ -23,6 +23,7 @@ final class ClientHost: EdgeHost, SocketHost {
 
   var instant: Instant { loop.now }
   var wallTime: WallTime { loop.wallTime }
+  func readClock() -> Instant { loop.readClock() }
   func schedule(_ timer: TimerKey, at deadline: Instant) -> TimerID { loop.schedule(timer, at: deadline) }
   func cancel(_ timer: TimerID) { loop.cancel(timer) }
   func requestImmediateTurn() { loop.requestImmediateTurn() }

@@ -90,10 +90,8 @@ extension NodeReactor: NodeServices {
 
   func usage(of user: String) -> (any SharedUserUsage)? { plan.access?.usages.usage(of: user, at: loop.now) }
 
-  func awaitMaintenance(within wait: TimeSpan, then: @escaping (Result<Bytes, Problem>) -> Void) {
-    let ticket = pendingAnswers.add(then, on: index)
-    guard !maintenanceRequests.add(ticket, until: loop.now + wait) else { return }
-    answer(ticket, .failure(Problem(.unavailable, "Too many requests are waiting. Try again later.")))
+  func awaitMaintenance(within wait: TimeSpan, while isWanted: @escaping () -> Bool, then: @escaping (Result<Bytes, Problem>) -> Void) {
+    maintenanceRequests.add((isWanted, then), until: loop.now + wait)
   }
 
   func answer(_ ticket: ResponseTicket, _ result: Result<Bytes, Problem>) { pendingAnswers[ticket].take()?(result) }
@@ -106,11 +104,12 @@ extension NodeReactor: NodeServices {
   }
 
   private func answerMaintenanceRequests(_ health: ClusterHealth) {
-    for (ticket, result) in maintenanceRequests.evaluate(health, at: loop.now) {
+    maintenanceRequests.removeAll { !$0.isWanted() }
+    for (request, result) in maintenanceRequests.evaluate(health, at: loop.now) {
       switch result {
-      case .safe: answer(ticket, .success(Bytes(completeText)))
+      case .safe: request.then(.success(Bytes(completeText)))
       case .unsafe(let reasons):
-        answer(ticket, .failure(Problem(.unavailable, "Do not stop or replace a broker now: \(reasons.joined(separator: "; ")).")))
+        request.then(.failure(Problem(.unavailable, "Do not stop or replace a broker now: \(reasons.joined(separator: "; ")).")))
       }
     }
   }

@@ -59,7 +59,7 @@ final class NodeReactor: EventLoopApplication {
   var latencyWindow: LatencyWindow!
   private var lastSecondAt: Instant
   var statusNotifier: StatusNotifier
-  var maintenanceRequests = SafetyCheckQueue<ResponseTicket>()
+  var maintenanceRequests = SafetyCheckQueue<(isWanted: () -> Bool, then: (Result<Bytes, Problem>) -> Void)>()
   var maintenanceCheckedAt = Instant.zero
 
   init(plan: NodePlan, loop: EventLoop<NodeReactor>) {
@@ -332,6 +332,7 @@ final class NodeReactor: EventLoopApplication {
   }
 
   func turnEnded() {
+    broker?.continueReads(at: loop.now, wall: loop.wallTime)
     var exchanges = 0
     repeat {
       edge.flushRequests()
@@ -347,6 +348,6 @@ final class NodeReactor: EventLoopApplication {
     edge.flushOutput()
     flushOutgoing()
     clusterService?.port?.links.flush()
-    if !localReplies.isEmpty || routing.hasReplies { loop.requestImmediateTurn() }
+    if !localReplies.isEmpty || routing.hasReplies || broker?.hasQueuedReads == true { loop.requestImmediateTurn() }
   }
 }

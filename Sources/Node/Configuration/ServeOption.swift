@@ -143,7 +143,7 @@ public enum ServeOption {
 
   private static let clients: [Option] = [
     Option(
-      "user-memory", "SIZE", .size(Bounds.userMemoryBytes), default: "128MiB", "memory for one user's filters, and again for its unsent output"),
+      "user-memory", "SIZE", .size(Bounds.userMemoryBytes), default: "128MiB", "memory for one user's filters, and again for its data in transit"),
     Option(
       "reader-buffer", "SIZE", .size(Bounds.readerBufferBytes), default: "256KiB",
       "data buffered per subscriber; slower subscribers read from the log"),

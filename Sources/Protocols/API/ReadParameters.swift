@@ -40,6 +40,8 @@ public struct ReadParameters {
     }
   }
 
+  private var count = 0
+  private var knownFilters = Set<Filter>()
   private var cursor: ReadQuery.Start?
   private var since: Since?
   private var last: Int?
@@ -55,6 +57,8 @@ public struct ReadParameters {
   /// Applies one parameter and returns a problem if it is invalid. Unknown names are rejected, because a misspelt
   /// `cursor` must not silently start at the end.
   public mutating func apply(_ name: String, _ value: String) -> Problem? {
+    count += 1
+    guard count <= RequestLimits.parameters else { return Problem(.badRequest, "A request can have at most \(RequestLimits.parameters) parameters.") }
     switch name {
     case "topic", "topics":
       guard filters.count < RequestLimits.filters else {
@@ -65,7 +69,7 @@ public struct ReadParameters {
       }
       do throws(TopicError) {
         let filter = try Filter(value)
-        guard !filters.contains(filter) else { return nil }
+        guard knownFilters.insert(filter).inserted else { return nil }
         filters.append(filter)
         weight += filter.weight
         guard weight <= RequestLimits.filterBytes else { return .tooManyFilters }

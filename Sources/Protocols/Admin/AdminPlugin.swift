@@ -87,7 +87,8 @@ public struct AdminPlugin: Plugin {
       seconds = wanted
       return nil
     }
-    request.edge.node.awaitMaintenance(within: .seconds(seconds), then: request.onSuccess { request.respond(text: $0.text) })
+    request.edge.node.awaitMaintenance(
+      within: .seconds(seconds), while: { request.isWaiting }, then: request.onSuccess { request.respond(text: $0.text) })
   }
 }
 

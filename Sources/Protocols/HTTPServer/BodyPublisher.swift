@@ -87,6 +87,7 @@ final class BodyPublisher {
   /// Whether the rest of the body must wait.
   var isFull: Bool { !hasRoom || !unsplit.isEmpty }
   private var hasRoom: Bool { waiting.count < BodyPublisher.maximumWaiting && unansweredBytes < RequestLimits.unansweredBytes }
+  var unfinishedBytes: Int { pending.count + events.heldBytes }
   var isComplete: Bool { hasEnded && waiting.isEmpty }
 
   // MARK: Splitting

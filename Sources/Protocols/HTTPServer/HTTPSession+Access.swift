@@ -51,9 +51,12 @@ extension HTTPSession {
 
   /// Whether a page has sent the request that may not act as the browser's user. Browsers add cookies, passwords and certificates by themselves.
   private var isForeignPage: Bool {
-    guard let origin = head.first(.origin) else { return false }
+    guard let origin = head.first(.origin) else { return !route.traits.contains(.isForPeople) && isFromOtherSite }
     return !http.settings.origins.allowsUserCredentials(origin: headSpan.text(origin), host: head.authority.map { headSpan.text($0) })
   }
+
+  /// Links and images send no origin. They cannot read the response, but a request can change something, such as the cursor of a consumer.
+  private var isFromOtherSite: Bool { head.fields.first(named: "sec-fetch-site", in: headSpan).map { headSpan.text($0) == "cross-site" } ?? false }
 
   /// The credentials of the current request: the header `Authorization`, or else the cookie of `/v1/session`.
   func credentials(_ client: Client) -> Result<Credentials?, Problem> {

@@ -67,6 +67,8 @@ extension HTTPSession: ClientProtocol {
   /// The fields of an HTTP/2 request can be much larger than their compressed form.
   var heldBytes: Int { headBytes.count + renderedBytes }
 
+  var unfinishedBytes: Int { body.count + (bodyPublisher?.unfinishedBytes ?? 0) }
+
   func inputHandled(_ client: Client) {
     if let bodyPublisher {
       bodyPublisher.flush(client)

@@ -39,7 +39,7 @@ extension HTTPSession {
           hasWholeBody = true
           wholeBodyRange = offset + range.lowerBound..<offset + range.upperBound
         } else {
-          body.append(rest.extracting(range))
+          keepBody(rest.extracting(range), client)
         }
         offset += consumed
       case .end(let consumed):
@@ -51,6 +51,8 @@ extension HTTPSession {
         defer { discardBody() }
         if head.isBodyDivided {
           publishEndOfBody(client)
+        } else if let (options, problem) = bodyRefusal.take() {
+          respondWithProblem(client, reserveResponse(options), problem)
         } else if hasWholeBody {
           hasWholeBody = false
           requestArrived(client, body: input.extracting(wholeBodyRange))
@@ -59,12 +61,35 @@ extension HTTPSession {
         }
         guard !client.isClosed, client.session === self else { return offset }
         if pendingResponses.count >= Self.maximumPipelined { isPaused = true }
+        if offset < input.byteCount, !isPaused, client.yieldTurn() { return offset }
       case .failure(let failure):
         rejectMalformedRequest(failure, client)
         return input.byteCount
       }
     }
     return offset
+  }
+
+  /// Keeps a large body only if the client may make the request. The response follows the body in any case, because many clients cannot read it earlier.
+  private func keepBody(_ piece: RawSpan, _ client: Client) {
+    guard bodyRefusal == nil else { return }
+    let limit = RequestLimits.strangerBytes
+    if wasAccessEnforced, body.count <= limit, body.count + piece.byteCount > limit {
+      let (options, problem) = examineRequest(client)
+      if let problem = problem ?? refusalOfLargeBody(client) {
+        bodyRefusal = (options, record(problem, topic: requestedTopic, client))
+        return discardBody()
+      }
+    }
+    body.append(piece)
+  }
+
+  private func refusalOfLargeBody(_ client: Client) -> Problem? {
+    if route.handler == nil, let problem = requestedTopic.withUnsafeBytes({ Topic.validationError($0) == nil ? client.refusal(ofTopic: $0) : nil }) {
+      edge.counters.publishErrors += 1
+      return problem
+    }
+    return client.isStranger ? client.accessProblem("You may not send a body of this size.") : nil
   }
 
   func headArrived(_ client: Client) {

@@ -13,6 +13,8 @@ final class HTTPSession {
   /// The range of a body that arrived in one piece.
   var wholeBodyRange: Range<Int> = 0..<0
   var hasWholeBody = false
+  /// Set if the request is refused whatever its body is. The body is discarded while it arrives.
+  var bodyRefusal: (options: ResponseOptions, problem: Problem)?
   /// Publishes the body while it arrives.
   var bodyPublisher: BodyPublisher?
   /// The route, determined when the head is complete.

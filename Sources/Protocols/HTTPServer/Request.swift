@@ -118,6 +118,9 @@ public final class Request {
 
   // MARK: Responding
 
+  /// False when the request has its response, or its connection has ended.
+  public var isWaiting: Bool { session.pendingIndex(number) != nil }
+
   /// Sends what `render` appends, and then `body`, as soon as all earlier responses have been sent. Only the first response counts.
   public func respond(followedBy body: SharedBody? = nil, raw render: (inout ByteBuffer) -> Void) {
     guard session.pendingIndex(number) != nil else { return }

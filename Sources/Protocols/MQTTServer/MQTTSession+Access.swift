@@ -65,7 +65,10 @@ extension MQTTSession {
     switch result {
     case .accepted(let access):
       if let reason = client.use(access) { return mqtt.sessions.rejectConnect(self, client, .quotaExceeded, reason) }
-      // A user cannot publish more by connecting again.
+      // A user cannot publish more by connecting again, or with wills.
+      if connect.will != nil, let problem = client.countPublishes(1) {
+        return mqtt.sessions.rejectConnect(self, client, .quotaExceeded, problem.detail)
+      }
       countPublish(client, 0)
       mqtt.sessions.openSession(self, connect, client)
     case .refused(let reason): mqtt.sessions.rejectConnect(self, client, .badUserNameOrPassword, reason)

@@ -49,6 +49,8 @@ extension MQTTSession: ClientProtocol {
     return consumed
   }
 
+  var unfinishedBytes: Int { framing == nil ? 0 : framing!.receiver.heldBytes + framing!.input.count }
+
   func isInputPaused(_ client: Client) -> Bool {
     channel.isPaused || client.isThrottled || isClosing || client.output.pendingBytes > RequestLimits.queuedResponseBytes
   }

@@ -23,6 +23,7 @@ extension MQTTSession {
         }
         framing!.input.append(message.bytes)
         guard processUnframedInput(client) else { return bytes.count }
+        if offset < bytes.count, client.yieldTurn() { return offset }
       case let event:
         guard client.handleControl(event, in: bytes) else { return bytes.count }
       }

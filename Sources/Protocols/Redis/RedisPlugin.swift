@@ -52,8 +52,6 @@ enum RedisLimits {
   /// Publishes without a reply. Further commands wait.
   static var unansweredPublishes: Int { 4096 }
   static var nameLength: Int { 1024 }
-  /// How long a client that may do nothing else has to sign in.
-  static var signInTime: TimeSpan { .seconds(10) }
 }
 
 /// The steps that matching patterns has taken in the current turn of the event loop.

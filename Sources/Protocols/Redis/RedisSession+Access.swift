@@ -21,21 +21,16 @@ struct RedisSignIn {
 
 /// AUTH, HELLO and certificates.
 extension RedisSession {
-  /// Whether the client may do nothing until it signs in.
-  @inline(__always) func mustSignIn(_ client: Client) -> Bool {
-    redis.edge.isAccessEnforced && !client.access.identity.isSignedIn && client.access.permissions == .nothing
-  }
-
   func expectSignIn(_ client: Client) {
-    signIn = RedisSignIn(deadline: redis.edge.now + RedisLimits.signInTime)
+    signIn = RedisSignIn(deadline: redis.edge.now + RequestLimits.signInTime)
     (isTimerSet, subscriptions.isReadingDelayed) = (false, false)
-    if mustSignIn(client) { client.setTimer(after: RedisLimits.signInTime) }
+    if client.isStranger { client.setTimer(after: RequestLimits.signInTime) }
   }
 
   /// Disconnects a client that has not signed in, unless its credentials are being checked. Returns whether it stays.
   func checkSignInTime(_ client: Client) -> Bool {
     if !signIn.hasStarted { _ = start(client) }
-    guard !hasEnded, mustSignIn(client), signIn.request == nil else { return !hasEnded }
+    guard !hasEnded, client.isStranger, signIn.request == nil else { return !hasEnded }
     let left = signIn.deadline - redis.edge.now
     if left <= .zero {
       client.recordRefusal(.credentials, "The client has not signed in in time.")
@@ -56,7 +51,7 @@ extension RedisSession {
       end(with: RedisError(code: "LOADING", reason), client)
     } else if edge.isAccessEnforced, let certificate = client.socketCredentials {
       check(certificate, for: .certificate, client)
-    } else if !mustSignIn(client) {
+    } else if !client.isStranger {
       client.markConnected()
     }
     return pause == .nothing && !hasEnded
@@ -83,7 +78,7 @@ extension RedisSession {
       }
     }
     if let credentials { return check(credentials, for: .hello(version, name: name), client) }
-    guard !mustSignIn(client) else {
+    guard !client.isStranger else {
       throw RedisError(
         code: "NOAUTH",
         "HELLO must be called with the client already authenticated, otherwise the HELLO AUTH <user> <pass> option can be used to authenticate the "

@@ -67,7 +67,7 @@ extension RedisSession {
     }
     (version, name, replyMode) = (.two, nil, .on)
     // RESET gives a client that has not signed in no further time for that.
-    if !mustSignIn(client) {
+    if !client.isStranger {
       client.use(nil)
       expectSignIn(client)
     }

@@ -33,8 +33,6 @@ final class RedisSession: ClientProtocol {
   var pause = Pause.nothing
 
   private var decoder = RedisDecoder()
-  /// The bytes of a request that is not complete yet.
-  private var incompleteBytes = 0
   /// Whether the first command of the input has begun, and how many of its channels or patterns are done.
   private var hasBegun = false
   var namesDone = 0
@@ -61,9 +59,11 @@ final class RedisSession: ClientProtocol {
 
   func status(of client: Client) -> ClientStatus {
     ClientStatus(
-      isIdle: subscriptions.isEmpty && publishes.isEmpty, heldBytes: incompleteBytes + decoder.heldBytes + subscriptions.patternBytes,
+      isIdle: subscriptions.isEmpty && publishes.isEmpty, heldBytes: subscriptions.patternBytes,
       name: name ?? Bytes())
   }
+
+  var unfinishedBytes: Int { decoder.heldBytes }
 
   func isInputPaused(_ client: Client) -> Bool {
     pause != .nothing || isEnding || client.output.pendingBytes > RequestLimits.queuedResponseBytes
@@ -80,14 +80,13 @@ final class RedisSession: ClientProtocol {
     }
     if hasEnded { return input.count }
     commitChange(client)
-    if exchange(&incompleteBytes, with: input.count - start) + input.count - start > RedisDecoder.longestLine { client.countMemory() }
     return start
   }
 
   /// Returns false if the command is incomplete, or must be passed again.
   private func runFirstCommand(of input: UnsafeMutableRawBufferPointer, _ client: Client) -> Bool {
     guard signIn.hasStarted || start(client) else { return false }
-    let mustSignIn = mustSignIn(client)
+    let mustSignIn = client.isStranger
     let request: RedisRequest?
     do throws(RedisProtocolError) {
       request = try decoder.decode(input, longestRequest: redis.maximumMessage + RedisLimits.extraRequestBytes, mustSignIn: mustSignIn)

@@ -29,6 +29,9 @@ public struct SSEDecoder: ~Copyable {
   /// The value to send as `Last-Event-ID` when the client reconnects. An ID without data updates it too.
   public var lastEventID: Bytes { Bytes(copying: id.bytes) }
 
+  /// The memory that an incomplete event uses.
+  public var heldBytes: Int { line.count + data.count + type.count + nextID.count + id.count }
+
   /// A copy of the event that `next` completed.
   public var event: SSEEvent {
     SSEEvent(

@@ -11,7 +11,7 @@ public struct WebSocketMessage {
 /// A message that arrives in one piece is not copied. Memory is used only while a message is incomplete, and at most
 /// `maximumMessageSize` plus the overhead of compression.
 public struct MessageAssembler: ~Copyable {
-  private let maximumMessageSize: Int
+  var maximumMessageSize: Int
   private var buffer = ByteBuffer()
   private var isDelivered = false
 

@@ -33,7 +33,7 @@ public struct WebSocketDecoder: Sendable {
 
   private let expectsMask: Bool
   private let allowsCompression: Bool
-  private let maximumMessageSize: Int
+  var maximumMessageSize: Int
   private var phase = Phase.header
   // The current message. Control frames can arrive between its fragments.
   private var message: WebSocketMessageKind?

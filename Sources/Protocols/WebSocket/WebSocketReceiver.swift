@@ -36,6 +36,13 @@ public struct WebSocketReceiver: ~Copyable {
   /// Whether a new receiver could continue in place of this one.
   public var isBetweenMessages: Bool { !hasFailed && decoder.isBetweenMessages }
 
+  /// Sets the maximum size of the next message. It has no effect within a message.
+  public mutating func limitNextMessage(to size: Int) {
+    guard isBetweenMessages else { return }
+    decoder.maximumMessageSize = size
+    assembler.maximumMessageSize = size
+  }
+
   /// Decodes input from `offset` and advances `offset` past the consumed bytes.
   ///
   /// `inflater` is required if compression is allowed. All connections of a thread can share one.

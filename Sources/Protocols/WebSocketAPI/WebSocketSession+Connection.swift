@@ -44,7 +44,7 @@ extension WebSocketSession: ClientProtocol {
   private func connectionStarted(_ client: Client) {
     guard !isEcho else { return }
     client.markConnected()
-    client.setTimer(after: edge.settings.heartbeat)
+    client.setTimer(after: client.isStranger ? RequestLimits.signInTime : edge.settings.heartbeat)
     send("welcome", client) { json in
       json.member("node", edge.settings.node.description)
       json.member("cluster", edge.settings.cluster.description)
@@ -58,6 +58,8 @@ extension WebSocketSession: ClientProtocol {
     defer { endInput(input) }
     var offset = 0
     while true {
+      // Browsers also compress the message with which they sign in, so a stranger gets a little decompression.
+      if !isEcho { input.receiver.limitNextMessage(to: client.isStranger ? RequestLimits.strangerBytes : edge.settings.maximumMessage) }
       switch input.receiver.next(bytes, &offset, inflater: service.http.inflater) {
       case .needMore:
         return offset
@@ -67,9 +69,11 @@ extension WebSocketSession: ClientProtocol {
         guard client.handleControl(event, in: bytes) else { return bytes.count }
       }
       guard !client.isClosed, client.session === self else { return bytes.count }
-      if isInputPaused(client) { return offset }
+      if isInputPaused(client) || (offset < bytes.count && client.yieldTurn()) { return offset }
     }
   }
+
+  var unfinishedBytes: Int { input?.receiver.heldBytes ?? 0 }
 
   func isInputPaused(_ client: Client) -> Bool {
     isSigningIn || isWaitingForResults || client.output.pendingBytes > RequestLimits.queuedResponseBytes
@@ -90,6 +94,10 @@ extension WebSocketSession: ClientProtocol {
 
   /// Sends a ping if the connection is idle and has no subscriptions. For subscribers, their shared stream does this.
   func timerFired(_ client: Client) {
+    if client.isStranger, !isEcho, !isSigningIn {
+      sendError(client, OperationError(code: "unauthorized", detail: "Sign in with 'auth' right after connecting.", refusal: .credentials))
+      return client.closeWebSocket(.policyViolation, "not signed in")
+    }
     if client.output.isEmpty, edge.now - lastInput >= edge.settings.heartbeat {
       WebSocketEncoder.append(header: .ping, payloadCount: 0, into: &client.output.own)
       client.scheduleWrite()

@@ -146,6 +146,18 @@ class Node:
         """Returns the resident memory of the node in bytes."""
         return int(pathlib.Path(f"/proc/{self.process.pid}/statm").read_text().split()[1]) * os.sysconf("SC_PAGE_SIZE")
 
+    def peak_memory(self):
+        """Returns the highest resident memory that the node has had, in bytes."""
+        return self._number("status", "VmHWM") * 1024
+
+    def written_bytes(self):
+        """Returns how much the node has written to files."""
+        return self._number("io", "wchar")
+
+    def _number(self, file, name):
+        lines = pathlib.Path(f"/proc/{self.process.pid}/{file}").read_text().splitlines()
+        return next(int(line.split()[1]) for line in lines if line.startswith(name + ":"))
+
     # -- Requests
 
     def request(self, method, path, body=None, headers=None, timeout=10):

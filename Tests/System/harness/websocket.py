@@ -1,6 +1,8 @@
 """A WebSocket client that speaks JSON."""
 
 import json
+import struct
+import zlib
 
 from . import frames
 from .frames import BINARY, CLOSE, PING, PONG, TEXT  # noqa: F401
@@ -55,3 +57,26 @@ class WebSocket:
 
     def close(self):
         self.frames.interrupt()
+
+
+class DeflatingSocket(WebSocket):
+    """Compresses its messages, and counts what it has sent. The node does not compress for a window of 9 bits."""
+
+    def __init__(self, port, *headers):
+        super().__init__(port, headers=["Sec-WebSocket-Extensions: permessage-deflate; server_max_window_bits=9", *headers], timeout=60)
+        self.sent = 0
+
+    def send(self, message, count=1, payload=None):
+        deflater = zlib.compressobj(9, wbits=-15)
+        plain = json.dumps(message).encode() + (b"" if payload is None else b"\n" + payload)
+        data = (deflater.compress(plain) + deflater.flush(zlib.Z_SYNC_FLUSH))[:-4]
+        length = bytes([0x80 | len(data)]) if len(data) < 126 else struct.pack("!BH", 0x80 | 126, len(data))
+        frames = (bytes([0xC0 | (TEXT if payload is None else BINARY)]) + length + bytes(4) + data) * count
+        self.sent += len(frames)
+        self.socket.sendall(frames)
+
+    def try_subscribing(self, name, filters):
+        self.send({"op": "subscribe", "id": name, "topics": filters})
+        while (answer := self.message())["op"] not in ("subscribed", "error"):
+            pass
+        return answer

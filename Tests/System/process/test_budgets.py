@@ -2,19 +2,16 @@
 
 import json
 import pathlib
-import re
 import socket
-import struct
 import tempfile
 import unittest
-import zlib
 
 from harness.access import create_token
 from harness.cluster import Cluster
 from harness.http2 import Connection
 from harness.mqtt import wire
 from harness.node import Node, free_port, until
-from harness.websocket import BINARY, TEXT, WebSocket, WebSocketClosed
+from harness.websocket import DeflatingSocket, WebSocket, WebSocketClosed
 
 KiB, MiB = 1 << 10, 1 << 20
 MULTIPLE = 100
@@ -25,35 +22,8 @@ NODE = 40 * MiB
 LONG_TOPIC = "t/" + "x" * 1000
 
 
-def peak_memory(node):
-    return int(re.search(r"VmHWM:\s+(\d+) kB", pathlib.Path(f"/proc/{node.process.pid}/status").read_text())[1]) * KiB
-
-
 def deep_filters(name, count, levels):
     return [f"news/{name}/{number}" + "/" * (levels - 3) + "/#" for number in range(count)]
-
-
-class DeflatingSocket(WebSocket):
-    """Compresses its messages, and counts what it has sent. The node does not compress for a window of 9 bits."""
-
-    def __init__(self, port, *headers):
-        super().__init__(port, headers=["Sec-WebSocket-Extensions: permessage-deflate; server_max_window_bits=9", *headers], timeout=60)
-        self.sent = 0
-
-    def send(self, message, count=1, payload=None):
-        deflater = zlib.compressobj(9, wbits=-15)
-        plain = json.dumps(message).encode() + (b"" if payload is None else b"\n" + payload)
-        data = (deflater.compress(plain) + deflater.flush(zlib.Z_SYNC_FLUSH))[:-4]
-        length = bytes([0x80 | len(data)]) if len(data) < 126 else struct.pack("!BH", 0x80 | 126, len(data))
-        frames = (bytes([0xC0 | (TEXT if payload is None else BINARY)]) + length + bytes(4) + data) * count
-        self.sent += len(frames)
-        self.socket.sendall(frames)
-
-    def try_subscribing(self, name, filters):
-        self.send({"op": "subscribe", "id": name, "topics": filters})
-        while (answer := self.message())["op"] not in ("subscribed", "error"):
-            pass
-        return answer
 
 
 class BudgetTestCase(unittest.TestCase):
@@ -62,14 +32,14 @@ class BudgetTestCase(unittest.TestCase):
         self.node = Node("--reactors", "1", "--mqtt", f"127.0.0.1:{self.mqtt}", *options)
         self.addCleanup(self.node.stop)
         self.node.start()
-        self.before = peak_memory(self.node)
+        self.before = self.node.peak_memory()
 
     def keep(self, client):
         self.addCleanup(client.socket.close)
         return client
 
     def assert_ratio(self, sent, constant):
-        held = peak_memory(self.node) - self.before
+        held = self.node.peak_memory() - self.before
         self.assertLess(held, MULTIPLE * sent + constant + NODE, f"{sent // KiB} KiB made the node hold {held // MiB} MiB")
 
 
@@ -121,12 +91,13 @@ class FilterTests(BudgetTestCase):
 class InputTests(BudgetTestCase):
     def test_deferred(self):
         """Compressed operations that wait for an earlier one are limited by their size"""
-        self.start()
+        cluster = self.enterContext(Cluster(brokers=1, edges=1, options=("--reactors", "1")))
+        [self.node] = cluster.edges
+        self.before = self.node.peak_memory()
         client = self.keep(DeflatingSocket(self.node.port))
-        self.node.pause()
+        cluster.brokers[0].pause()
         client.send({"op": "subscribe", "id": "first", "topics": ["news/#"]})
         client.send({"op": "unsubscribe", "id": "none", "padding": "x" * 1_000_000}, count=40)
-        self.node.resume()
         with self.assertRaises(WebSocketClosed) as closed:
             client.message("error")
         self.assertEqual(closed.exception.code, 1008)

@@ -90,8 +90,14 @@ extension Connection: ClientCommands {
   func close() { edge.close(self) }
 
   func resumeInput(evenIfEmpty: Bool) {
-    if evenIfEmpty, !isClosed { edge.receive(UnsafeMutableRawBufferPointer(start: nil, count: 0), on: self) }
+    if evenIfEmpty, !isClosed { edge.receiveRest(on: self) }
     edge.resumeReading(self)
+  }
+
+  func yieldTurn() -> Bool {
+    guard edge.turns.isUsedUp else { return false }
+    edge.turns.add(self)
+    return true
   }
 
   func speak(_ session: any ClientProtocol) {

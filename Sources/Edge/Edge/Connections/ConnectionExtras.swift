@@ -9,6 +9,11 @@ final class ConnectionExtras {
 
   /// Received bytes that cannot be decoded yet.
   var input = ByteBuffer()
+  /// How many bytes at its end the protocol has not been given yet.
+  var unseenBytes = 0
+  /// Whether the connection is in a line of `InputTurns`, and what has happened to its socket meanwhile.
+  var isWaitingForTurn = false
+  var eventsAfterInput = SocketEvents()
   fileprivate var progress: Progress?
   /// Requests to the shards that wait for their replies, oldest first.
   var questions = Queue<Question>()
@@ -20,7 +25,7 @@ final class ConnectionExtras {
 
   fileprivate var isUnused: Bool {
     input.isEmpty && progress == nil && questions.isEmpty && storedCursor == nil && waitingPoll == nil && ownAudience == nil
-      && unstoredBacklog == nil && disconnectReason == nil
+      && unstoredBacklog == nil && disconnectReason == nil && !isWaitingForTurn
   }
 }
 
@@ -32,6 +37,8 @@ extension Connection {
   }
 
   var undecodedBytes: Int { if let extras { extras.input.count } else { 0 } }
+  var unseenBytes: Int { if let extras { min(extras.unseenBytes, extras.input.count) } else { 0 } }
+  var isWaitingForTurn: Bool { if let extras { extras.isWaitingForTurn } else { false } }
 
   /// Set while the connection is in `blockedConnections`.
   var progress: ConnectionExtras.Progress? {

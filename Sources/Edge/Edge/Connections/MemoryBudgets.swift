@@ -3,22 +3,24 @@ internal import Core
 internal import EdgeKit
 internal import Reading
 
-/// Limits the memory that clients can make a node hold with little input: for their filters, and for output that they do not accept.
+/// Limits the memory that clients can make a node hold: for their filters, for input that they do not finish, and for output that they do not accept.
 ///
 /// Each connection has an allowance, which most never exceed. What exceeds it counts against the budget of its user on this node. All clients
 /// without a user share one budget.
 ///
 /// ```
 ///   filters   counted for as long as their audience exists     budget used up: further subscriptions are refused
-///   output    counted for as long as the client holds it up    budget used up: the most stalled connections are closed
+///   in, out   counted for as long as the client holds it up    budget used up: the most stalled connections are closed
 /// ```
 final class MemoryBudgets: EdgeService {
   private static let filterAllowance = 64 << 10
   /// This is enough for a subscriber that catches up.
   private static let outputAllowance = 512 << 10
+  private static let inputAllowance = EdgeReactor.inputPortion
   /// A carried socket costs a client only a few bytes, so it gets less.
   private static let streamFilterAllowance = 32 << 10
   private static let streamOutputAllowance = 4 << 10
+  private static let streamInputAllowance = 4 << 10
 
   /// The largest message, encoded as text.
   private static let largestResponse = RecordView.maximumLength
@@ -108,12 +110,27 @@ final class MemoryBudgets: EdgeService {
     if let charge = filterCharges.removeValue(forKey: audience.index) { change(.filters, of: charge.user, by: -charge.bytes) }
   }
 
-  // MARK: Output
+  // MARK: Input and output
+
+  private func excess(ofInput connection: Connection) -> Int {
+    var bytes = connection.session.unfinishedBytes
+    if connection.undecodedBytes > 0 {
+      // Input that waits behind a complete message is at most one read, and a client that may do something cannot avoid it.
+      bytes += connection.undecodedBytes - (connection.isStranger ? 0 : connection.unseenBytes)
+    }
+    return max(0, bytes - (connection.socket.isCarried ? Self.streamInputAllowance : Self.inputAllowance))
+  }
+
+  /// Call this after a protocol has handled input.
+  @inline(__always) func countInput(of connection: Connection) {
+    if excess(ofInput: connection) > 0 { count(connection) } else { recount(connection) }
+  }
 
   /// Counts what the node holds for a client. Call it when that may have grown, and cannot be sent at once.
   func count(_ connection: Connection) {
     let allowance = connection.socket.isCarried ? Self.streamOutputAllowance : Self.outputAllowance
-    let bytes = connection.isClosed || connection.traits.contains(.isOfNode) ? 0 : connection.heldBytes - allowance
+    let bytes =
+      connection.isClosed || connection.traits.contains(.isOfNode) ? 0 : max(0, connection.heldBytes - allowance) + excess(ofInput: connection)
     if let old = outputCharges.removeValue(forKey: connection.key) { change(.output, of: old.user, by: -old.bytes) }
     guard bytes > 0 else { return }
     let charge = makeCharge(bytes, for: connection)

@@ -253,6 +253,7 @@ final class FuzzedNode: EdgeHost, SocketHost, NodeServices, ShardTransport {
 
   // MARK: EdgeHost and SocketHost
 
+  func readClock() -> Instant { instant }
   private subscript(id: ClientSocket) -> Socket { sockets[Int(id.rawValue)] }
 
   func schedule(_ timer: TimerKey, at deadline: Instant) -> TimerID { timers.schedule(timer, at: deadline) }
@@ -310,7 +311,9 @@ final class FuzzedNode: EdgeHost, SocketHost, NodeServices, ShardTransport {
   func ask(tag: UInt8, _ question: Bytes, of nodes: Set<String>?, then: @escaping (Result<ClusterAnswers<Bytes>, Problem>) -> Void) {
     then(.success(ClusterAnswers()))
   }
-  func awaitMaintenance(within wait: TimeSpan, then: @escaping (Result<Bytes, Problem>) -> Void) { then(.success(Bytes())) }
+  func awaitMaintenance(within wait: TimeSpan, while isWanted: @escaping () -> Bool, then: @escaping (Result<Bytes, Problem>) -> Void) {
+    then(.success(Bytes()))
+  }
   func warn(_ event: String, _ message: String, _ fields: KeyValuePairs<String, LogValue>) {}
   func report(_ refusal: Refusal, count: Int) {}
   func webPoster(to url: String) -> any WebPoster { preconditionFailure("the node has no plug-in that posts") }

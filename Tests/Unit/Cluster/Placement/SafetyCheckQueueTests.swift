@@ -63,10 +63,11 @@ import Testing
     #expect(text(waits.evaluate(health(committed: 300, replicated: 100), at: at(5000))) == ["patient safe"])
   }
 
-  @Test("The number of waiting requests is limited")
-  func bounded() {
+  @Test("Requests whose clients have gone no longer wait")
+  func gone() {
     var waits = Queue()
-    let added = (0...Queue.maximumRequests).count { _ in waits.add("one", until: at(0)) }
-    #expect(added == Queue.maximumRequests)
+    waits.add("one", until: at(0))
+    waits.removeAll { $0 == "one" }
+    #expect(waits.isEmpty)
   }
 }

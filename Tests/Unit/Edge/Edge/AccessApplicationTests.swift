@@ -142,6 +142,37 @@ struct AccessApplicationTests {
     #expect(reader.responses().map(\.status) == [200])
   }
 
+  @Test("Invented tokens from one machine neither keep out a client of another, nor make it wait for them")
+  func otherMachine() throws {
+    let fixture = try Fixture()
+    _ = try fixture.waitingStreams(0..<PendingChecks.maximum + 100)
+    let client = try fixture.harness.connect(from: "192.0.2.2")
+    client.send(request("/v1/events?topic=news/1", token))
+    fixture.harness.settle()
+    for _ in 0..<2 { fixture.answer(401) }
+    #expect(client.responses().isEmpty && fixture.harness.pages.questions.last == #"{"token":"t-1"}"#)
+  }
+
+  @Test("An answer that names neither a user nor grants signs nobody in")
+  func errorAsSuccess() throws {
+    let fixture = try Fixture()
+    let client = try fixture.harness.connect(sending: request("/v1/events?topic=news/1", token))
+    fixture.answer(200, #"{"error":"invalid session"}"#)
+    #expect(client.responses().map(\.status) == [503])
+  }
+
+  @Test("While the application fails, its last answer keeps connections alive, and admits no new ones")
+  func failingApplication() throws {
+    let fixture = try Fixture()
+    let stream = try fixture.streams(0..<1)[0]
+    fixture.harness.advance(by: .seconds(12))
+    fixture.answer(500)
+    let client = try fixture.harness.connect(sending: request("/v1/events?topic=news/1", "Authorization: Bearer u0"))
+    #expect(client.responses().isEmpty)
+    fixture.answer(500)
+    #expect(client.responses().map(\.status) == [503] && !stream.hasEnded)
+  }
+
   @Test("A new client can sign in while more connected ones are due to be asked about than new ones may wait")
   func manyRenewals() throws {
     let fixture = try Fixture()
@@ -185,7 +216,8 @@ struct AccessApplicationTests {
     func add(_ number: Int) -> Bool {
       let credentials = Credentials.token(Bytes("t\(number)"))
       return checks.add(
-        .application(credentials), CredentialDigest(credentials, key: Bytes("key")), for: SlotKey(index: UInt32(number), generation: 0), at: .zero)
+        .application(credentials), CredentialDigest(credentials, key: Bytes("key")), for: SlotKey(index: UInt32(number), generation: 0),
+        from: .unknown, at: .zero)
     }
     let accepted = (0..<2000).count(where: add)
     checks.removeUnneeded { $0.index >= 10 }

@@ -214,7 +214,9 @@ final class FakeNodeServices: NodeServices {
 
   func status(then: @escaping (Bytes) -> Void) { waiting.append(then) }
   func metrics(then: @escaping (Bytes) -> Void) { waiting.append(then) }
-  func awaitMaintenance(within wait: TimeSpan, then: @escaping (Result<Bytes, Problem>) -> Void) { waiting.append { then(.success($0)) } }
+  func awaitMaintenance(within wait: TimeSpan, while isWanted: @escaping () -> Bool, then: @escaping (Result<Bytes, Problem>) -> Void) {
+    waiting.append { then(.success($0)) }
+  }
   func ask(tag: UInt8, _ question: Bytes, of nodes: Set<String>?, then: @escaping (Result<ClusterAnswers<Bytes>, Problem>) -> Void) {
     edge?.answer(tag: tag, question) { answer in
       var answers = ClusterAnswers<Bytes>()

@@ -28,6 +28,15 @@ final class FakeLoop: EdgeHost, SocketHost {
 
   private var generator = SeededGenerator(seed: 7)
 
+  /// How long all work between two looks at the clock seems to take.
+  var timeOfWork = TimeSpan.zero
+  private var workClock = Instant.zero
+
+  func readClock() -> Instant {
+    workClock = workClock + timeOfWork
+    return workClock
+  }
+
   func randomNumber() -> UInt64 { generator.next() }
 
   func watch(_ socket: ClientSocket, for connection: PollToken) -> Bool {

@@ -92,7 +92,10 @@ final class AccessService: EdgeService {
     guard let control else { return .accepted(everybody) }
     let digest = CredentialDigest(credentials, key: digestKey)
     if let outdatedAt = known[digest]?.renewal?.at, outdatedAt <= now, isUnused(digest) { known[digest] = nil }
-    if let access = knownAccess(digest), !access.isExpired(at: host.wallTime) { return .accepted(access) }
+    // While the application fails, its last answer keeps connections alive. It admits no new ones.
+    if let access = knownAccess(digest), !access.isExpired(at: host.wallTime), connection.access === access || !access.isOutdated(at: now) {
+      return .accepted(access)
+    }
     switch control.examine(credentials, at: host.wallTime) {
     case .identity(let identity): return .accepted(remember(makeAccess(identity, digest, by: control.policy), as: digest))
     case .refused(let refusal):
@@ -100,7 +103,7 @@ final class AccessService: EdgeService {
       return .refused(refusal.answer)
     case .notReady: return unavailable("The keys for tokens are not available yet. Try again in a moment.", connection)
     case .check(let check):
-      guard pendingChecks.add(check, digest, for: connection.key, password, at: now) else {
+      guard pendingChecks.add(check, digest, for: connection.key, from: connection.address, password, at: now) else {
         return unavailable("Too many passwords are being checked. Try again in a moment.", connection)
       }
       startChecks()
@@ -159,6 +162,7 @@ final class AccessService: EdgeService {
       }
       let access = known[entry.digest] ?? remember(makeAccess(identity, entry.digest, by: control.policy, password: password), as: entry.digest)
       if let validFor, case .application(let credentials) = entry.check {
+        access.outdatedAt = now + validFor
         replaceIdentity(of: access, with: identity)
         scheduleQuestion(about: credentials, entry.digest, after: validFor)
       }

@@ -1,5 +1,6 @@
 internal import Access
 internal import Core
+internal import EdgeKit
 
 /// Credentials that are being checked outside the event loop. However many clients send the same ones, they are checked once.
 struct PendingChecks {
@@ -32,9 +33,9 @@ struct PendingChecks {
     var passwords: [AdmittedPassword] = []
   }
 
-  /// The checks of one kind.
+  /// The checks of one kind. Machines take turns.
   private struct Line {
-    var waiting = Queue<CredentialDigest>()
+    var waiting = FairQueue<RemoteAddress, CredentialDigest>()
     var runningCount = 0
 
     var count: Int { waiting.count + runningCount }
@@ -42,6 +43,8 @@ struct PendingChecks {
 
   /// Of passwords, and of questions about new clients.
   static let maximum = 1000
+  /// One machine can fill a line. So others still get a few places each, from a reserve.
+  private static let reserve = (perMachine: 8, total: 10_000)
 
   private var entries: [CredentialDigest: Entry] = [:]
   private var lines = Kind.allCases.map { _ in Line() }
@@ -49,13 +52,17 @@ struct PendingChecks {
   private var running: [UInt32: CredentialDigest] = [:]
 
   /// Adds a client that waits. Returns false if too much is waiting already.
-  mutating func add(_ check: CredentialCheck, _ digest: CredentialDigest, for client: SlotKey, _ password: AdmittedPassword? = nil, at now: Instant)
+  mutating func add(
+    _ check: CredentialCheck, _ digest: CredentialDigest, for client: SlotKey, from address: RemoteAddress, _ password: AdmittedPassword? = nil,
+    at now: Instant
+  )
     -> Bool
   {
     if entries[digest] == nil {
       let kind: Kind = if case .password = check { .password } else { .question }
-      guard lines[kind.rawValue].count < Self.maximum else { return false }
-      insert(Entry(digest: digest, check: check, kind: kind, startedAt: now))
+      let hasFew = lines[kind.rawValue].waiting.count(of: address.machine) < Self.reserve.perMachine
+      guard lines[kind.rawValue].count < Self.maximum + (hasFew ? Self.reserve.total : 0) else { return false }
+      insert(Entry(digest: digest, check: check, kind: kind, startedAt: now), from: address.machine)
     }
     entries[digest]?.connections.append(client)
     if let password { entries[digest]?.passwords.append(password) }
@@ -66,19 +73,19 @@ struct PendingChecks {
   var acceptsRenewal: Bool { lines[Kind.renewal.rawValue].count < Kind.renewal.maximumRunning }
 
   mutating func addRenewal(of credentials: Credentials, _ digest: CredentialDigest, at now: Instant) {
-    if entries[digest] == nil { insert(Entry(digest: digest, check: .application(credentials), kind: .renewal, startedAt: now)) }
+    if entries[digest] == nil { insert(Entry(digest: digest, check: .application(credentials), kind: .renewal, startedAt: now), from: .unknown) }
   }
 
-  private mutating func insert(_ entry: Entry) {
+  private mutating func insert(_ entry: Entry, from machine: RemoteAddress) {
     entries[entry.digest] = entry
-    lines[entry.kind.rawValue].waiting.append(entry.digest)
+    lines[entry.kind.rawValue].waiting.append(entry.digest, for: machine)
   }
 
   /// Returns the next check that can start, and skips those for which nobody waits any more.
   mutating func next(numbered number: () -> UInt32, isConnected: (SlotKey) -> Bool) -> (CredentialCheck, UInt32)? {
     for kind in Kind.allCases {
-      while lines[kind.rawValue].runningCount < kind.maximumRunning, !lines[kind.rawValue].waiting.isEmpty {
-        guard let entry = keepIfNeeded(lines[kind.rawValue].waiting.removeFirst(), isConnected) else { continue }
+      while lines[kind.rawValue].runningCount < kind.maximumRunning, let digest = lines[kind.rawValue].waiting.popFirst() {
+        guard let entry = keepIfNeeded(digest, isConnected) else { continue }
         let number = number()
         running[number] = entry.digest
         lines[kind.rawValue].runningCount += 1
@@ -91,7 +98,7 @@ struct PendingChecks {
   /// Frees the places of clients that have gone while they waited.
   mutating func removeUnneeded(isConnected: (SlotKey) -> Bool) {
     for index in lines.indices {
-      var waiting = exchange(&lines[index].waiting, with: Queue())
+      var waiting = exchange(&lines[index].waiting, with: FairQueue())
       waiting.keep { keepIfNeeded($0, isConnected) != nil }
       lines[index].waiting = waiting
     }

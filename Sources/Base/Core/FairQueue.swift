@@ -1,0 +1,40 @@
+/// A queue in which owners take turns. However much one owner has added, the next element of another waits for only one of them.
+public struct FairQueue<Owner: Hashable, Element> {
+  private var lines: [Owner: Queue<Element>] = [:]
+  /// The owners that have elements, each once. The first one is next.
+  private var turns = Queue<Owner>()
+  public private(set) var count = 0
+
+  public init() {}
+
+  public var isEmpty: Bool { count == 0 }
+  public func count(of owner: Owner) -> Int { lines[owner]?.count ?? 0 }
+
+  public mutating func append(_ element: Element, for owner: Owner) {
+    if lines[owner] == nil { turns.append(owner) }
+    lines[owner, default: Queue()].append(element)
+    count += 1
+  }
+
+  public mutating func popFirst() -> Element? {
+    guard !turns.isEmpty else { return nil }
+    let owner = turns.removeFirst()
+    let element = lines[owner]?.removeFirst()
+    count -= 1
+    if lines[owner]?.isEmpty == false { turns.append(owner) } else { lines[owner] = nil }
+    return element
+  }
+
+  /// Removes the elements for which `isKept` is false.
+  public mutating func keep(where isKept: (Element) -> Bool) {
+    var old = exchange(&self, with: FairQueue())
+    while !old.turns.isEmpty {
+      let owner = old.turns.removeFirst()
+      var line = old.lines.removeValue(forKey: owner) ?? Queue()
+      while !line.isEmpty {
+        let element = line.removeFirst()
+        if isKept(element) { append(element, for: owner) }
+      }
+    }
+  }
+}

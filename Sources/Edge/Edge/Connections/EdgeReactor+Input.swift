@@ -1,0 +1,164 @@
+internal import Core
+internal import EdgeKit
+
+/// How input gets from a socket to a protocol. This is the only way, so all input is measured and counted here.
+///
+/// ```
+///   socket ─ read ─▶ portion by portion ─▶ ClientProtocol.receive
+///              │            │
+///              └────────────┴─ the turn's time is used up ─▶ InputTurns ─ a later turn ─▶ takeTurn
+/// ```
+extension EdgeReactor {
+  /// A protocol gets at most this much new input at once.
+  static let inputPortion = 32 << 10
+
+  /// A carried socket is read while the input of its carrier is still being handled, so it needs other memory.
+  func buffer(for socket: ClientSocket) -> UnsafeMutableRawBufferPointer { socket.isCarried ? carriedReadBuffer : readBuffer }
+
+  func read(_ connection: Connection) {
+    if connection.isInputPaused {
+      if type(of: connection.session) == ProxyHeaderReader.self {
+        return unsafeDowncast(connection.session, to: ProxyHeaderReader.self).read(connection)
+      }
+      connection.mayReadMore = true
+      return
+    }
+    guard turns.admits(connection) else {
+      connection.mayReadMore = true
+      return turns.add(connection)
+    }
+    measured { readSocket(of: connection) }
+  }
+
+  /// Resumes reading after the protocol has paused it.
+  func resumeReading(_ connection: Connection) {
+    guard !connection.isClosed, !connection.isInputPaused else { return }
+    if connection.undecodedBytes > 0 {
+      guard turns.admits(connection) else { return turns.add(connection) }
+      receiveRest(on: connection)
+    }
+    if connection.mayReadMore, !connection.isClosed, !connection.isInputPaused {
+      connection.mayReadMore = false
+      connectionsToRead.append(connection.key)
+      host.requestImmediateTurn()
+    }
+  }
+
+  /// Passes the input that has arrived before, even if there is none.
+  func receiveRest(on connection: Connection) { measured { receive(UnsafeMutableRawBufferPointer(start: nil, count: 0), on: connection) } }
+
+  /// Ends the input of a turn. The connections that wait get the time of one turn, and those that have input in the next turn get that again.
+  func serveWaitingInput() {
+    turns.renew()
+    for _ in 0..<turns.waitingCount {
+      if let key = turns.next(), let connection = connections[key] { takeTurn(connection) }
+      if turns.isUsedUp { break }
+    }
+    turns.renew()
+  }
+
+  private func takeTurn(_ connection: Connection) {
+    var events = SocketEvents()
+    connection.changeExtras { extras in
+      extras.isWaitingForTurn = false
+      swap(&events, &extras.eventsAfterInput)
+    }
+    var mayContinue: Bool { !connection.isClosed && !connection.isInputPaused && !connection.isWaitingForTurn }
+    if connection.undecodedBytes > 0, mayContinue { receiveRest(on: connection) }
+    if connection.mayReadMore, mayContinue { measured { readSocket(of: connection) } }
+    handleEnd(of: connection, events)
+  }
+
+  /// Tells the protocol that the client has gone. What it has sent before comes first.
+  func handleEnd(of connection: Connection, _ events: SocketEvents) {
+    guard !events.isDisjoint(with: [.hangup, .error]), !connection.isClosed else { return }
+    guard !connection.isWaitingForTurn else { return connection.changeExtras { $0.eventsAfterInput.formUnion(events) } }
+    if events.contains(.hangup) { connection.notify(.disconnected) }
+    guard events.contains(.error), !connection.isClosed else { return }
+    if connection.traits.contains(.finishesInput) { read(connection) } else { connection.notify(.socketFailed) }
+  }
+
+  @inline(__always) private func measured(_ work: () -> Void) {
+    let isOutermost = turns.beginMeasuring()
+    work()
+    if isOutermost { turns.endMeasuring() }
+  }
+
+  private func readSocket(of connection: Connection) {
+    connection.mayReadMore = false
+    let buffer = buffer(for: connection.socket)
+    for _ in 0..<Self.readsPerTurn where !publishing.isFull {
+      switch sockets.receive(from: connection.socket, into: buffer) {
+      case .bytes(let count, let mayHaveMore):
+        access.catchUp()
+        receive(UnsafeMutableRawBufferPointer(rebasing: buffer[..<count]), on: connection)
+        if connection.isClosed { return }
+        // The poller does not report an end of input that arrived together with the bytes.
+        if !mayHaveMore, !connection.peerHasShutDown { return }
+        if connection.isInputPaused || connection.isWaitingForTurn || connection.yieldTurn() {
+          connection.mayReadMore = true
+          return
+        }
+      case .wouldBlock:
+        return
+      case .closed:
+        connection.peerHasShutDown = true
+        connection.notify(.inputEnded)
+        return
+      case .failed:
+        close(connection)
+        return
+      }
+    }
+    connectionsToRead.append(connection.key)
+    host.requestImmediateTurn()
+  }
+
+  private func receive(_ bytes: UnsafeMutableRawBufferPointer, on connection: Connection) {
+    publishing.beginInput(of: connection.key, at: now)
+    defer { publishing.endInput() }
+    let session = connection.session
+    // A decoder may remember how far it has got, so it must never get less than before.
+    let seen = connection.undecodedBytes - connection.unseenBytes
+    var unseen = 0
+    consumeInput(bytes, of: connection) { input in
+      var consumed = 0
+      var end = min(input.count, max(seen, Self.inputPortion))
+      while true {
+        consumed += session.receive(UnsafeMutableRawBufferPointer(rebasing: input[consumed..<end]), from: connection)
+        unseen = input.count - end
+        guard unseen > 0, connection.acceptsInput, connection.session === session else { return consumed }
+        guard !connection.isInputPaused, !connection.isWaitingForTurn else { return consumed }
+        let hasProgressed = consumed > 0 || end > seen
+        if hasProgressed, connection.yieldTurn() { return consumed }
+        end = min(input.count, end + Self.inputPortion)
+      }
+    }
+    guard connection.acceptsInput else { return }
+    connection.extras?.unseenBytes = unseen
+    if connection.session === session { connection.notify(.inputHandled) }
+    // The rest is for another protocol.
+    if unseen > 0, connection.acceptsInput, !connection.isInputPaused { turns.add(connection) }
+    memory.countInput(of: connection)
+  }
+
+  /// Passes the remaining and the new input to `consume`, which returns how many bytes it consumed. The rest is kept.
+  private func consumeInput(_ bytes: UnsafeMutableRawBufferPointer, of connection: Connection, _ consume: (UnsafeMutableRawBufferPointer) -> Int) {
+    if connection.undecodedBytes == 0 {
+      let consumed = consume(bytes)
+      guard connection.acceptsInput else { return }
+      if consumed < bytes.count { connection.changeExtras { $0.input.append(UnsafeRawBufferPointer(rebasing: bytes[consumed...])) } }
+    } else {
+      // The input is removed while it is processed, because a handler may close the connection or change its protocol.
+      var input = ByteBuffer()
+      connection.changeExtras { swap(&input, &$0.input) }
+      input.append(UnsafeRawBufferPointer(bytes))
+      let consumed = input.withUnsafeMutableBytes { consume($0) }
+      guard connection.acceptsInput else { return }
+      if consumed < input.count {
+        input.removeFirst(consumed)
+        connection.changeExtras { swap(&input, &$0.input) }
+      }
+    }
+  }
+}

@@ -1,0 +1,60 @@
+internal import Access
+internal import Core
+internal import EdgeKit
+
+/// Limits the time that the input of clients takes in one turn, and shares it between those who pay for it.
+///
+/// The time is measured, so it includes work that nobody has thought of. When it is used up, connections wait in the line of their payer: their
+/// user, or their machine if they have not signed in. Payers take turns, so more connections do not get a payer more time.
+struct InputTurns {
+  private enum Payer: Hashable {
+    case user(ObjectIdentifier)
+    case machine(RemoteAddress)
+
+    init(_ connection: Connection) { self = connection.access.usage.map { .user(ObjectIdentifier($0)) } ?? .machine(connection.address.machine) }
+  }
+
+  private let host: any EdgeHost
+  private let limit: TimeSpan
+  private var waiting = FairQueue<Payer, SlotKey>()
+  /// The time of the input that is complete, since `renew`.
+  private var used = TimeSpan.zero
+  /// When the input began that is being handled.
+  private var began: Instant?
+
+  init(host: any EdgeHost, limit: TimeSpan) {
+    self.host = host
+    self.limit = limit
+  }
+
+  var waitingCount: Int { waiting.count }
+  var isUsedUp: Bool { used.nanoseconds + (began.map { (host.readClock() - $0).nanoseconds } ?? 0) >= limit.nanoseconds }
+
+  /// Whether the input of a connection may be handled now.
+  func admits(_ connection: Connection) -> Bool {
+    guard !connection.isWaitingForTurn, !isUsedUp else { return false }
+    // The streams of an HTTP/2 connection use its turn.
+    return waiting.isEmpty || began != nil || waiting.count(of: Payer(connection)) == 0
+  }
+
+  mutating func add(_ connection: Connection) {
+    guard !connection.isWaitingForTurn else { return }
+    connection.changeExtras { $0.isWaitingForTurn = true }
+    waiting.append(connection.key, for: Payer(connection))
+    host.requestImmediateTurn()
+  }
+
+  mutating func next() -> SlotKey? { waiting.popFirst() }
+  mutating func renew() { used = .zero }
+
+  /// Returns false if other input is being measured, which includes this one.
+  mutating func beginMeasuring() -> Bool {
+    guard began == nil else { return false }
+    began = host.readClock()
+    return true
+  }
+
+  mutating func endMeasuring() {
+    if let began = began.take() { used.nanoseconds += (host.readClock() - began).nanoseconds }
+  }
+}

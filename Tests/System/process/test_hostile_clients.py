@@ -1,0 +1,201 @@
+"""What one client can take from others. Everything is measured from outside: processor time, resident memory, and written bytes."""
+
+import concurrent.futures
+import contextlib
+import json
+import pathlib
+import socket
+import struct
+import tempfile
+import time
+import unittest
+
+from harness.access import create_token
+from harness.mqtt import wire
+from harness.node import Node, free_port, until
+from harness.websocket import DeflatingSocket, WebSocket, WebSocketClosed
+
+MiB = 1 << 20
+SECRET = b"0123456789abcdef" * 2
+
+
+def bearer(user):
+    return {"Authorization": f"Bearer {create_token(SECRET, user, 600)}"}
+
+
+class HostileTestCase(unittest.TestCase):
+    """A node with one event loop, on which eve attacks, and ann has a connection that publishes and subscribes."""
+
+    def start(self, *options, rules=""):
+        folder = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory()))
+        (folder / "secret").write_bytes(SECRET)
+        (folder / "rules").write_text("user ann publish ann/#\nuser ann subscribe ann/#\nuser eve publish eve/#\nuser eve subscribe eve/#\n" + rules)
+        self.mqtt = free_port()
+        self.node = self.enterContext(Node(
+            "--reactors", "1", "--shards", "1", "--mqtt", f"127.0.0.1:{self.mqtt}", "--access", str(folder / "rules"),
+            "--jwt-secret-file", str(folder / "secret"), *options))
+        self.ann = self.connect("ann", WebSocket)
+        self.ann.subscribe("ann/#")
+
+    def connect(self, user, kind=DeflatingSocket):
+        headers = [f"{name}: {value}" for name, value in (bearer(user) if user else {}).items()]
+        client = kind(self.node.port, *headers) if kind is DeflatingSocket else kind(self.node.port, headers=headers, timeout=120)
+        self.addCleanup(client.socket.close)
+        return client
+
+    def assert_ann_is_served(self, attack):
+        """Ann's messages arrive while the attack runs. Processor time of the node is measured, because other tests share the machine."""
+        delays = []
+        with concurrent.futures.ThreadPoolExecutor(1) as pool:
+            began = self.node.processor_time()
+            attacking = pool.submit(attack)
+            until(lambda: self.node.processor_time() > began + 0.05 or attacking.done(), 60, "the attack to begin")
+            while not attacking.done():
+                before = self.node.processor_time()
+                self.ann.send({"op": "publish", "topic": "ann/1", "data": "x"})
+                self.ann.message("event")
+                delays.append(self.node.processor_time() - before)
+                time.sleep(0.005)
+            result = attacking.result()
+        print(f"{len(delays)} deliveries, the longest took {max(delays):.2f} s of processor time")
+        # This test can be kept waiting too, so a single delivery proves nothing.
+        self.assertLessEqual(sum(delay for delay in delays if delay > 0.25), sum(delays) / 2, "most of the time, ann had to wait")
+        return result
+
+
+class TimeTests(HostileTestCase):
+    def test_repeated_filters(self):
+        """A subscription that repeats a filter 170,000 times is refused at little cost, to a stranger even before it is decompressed"""
+        self.start()
+        message = {"op": "subscribe", "id": "s", "topics": [f"eve/{number}" for number in range(1000)] + ["z"] * 170_000}
+        before = self.node.processor_time()
+        stranger, eve = self.connect(None), self.connect("eve")
+        stranger.send(message, count=4)
+        with self.assertRaises(WebSocketClosed) as closed:
+            stranger.message("error")
+        self.assertEqual(closed.exception.code, 1009)
+        eve.send(message)
+        self.assertIn("parameters", eve.message("error")["detail"])
+        body = json.dumps({"topics": message["topics"]})
+        statuses = [self.node.request("POST", "/v1/events", body, {"Content-Type": "application/json", **user})[0] for user in ({}, bearer("eve"))]
+        self.assertEqual(statuses, [401, 400])
+        self.assertLess(self.node.processor_time() - before, 1)
+
+    def test_compressed_messages(self):
+        """Many connections with messages that decompress to a megabyte each slow down only their own user"""
+        self.start()
+        clients = [self.connect("eve") for _ in range(50)]
+
+        def attack():
+            for client in clients:
+                client.send({"op": "ping", "padding": [0] * 300_000}, count=4)
+            return [client.message("pong") for client in clients for _ in range(4)]
+
+        self.assertEqual(len(self.assert_ann_is_served(attack)), 200)
+
+    def test_overlapping_filters(self):
+        """Reads with 512 overlapping filters over many topics slow down only their own user, and give the right answers"""
+        self.start()
+        headers = {"Content-Type": "application/json", **bearer("eve")}
+        for first in range(0, 10_000, 1000):
+            events = [{"topic": f"eve/a/a/a/a/a/a/a/a/a/{number}", "data": 1, "retain": True} for number in range(first, first + 1000)]
+            self.assertEqual(self.node.request("POST", "/v1/publish", json.dumps(events), headers, timeout=60)[0], 200)
+
+        def read(last_level, start):
+            filters = ["eve/" + "".join("+/" if bits >> level & 1 else "a/" for level in range(9)) + last_level for bits in range(512)]
+            status, _, body = self.node.request("POST", "/v1/events", json.dumps({"topics": filters, **start}), headers, timeout=120)
+            self.assertEqual(status, 200, body)
+            return [event["topic"] for event in json.loads(body)["events"]]
+
+        before = self.node.processor_time()
+        self.assertTrue(read("+", {"last": 1}))
+        self.assertLess(self.node.processor_time() - before, 0.5)
+        # Nearly every topic follows each of these filters to its last level.
+        for start in ({"last": 1}, {"retained": True}, {"since": "earliest"}):
+            self.assertEqual(self.assert_ann_is_served(lambda: read("7", start)), ["eve/a/a/a/a/a/a/a/a/a/7"], start)
+
+
+class MemoryTests(HostileTestCase):
+    def test_unfinished_input(self):
+        """Messages that never end take no more than the budget of their user, from strangers and from users"""
+        self.start("--user-memory", "16MiB")
+        before = self.node.peak_memory()
+        for user in (None, "eve"):
+            fields = "".join(f"{name}: {value}\r\n" for name, value in (bearer(user) if user else {}).items())
+            for _ in range(100):
+                request = self.enterContext(socket.create_connection(("127.0.0.1", self.node.port), timeout=30))
+                starts = {
+                    request: f"POST /v1/topics/eve/1 HTTP/1.1\r\nHost: localhost\r\n{fields}Content-Length: 1000000\r\n\r\n".encode(),
+                    self.connect(user).socket: struct.pack("!BBQI", 0x81, 0xFF, 1_000_000, 0)}
+                for connection, start in starts.items():
+                    with contextlib.suppress(ConnectionError):
+                        connection.sendall(start + b"x" * 999_999)
+        self.node.publish("ann/1", "x" * 1_000_000, bearer("ann"))
+        self.assertLess(self.node.peak_memory() - before, 80 * MiB)
+
+    def test_history(self):
+        """A history of large messages comes in pages"""
+        self.start()
+        for _ in range(30):
+            self.node.publish("eve/1", b"\1" * 300_000, bearer("eve"))
+        before = self.node.peak_memory()
+        for _ in range(12):
+            reader = self.enterContext(socket.create_connection(("127.0.0.1", self.node.port), timeout=30))
+            reader.sendall(f"GET /v1/history?topic=eve/1 HTTP/1.1\r\nHost: localhost\r\nAuthorization: {bearer('eve')['Authorization']}\r\n\r\n".encode())
+            reader.recv(1)
+        self.assertLess(self.node.peak_memory() - before, 80 * MiB)
+        pages = [self.node.json("/v1/history?topic=eve/1", bearer("eve"))]
+        while "before" in pages[-1]:
+            pages.append(self.node.json(f"/v1/history?topic=eve/1&before={pages[-1]['before']}", bearer("eve")))
+        self.assertEqual(len({event["position"] for page in pages for event in page["events"]}), 30)
+
+
+class DiskTests(HostileTestCase):
+    def test_stored_session(self):
+        """A small change of a large stored session writes little, and the session survives a restart"""
+        self.start(rules="anyone subscribe news/#\nuser ann publish news/#\n")
+
+        def connect():
+            client = wire.Client(self.mqtt, "reader", clean=False, session_expiry=3600, timeout=60)
+            self.addCleanup(client.socket.close)
+            return client
+
+        filters = [f"news/{number}/" + "x" * 230 for number in range(1000)]
+        client = connect()
+        self.assertEqual(set(client.subscribe(*[(each, 1) for each in filters])[0]), {1})
+        before = self.node.written_bytes()
+        for number in range(50):
+            client.subscribe(("news/a", 1))
+            client.unsubscribe(filters[number * 7])
+        self.assertLess(self.node.written_bytes() - before, 100 * 25_000, "each change has written a tenth of the session")
+        client.send(wire.disconnect())
+        self.node.kill()
+        self.node.start()
+        for topic in (filters[7], filters[8], "news/a"):
+            self.node.publish(topic, "x", bearer("ann"))
+        client = connect()
+        self.assertEqual({client.message().topic for _ in range(2)}, {filters[8], "news/a"})
+
+    def test_wills(self):
+        """Wills count for the limit of messages"""
+        self.start(rules="user eve messages 5/s\n")
+        accepted, began = 0, time.monotonic()
+        for _ in range(100):
+            with contextlib.suppress(ConnectionError):
+                wire.Client(self.mqtt, user="eve", password=create_token(SECRET, "eve", 600), will=("eve/will", b"x")).socket.close()
+                accepted += 1
+        self.assertIn(accepted, range(5, 7 + int(5 * (time.monotonic() - began))))
+
+
+class OperatorTests(HostileTestCase):
+    def test_readiness(self):
+        """Anonymous requests that wait at /readyz/cluster do not keep the operator from it"""
+        self.start()
+        for _ in range(1200):
+            waiting = self.enterContext(socket.create_connection(("127.0.0.1", self.node.port), timeout=30))
+            waiting.sendall(b"GET /readyz/cluster?wait=60 HTTP/1.1\r\nHost: localhost\r\n\r\n")
+        self.assertEqual(self.node.get("/readyz/cluster", timeout=30)[0], 200)
+
+
+if __name__ == "__main__":
+    unittest.main()

@@ -1,0 +1,91 @@
+import Core
+import EdgeKit
+import HTTPServer
+import Testing
+
+@testable import Edge
+
+/// `LineProtocol` stands for a protocol without a thought for limits: it loops over all input that it gets, and reports no memory.
+@Suite("What the input of a client can cost")
+struct InputCostTests {
+  private static let line = String(repeating: "x", count: 999) + "\n"
+
+  @Test("Many busy connections of one machine delay another machine by a few turns, and lose nothing")
+  func turns() throws {
+    let harness = try EdgeHarness()
+    let busy = try (0..<20).map { _ in try harness.connect(speaking: LinePlugin.listener) }
+    let other = try harness.connect(from: "192.0.2.2", speaking: LinePlugin.listener)
+    harness.settle()
+    harness.loop.timeOfWork = .milliseconds(5)
+    for client in busy { client.send(String(repeating: Self.line, count: 100)) }
+    harness.turn()
+    other.send("PUB a b\n")
+    for _ in 0..<4 { harness.turn() }
+    #expect(other.readText().hasPrefix("OK "))
+    #expect(busy.count { $0.unread.isEmpty } >= 10)
+    harness.settle()
+    #expect(busy.allSatisfy { $0.readText().split(separator: "\n").count == 100 })
+  }
+
+  @Test("Input that waits for its turn is handled before the end of its connection")
+  func endOfInput() throws {
+    let harness = try EdgeHarness(shards: 1) { $0.inputTime = .zero }
+    let client = try harness.connect()
+    client.send(String(repeating: post("/v1/topics/a", Self.line), count: 100))
+    client.finishSending()
+    harness.settle()
+    #expect(client.responses().map(\.status) == [Int](repeating: 200, count: 100) && client.hasEnded)
+  }
+
+  @Test("Unfinished input counts for its user, and the connections that have stalled longest are closed", arguments: ["lines", "HTTP", "WebSocket"])
+  func unfinished(kind: String) throws {
+    let harness = try EdgeHarness { $0.userMemory = 256 << 10 }
+    let filler = String(repeating: "x", count: 60_000)
+    let clients = try (0..<30).map { _ in
+      let client = try harness.connect(speaking: kind == "lines" ? LinePlugin.listener : .http)
+      if kind == "HTTP" { client.send("POST /v1/topics/a HTTP/1.1\r\nHost: localhost\r\nContent-Length: 65000\r\n\r\n") }
+      if kind == "WebSocket" {
+        client.send(TestClient.upgrade)
+        harness.settle()
+        client.send([0x81, 0xfe, 0xff, 0xff, 0, 0, 0, 0])
+      }
+      client.send(filler)
+      harness.settle()
+      return client
+    }
+    #expect(clients.prefix(15).allSatisfy { $0.hasEnded } && !clients.suffix(2).contains { $0.hasEnded })
+  }
+
+  @Test("A large body is not kept for a client that may not send it, and the connection stays usable")
+  func refusedBody() throws {
+    let fixture = try AccessFixture()
+    let body = String(repeating: "x", count: 100_000)
+    let client = try fixture.harness.connect(sending: String(post("/v1/topics/a", body).dropLast()))
+    #expect(fixture.harness.edge.client(inSlot: 0)?.session.unfinishedBytes == 0)
+    client.send("x" + post("/v1/topics/orders/1", body, try fixture.bearer("writer")))
+    fixture.harness.settle()
+    #expect(client.responses().map(\.status) == [401, 200])
+  }
+
+  @Test("A WebSocket without a grant gets small messages and ten seconds; one that signs in gets more")
+  func strangers() throws {
+    let fixture = try AccessFixture("user writer publish a")
+    let sockets = try (0..<3).map { _ in try fixture.harness.connect(sending: TestClient.upgrade) }
+    let large = #"{"op":"publish","topic":"a","data":"\#(String(repeating: "x", count: RequestLimits.strangerBytes))"}"#
+    sockets[0].sendFrame(large)
+    sockets[1].sendFrame(#"{"op":"auth","token":"\#(try fixture.token("writer"))"}"#)
+    sockets[1].sendFrame(large)
+    fixture.harness.settle()
+    #expect(sockets.map(\.hasEnded) == [true, false, false] && sockets[1].messages().last?.contains("published") == true)
+    fixture.harness.advance(by: .seconds(11))
+    #expect(sockets.map(\.hasEnded) == [true, false, true])
+  }
+
+  @Test("A link on another site does not use the password that the browser remembers")
+  func links() throws {
+    let fixture = try AccessFixture()
+    let client = try fixture.harness.connect(
+      sending: request("/v1/events?topic=orders/1&consumer=c", "Authorization: Basic cmVhZGVyOnNlY3JldA==", "Sec-Fetch-Site: cross-site"))
+    #expect(client.responses().map(\.status) == [401])
+  }
+}
