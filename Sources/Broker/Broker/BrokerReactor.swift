@@ -56,6 +56,8 @@ public final class BrokerReactor {
   var isClosing = false
   /// Whether entries may get the node's time.
   public var isTimeUsable = false
+  /// True until all reactors have opened their shards, and the node accepts connections.
+  public var isNodeStarting = true
   private var fitterBrokers: [[NodeID]] = []
   private static let tickMilliseconds = 50
   /// Called on this reactor's thread when a replica is created or deleted while the node runs.
@@ -254,6 +256,7 @@ public final class BrokerReactor {
       shard.replica.allow(allowance)
       shard.replica.diskSpace = space
       shard.replica.isTimeUsable = isTimeUsable
+      shard.replica.isNodeStarting = isNodeStarting
       shard.replica.fitterBrokers = fitterBrokers
       shard.countTick()
       shard.replica.tick(at: now, wall: wall, into: &output)

@@ -40,7 +40,7 @@ struct LeaseWatch {
 extension ShardReplica {
   /// Closes the topics whose producers have disappeared.
   func tickLeases(wall: WallTime, into output: inout ReplicaOutput) {
-    guard isServing, leaseWatch.isDue(at: clock), appendRefusal == nil, space.refusal(from: .low) == nil else { return }
+    guard isServing, !isNodeStarting, leaseWatch.isDue(at: clock), appendRefusal == nil, space.refusal(from: .low) == nil else { return }
     guard let reachable = leaseWatch.beginCheck(at: clock), store.state.hasLeases else { return }
     closeExpiredTopics(reachable: reachable, wall: wall, into: &output)
   }

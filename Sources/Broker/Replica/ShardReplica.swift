@@ -54,6 +54,8 @@ public final class ShardReplica {
   /// Whether the node's time can be used, see `NodeClock.isUsable`. Until then, the replica does not become a leader, because its entries would
   /// get a wrong time.
   public var isTimeUsable = false
+  /// The node accepts no connections yet, so no producer can renew a lease. A single replica leads before that.
+  public var isNodeStarting = false
 
   init(_ settings: ReplicaSettings, _ store: ReplicaStore, group: consuming RaftGroup, seed: UInt64, at now: Instant) {
     let transfers = ReplicaTransfers(store)

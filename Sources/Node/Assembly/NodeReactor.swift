@@ -141,6 +141,7 @@ final class NodeReactor: EventLoopApplication {
   }
 
   private func startServing() {
+    broker?.isNodeStarting = false
     for listener in plan.listeners[index] {
       // TLS has no response for "busy" before the handshake, so the connection is only closed.
       let box = ListenerBox(listener.listener, rejectionResponse: listener.isEncrypted ? [] : Array(listener.speaks.busyResponse.utf8))
