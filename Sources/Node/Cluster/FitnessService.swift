@@ -24,7 +24,7 @@ final class FitnessService {
   /// A disk hangs if a try of the probe takes longer than this, and longer than `syncsPerHang` recent syncs.
   private static let probeLimit = TimeSpan.milliseconds(2500)
   /// The same for a shard's own reads and writes, which can wait for those of all other shards.
-  private static let shardLimit = TimeSpan.seconds(10)
+  private static let shardLimit = TimeSpan.seconds(6)
   /// A disk fails if a shard has repeated its reads in vain for this time.
   private static let failingReadsLimit = TimeSpan.seconds(1)
   private static let syncsPerHang: Int64 = 8

@@ -138,7 +138,10 @@ final class MembershipService {
       let choices = matches.map { "\($0.id) (\($0.isLive ? "running" : "not running"))" }.joined(separator: ", ")
       return refuse(.conflict, "The name '\(name)' can mean \(matches.count) nodes, so nothing was changed. Use an identity instead: \(choices).")
     }
-    let successors = known.filter { $0.isBroker && $0.isLive && $0.id != node.id }.map(\.id)
+    // Placement gives no replica to a broker whose disk does not work.
+    var unfit = Set(peers.reports.fresh(at: peers.now).filter { $0.fitness.disk != .works }.map(\.node))
+    if plan.sharedState.fitness.reported.disk != .works { unfit.insert(plan.node) }
+    let successors = known.filter { $0.isBroker && $0.isLive && $0.id != node.id && !unfit.contains($0.id) }.map(\.id)
     let command: MembershipCommand =
       switch request {
       case .drain: .drain(node.id)

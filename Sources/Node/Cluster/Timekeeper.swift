@@ -60,6 +60,8 @@ final class Timekeeper {
 
   private func save(brokerCount count: Int) {
     guard peers.port != nil, plan.hasCluster, count > 0, savedBrokerCount != count, saveRetry.isDue(at: now) else { return }
+    // The write would stop this event loop, and with it the reports that name the disk.
+    guard plan.sharedState.fitness.reported.disk != .hangs else { return }
     do throws(DataDirectoryError) {
       try plan.store?.directory.write(.brokerCount, String(count))
       savedBrokerCount = count
