@@ -128,6 +128,24 @@ def test_a_leader_with_a_frozen_disk_hands_over():
         report("disk thawed: healthy", began)
 
 
+def test_a_broker_with_a_frozen_disk_keeps_answering_and_is_no_successor():
+    with FaultyCluster(edges=1, shards=3) as cluster:
+        edge, frozen = cluster.edges[0], cluster.brokers[0]
+        cluster.freeze_disk(frozen)
+        wait_for_complaint(cluster.nodes, frozen.name, "disk")
+
+        # Brokers write down how many they are.
+        added = cluster.add("broker-4", "broker").start()
+        until(lambda: added.name in [node["name"] for node in frozen.status()["nodes"]], PATIENCE, "the frozen broker to list the new one")
+        watched = time.monotonic()
+        while time.monotonic() - watched < 3:
+            assert frozen.get("/healthz")[0] == 200
+            time.sleep(0.1)
+
+        status, _, body = edge.request("POST", f"/v1/cluster/nodes/{cluster.brokers[1].name}/leave", timeout=PATIENCE)
+        assert status == 409, body
+
+
 def test_a_leader_that_no_edge_reaches_hands_over():
     with FaultyCluster(edges=2, shards=3) as cluster:
         publisher = Publisher(cluster, 3)

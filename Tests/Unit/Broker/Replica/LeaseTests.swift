@@ -41,6 +41,16 @@ import Testing
     #expect(try payloads(after: 10_000) == ["first", "second", ""])
   }
 
+  @Test("A lease does not run until the node of its leader accepts connections")
+  func startingNode() throws {
+    let replica = try #require(try group.elect().replica)
+    replica.isNodeStarting = true
+    #expect(try payloads(after: 10_000) == ["first"])
+    replica.isNodeStarting = false
+    #expect(try payloads(after: 4500) == ["first"])
+    #expect(try payloads(after: 1000) == ["first", ""])
+  }
+
   @Test("A new leader gives the producer its whole lease again")
   func newLeader() throws {
     group.run(milliseconds: 4000)
