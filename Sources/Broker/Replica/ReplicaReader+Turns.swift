@@ -23,9 +23,10 @@ extension ReplicaReader {
   /// Does the next part of the read that has waited longest.
   func continueQueued(_ context: ReadContext, into output: inout ReplicaOutput) {
     guard !queue.isEmpty else { return }
-    allowance.use(1)
     let work = queue.removeFirst()
     work(context, &output)
+    // A read that must wait again has done nothing, but the turn has to end.
+    allowance.use(1)
   }
 
   /// Lets a request wait until `begin` accepts it.
