@@ -39,7 +39,8 @@ struct LogScan {
   private var examinedEntries = 0
   private var paidSteps = 0
 
-  var isExhausted: Bool { filters.steps >= LogScan.stepsPerPage }
+  /// Each page prepares the filters again, so a page with very many does at least as much work as that.
+  var isExhausted: Bool { filters.steps - filters.setupSteps >= max(LogScan.stepsPerPage, filters.setupSteps) }
 
   /// The work since the last call.
   mutating func removeUnpaidSteps() -> Int {

@@ -122,7 +122,7 @@ final class ReplicaReader {
   }
 
   private func findNames(_ request: ReadRequest, after: Offset, for requester: Requester, _ context: ReadContext, into output: inout ReplicaOutput) {
-    let search = TopicSearch(for: .names(maximumBytes: request.maximumBytes), matching: request.filters, after: after, upTo: store.committed)
+    let search = TopicSearch(for: .names(maximumBytes: request.maximumBytes), matching: request.filters, after: after)
     run(search, for: requester, context, into: &output) { [unowned self] found, _, output in
       let (names, upTo) = store.state.names(of: &found)
       answer(requester, .success(ReadReply.Page(pieces: names.isEmpty ? [] : [names], upTo: upTo, committed: store.committed)), into: &output)

@@ -11,6 +11,8 @@ public struct FilterSet {
   public let isExact: Bool
   /// The work of matching so far. A step is about the work of comparing one level of a topic.
   public private(set) var steps = 0
+  /// The part of `steps` that was needed once, before the first match.
+  public private(set) var setupSteps = 0
   private var trie: FilterTrie?
   private var scratch: [UInt32] = []
 
@@ -33,8 +35,9 @@ public struct FilterSet {
     var made = FilterTrie()
     for filter in filters {
       made.insert(filter, 0)
-      steps += Self.stepsPerInsertion * (filter.hasWildcard ? 1 + filter.bytes.count / 8 : 1)
+      setupSteps += Self.stepsPerInsertion * (filter.hasWildcard ? 1 + filter.bytes.count / 8 : 1)
     }
+    steps += setupSteps
     trie = made
   }
 }

@@ -12,8 +12,8 @@ extension ShardState {
   /// Whether a `forgetTopics` would remove a current value. Each call examines another part of them.
   public mutating func findsExpiredValue(at time: WallTime) -> Bool { topics.findsExpiredValue(at: time, examining: Self.examinedValues) }
 
-  /// The page of a complete search for names, as records without content. The next page starts after `upTo`. A topic that changes between two
-  /// pages can appear twice, but it cannot be missed.
+  /// The page of a complete search for names, as records without content. The next page starts after `upTo`, which is `applied` at the end. A
+  /// topic that changes between two pages can appear twice, but it cannot be missed.
   public func names(of search: inout TopicSearch) -> (records: Bytes, upTo: Offset) {
     tables.ofTopics?.forEachKept { name, offset in
       if topics.newest(name) == .zero { search.offer(name: name, at: offset) }
@@ -29,6 +29,6 @@ extension ShardState {
       let stamp = RecordStamp(offset: Offset(item.rank), previous: .zero, time: time, term: 0)
       records.withUnsafeMutableBytes { stamp.stamp($0.baseAddress.unsafelyUnwrapped + position) }
     }
-    return (records.freeze(), Offset(search.page.highestRank))
+    return (records.freeze(), search.hasMore ? Offset(search.page.highestRank) : applied)
   }
 }

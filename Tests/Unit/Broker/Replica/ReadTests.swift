@@ -49,6 +49,34 @@ import Testing
     #expect(Seen.all(try harness.page(.after(start), ["t/+"]).pieces).map(\.payload) == ["new"])
   }
 
+  @Test("A reader with very many filters gets full pages")
+  func manyFilters() throws {
+    let (harness, log) = try filled()
+    let filters = (0..<20_000).map { "t/\($0)" }
+    #expect(Seen.all(try harness.page(.after(.zero), filters).pieces) == log)
+  }
+
+  @Test("A list of topics that takes several turns has the busy ones too, and ends")
+  func busyTopics() throws {
+    let harness = try Harness { _ in }
+    harness.publish((0..<500).map { Draft("t/\($0)", "x") })
+    harness.settle()
+    let allowance = ReadAllowance(stepsPerTurn: 100)
+    harness.replica.limitReads(to: allowance)
+    let ticket = try harness.ask(.topics(after: .zero), ["t/+"])
+    try #require(harness.replica.hasQueuedReads)
+    var output = ReplicaOutput()
+    while harness.replica.hasQueuedReads {
+      harness.publish([Draft("t/0", "x")])
+      harness.settle()
+      allowance.renew()
+      harness.replica.reader.continueQueued(harness.replica.readContext, into: &output)
+    }
+    harness.replies += output.replies
+    let page = try #require(harness.takeRead(ticket)).result.get()
+    #expect(page.upTo == page.committed && Set(Seen.all(page.pieces).map(\.topic)).count == 500)
+  }
+
   @Test("Pages of any size add up to the whole log, from memory and from the disk")
   func pages() throws {
     let (harness, log) = try filled()
