@@ -143,7 +143,7 @@ def test_a_broker_with_a_frozen_disk_keeps_answering_and_is_no_successor():
             time.sleep(0.1)
 
         status, _, body = edge.request("POST", f"/v1/cluster/nodes/{cluster.brokers[1].name}/leave", timeout=PATIENCE)
-        assert status == 409, body
+        assert status == 412, body
 
 
 def test_a_leader_that_no_edge_reaches_hands_over():
