@@ -20,7 +20,7 @@ enum Patch {
     patch.append(littleEndian: CRC32C.of(new))
     /// The new bytes before this position are in the patch.
     var done = 0
-    func append(upTo end: Int, then common: Range<Int>) {
+    func append(upTo end: Int, then common: Range<Int>, to patch: inout ByteBuffer) {
       patch.append(littleEndian: UInt32(end - done))
       patch.append(UnsafeRawBufferPointer(rebasing: new[done..<end]))
       patch.append(littleEndian: UInt32(common.lowerBound))
@@ -35,10 +35,10 @@ enum Patch {
       }
       var length = blockSize
       while start + length < old.count, position + length < new.count, old[start + length] == new[position + length] { length += 1 }
-      append(upTo: position, then: start..<start + length)
+      append(upTo: position, then: start..<start + length, to: &patch)
       position = done
     }
-    if done < new.count { append(upTo: new.count, then: 0..<0) }
+    if done < new.count { append(upTo: new.count, then: 0..<0, to: &patch) }
     return patch.freeze()
   }
 
