@@ -2716,6 +2716,7 @@ components:
             publishing: {enum: [ok, partial, stopped], description: Whether publishing works.}
             durability: {type: string}
             why: {type: array, items: {type: string}}
+            notices: {type: array, items: {type: string}, description: "Limits that take effect, although nothing is broken."}
         nodes: {type: array, items: {$ref: "#/components/schemas/Node"}}
         shards: {type: array, items: {$ref: "#/components/schemas/Shard"}}
         totals: {$ref: "#/components/schemas/Totals"}
@@ -2742,6 +2743,7 @@ components:
         name: {type: string}
         role: {enum: [all, broker, edge]}
         state: {enum: [alive, draining, suspect, dead, left]}
+        memory: {type: integer, description: The bytes that the node may use.}
         http: {type: string}
         certificates:
           type: array

@@ -3,6 +3,7 @@ internal import Core
 internal import Disks
 internal import Edge
 internal import EdgeKit
+internal import Feeds
 internal import GroupLogs
 internal import HTTPServer
 internal import Hosting
@@ -208,6 +209,7 @@ final class NodeBootstrap {
     if configuration.isClustered, case .formed(let certificate) = record { replicas = certificate.settings.replicas }
     let heldShards = cluster == nil ? nil : try prepareShards(record, &broker)
     let shards = cluster == nil ? configuration.shardMap : identity.shards
+    broker.memory = configuration.memory.shard(of: shards.count)
     broker.poolLimits = (0..<shards.count).map {
       shards.pool(of: ShardID($0)).flatMap { configuration.shardOptions.rules?.dropFirst($0).first }?.limits(or: broker.retention)
     }
@@ -391,7 +393,6 @@ final class NodeBootstrap {
       ageMilliseconds: configuration.retention.age.map { Int64($0.milliseconds) } ?? forever, bytes: configuration.retention.bytes ?? Int.max)
     settings.topicTimeToLive = configuration.topicTimeToLive
     settings.features = shardFeatures
-    settings.maximumRetainedBytes = configuration.maximumRetainedBytes
     settings.journal.claimsDurability = configuration.durability == .fsync
     settings.durability = configuration.durability == .fsync ? .fsync : .memory
     configuration.adjustBroker(&settings)
@@ -402,7 +403,9 @@ final class NodeBootstrap {
     var settings = EdgeSettings(cluster: cluster, node: identity.node, nodeName: configuration.name, version: TidingsNode.version, shardMap: shards)
     settings.unstoredTopics = configuration.unstoredTopics
     settings.trustedProxies = configuration.trustedProxies
-    settings.userMemory = configuration.userMemoryBytes
+    settings.userMemory = configuration.userMemoryBytes ?? configuration.memory.user
+    settings.fanout.recentCacheBytes = min(
+      settings.fanout.recentCacheBytes, configuration.memory.shard(of: shards.count).cache / configuration.reactors)
     settings.fanout.readerBuffer = configuration.readerBufferBytes
     settings.writeTimeout = configuration.writeTimeout
     settings.heartbeat = configuration.heartbeat

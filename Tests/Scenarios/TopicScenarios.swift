@@ -70,9 +70,9 @@ struct TopicScenarios {
 
   @Test("A new leader knows the owners of current values from batches, WebSockets, MQTT and wills")
   func valueQuota() {
-    scenario(with: { ($0.shards, $0.hasAccessRules, $0.brokerOptions) = (1, true, "--max-retained 50KiB") }) { cluster in
+    scenario(with: { ($0.shards, $0.hasAccessRules, $0.brokerOptions) = (1, true, "--memory 1MiB") }) { cluster in
       // An owner has room for two of these.
-      let (value, edge) = (String(repeating: "x", count: 2000), cluster.edges[0])
+      let (value, edge) = (String(repeating: "x", count: 50_000), cluster.edges[0])
       func headers(_ user: String) -> [String] { ["Authorization: Bearer \(SimulatedUsers.token(of: user))"] }
       func fields(_ topic: String) -> String { #""topic":"\#(topic)","data":"\#(value)","retain":true"# }
       func connect(_ user: String, _ number: UInt16, will: MQTTWill? = nil) throws -> ScriptedMQTTClient {

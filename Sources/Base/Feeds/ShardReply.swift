@@ -68,8 +68,8 @@ public enum ShardError: Error, Sendable, Equatable {
   case incomplete
   /// The disk is full, and nothing was written. Requests succeed again when there is space.
   case diskFull
-  /// The current values of the shard, or those of the publisher's owner, have reached their maximum size. Nothing was written.
-  case retainedFull
+  /// The shard has no memory for another topic or a larger current value, or none for the publisher's owner. Nothing was written.
+  case memoryFull
   /// The publisher's owner has as many bytes in the log as its retention rule allows. Nothing was written.
   case ownerFull
   /// The shard can no longer write. The text gives the cause.

@@ -14,6 +14,8 @@ public enum BrokerMessage: Sendable {
   indirect case order(ShardID, PlacementOrder)
   /// See `ShardReplica.fitterBrokers`.
   case fitterBrokers([[NodeID]])
+  /// The share of each shard in the memory of the smallest broker.
+  case smallestMemory(ShardMemory)
   /// A deleted replica was removed from the disk, or the removal failed.
   indirect case removed(ShardID, DataDirectoryError?)
   /// These edges are gone. Nothing more is sent to them.

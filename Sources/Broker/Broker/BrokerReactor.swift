@@ -59,6 +59,8 @@ public final class BrokerReactor {
   /// True until all reactors have opened their shards, and the node accepts connections.
   public var isNodeStarting = true
   private var fitterBrokers: [[NodeID]] = []
+  /// A leader accepts only what every broker can load.
+  private var smallestMemory: ShardMemory
   private static let tickMilliseconds = 50
   /// Called on this reactor's thread when a replica is created or deleted while the node runs.
   public var onReplicaChange: (ShardID, ReplicaChange) -> Void = { _, _ in }
@@ -88,6 +90,7 @@ public final class BrokerReactor {
     self.store = store
     self.settings = settings
     self.seed = seed
+    smallestMemory = settings.memory
     self.postToSelf = postToSelf
     self.postToEdge = postToEdge
     self.postToPeer = postToPeer
@@ -124,7 +127,7 @@ public final class BrokerReactor {
     replicaSettings.retention = pool?.retention ?? settings.retention
     replicaSettings.bytesPerOwner = pool?.bytesPerOwner
     replicaSettings.topicTimeToLive = settings.topicTimeToLive
-    replicaSettings.maximumRetainedBytes = settings.maximumRetainedBytes
+    replicaSettings.fitBuffers(into: settings.memory)
     replicaSettings.members = Membership(voters: isNewHere ? [] : settings.firstVoters(id))
     replicaSettings.isClustered = settings.isClustered
     replicaSettings.features = settings.features
@@ -139,6 +142,7 @@ public final class BrokerReactor {
     do throws(ReplicaOpenError) {
       replica = try ReplicaOpener.open(replicaSettings, journal: journal, disk: &disk, seed: seed ^ UInt64(id.value), at: now, into: &output)
     } catch { throw .shard(id, error) }
+    replica.memory = smallestMemory
     return HostedShard(id: id, replica: replica, directory: directory)
   }
 
@@ -159,6 +163,9 @@ public final class BrokerReactor {
       collectOutput(of: shard)
     case .order(let id, let order): execute(order, for: id, at: now)
     case .fitterBrokers(let brokers): fitterBrokers = brokers
+    case .smallestMemory(let memory):
+      smallestMemory = memory
+      for shard in hosted { shard.replica.memory = memory }
     case .removed(let id, let problem):
       shardsBeingDeleted.remove(id)
       if let problem { onReplicaChange(id, .failed("\(problem)")) }

@@ -12,7 +12,8 @@ public struct BrokerSettings: Sendable {
   /// By the number of the shard: what applies instead of `retention` if it belongs to a pool.
   public var poolLimits: [(retention: Retention, bytesPerOwner: Int?)?] = []
   public var topicTimeToLive: [TopicTimeToLive] = []
-  public var maximumRetainedBytes = ReplicaSettings.largestRetainedBytes
+  /// The share of each shard in this broker's memory.
+  public var memory = ShardMemory.largest
   public var features: [any ShardFeature.Type] = []
   /// See `ReadAllowance`. This is about two milliseconds.
   package var readStepsPerTurn = 1 << 16

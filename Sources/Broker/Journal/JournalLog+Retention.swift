@@ -1,7 +1,7 @@
 public import Core
 
 extension JournalLog {
-  /// Removes whole segments that exceed the retention time or size and are no longer needed.
+  /// Removes whole segments that exceed the retention time or size and are no longer needed. Only messages count for the size.
   ///
   /// It also closes the active segment when that is old or large enough, so that it can be removed later. Needed entries are
   /// those from `keepFrom` on, and those after the older one of the two stored snapshots.
@@ -15,6 +15,8 @@ extension JournalLog {
     let count = removableSegmentCount(at: now, retention, limit: limit)
     guard count > 0 else { return }
     let removed = segments.prefix(count)
+    let age = now.milliseconds - segments[count - 1].latestTime.milliseconds
+    lastTrimBySize = age < retention.ageMilliseconds ? (age, now) : nil
     segments.removeFirst(count)
     removedSegments += count
     counters.segmentsRemoved += UInt64(count)
@@ -47,18 +49,18 @@ extension JournalLog {
     let active = segments[segments.count - 1]
     guard canCloseActiveSegment else { return }
     let isOld = now.milliseconds - active.firstTime.milliseconds >= max(1, retention.ageMilliseconds / Int64(Retention.segmentsPerLimit))
-    let isLarge = active.end >= max(Retention.smallestSegmentBytes, retention.bytes / Retention.segmentsPerLimit)
+    let isLarge = active.sizes.messages >= max(Retention.smallestSegmentBytes, retention.bytes / Retention.segmentsPerLimit)
     if isOld || isLarge { closeActiveSegment(ifStartsBy: active.first, into: &output) }
   }
 
   private func removableSegmentCount(at now: WallTime, _ retention: Retention, limit: Offset) -> Int {
     var count = 0
-    var kept = retainedBytes
+    var kept = segments.reduce(0) { $0 + $1.sizes.messages }
     while count + 1 < segments.count, segments[count + 1].isCreated {
       let oldest = segments[count]
       let isOld = now.milliseconds - oldest.latestTime.milliseconds >= retention.ageMilliseconds
       guard oldest.last < limit, isOld || kept > retention.bytes else { break }
-      kept -= oldest.end
+      kept -= oldest.sizes.messages
       count += 1
     }
     return count

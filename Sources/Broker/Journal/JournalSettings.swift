@@ -31,6 +31,7 @@ public struct JournalSettings: Sendable {
 /// How many old messages are kept.
 public struct Retention: Hashable, Sendable {
   public var ageMilliseconds: Int64
+  /// The size of the messages. Other entries do not count.
   public var bytes: Int
 
   public init(ageMilliseconds: Int64, bytes: Int) {

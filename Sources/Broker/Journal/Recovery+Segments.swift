@@ -132,6 +132,7 @@ extension Segment {
     segment.end = point.position
     segment.durableEnd = point.position
     segment.latestTime = point.latestBefore
+    segment.sizes = point.sizesBefore
     segment.points.removeLast()
     return segment
   }

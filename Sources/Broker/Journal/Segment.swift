@@ -1,11 +1,28 @@
 internal import Core
 
+/// The size of entries, by their use. Memberships and the small entries that stand for erased ones are neither kind.
+struct EntrySizes: Equatable, Sendable {
+  /// Only these count for retention.
+  var messages = 0
+  /// Entries that nobody needs once a snapshot contains their result, such as the changes of sessions.
+  var bookkeeping = 0
+
+  @inline(__always) mutating func add(_ entry: RecordView) {
+    switch entry.kind {
+    case .record where !entry.isSilent: messages += entry.length
+    case .record, .command, .noOp: bookkeeping += entry.length
+    case .membership, .erased, nil: break
+    }
+  }
+}
+
 /// The position of an entry. About one entry in every 64 KiB has an index point.
 struct IndexPoint: Equatable, Sendable {
   var offset: Offset
   /// The latest time of all entries before it in the segment.
   var latestBefore: WallTime
   var position: Int
+  var sizesBefore: EntrySizes
 }
 
 /// The known state of a segment file.
@@ -17,6 +34,7 @@ struct Segment: Sendable {
   var last: Offset
   /// The size of all entries, whether they were appended or found on disk.
   var end = 0
+  var sizes = EntrySizes()
   /// The size of the durable entries. Only these can be read.
   var durableEnd = 0
   /// The length of the file, including the zeroes that are reserved for later entries.
@@ -46,19 +64,22 @@ struct Segment: Sendable {
   /// Adds the entry that follows the last one.
   @inline(__always) mutating func append(_ entry: RecordView, spacing: Int) {
     if points.isEmpty || end - points[points.count - 1].position >= spacing {
-      points.append(IndexPoint(offset: last.next, latestBefore: latestTime, position: end))
+      points.append(IndexPoint(offset: last.next, latestBefore: latestTime, position: end, sizesBefore: sizes))
     }
     let time = entry.time
     if end == 0 { firstTime = time }
     if latestTime < time { latestTime = time }
     last = entry.lastOffset
     end += entry.length
+    sizes.add(entry)
   }
 
-  /// Removes the entries from `cut` on, which begin at `position`. `latestTime` can then be the time of a removed entry.
+  /// Removes the entries from `cut` on, which begin at `position`. `latestTime` can then be the time of a removed entry, and
+  /// `sizes` lacks the entries after the last index point, so that retention keeps a little more.
   mutating func dropEntries(from cut: Offset, at position: Int) {
     // The value before the first removed index point is more accurate than the one for the whole segment.
     if let point = points.first(where: { $0.offset >= cut }) { latestTime = point.latestBefore }
+    sizes = points.last { $0.offset <= cut }?.sizesBefore ?? EntrySizes()
     points.removeAll { $0.offset >= cut }
     last = Offset(cut.value - 1)
     end = position

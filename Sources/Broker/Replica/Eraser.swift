@@ -2,7 +2,8 @@ internal import Core
 internal import Journal
 internal import Shard
 
-/// Releases the disk space of deleted messages.
+/// Releases the disk space of deleted messages, and of bookkeeping: the entries that are not messages. Retention does not count those, so nothing
+/// else limits them.
 ///
 /// ```
 ///   the leader: all replicas have the deleted messages ─▶ command `eraseDeleted`
@@ -19,6 +20,10 @@ final class Eraser {
   private static var pauseAfterFailure: TimeSpan { .seconds(10) }
   /// A replica that has started late gets no such entries. After this time, it continues with one snapshot.
   private static var patience: TimeSpan { .seconds(30) }
+
+  /// A replica that lacks erased entries must copy the whole log. So the others wait for it, until they have this much bookkeeping in excess.
+  /// At twice this size, the leader refuses the commands of clients, which come faster than it can erase them.
+  private static var bookkeepingSlack: Int { 64 << 20 }
 
   private let store: ReplicaStore
   /// The number of commands that were handled, see `Deletions`.
@@ -39,6 +44,11 @@ final class Eraser {
   /// entries after them when it is opened.
   private var command = (offset: Offset.zero, appliedAt: Instant.zero)
 
+  /// As the leader: the end of the log when it had enough bookkeeping for erasing. In a busy shard, the replicas never all have the newest entry.
+  private var bookkeepingEnd: Offset?
+  /// Whether the commands of clients must wait.
+  private(set) var isOverwhelmed = false
+
   init(_ store: ReplicaStore) { self.store = store }
 
   /// Whether a segment is being written again.
@@ -57,12 +67,45 @@ final class Eraser {
   /// As the leader: the command that allows all replicas to erase what was deleted, if that is worth the work. `isReplicated` says whether all of
   /// them have the log up to an offset.
   func request(_ settings: ReplicaSettings, isSpaceNeeded: Bool, at now: Instant, wall: WallTime, isReplicated: (Offset) -> Bool) -> ShardCommand? {
-    guard let waiting = store.state.deletions.waiting, range == nil, isReplicated(waiting.last) else { return nil }
+    guard range == nil else { return nil }
+    let command =
+      requestForDeletions(settings, isSpaceNeeded: isSpaceNeeded, wall: wall, isReplicated)
+      ?? requestForBookkeeping(settings, isSpaceNeeded: isSpaceNeeded, isReplicated)
+    if command != nil {
+      requestedAt = now
+      bookkeepingEnd = nil
+    }
+    return command
+  }
+
+  private func requestForDeletions(_ settings: ReplicaSettings, isSpaceNeeded: Bool, wall: WallTime, _ isReplicated: (Offset) -> Bool)
+    -> ShardCommand?
+  {
+    guard let waiting = store.state.deletions.waiting, isReplicated(waiting.last) else { return nil }
     let isLarge = waiting.bytes >= max(settings.smallestErasure, store.log.retainedBytes / 8, store.snapshots.lastSize)
     guard isSpaceNeeded || isLarge || wall.milliseconds - waiting.since.milliseconds >= settings.eraseAfter.milliseconds else { return nil }
-    requestedAt = now
     return .eraseDeleted(upTo: waiting.last, bytes: waiting.bytes)
   }
+
+  private func requestForBookkeeping(_ settings: ReplicaSettings, isSpaceNeeded: Bool, _ isReplicated: (Offset) -> Bool) -> ShardCommand? {
+    let excess = excessBookkeeping(settings)
+    guard excess >= 0 || (isSpaceNeeded && store.log.bookkeepingBytes >= settings.smallestErasure) else {
+      bookkeepingEnd = nil
+      return nil
+    }
+    let end = bookkeepingEnd ?? store.committed
+    bookkeepingEnd = end
+    return isReplicated(end) || excess >= Eraser.bookkeepingSlack ? .eraseDeleted(upTo: end, bytes: 0) : nil
+  }
+
+  /// Erasing costs two snapshots, so it must release at least the size of one.
+  private func excessBookkeeping(_ settings: ReplicaSettings) -> Int {
+    let worthErasing = max(settings.smallestErasure, min(settings.bookkeepingBytes, settings.retention.bytes / 4), store.snapshots.lastSize)
+    return store.log.bookkeepingBytes - worthErasing
+  }
+
+  /// Call this about once a second.
+  func measureBookkeeping(_ settings: ReplicaSettings) { isOverwhelmed = excessBookkeeping(settings) >= 2 * Eraser.bookkeepingSlack }
 
   /// Returns the next part of the log to examine, if there is one. Pass its entries to `erase`.
   func nextRead(maximumBytes: Int, mayBegin: Bool, at now: Instant, into output: inout JournalOutput) -> ReadPlan? {

@@ -8,12 +8,13 @@ internal import Shard
 struct PublishAdmission {
   var gate: PublishGate
   var order = BatchOrder()
+  var writers = LargestWriters()
   private let timesToLive: [TopicTimeToLive]
   /// The newest time stamp. Later ones are never lower.
   private var newestStamp: WallTime
 
   init(_ settings: ReplicaSettings, time: WallTime) {
-    gate = PublishGate(maximumRetainedBytes: settings.maximumRetainedBytes, bytesPerOwner: settings.bytesPerOwner)
+    gate = PublishGate(bytesPerOwner: settings.bytesPerOwner)
     timesToLive = settings.topicTimeToLive
     newestStamp = time
   }
@@ -52,6 +53,7 @@ struct PublishAdmission {
         switch gate.admit(record, parts: parts, partBytes: partBytes, expectedHead: entry.expectedHead, at: last, time: stamped, over: &store.state) {
         case .accept(var previous):
           let length = partBytes + entry.length
+          writers.add(length, by: record.owner)
           (target + to).copyMemory(from: base + from - length, byteCount: length)
           while offset <= last {
             if !timesToLive.isEmpty { timesToLive.limitTimeToLive(ofRecordAt: target + to) }
@@ -69,9 +71,9 @@ struct PublishAdmission {
         case .headMoved(let head):
           store.counters.refused += 1
           outcome = .refused(.headMoved(head))
-        case .retainedFull:
+        case .memoryFull:
           store.counters.refused += 1
-          outcome = .refused(.retainedFull)
+          outcome = .refused(.memoryFull)
         case .ownerFull:
           store.counters.refused += 1
           outcome = .refused(.ownerFull)

@@ -68,6 +68,7 @@ final class ReplicaMaintenance {
     }
     guard allowance.mayTrim, now - lastTrimAt >= settings.trimEvery else { return false }
     lastTrimAt = now
+    eraser.measureBookkeeping(settings)
     // Entries that no snapshot contains are needed at the next start.
     store.log.trim(at: wall, settings.retention, keepFrom: store.snapshots.lastOffset.next, into: &output.disk)
     if store.beforeFirst > group.base.offset { group.compacted(upTo: store.beforeFirst) }

@@ -1,5 +1,6 @@
 public import Core
 public import FeatureKit
+public import Feeds
 public import Journal
 public import Raft
 
@@ -18,10 +19,6 @@ public struct ReplicaSettings: Sendable {
   /// How much of the log one owner may have published.
   public var bytesPerOwner: Int?
   public var topicTimeToLive: [TopicTimeToLive] = []
-  /// The maximum size of the shard's current values, as records.
-  public var maximumRetainedBytes = ReplicaSettings.largestRetainedBytes
-  /// Current values are part of every snapshot, so this must be well below `maximumSnapshotBytes`.
-  public static let largestRetainedBytes = 256 << 20
   /// The maximum size of entries that are not committed, or not on this replica's disk. Beyond it, publishes are refused as overloaded.
   public var maximumPendingBytes = 64 << 20
   /// The memory for recent batches, for subscribers that are only slightly behind.
@@ -62,6 +59,8 @@ public struct ReplicaSettings: Sendable {
   /// The disk space of deleted messages is released when they are at least an eighth of the log and have this size, or after `eraseAfter`.
   public var smallestErasure = 1 << 20
   public var eraseAfter = TimeSpan.seconds(3600)
+  /// The entries that are not messages are erased when they have this size, or a quarter of the retention.
+  public var bookkeepingBytes = 16 << 20
   /// How much of the log is examined in one tick to erase deleted messages.
   public var examinedBytesPerErasure = 1 << 20
 
@@ -88,5 +87,12 @@ public struct ReplicaSettings: Sendable {
     raft = RaftSettings(node: node)
     // This leaves time for the election itself, so that a leader that hangs is replaced within a second.
     raft.maximumElectionTimeout = .milliseconds(850)
+  }
+
+  /// Makes the caches and the queue smaller if the memory is. The queue keeps room for the largest batch.
+  public mutating func fitBuffers(into memory: ShardMemory) {
+    recentTailBytes = min(recentTailBytes, memory.cache)
+    raft.entryCacheBytes = min(raft.entryCacheBytes, memory.cache)
+    maximumPendingBytes = min(maximumPendingBytes, max(PublishBatch.maximumBytes, memory.queue))
   }
 }

@@ -18,6 +18,15 @@ public struct ReplicaStatus: Sendable, Equatable {
     case failed(String)
   }
 
+  /// Retention deletes messages because of the log's size, before they have reached their age.
+  public struct Displacement: Sendable, Equatable {
+    /// How long the messages were kept that were deleted last.
+    public var ageMilliseconds: Int64
+    /// The owner that has written most under this leader, and its share. Nil without access control.
+    public var writer: String?
+    public var percent = 0
+  }
+
   public var shard: ShardID
   public var condition: Condition
   /// Whether this replica leads and accepts publishes.
@@ -47,6 +56,10 @@ public struct ReplicaStatus: Sendable, Equatable {
   public var checkedAt = Instant.zero
   /// Set while reads from the disk keep failing, for any reason. The replica keeps trying, at least every two seconds.
   public var readsFailingSince: Instant?
+  public var displacement: Displacement?
+  /// The memory for topics and current values: how much is used, and how much may be.
+  public var topicMemory = 0
+  public var topicMemoryLimit = Int.max
 
   public var isDamaged: Bool { if case .damaged = condition { true } else { false } }
   /// Whether the replica votes and stores new messages.

@@ -12,13 +12,23 @@ extension ShardReplica {
     let overload: ShardError? = store.pendingBytes > settings.maximumPendingBytes ? .overloaded : nil
     let refusal: ShardError? =
       switch purpose {
-      case .client: appendRefusal ?? space.refusal(from: .scarce) ?? overload
+      case .client: appendRefusal ?? space.refusal(from: .scarce) ?? (maintenance.eraser.isOverwhelmed ? .overloaded : overload)
       case .removal: appendRefusal ?? overload
       case .upkeep: nil
       }
-    guard let refusal else { return commandBatch.add(command, then: then) }
-    then(.failure(refusal))
-    return nil
+    if let refusal {
+      then(.failure(refusal))
+      return nil
+    }
+    proposeMemoryLimit()
+    return commandBatch.add(command, then: then)
+  }
+
+  /// All replicas must refuse the same commands and forget the same keys, so the limit for those goes through the log.
+  func proposeMemoryLimit() {
+    guard proposedMemory != memory, state.memory != memory else { return }
+    proposedMemory = memory
+    commandBatch.add(.limitMemory(memory)) { [unowned self] _ in proposedMemory = nil }
   }
 
   func afterPendingAppends(_ barrier: @escaping (ShardError?) -> Void) {

@@ -1,6 +1,6 @@
 public import Core
 internal import FeatureKit
-internal import Feeds
+public import Feeds
 public import Journal
 internal import Raft
 internal import Shard
@@ -11,6 +11,12 @@ extension ShardReplica {
   public var diskSpace: DiskSpace {
     get { space.disk }
     set { space.disk = newValue }
+  }
+
+  /// What the shard may keep in memory on each of its brokers. The owner keeps it up to date.
+  public var memory: ShardMemory {
+    get { admission.gate.memory }
+    set { admission.gate.memory = newValue }
   }
 
   /// Sets the work that the next ticks may begin.
@@ -44,15 +50,20 @@ extension ShardReplica {
     guard isParticipating else { return maintenance.finishClosing(into: &output) }
     guard maintenance.run(&group, diskLevel: space.disk.level, at: clock, wall: wall, into: &output), isServing, store.log.isAccepting else { return }
     allowErasing(wall: wall, into: &output)
+    if state.keys.publisherCount >= Self.fewKeys, appendRefusal == nil { proposeMemoryLimit() }
     if commandBatch.isEmpty, appendRefusal == nil, let command = maintenance.sweepCommand(at: clock, wall: wall) {
       commandBatch.add(command)
       appendCommands(wall: wall, into: &output)
     }
     if maintenance.needsEmptyEntry(at: wall) { appendNonMessage(.noOp, body: ByteBuffer(), [], wall: wall, into: &output) }
     deleteExpiredTopics(wall: wall)
+    admission.writers.fade(beyond: settings.retention.bytes)
     featureHost.announce(.maintenance)
     if let changes = features.changes.take() { publish(changes, from: EdgeReactorID(0), wall: wall, into: &output) }
   }
+
+  /// So few idempotency keys fit into any memory, and the log needs no entry for the limit.
+  private static var fewKeys: Int { 1000 }
 
   /// How many topics are examined at a time, to find those that have expired.
   private static var examinedTopics: Int { 10_000 }

@@ -1,5 +1,6 @@
 internal import Core
 public import FeatureKit
+internal import Feeds
 internal import Journal
 internal import Raft
 internal import Shard
@@ -14,7 +15,15 @@ extension ShardReplica {
       keys: state.keys.count, feeds: feeds.count, waitingReads: reader.waitingCount,
       counters: counters, damagedMembers: damagedMembers.nodes + (check.segmentDamage == nil ? [] : [settings.node]), checkedAt: check.completedAt,
       // A replica that has stopped reads nothing that could show the end of a failure.
-      readsFailingSince: mayCheck ? check.readsFailingSince : nil)
+      readsFailingSince: mayCheck ? check.readsFailingSince : nil, displacement: displacement, topicMemory: store.state.topicMemory,
+      topicMemoryLimit: memory.topics)
+  }
+
+  /// Retention deletes large parts at a time. So a displacement is reported for as long as the deleted messages were kept, and at least for an hour.
+  private var displacement: ReplicaStatus.Displacement? {
+    guard let (age, time) = store.log.lastTrimBySize, features.time.milliseconds - time.milliseconds < max(age, 3_600_000) else { return nil }
+    let largest = admission.writers.largest
+    return ReplicaStatus.Displacement(ageMilliseconds: age, writer: largest?.owner, percent: largest?.percent ?? 0)
   }
 
   /// What the features report.

@@ -32,6 +32,8 @@ public final class ShardReplica {
   let answers: PendingAnswers
   var feeds = FeedTable()
   var commandBatch = CommandBatch()
+  /// The limit in a command that is not applied yet.
+  var proposedMemory: ShardMemory?
   var features: FeatureSet
   var leaseWatch = LeaseWatch()
   let reader: ReplicaReader

@@ -1,6 +1,6 @@
 public import Core
 
-/// Deleted messages that may still be on the disk. Nobody can read them.
+/// Deleted messages that may still be on the disk. Nobody can read them. The same command also erases the entries that are not messages.
 ///
 /// ```
 /// messages are deleted ─▶ `waiting` ─▶ all replicas have them: command `eraseDeleted` ─▶ `erasable`
@@ -33,9 +33,11 @@ public struct Deletions: Hashable, Sendable {
   }
 
   mutating func allowErasing(upTo offset: Offset, bytes: UInt64, at time: WallTime) {
-    guard let known = waiting, known.first <= offset, offset > erasable?.upperBound ?? .zero else { return }
+    let erased = erasable?.upperBound ?? .zero
+    guard offset > erased else { return }
     commands += 1
-    erasable = known.first...offset
+    erasable = min(erased.next, waiting?.first ?? offset)...offset
+    guard let known = waiting, known.first <= offset else { return }
     // Messages were deleted since the leader wrote the command. The next command includes them.
     waiting = known.last > offset ? Waiting(first: known.first, last: known.last, bytes: known.bytes - min(bytes, known.bytes), since: time) : nil
   }

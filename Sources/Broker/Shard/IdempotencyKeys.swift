@@ -39,6 +39,7 @@ public struct IdempotencyKeys {
   public init() {}
 
   public var count: Int { publishers.count + edges.count }
+  public var publisherCount: Int { publishers.count }
 
   /// Encodes the name under which a key is stored: the length of the topic's hash, this hash and the key. The topic itself would
   /// stay in snapshots after its deletion.

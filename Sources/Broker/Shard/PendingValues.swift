@@ -1,21 +1,26 @@
 internal import Core
 internal import Feeds
 
-/// What records that are appended, but not applied yet, do to the current values.
+/// What records that are appended, but not applied yet, do to the current values, and to the memory of topics.
 ///
 /// Room that they free does not count until they are applied. So the limits hold after each of them, not only after the last one.
 struct PendingValues {
-  /// The size and the owner of a current value. Without a value, the size is 0.
+  /// The memory and the owner of a current value. Without a value, the memory is 0.
   struct Value {
     var bytes = 0
     /// Owners are only compared here, and a hash needs no memory.
     var owner: UInt64 = 0
   }
 
-  /// By how much a record enlarges all current values, and those of its owner.
+  /// By how much a record enlarges the memory of all topics, and that of its owner.
   struct Growth {
     var total = 0
     var own = 0
+
+    mutating func addTopic(_ name: UnsafeRawBufferPointer) {
+      total += TopicHeads.memory(ofTopic: name)
+      own += TopicHeads.memory(ofTopic: name)
+    }
   }
 
   /// By topic, the value that the last of these records leaves.
@@ -23,16 +28,17 @@ struct PendingValues {
   private(set) var growth = 0
   private(set) var growthByOwner = ByteKeyTable<Int>()
 
-  mutating func set(_ record: RecordView, growth: Growth) {
-    values.set(record.topic, Value(record))
+  mutating func set(_ record: RecordView) { values.set(record.topic, Value(record)) }
+
+  mutating func add(_ growth: Growth, for owner: UnsafeRawBufferPointer) {
     self.growth += growth.total
-    growthByOwner.add(growth.own, to: record.owner)
+    growthByOwner.add(growth.own, to: owner)
   }
 
   mutating func clear(_ topic: UnsafeRawBufferPointer) { values.set(topic, Value()) }
 
   @inline(__always) mutating func removeAll() {
-    guard !values.isEmpty else { return }
+    guard !values.isEmpty || growth > 0 else { return }
     values.removeAll()
     growth = 0
     growthByOwner.removeAll()
@@ -40,7 +46,7 @@ struct PendingValues {
 }
 
 extension PendingValues.Value {
-  init(_ record: RecordView) { self.init(bytes: record.length, owner: KeyedHash.of(record.owner)) }
+  init(_ record: RecordView) { self.init(bytes: TopicHeads.memory(ofValue: record.length), owner: KeyedHash.of(record.owner)) }
 
   /// An owner that replaces the value of another one takes over all of its size.
   func growth(to new: Self) -> PendingValues.Growth {

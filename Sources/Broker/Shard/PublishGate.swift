@@ -17,8 +17,8 @@ public struct PublishGate {
     /// An edge repeats a message whose key may have been removed.
     case retryTooLate
     case headMoved(Offset)
-    /// The current values of the shard, or those of the record's owner, would become too large.
-    case retainedFull
+    /// The topics and current values of the shard, or those of the record's owner, would take too much memory.
+    case memoryFull
     /// The record's owner has reached its limit of bytes in the log.
     case ownerFull
     /// The topic is closed. Its last record has this offset.
@@ -54,11 +54,12 @@ public struct PublishGate {
   private var retryKeys = RetryKeys()
   private var keyName: [UInt8] = []
 
-  private let maximumRetainedBytes: Int
+  public var memory: ShardMemory
   private let bytesPerOwner: Int?
 
-  public init(maximumRetainedBytes: Int = .max, bytesPerOwner: Int? = nil) {
-    (self.maximumRetainedBytes, self.bytesPerOwner) = (maximumRetainedBytes, bytesPerOwner)
+  public init(memory: ShardMemory = .largest, bytesPerOwner: Int? = nil) {
+    self.memory = memory
+    self.bytesPerOwner = bytesPerOwner
   }
 
   /// Decides on `record`. An accepted record counts as appended at `offset`.
@@ -75,15 +76,15 @@ public struct PublishGate {
     if let key = EdgeKey.parts(of: key), state.keys.edges.isForgotten(key) { return .retryTooLate }
     if let bytesPerOwner, hasReached(bytesPerOwner, record, over: &state) { return .ownerFull }
     let topic = record.topic
-    var growth = PendingValues.Growth()
-    if record.flags.contains(.retain) {
-      growth = currentValue(topic, over: &state).growth(to: PendingValues.Value(record))
-      guard hasRoom(for: growth, of: record, over: &state) else { return .retainedFull }
-    }
     let hasChange = TopicChange.isIn(record)
+    var growth = PendingValues.Growth()
     if hasChange {
+      // A change cannot be taken back, so its memory is checked first.
+      guard let needed = growthIfRoom(for: record, isNewTopic: newest(topic, over: &state) == .zero, over: &state) else { return .memoryFull }
+      growth = needed
       if let refusal = admitChange(record, parts: parts, at: offset, time, over: &state) { return .changeRefused(refusal) }
       if record.isSilent {
+        newer.values.add(growth, for: record.owner)
         newer.last = offset
         note(key, at: offset, time)
         return .accept(previous: .zero)
@@ -100,6 +101,14 @@ public struct PublishGate {
       if isNew { newer.heads.remove(topic) }
       return .headMoved(previous)
     }
+    if !hasChange, previous == .zero || record.flags.contains(.retain) {
+      guard let needed = growthIfRoom(for: record, isNewTopic: previous == .zero, over: &state) else {
+        if isNew { newer.heads.remove(topic) }
+        return .memoryFull
+      }
+      growth = needed
+    }
+    if growth.own > 0 { newer.values.add(growth, for: record.owner) }
     if record.isSilent {
       // It only renews a lease. The head stays, but its entry makes `hasRecords` true, so the lease cannot run out before the commit.
       newer.last = offset
@@ -114,7 +123,7 @@ public struct PublishGate {
     if record.flags.contains(.clear) {
       newer.values.clear(topic)
     } else if record.flags.contains(.retain) {
-      newer.values.set(record, growth: growth)
+      newer.values.set(record)
     }
     newer.last = offset
     if record.flags.contains(.close) { newer.closed.set(topic, true) }
@@ -152,16 +161,33 @@ public struct PublishGate {
     return withExtendedLifetime(stored) { PendingValues.Value(stored.recordView) }
   }
 
-  /// Divides the room for current values as `Quota` does. Only the leader decides, so brokers with different limits still have the same state.
+  /// The memory that the record adds, or nil if there is no room for it.
+  @inline(never) private mutating func growthIfRoom(for record: RecordView, isNewTopic: Bool, over state: inout ShardState) -> PendingValues.Growth? {
+    var growth = PendingValues.Growth()
+    if record.flags.contains(.retain) { growth = currentValue(record.topic, over: &state).growth(to: PendingValues.Value(record)) }
+    if isNewTopic, !isAnnounced(record, over: &state) { growth.addTopic(record.topic) }
+    return hasRoom(for: growth, of: record, over: &state) ? growth : nil
+  }
+
+  /// Whether a record without a payload belongs to a lease or a stream that has begun before the first message. It must be able to end them.
+  private mutating func isAnnounced(_ record: RecordView, over state: inout ShardState) -> Bool {
+    guard record.flags.contains(.noMessage) || record.flags.contains(.close), record.payload.isEmpty else { return false }
+    return state.leases.table.index(of: record.topic) != nil || state.tables.ofTopics?.hasRow(for: record.topic) == true
+  }
+
+  /// Divides the memory as `Quota` does, but an owner can have half of it: one server often creates all topics of an application. Only the
+  /// leader decides, so the limit need not be in the log.
   private mutating func hasRoom(for growth: PendingValues.Growth, of record: RecordView, over state: inout ShardState) -> Bool {
     // The cluster keeps its list of brokers as a current value. Clients must not be able to prevent a change of it.
     if Topic.isSystem(record.topic) { return true }
-    let total = state.topics.retainedBytes + older.values.growth + newer.values.growth + growth.total
-    if growth.total > 0, total > maximumRetainedBytes { return false }
+    let total = state.topicMemory + older.values.growth + newer.values.growth + growth.total
+    if growth.total > 0, total > memory.topics { return false }
+    // What a record without a message leaves behind is in nobody's account, so it must not use the reserve.
+    if growth.total > 0, record.isSilent, Quota.isInReserve(total, of: memory.topics) { return false }
     let owner = record.owner
     guard growth.own > 0, !owner.isEmpty else { return true }
     let pending = (older.values.growthByOwner[owner] ?? 0) + (newer.values.growthByOwner[owner] ?? 0)
-    return (state.topics.retainedBytesByOwner[owner] ?? 0) + pending + growth.own <= Quota.share(of: maximumRetainedBytes, total: total)
+    return state.topics.accounts.bytes(of: owner) + pending + growth.own <= Quota.share(of: memory.topics, total: total, owners: 2)
   }
 
   /// The size of the record does not matter. Otherwise a large message could be refused, and a smaller one after it be stored.
@@ -193,7 +219,8 @@ public struct PublishGate {
   ) -> ShardError? {
     let topic = record.topic
     let pending = (newer.rows.index(of: topic) != nil ? newer.rows : older.rows)[topic]
-    switch state.tables.ofTopics?.admit(record, at: offset, time: time, head: head, after: pending) {
+    let mayGrow = !TopicChange.isIn(record) || !Quota.isInReserve(state.topicMemory, of: memory.topics)
+    switch state.tables.ofTopics?.admit(record, at: offset, time: time, head: head, after: pending, mayGrow: mayGrow) {
     case .failure(let refusal): return refusal
     case .success(let row?): newer.rows.set(topic, row)
     case .success(nil), nil: break
@@ -232,7 +259,7 @@ public struct PublishGate {
   }
 
   /// Removes everything, because the log was truncated to what is applied.
-  public mutating func reset() { self = PublishGate(maximumRetainedBytes: maximumRetainedBytes, bytesPerOwner: bytesPerOwner) }
+  public mutating func reset() { self = PublishGate(memory: memory, bytesPerOwner: bytesPerOwner) }
 }
 
 extension ByteKeyTable {

@@ -45,8 +45,11 @@ struct RecentKeys {
 
   init(_ bounds: IdempotencyKeys.Limits) {
     limits = bounds
-    quota = Quota(count: bounds.count, bytes: bounds.bytes)
+    quota = Quota(count: bounds.count, bytes: bounds.bytes, entryBytes: 64)
   }
+
+  /// Each name is stored twice. Keys beyond the limit are removed when the next one is inserted.
+  mutating func limit(to memory: ShardMemory) { quota.memory = memory.keys / 2 }
 
   var count: Int { table.count }
 
@@ -135,6 +138,7 @@ struct RecentKeys {
   /// Returns the number of removed keys. O(keys).
   mutating func removeAll(where isUnwanted: (UnsafeRawBufferPointer) -> Bool) -> Int {
     var kept = RecentKeys(limits)
+    kept.quota.memory = quota.memory
     forEach { name, use in if !isUnwanted(name) { kept.add(name, use) } }
     let removed = count - kept.count
     self = kept

@@ -13,7 +13,8 @@ package struct RestoredState {
 
   /// Adds what is left of a topic from before the log: its newest offset there, and perhaps its current value.
   package mutating func add(_ topic: UnsafeRawBufferPointer, _ old: TopicHeads.Head, newest: Offset, value: Bytes?) {
-    _ = state.topics.restore(topic, TopicHeads.Head(newest: newest, time: old.time, count: 0, bytes: 0), retained: value)
+    let creator = value.map { value in withExtendedLifetime(value) { Bytes(copying: value.recordView.owner) } } ?? Bytes()
+    _ = state.topics.restore(topic, TopicHeads.Head(newest: newest, time: old.time, count: 0, bytes: 0), creator: creator, retained: value)
   }
 
   package mutating func add(_ message: RecordView, isCurrentValue: Bool, countsOwner: Bool) {

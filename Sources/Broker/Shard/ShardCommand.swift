@@ -6,12 +6,14 @@ public enum ShardCommand: Sendable {
   /// Removes topics that have no current value and no message at or after this offset. Retention has deleted everything before it.
   /// It also removes expired current values. Each command examines only some of the topics.
   case forgetTopics(before: Offset)
-  /// Allows all replicas to erase deleted messages up to this offset from their disks.
+  /// Allows all replicas to erase deleted messages and bookkeeping up to this offset from their disks.
   case eraseDeleted(upTo: Offset, bytes: UInt64)
   /// A command for the table of a feature.
   case feature(FeatureTag, FeatureMessage)
   /// Removes things that clients have created, at the request of an administrator.
   case removeOwned(OwnedSelection)
+  /// Sets the limits for idempotency keys and for the tables of features.
+  case limitMemory(ShardMemory)
 
   /// How many topics one `forgetTopics` examines. This takes about 2 ms.
   public static let topicsPerSweep = 50_000

@@ -1,6 +1,6 @@
 public import Core
 public import FeatureKit
-internal import Feeds
+public import Feeds
 
 /// The state machine of a shard. It is identical on all replicas that have applied the same log.
 ///
@@ -16,6 +16,8 @@ public struct ShardState {
   public internal(set) var keys = IdempotencyKeys()
   public package(set) var tables: FeatureTables
   var leases = LeaseTable()
+  /// The limits for `keys` and `tables`.
+  public private(set) var memory = ShardMemory.largest
   /// The offset of the last applied entry.
   public internal(set) var applied = Offset.zero
   /// The time stamp of that entry. Time stamps never decrease.
@@ -139,13 +141,22 @@ public struct ShardState {
         before: first, at: time, from: sweepAt, limit: ShardCommand.topicsPerSweep, newest: &forgottenUpTo)
       return .success(())
     case .eraseDeleted(let offset, let bytes):
-      deletions.allowErasing(upTo: offset, bytes: bytes, at: time)
+      deletions.allowErasing(upTo: min(offset, applied), bytes: bytes, at: time)
       topics.ownedBytes.release(OwnedBytes.deleted, before: min(offset, applied).next)
       visibility.hideNames(deletedUpTo: offset) { [topics, tables] in topics.newest($0) > .zero || tables.ofTopics?.hasRow(for: $0) == true }
       return .success(())
     case .removeOwned(let selection):
       return .success(remove(selection))
+    case .limitMemory(let memory):
+      limit(to: memory)
+      return .success(())
     }
+  }
+
+  mutating func limit(to memory: ShardMemory) {
+    self.memory = memory
+    keys.publishers.limit(to: memory)
+    for index in tables.all.indices { tables[index].limit(to: memory) }
   }
 
   /// Whether a topic that is unknown here may have had messages after `offset`, because topics were removed.

@@ -75,6 +75,7 @@ public struct SnapshotDecoder: ~Copyable {
       state.messages = try reader.u64()
       state.sweepAt = Int(clamping: try reader.u64())
       state.forgottenUpTo = Offset(try reader.u64())
+      state.limit(to: ShardMemory(bytes: Int(clamping: try reader.u64())))
     case .nonMessages:
       let knownAfter = Offset(try reader.u64())
       let count = Int(try reader.u32())
@@ -153,6 +154,7 @@ public struct SnapshotDecoder: ~Copyable {
 
   private mutating func readTopic(_ reader: inout FieldReader<FormatError>) throws {
     let topic = try reader.field()
+    let creator = try reader.copiedField()
     let newest = Offset(try reader.u64())
     let count = try reader.u32()
     let (bytes, time) = (try reader.u64(), try reader.time())
@@ -166,7 +168,7 @@ public struct SnapshotDecoder: ~Copyable {
       retained = record
     }
     let isNew = reader.bytes.extracting(topic).withUnsafeBytes { name in
-      state.topics.restore(name, TopicHeads.Head(newest: newest, time: time, count: count, bytes: bytes), retained: retained)
+      state.topics.restore(name, TopicHeads.Head(newest: newest, time: time, count: count, bytes: bytes), creator: creator, retained: retained)
     }
     guard isNew else { throw ShardStateError.malformedSnapshot("duplicate topic") }
   }

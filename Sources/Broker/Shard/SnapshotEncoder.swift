@@ -116,6 +116,7 @@ public struct SnapshotEncoder {
       buffer.append(littleEndian: state.messages)
       buffer.append(littleEndian: UInt64(state.sweepAt))
       buffer.append(littleEndian: state.forgottenUpTo.value)
+      buffer.append(littleEndian: UInt64(state.memory.bytes))
     }
     SnapshotEncoder.writeItem(.nonMessages, into: &buffer) { buffer in
       buffer.append(littleEndian: state.nonMessages.knownAfter.value)
@@ -144,6 +145,7 @@ public struct SnapshotEncoder {
     let head = state.topics.head(at: index)
     SnapshotEncoder.writeItem(.topic, into: &buffer) { buffer in
       state.topics.withTopic(at: index) { buffer.append(field: $0) }
+      state.topics.creator(of: head).withUnsafeBytes { buffer.append(field: $0) }
       buffer.append(littleEndian: head.newest.value)
       buffer.append(littleEndian: head.count)
       buffer.append(littleEndian: head.bytes)

@@ -3,8 +3,8 @@ internal import Core
 /// The format of a snapshot: a sequence of items, each `u8 tag, u32 length, body`, so that it can be written and read in parts.
 ///
 /// ```
-/// header       u16 version, u64 applied, i64 time, u64 messages, u64 sweep, u64 forgotten
-/// topic        name, u64 newest, u32 count, u64 bytes, i64 time, the record of the current value if any
+/// header       u16 version, u64 applied, i64 time, u64 messages, u64 sweep, u64 forgotten, u64 memory
+/// topic        name, creator, u64 newest, u32 count, u64 bytes, i64 time, the record of the current value if any
 /// closed       the name of a closed topic; after the topic
 /// owned        topic, owner, u64 last offset, u64 bytes of one run of `OwnedBytes`
 /// start        topic, u64 offset after which its messages begin

@@ -3,8 +3,6 @@ public import FeatureKit
 internal import Feeds
 
 /// What a shard stores for each topic: the newest offset and its time, the number, size and rate of its messages, the current value, and whether it is closed.
-///
-/// Each topic uses about 100 bytes and its name.
 public struct TopicHeads {
   public struct Head {
     public internal(set) var newest: Offset
@@ -15,6 +13,8 @@ public struct TopicHeads {
     private var bits: UInt32
     /// The index in `retained` plus one, or 0 if there is no current value.
     var retained: UInt32 = 0
+    /// The owner of the first record, who pays for the topic's memory.
+    fileprivate var creator: OwnerAccounts.Number = 0
     /// The number of messages in the period that contains `time`, and in the period before. Snapshots leave them out.
     private var recent: (current: UInt32, previous: UInt32) = (0, 0)
 
@@ -73,8 +73,8 @@ public struct TopicHeads {
   private var retained: [Bytes] = []
   private var freeRetained: [UInt32] = []
   public private(set) var retainedBytes = 0
-  /// The same for each owner but the implicit one. It follows from the records, so a snapshot need not store it.
-  private(set) var retainedBytesByOwner = ByteKeyTable<Int>()
+  /// It follows from the creators of the topics and the owners of the current values, so a snapshot need not store it.
+  private(set) var accounts = OwnerAccounts()
   /// Empty unless the shard limits the bytes of owners.
   var ownedBytes = OwnedBytes()
   /// The number of current values with a time to live, and the index in `retained` that was examined last for an expired one.
@@ -86,6 +86,12 @@ public struct TopicHeads {
   private(set) var closedCount = 0
 
   public init() {}
+
+  /// What a topic counts. Tables grow by doubling, so this is about twice what it needs.
+  static func memory(ofTopic name: UnsafeRawBufferPointer) -> Int { 192 + 2 * name.count }
+  static func memory(ofValue length: Int) -> Int { 96 + length }
+
+  func creator(of head: Head) -> Bytes { accounts.owner(of: head.creator) }
 
   public var count: Int { table.count }
   public var retainedCount: Int { retained.count - freeRetained.count }
@@ -131,7 +137,7 @@ public struct TopicHeads {
   public func areClosed(_ filters: [Filter]) -> Bool { closedCount > 0 && filters.allSatisfy { isClosed($0) } }
 
   @inline(always) mutating func apply(_ record: RecordView) {
-    let index = insert(record.topic, Head(newest: .zero, time: record.time, count: 0, bytes: 0)).index
+    let index = insertTopic(of: record)
     table[at: index].add(record)
     let flags = record.flags
     if flags.isDisjoint(with: [.retain, .clear, .close]) { return }
@@ -146,23 +152,28 @@ public struct TopicHeads {
 
   /// Counts the other messages of the request that ends with this record, which is applied next.
   mutating func add(_ parts: IncompleteRequests.Parts, before record: RecordView) {
-    let index = insert(record.topic, Head(newest: .zero, time: record.time, count: 0, bytes: 0)).index
+    let index = insertTopic(of: record)
     table[at: index].add(parts, at: record.time)
   }
 
-  @inline(__always) private mutating func insert(_ topic: UnsafeRawBufferPointer, _ head: @autoclosure () -> Head) -> (index: Int, inserted: Bool) {
-    let result = table.insert(topic, default: head())
-    if result.inserted {
-      signatures.append(TopicSignature(topic))
-      nameBytes += topic.count
-    }
-    return result
+  /// Returns the index of the topic, which may exist already.
+  @inline(__always) private mutating func insertTopic(of record: RecordView) -> Int {
+    let (index, isNew) = table.insert(record.topic, default: Head(newest: .zero, time: record.time, count: 0, bytes: 0))
+    if isNew { register(record.topic, at: index, creator: record.owner) }
+    return index
+  }
+
+  private mutating func register(_ topic: UnsafeRawBufferPointer, at index: Int, creator: UnsafeRawBufferPointer) {
+    signatures.append(TopicSignature(topic))
+    nameBytes += topic.count
+    table[at: index].creator = accounts.charge(Self.memory(ofTopic: topic), to: creator)
   }
 
   /// The last topic moves to the index of the removed one.
   private mutating func remove(_ topic: UnsafeRawBufferPointer, at index: Int) {
     if table[at: index].isClosed { closedCount -= 1 }
     nameBytes -= topic.count
+    accounts.release(Self.memory(ofTopic: topic), from: table[at: index].creator)
     ownedBytes.release(topic, before: Offset(.max))
     table.remove(topic)
     signatures.swapAt(index, signatures.count - 1)
@@ -181,8 +192,9 @@ public struct TopicHeads {
   mutating func dropValue(of topic: UnsafeRawBufferPointer) { if let index = table.index(of: topic) { dropRetained(at: index) } }
 
   /// Restores a topic from a snapshot. Returns false if the topic exists already.
-  mutating func restore(_ topic: UnsafeRawBufferPointer, _ head: Head, retained: Bytes?) -> Bool {
-    let (index, inserted) = insert(topic, head)
+  mutating func restore(_ topic: UnsafeRawBufferPointer, _ head: Head, creator: Bytes, retained: Bytes?) -> Bool {
+    let (index, inserted) = table.insert(topic, default: head)
+    if inserted { creator.withUnsafeBytes { register(topic, at: index, creator: $0) } }
     if let retained { setRetained(retained, at: index) }
     return inserted
   }
@@ -201,7 +213,8 @@ public struct TopicHeads {
 
   private mutating func setRetained(_ record: Bytes, at index: Int) {
     dropRetained(at: index)
-    countRetained(record, sign: 1)
+    retainedBytes += record.count
+    withExtendedLifetime(record) { _ = accounts.charge(Self.memory(ofValue: record.count), to: record.recordView.owner) }
     if record.recordView.timeToLiveMilliseconds > 0 { expiringCount += 1 }
     if let free = freeRetained.popLast() {
       retained[Int(free)] = record
@@ -215,16 +228,14 @@ public struct TopicHeads {
   private mutating func dropRetained(at index: Int) {
     let number = table[at: index].retained
     guard number != 0 else { return }
-    countRetained(retained[Int(number) - 1], sign: -1)
-    if retained[Int(number) - 1].recordView.timeToLiveMilliseconds > 0 { expiringCount -= 1 }
-    retained[Int(number) - 1] = Bytes()
+    let record = exchange(&retained[Int(number) - 1], with: Bytes())
+    retainedBytes -= record.count
+    withExtendedLifetime(record) {
+      accounts.release(Self.memory(ofValue: record.count), of: record.recordView.owner)
+      if record.recordView.timeToLiveMilliseconds > 0 { expiringCount -= 1 }
+    }
     freeRetained.append(number - 1)
     table[at: index].retained = 0
-  }
-
-  private mutating func countRetained(_ record: Bytes, sign: Int) {
-    retainedBytes += sign * record.count
-    withExtendedLifetime(record) { retainedBytesByOwner.add(sign * record.count, to: record.recordView.owner) }
   }
 
   /// Whether one of the next `limit` current values has expired. Each call continues where the last one stopped.

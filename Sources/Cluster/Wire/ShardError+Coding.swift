@@ -3,7 +3,7 @@ public import Feeds
 
 extension ShardError: Coded {
   public static let blanks: [Self] = [
-    .headMoved(.zero), .topicClosed(.zero), .incomplete, .diskFull, .retainedFull, .journalFailed(""), .damaged(""), .invalid(""),
+    .headMoved(.zero), .topicClosed(.zero), .incomplete, .diskFull, .memoryFull, .journalFailed(""), .damaged(""), .invalid(""),
     .overloaded, .notLeader(nil), .electing, .noQuorum, .unknownOutcome, .feature(.blank, code: 0), .quotaExceeded, .retryTooLate, .ownerFull,
     .tooManyReads,
   ]
@@ -14,7 +14,7 @@ extension ShardError: Coded {
     case .topicClosed(let offset): c.kind(1, .topicClosed(c.value(offset)))
     case .incomplete: c.kind(2, self)
     case .diskFull: c.kind(3, self)
-    case .retainedFull: c.kind(4, self)
+    case .memoryFull: c.kind(4, self)
     case .journalFailed(let text): c.kind(5, .journalFailed(c.reason(text)))
     case .damaged(let text): c.kind(6, .damaged(c.reason(text)))
     case .invalid(let text): c.kind(7, .invalid(c.reason(text)))

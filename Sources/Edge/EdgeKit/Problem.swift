@@ -50,10 +50,11 @@ extension Problem {
     case .incomplete: self.init(.unavailable, "The request has not reached its shard completely. Nothing was stored. Send it again.")
     case .diskFull:
       self.init(.insufficientStorage, "The disk is full. Nothing was stored. Publishing resumes automatically when there is free space.")
-    case .retainedFull:
+    case .memoryFull:
       self.init(
         .insufficientStorage,
-        "The current values of this shard have reached --max-retained, or yours have reached your share of it. Nothing was stored. Clear some of them."
+        "The brokers have no memory for more topics and current values in this shard, or you have used your share of it. Nothing was stored."
+          + " Use topics that exist, delete some, clear current values, or give the brokers more memory."
       )
     case .ownerFull:
       self.init(
@@ -107,7 +108,7 @@ extension ShardError {
     switch self {
     case .headMoved, .topicClosed, .incomplete, .diskFull, .overloaded, .tooManyReads, .notLeader, .electing, .noQuorum, .feature, .quotaExceeded:
       .refused
-    case .invalid, .retainedFull, .ownerFull: .refused
+    case .invalid, .memoryFull, .ownerFull: .refused
     // A failed write may have reached the disk.
     case .unknownOutcome, .retryTooLate, .journalFailed, .damaged: .unknown
     }

@@ -40,7 +40,7 @@ public struct ConsumerTable: RowTable {
 }
 
 extension Consumer: Row {
-  public static var quota: Quota { Quota(count: ConsumerTable.maximumCount, bytes: ConsumerTable.maximumBytes) }
+  public static var quota: Quota { Quota(count: ConsumerTable.maximumCount, bytes: ConsumerTable.maximumBytes, entryBytes: 256) }
 
   public var key: String { name }
   public var label: (name: Bytes, topic: Bytes) { (Bytes(name), Bytes()) }

@@ -18,6 +18,9 @@ public protocol FeatureTable: SendableMetatype {
   /// Applies a command that is in the log at `offset`. It can refuse, but not fail.
   mutating func apply(_ command: Command, at offset: Offset, time: WallTime) -> Result<Outcome, ShardError>
 
+  /// Sets what later commands may make the table hold. It removes nothing. A table that clients cannot enlarge needs no limit.
+  mutating func limit(to memory: ShardMemory)
+
   /// The items, in the same order on all replicas. They are requested a few at a time. Each must be within the limits of its coding.
   func snapshot() -> (count: Int, item: (Int) -> Item)
 
@@ -101,6 +104,8 @@ public struct FeatureTables {
 }
 
 extension FeatureTable {
+  public mutating func limit(to memory: ShardMemory) {}
+
   package func decode(command: FeatureMessage) throws(CodingError) -> FeatureMessage { .value(try command.decode(as: Command.self)) }
 
   /// The command comes from `decode(command:)`.

@@ -25,7 +25,7 @@ extension Row {
 /// Rows by their keys, within the quota of each owner.
 public struct Rows<Element: Row> {
   private var byKey: [Element.Key: Element] = [:]
-  private var quota = Element.quota
+  fileprivate var quota = Element.quota
 
   public init() {}
 
@@ -75,6 +75,8 @@ extension RowTable {
   }
 
   public func snapshot() -> (count: Int, item: (Int) -> Item) { (count, { [all] in all[$0] }) }
+
+  public mutating func limit(to memory: ShardMemory) { rows.quota.memory = memory.rows }
 
   public mutating func restore(_ item: Item) -> Bool { rows.restore(item) }
 

@@ -13,6 +13,9 @@ public struct ShardContext<Table: FeatureTable> {
   /// The offsets between which the log has committed entries. Retention has deleted those up to the lower bound.
   public var log: (trimmed: Offset, committed: Offset) { host.log }
 
+  /// For what only the leader keeps. A table gets its limit with `limit(to:)`.
+  public var memory: ShardMemory { host.memory }
+
   /// The table after all committed commands. Do not store it: the next command would have to copy it.
   public var table: Table { host.tables[Table.self] }
 
@@ -136,6 +139,7 @@ package protocol FeatureHost: ShardContents {
   var moment: (now: Instant, time: WallTime, term: UInt64) { get }
   var log: (trimmed: Offset, committed: Offset) { get }
   var tables: FeatureTables { get nonmutating set }
+  var memory: ShardMemory { get }
   var mayPropose: Bool { get }
 
   func refusal(unless requirement: ShardRequirement) -> ShardError?

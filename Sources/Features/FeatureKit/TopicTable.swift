@@ -11,10 +11,13 @@ public protocol TopicTable: FeatureTable {
   var rows: ByteKeyTable<Row> { get }
   /// The number of rows.
   var count: Int { get }
+  /// About the memory of the rows. It counts for `ShardMemory.topics`.
+  var memory: Int { get }
 
   /// Decides at the leader about a record that would be appended at `offset`. Only a change can be refused. Returns the topic's row as the record
   /// will leave it, or nil if it has none. Until the record is applied, that row is `pending` for the next record of the topic.
-  func admit(_ record: RecordView, at offset: Offset, time: WallTime, head: TopicHead, pending: Row?) -> Result<Row?, ShardError>
+  /// Without `mayGrow`, the shard is short of memory, and a row must not get larger.
+  func admit(_ record: RecordView, at offset: Offset, time: WallTime, head: TopicHead, pending: Row?, mayGrow: Bool) -> Result<Row?, ShardError>
 
   /// Applies an admitted record on every replica. `newest` is the topic's newest offset before it.
   mutating func apply(_ record: RecordView, newest: @autoclosure () -> Offset)
@@ -40,8 +43,10 @@ extension TopicTable {
 
   // For the shard, which does not know the types.
 
-  package func admit(_ record: RecordView, at offset: Offset, time: WallTime, head: TopicHead, after pending: Any?) -> Result<Any?, ShardError> {
-    admit(record, at: offset, time: time, head: head, pending: pending.map { $0 as! Row }).map { $0.map { $0 as Any } }
+  package func admit(_ record: RecordView, at offset: Offset, time: WallTime, head: TopicHead, after pending: Any?, mayGrow: Bool) -> Result<
+    Any?, ShardError
+  > {
+    admit(record, at: offset, time: time, head: head, pending: pending.map { $0 as! Row }, mayGrow: mayGrow).map { $0.map { $0 as Any } }
   }
 
   package func hasRow(for topic: UnsafeRawBufferPointer) -> Bool { rows.index(of: topic) != nil }

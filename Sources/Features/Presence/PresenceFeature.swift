@@ -21,6 +21,7 @@ public final class PresenceFeature: ShardFeature {
   }
 
   public func handle(_ operation: PresenceOperation, from requester: Requester, _ shard: ShardContext<NoTable>) {
+    table.limit(to: shard.memory)
     let answer: PresenceAnswer =
       switch operation {
       case .announce(let announcement): .receipt(table.apply(announcement, from: requester.edge, at: shard.now))

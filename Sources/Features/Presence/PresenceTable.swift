@@ -61,8 +61,10 @@ public struct PresenceTable {
   public init(shard: ShardID, settings: PresenceSettings = PresenceSettings()) {
     self.shard = shard
     self.settings = settings
-    quota = Quota(count: settings.shardMembers, bytes: settings.shardBytes)
+    quota = Quota(count: settings.shardMembers, bytes: settings.shardBytes, entryBytes: 256)
   }
+
+  mutating func limit(to memory: ShardMemory) { quota.memory = memory.presence }
 
   public var sourceCount: Int { sourceIndices.count }
 

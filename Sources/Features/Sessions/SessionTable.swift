@@ -55,6 +55,8 @@ public struct SessionTable: FeatureTable {
 
   public subscript(client: Bytes) -> StoredSession? { client.withUnsafeBytes { byClient[$0] } }
 
+  public mutating func limit(to memory: ShardMemory) { quota.memory = memory.sessions }
+
   /// Applies a change that is in the log at `offset`.
   public mutating func apply(_ change: SessionChange, at offset: Offset, time: WallTime) -> Result<Outcome, ShardError> {
     switch change {

@@ -12,10 +12,14 @@ public struct StreamTable: TopicTable {
   /// The number of streams that were created and not deleted: all, and those of each owner.
   private var created = 0
   private var createdBy: [Bytes: Int] = [:]
+  private var producerCount = 0
+  /// With the longest name and owner.
+  private static let producerBytes = 2 * StreamLimits.nameLength + 128
 
   public init() {}
 
   public var count: Int { rows.count }
+  public var memory: Int { rows.memory + producerCount * Self.producerBytes }
 
   /// The stream of a topic, whose messages are after `start`; nil if it does not exist.
   func status(of topic: UnsafeRawBufferPointer, _ head: TopicHead, start: Offset, at time: WallTime) -> StreamStatus? {
@@ -29,7 +33,7 @@ public struct StreamTable: TopicTable {
 
   // MARK: Records
 
-  public func admit(_ record: RecordView, at offset: Offset, time: WallTime, head: TopicHead, pending: DurableStream?)
+  public func admit(_ record: RecordView, at offset: Offset, time: WallTime, head: TopicHead, pending: DurableStream?, mayGrow: Bool)
     -> Result<DurableStream?, ShardError>
   {
     var known = pending ?? rows[record.topic]
@@ -43,7 +47,9 @@ public struct StreamTable: TopicTable {
       return .failure(refusal.error)
     }
     if case .create = change.action, !hasRoom(for: change.owner) { return .failure(StreamRefusal.tooManyStreams.error) }
+    let producers = stream.producers.count
     stream.perform(change, record, newest: head.newest, at: offset, time)
+    guard mayGrow || stream.producers.count <= producers else { return .failure(.memoryFull) }
     return .success(stream)
   }
 
@@ -54,13 +60,15 @@ public struct StreamTable: TopicTable {
     }
     let index = rows.insert(record.topic, default: DurableStream()).index
     let creator = rows[at: index].creator
+    producerCount -= rows[at: index].producers.count
     rows[at: index].perform(change, record, newest: newest(), at: record.offset, record.time)
+    producerCount += rows[at: index].producers.count
     if rows[at: index].creator != creator {
       addStreams(-1, of: creator)
       addStreams(1, of: rows[at: index].creator)
     }
     // A name can be personal data.
-    if change.action.effect == .delete, !rows[at: index].isDeletedWithForks { rows.remove(record.topic) }
+    if change.action.effect == .delete, !rows[at: index].isDeletedWithForks { remove(record.topic) }
   }
 
   public func keepsTopic(_ row: DurableStream) -> Offset? { row.properties == nil ? nil : row.lastChange }
@@ -74,9 +82,11 @@ public struct StreamTable: TopicTable {
       let last = rows.withKey(at: index, newest)
       guard (last > .zero ? last : rows[at: index].lastChange) < first else { continue }
       addStreams(-1, of: rows[at: index].creator)
-      _ = topic(at: index).withUnsafeBytes { rows.remove($0) }
+      topic(at: index).withUnsafeBytes { remove($0) }
     }
   }
+
+  private mutating func remove(_ topic: UnsafeRawBufferPointer) { producerCount -= rows.remove(topic)?.producers.count ?? 0 }
 
   func topic(at index: Int) -> Bytes { rows.withKey(at: index) { Bytes(copying: $0) } }
 
@@ -101,6 +111,7 @@ public struct StreamTable: TopicTable {
   public mutating func restore(_ item: StoredStream) -> Bool {
     guard item.topic.withUnsafeBytes({ rows.insert($0, default: item.stream).inserted }) else { return false }
     addStreams(1, of: item.stream.creator)
+    producerCount += item.stream.producers.count
     return true
   }
 

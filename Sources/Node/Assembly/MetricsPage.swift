@@ -150,6 +150,8 @@ struct MetricsPage {
     each(.gauge("tidings_journal_bytes", "Size of the shard's log on disk.")) { $0.bytes }
     each(.gauge("tidings_journal_pending_bytes", "Bytes that are not committed yet, or not on this broker's disk.")) { $0.pendingBytes }
     each(.gauge("tidings_shard_topics", "Topics in the shard.")) { $0.topics }
+    each(.gauge("tidings_shard_topic_memory_bytes", "Memory of the shard's topics and current values.")) { $0.topicMemory }
+    each(.gauge("tidings_shard_topic_memory_limit_bytes", "The limit for that memory, from the smallest broker.")) { $0.topicMemoryLimit }
     each(.gauge("tidings_shard_retained_values", "Topics with a current value.")) { $0.retainedValues }
     for gauge in shardFeatures.flatMap({ $0.gauges }) { each(.gauge(gauge.name, gauge.help)) { $0.gauges[gauge] ?? 0 } }
     each(

@@ -1,6 +1,7 @@
 internal import Core
 internal import Edge
 internal import EdgeKit
+internal import Feeds
 internal import JSON
 internal import Placement
 internal import Raft
@@ -45,6 +46,8 @@ struct NodeReportBuilder {
     report.behind = UInt64(reports.reduce(0) { $0 + $1.edge.clients.behind })
     report.latencies = LatencyTable(reports.flatMap { zip($0.edge.transports, $0.latencies).map { ($0.name, $1) } })
     report.problems = problems
+    report.notices = [displacementNotice, memoryNotice].compactMap { $0 }
+    report.memory = UInt64(plan.configuration.memoryBytes)
     report.fitness = fitness.reported
     report.systemTime = clock
     report.json = node(report)
@@ -89,6 +92,24 @@ struct NodeReportBuilder {
     return explanation
   }
 
+  /// Names the worst of the shards that this node leads.
+  private var displacementNotice: String? {
+    let affected = shards.filter(\.isServing).compactMap { status in status.displacement.map { (shard: status.shard, displacement: $0) } }
+    guard let (shard, worst) = affected.min(by: { $0.displacement.ageMilliseconds < $1.displacement.ageMilliseconds }) else { return nil }
+    let age = TimeSpan.seconds(Int(min(max(1, worst.ageMilliseconds / 1000), 1 << 32)))
+    let writer = worst.writer.map { "\($0) has written most: at least \(worst.percent) %" } ?? "'tidings topics' shows the largest topics"
+    return "\(Self.name(shard, among: affected.count)): the size of --retention deletes messages after \(age.text), before their age does; \(writer)"
+  }
+
+  private var memoryNotice: String? {
+    let affected = shards.filter { $0.isServing && Quota.isInReserve($0.topicMemory, of: $0.topicMemoryLimit) }
+    guard let worst = affected.max(by: { $0.topicMemory < $1.topicMemory }) else { return nil }
+    return "\(Self.name(worst.shard, among: affected.count)): topics and current values take \(ByteSize.rounded(worst.topicMemory))"
+      + " of \(ByteSize.rounded(worst.topicMemoryLimit)), so new ones can be refused; delete some, or give the smallest broker more memory"
+  }
+
+  private static func name(_ shard: ShardID, among count: Int) -> String { count == 1 ? "shard \(shard)" : "shard \(shard) and \(count - 1) more" }
+
   // MARK: The node
 
   private func node(_ report: NodeReport) -> Bytes {
@@ -108,6 +129,7 @@ struct NodeReportBuilder {
       json.null(into: &buffer)
     }
     json.member("version", plan.edge.version, into: &buffer)
+    json.member("memory", report.memory, into: &buffer)
     json.member("uptime", Int((now - plan.started).nanoseconds / 1_000_000_000), into: &buffer)
     json.member("incarnation", plan.clusterPlan.port?.incarnation ?? 1, into: &buffer)
     json.name("connections", into: &buffer)

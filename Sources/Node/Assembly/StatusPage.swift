@@ -111,6 +111,10 @@ struct StatusPage {
     json.beginArray(into: &buffer)
     for reason in health.reasons { json.string(reason, into: &buffer) }
     json.endArray(into: &buffer)
+    json.name("notices", into: &buffer)
+    json.beginArray(into: &buffer)
+    for notice in reports.flatMap(\.notices) { json.string(notice, into: &buffer) }
+    json.endArray(into: &buffer)
     json.endObject(into: &buffer)
   }
 

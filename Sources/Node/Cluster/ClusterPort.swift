@@ -48,7 +48,9 @@ final class ClusterPort {
       cluster: node.hasCluster ? node.cluster : nil, node: node.node, incarnation: plan.incarnation, roles: node.clusterPlan.roles,
       shards: node.hasCluster ? node.shardMap : nil, replicas: node.hasCluster ? UInt8(node.replicas) : 0,
       name: node.configuration.name)
-    links = LinkPort(settings: node.configuration.links, network: network, own: hello, loop: loop, host: host, seed: node.seed ^ 0x11235)
+    var settings = node.configuration.links
+    settings.liveBytes = node.configuration.memory.link(atMost: settings.liveBytes)
+    links = LinkPort(settings: settings, network: network, own: hello, loop: loop, host: host, seed: node.seed ^ 0x11235)
   }
 
   // MARK: Start and stop

@@ -48,6 +48,9 @@ struct NodeReport: Sendable {
   /// Brokers that are alive according to gossip, but to which this node has no link.
   var unreachable: [NodeID] = []
   var fitness = BrokerFitness()
+  var memory: UInt64 = 0
+  /// What an operator should know, although the node works as it was told to.
+  var notices: [String] = []
 
   /// The input for the cluster's health and for placement.
   var replicas: [ReplicaView] {

@@ -61,16 +61,16 @@ public struct ConfigurationReader: Sendable {
   }
 
   public static func read(
-    arguments: Arguments, environment: [String: String], file: ConfigurationFile?, hostName: String, processors: Int
+    arguments: Arguments, environment: [String: String], file: ConfigurationFile?, hostName: String, processors: Int, memory: Int? = nil
   ) throws(UsageError) -> NodeConfiguration {
-    let reading = readAll(arguments: arguments, environment: environment, file: file, hostName: hostName, processors: processors)
+    let reading = readAll(arguments: arguments, environment: environment, file: file, hostName: hostName, processors: processors, memory: memory)
     if let first = reading.mistakes.first { throw first }
     return reading.configuration
   }
 
   /// Reads the configuration and collects all mistakes instead of stopping at the first.
   public static func readAll(
-    arguments: Arguments, environment: [String: String], file: ConfigurationFile?, hostName: String, processors: Int
+    arguments: Arguments, environment: [String: String], file: ConfigurationFile?, hostName: String, processors: Int, memory: Int? = nil
   ) -> ConfigurationResult {
     var reader = ConfigurationReader()
     if let file { reader.apply(file) }
@@ -82,6 +82,7 @@ public struct ConfigurationReader: Sendable {
       }
     }
     var configuration = NodeConfiguration(name: hostName, reactors: max(1, processors))
+    configuration.memoryBytes = memory ?? MemoryBudget.assumedBytes
     var refused: Set<String> = []
     for option in ServeOption.table {
       guard let value = reader.values[option.name] else { continue }

@@ -13,6 +13,8 @@ struct ConfigurationWarnings {
   static let commonProxyTimeout = TimeSpan.seconds(60)
   /// With a lower limit of open files, a node soon has no connections left, whatever `--max-connections` is.
   static let recommendedOpenFiles = 16_384
+  /// The smallest buffers do not shrink with the memory.
+  static let smallestMemory = 512 << 20
   /// What a shard can use on disk in addition to its `--retention`, in bytes.
   static let shardOverhead = 200.0 * 1_048_576
 
@@ -138,6 +140,12 @@ struct ConfigurationWarnings {
           "the limit of open files, \(machine.openFiles), allows about \(availableFiles) connections;"
             + " --max-connections is \(configuration.maximumConnections)",
           hint: "raise the hard limit: LimitNOFILE= in systemd, --ulimit nofile= in Docker, ulimit -Hn in a shell"))
+    }
+    if configuration.memoryBytes < ConfigurationWarnings.smallestMemory {
+      found.append(
+        UsageError(
+          "the node has \(ByteSize.rounded(configuration.memoryBytes)) of memory, but its buffers can take more under load",
+          hint: "give it at least \(ByteSize.rounded(ConfigurationWarnings.smallestMemory))"))
     }
     if configuration.reactors > machine.processors {
       found.append(

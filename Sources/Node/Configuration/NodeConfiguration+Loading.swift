@@ -5,13 +5,13 @@ internal import Hosting
 extension NodeConfiguration {
   /// Reads the configuration of `tidings serve`, with the files that it names, and checks that a node may start with it.
   public static func load(
-    _ arguments: Arguments, environment: [String: String], hostName: String, processors: Int, on host: any Host
+    _ arguments: Arguments, environment: [String: String], hostName: String, processors: Int, memory: Int?, on host: any Host
   ) throws(UsageError) -> NodeConfiguration {
     let file = try ConfigurationReader.fileName(arguments: arguments, environment: environment).map { name throws(UsageError) in
       try readFile(name, in: host.files)
     }
     var configuration = try ConfigurationReader.read(
-      arguments: arguments, environment: environment, file: file, hostName: hostName, processors: processors)
+      arguments: arguments, environment: environment, file: file, hostName: hostName, processors: processors, memory: memory)
     if let problem = configuration.exposureProblem { throw problem }
     if let problem = configuration.addressConflicts({ host.machine.addresses(of: $0) }).first { throw problem }
     configuration.clusterSecret = try configuration.clusterSecretFile.map { name throws(UsageError) in try readSecret(name, in: host.files) }

@@ -46,7 +46,7 @@ extension NodeConfiguration {
     case "retention": retention = try Self.retention(Self.splitList(text), as: text, at: location, hint: "write an age, a size, or both: 24h,1GiB")
     case "topic-ttl": topicTimeToLive = try NodeConfiguration.topicTimeToLive(text, at: location)
     case "unstored": unstoredTopics = try NodeConfiguration.unstoredTopics(text, at: location)
-    case "max-retained": maximumRetainedBytes = try OptionValue.size(text, in: ServeOption.Bounds.retainedBytes, of: location)
+    case "memory": memoryBytes = try OptionValue.size(text, in: ServeOption.Bounds.memoryBytes, of: location)
     case "reactors": reactors = try OptionValue.number(text, in: ServeOption.Bounds.reactors, of: location)
     case "durability": durability = try NodeConfiguration.choice(text, option, at: location)
     case "auth":

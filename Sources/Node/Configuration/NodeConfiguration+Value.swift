@@ -1,3 +1,5 @@
+internal import Core
+
 extension NodeConfiguration {
   /// The value that applies if `option` is not set, where the help text does not state it; nil where it does.
   ///
@@ -10,6 +12,8 @@ extension NodeConfiguration {
     case "cluster-secret-file": "none"
     case "data": role == .edge ? "none" : nil
     case "reactors": "\(reactors)"
+    case "memory": ByteSize.rounded(memoryBytes)
+    case "user-memory": ByteSize.rounded(memory.user)
     case "auth": access.isEmpty ? authentication.rawValue : "by --access"
     default: nil
     }

@@ -73,7 +73,7 @@ public struct NodeConfiguration: Sendable {
   public var retention = Retention(age: .seconds(24 * 3600), bytes: 1 << 30)
   var topicTimeToLive: [TopicTimeToLive] = []
   var unstoredTopics: [Filter] = []
-  var maximumRetainedBytes = ReplicaSettings.largestRetainedBytes
+  public var memoryBytes = MemoryBudget.assumedBytes
   public var reactors: Int
   public var durability = Durability.fsync
   public var authentication = Authentication.none
@@ -91,7 +91,8 @@ public struct NodeConfiguration: Sendable {
   var proxyProtocol: [String] = []
   /// The maximum number of bytes buffered for one subscriber.
   public var readerBufferBytes = 256 << 10
-  public var userMemoryBytes = 128 << 20
+  /// nil: derived from `memoryBytes`.
+  public var userMemoryBytes: Int?
   /// How long a client can read nothing while data waits for it.
   public var writeTimeout = TimeSpan.seconds(60)
   public var heartbeat = EdgeSettings.defaultHeartbeat

@@ -1,6 +1,5 @@
 internal import Core
 public import EdgeKit
-internal import Replica
 
 /// The options of `tidings serve`: those of the node itself, and those that its plug-ins declare.
 public enum ServeOption {
@@ -14,7 +13,7 @@ public enum ServeOption {
     static let replicas = 1...9
     static let connections = 1...10_000_000
     static let messageBytes = 1024...64 << 20
-    static let retainedBytes = 1024...ReplicaSettings.largestRetainedBytes
+    static let memoryBytes = 1 << 20...1 << 50
     static let readerBufferBytes = 16 << 10...64 << 20
     static let userMemoryBytes = 1 << 20...1 << 40
     static let writeTimeout = TimeSpan.seconds(1)...TimeSpan.seconds(24 * 3600)
@@ -42,6 +41,9 @@ public enum ServeOption {
       "'broker' stores messages, 'edge' only serves clients, 'all' does both"),
     Option("node", "NAME", .text, default: "the host's name", "display name of the node"),
     Option("reactors", "COUNT", .number(Bounds.reactors), default: "processors it may use", "number of event loops"),
+    Option(
+      "memory", "SIZE", .size(Bounds.memoryBytes), default: "memory it may use",
+      "memory that the node may use; it refuses new topics, sessions and clients before that is full"),
   ]
 
   private static let addresses: [Option] = [
@@ -103,8 +105,6 @@ public enum ServeOption {
       "unstored", "FILTER,…", .list, default: "none",
       "do not store the messages on these topics; only current subscribers receive them; the same on all nodes"),
     Option(
-      "max-retained", "SIZE", .size(Bounds.retainedBytes), default: "256MiB", "maximum size of the current values in each shard"),
-    Option(
       "durability", "KIND", .choice(["fsync", "memory"]), default: "fsync",
       "'fsync': messages are on disk before they are acknowledged; 'memory': faster, but a power failure loses messages"),
   ]
@@ -143,7 +143,8 @@ public enum ServeOption {
 
   private static let clients: [Option] = [
     Option(
-      "user-memory", "SIZE", .size(Bounds.userMemoryBytes), default: "128MiB", "memory for one user's filters, and again for its data in transit"),
+      "user-memory", "SIZE", .size(Bounds.userMemoryBytes), default: "a 16th of --memory, at most 128MiB",
+      "memory for one user's filters, and again for its data in transit"),
     Option(
       "reader-buffer", "SIZE", .size(Bounds.readerBufferBytes), default: "256KiB",
       "data buffered per subscriber; slower subscribers read from the log"),

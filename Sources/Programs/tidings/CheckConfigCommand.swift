@@ -34,7 +34,8 @@ enum CheckConfigCommand {
       mistakes.append(error)
     }
     var reading = ConfigurationReader.readAll(
-      arguments: arguments, environment: environment, file: file, hostName: ProcessEnvironment.hostName, processors: processors)
+      arguments: arguments, environment: environment, file: file, hostName: ProcessEnvironment.hostName, processors: processors,
+      memory: SystemResources.usableMemory())
     do throws(UsageError) {
       if let name = reading.configuration.clusterSecretFile { secret = try NodeConfiguration.readSecret(name, in: LinuxFiles()) }
     } catch {

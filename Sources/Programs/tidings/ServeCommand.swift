@@ -12,6 +12,6 @@ enum ServeCommand {
     return try host.serve(
       NodeConfiguration.load(
         arguments, environment: ProcessEnvironment.variables, hostName: ProcessEnvironment.hostName, processors: SystemResources.usableProcessors(),
-        on: host))
+        memory: SystemResources.usableMemory(), on: host))
   }
 }

@@ -95,7 +95,7 @@ extension MQTTPublishOutcome {
       switch refusal {
       case .diskFull: self = .refusedTemporarily(.quotaExceeded, "The disk is full.")
       case .invalid: self = .refused(.implementationSpecificError, "The message exceeds a limit.")
-      case .retainedFull: self = .refused(.quotaExceeded, "Your retained messages, or all together, have reached their limit. Remove some.")
+      case .memoryFull: self = .refused(.quotaExceeded, "Your topics and retained messages, or all together, have reached their limit. Remove some.")
       case .ownerFull: self = .refused(.quotaExceeded, "Your stored messages have reached their limit. Wait until some expire.")
       case .topicClosed: self = .refused(.implementationSpecificError, "The topic is closed. Publish to another topic.")
       case .damaged, .headMoved, .incomplete, .feature, .quotaExceeded:

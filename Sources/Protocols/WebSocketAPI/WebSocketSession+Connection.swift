@@ -162,7 +162,7 @@ extension ShardError {
     case .headMoved: "precondition-failed"
     case .topicClosed: "topic-closed"
     case .diskFull: "disk-full"
-    case .retainedFull: "retained-full"
+    case .memoryFull: "memory-full"
     case .ownerFull: "user-full"
     case .journalFailed, .notLeader, .electing, .noQuorum, .unknownOutcome, .retryTooLate: "unavailable"
     case .damaged: "damaged"

@@ -28,6 +28,7 @@ public enum ClusterStatus {
     // Otherwise the reasons say where it is stopped.
     if text(cluster, "state") == "degraded", text(cluster, "publishing") == "ok" { lines.append("  Publishing works.") }
     for reason in cluster["why"]?.array ?? [] { lines.append("  \(ValueText.plain(reason))") }
+    for notice in cluster["notices"]?.array ?? [] { lines.append("  note: \(ValueText.plain(notice))") }
     if let totals {
       lines.append(
         "\(counted(totals, "connections")), \(counted(totals, "topics")), \(text(totals, "published")) published "

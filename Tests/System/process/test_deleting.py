@@ -74,11 +74,11 @@ class CurrentValueTests(unittest.TestCase):
 
     def test_limit(self):
         """At the limit, a new current value is refused. Values can still be replaced and cleared, and messages published"""
-        with Node("--shards", "1", "--max-retained", "4KiB") as node:
+        with Node("--shards", "1", "--memory", "1MiB") as node:
             def put(topic):
-                return node.request("PUT", f"/v1/topics/{topic}", b"x" * 1500)
+                return node.request("PUT", f"/v1/topics/{topic}", b"x" * 100_000)
             self.assertEqual([put(topic)[0] for topic in "abac"], [200, 200, 200, 507])
-            self.assertIn(b"--max-retained", put("c")[2])
+            self.assertIn(b"no memory", put("c")[2])
             node.publish("c", b"x" * 1500)
             self.assertEqual(node.request("DELETE", "/v1/topics/a")[0] // 100, 2)
             self.assertEqual(put("c")[0], 200)

@@ -149,8 +149,8 @@ class SeparationTests(OwnerTestCase):
 
 class ValueQuotaTests(OwnerTestCase):
     # An owner has room for two values of this size in the only shard.
-    VALUE = "x" * 2000
-    LIMITS = ("--shards", "1", "--max-retained", "50KiB")
+    VALUE = "x" * 50_000
+    LIMITS = ("--shards", "1", "--memory", "1MiB")
 
     def put(self, user, topic, **headers):
         return self.call(user, "PUT", f"/v1/topics/{topic}", self.VALUE, **headers)[0]
@@ -189,7 +189,7 @@ class ValueQuotaTests(OwnerTestCase):
         socket.message("welcome")
         for value in values("socket"):
             socket.send({"op": "publish", "ref": "r", **value})
-        self.assertEqual([socket.message().get("code") for _ in range(3)], [None, None, "retained-full"])
+        self.assertEqual([socket.message().get("code") for _ in range(3)], [None, None, "memory-full"])
 
         client = self.connect(self.token("device"), "device")
         self.assertEqual([client.publish(f"device/{qos}/{number}", self.VALUE, qos, retain=True) for number, qos in enumerate([1, 2, 1])], [0, 0, 0x97])

@@ -56,7 +56,7 @@ struct ConfigurationTests {
       "advertise": "10.0.0.1:4", "join": "a:1,b:2", "bootstrap-expect": "5", "replicas": "2", "cluster-secret-file": "s",
       "data": "d", "shards": "3", "retention": "1h,2MiB", "topic-ttl": "a/#=1h", "topic-retention": "a/#=1h", "shard-by": "a/+", "reactors": "5",
       "durability": "memory", "auth": "none",
-      "origins": "*", "hosts": "a.example", "trusted-proxies": "10.0.0.0/8", "max-retained": "2MiB",
+      "origins": "*", "hosts": "a.example", "trusted-proxies": "10.0.0.0/8", "memory": "2GiB",
       "user-memory": "1GiB", "client-events": "stored", "proxy-header": "forwarded", "proxy-protocol": "mqtt,https",
       "reader-buffer": "64KiB", "write-timeout": "2m", "heartbeat": "5s", "drain-window": "0s", "replace-after": "90s", "rack": "b2",
       "max-connections": "7", "unstored": "a/#,b", "max-message": "2MiB",

@@ -50,7 +50,9 @@ final class SimulatedProcess: @unchecked Sendable {
   /// Does what the program does for `tidings serve`.
   func serve(_ words: [String]) throws(UsageError) {
     let arguments = try Arguments(reading: words, for: ServeOption.command)
-    var configuration = try NodeConfiguration.load(arguments, environment: [:], hostName: computer.name, processors: computer.loops, on: self)
+    // Brokers with different memory make their leaders change the limit in the log.
+    var configuration = try NodeConfiguration.load(
+      arguments, environment: [:], hostName: computer.name, processors: computer.loops, memory: (1 + computer.loops) << 30, on: self)
     configuration.adjustPlugin = { plugin in
       guard var mqtt = plugin as? MQTTPlugin else { return plugin }
       mqtt.settings.idleSaveInterval = .seconds(20)

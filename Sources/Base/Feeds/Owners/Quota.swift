@@ -18,14 +18,27 @@ public struct Quota: Sendable {
   }
 
   private let capacity: Amount
+  /// What an entry takes in memory besides its bytes.
+  private let entryBytes: Int
+  /// A third limit, on the bytes and the entries together. It can be lower than what the table contains.
+  public var memory = Int.max
   public private(set) var total = Amount()
   /// For lookups only. It does not contain the implicit owner.
   private var held: [Owner: Amount] = [:]
 
-  public init(count: Int, bytes: Int = .max) { capacity = Amount(count: count, bytes: bytes) }
+  public init(count: Int, bytes: Int = .max, entryBytes: Int = 0) {
+    capacity = Amount(count: count, bytes: bytes)
+    self.entryBytes = entryBytes
+  }
 
   /// How much of `capacity` one owner can have if all together have `total`.
-  public static func share(of capacity: Int, total: Int) -> Int { max(1, capacity / (total <= capacity / 4 * 3 ? 10 : 1000)) }
+  public static func share(of capacity: Int, total: Int, owners: Int = 10) -> Int {
+    max(1, capacity / (isInReserve(total, of: capacity) ? 1000 : owners))
+  }
+
+  public static func isInReserve(_ total: Int, of capacity: Int) -> Bool { total > capacity / 4 * 3 }
+
+  private func memory(of amount: Amount) -> Int { amount.bytes + amount.count * entryBytes }
 
   /// Whether the owner may add this. A change that does not need more is always allowed.
   public func allows(_ change: Amount, for owner: Owner) -> Bool { hasRoom(for: change) && isWithinShare(change, of: owner) }
@@ -33,6 +46,7 @@ public struct Quota: Sendable {
   public func hasRoom(for change: Amount) -> Bool {
     let total = total + change
     return (change.count <= 0 || total.count <= capacity.count) && (change.bytes <= 0 || total.bytes <= capacity.bytes)
+      && (memory(of: change) <= 0 || memory(of: total) <= memory)
   }
 
   public func isWithinShare(_ change: Amount, of owner: Owner) -> Bool {
@@ -40,6 +54,7 @@ public struct Quota: Sendable {
     let (own, total) = (held[owner, default: Amount()] + change, total + change)
     return (change.count <= 0 || own.count <= Quota.share(of: capacity.count, total: total.count))
       && (change.bytes <= 0 || own.bytes <= Quota.share(of: capacity.bytes, total: total.bytes))
+      && (memory(of: change) <= 0 || memory(of: own) <= Quota.share(of: memory, total: memory(of: total)))
   }
 
   /// Counts a change, whether or not it is allowed.

@@ -159,7 +159,7 @@ extension ShardRouter {
       if !routes[index].refusedBy.contains(leader) { routes[index].nextAttemptAt = now }
       remember(broker, index)
       changeLeader(index, to: leader, into: &output)
-    case .electing, .overloaded, .tooManyReads, .invalid, .retainedFull, .ownerFull: break
+    case .electing, .overloaded, .tooManyReads, .invalid, .memoryFull, .ownerFull: break
     case .noQuorum:
       remember(broker, index)
       // If all connected brokers report this, waiting does not help.
@@ -237,7 +237,7 @@ extension ShardError {
   public var isRetryable: Bool {
     switch self {
     case .notLeader, .electing, .noQuorum, .unknownOutcome, .journalFailed: true
-    case .invalid, .retainedFull, .ownerFull: false
+    case .invalid, .memoryFull, .ownerFull: false
     case .headMoved, .topicClosed, .incomplete, .diskFull, .damaged, .overloaded, .feature: false
     case .quotaExceeded, .retryTooLate, .tooManyReads: false
     }

@@ -27,7 +27,7 @@ const RENEWING = 30_000; // ms before its expiry at which a token is replaced
 const BUFFERING = 1_000; // events that wait for a slow `for await` loop, or for the older messages of their subscription
 const CHANGING = 100; // unanswered requests to subscribe or unsubscribe; the node closes a WebSocket on which 256 wait
 // The HTTP status for WebSocket error codes. All others count as 400.
-const STATUS = { unauthorized: 401, forbidden: 403, overloaded: 429, "too-many-connections": 429, "disk-full": 507, "retained-full": 507, "user-full": 507, unavailable: 503 };
+const STATUS = { unauthorized: 401, forbidden: 403, overloaded: 429, "too-many-connections": 429, "disk-full": 507, "memory-full": 507, "user-full": 507, unavailable: 503 };
 const CLOSED = "tidings.closed"; // the type of the notice that no message follows on a topic
 const LEASE = 20_000; // ms after which the node ends the topic of a relay that has disappeared
 const RELAYING = 1_000; // pieces that a relay reads before the earlier ones are stored

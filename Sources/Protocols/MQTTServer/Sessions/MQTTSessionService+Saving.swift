@@ -186,7 +186,7 @@ extension MQTTSessionService {
 extension ShardError {
   fileprivate var isRefusedByTopic: Bool {
     switch self {
-    case .topicClosed, .retainedFull, .ownerFull: true
+    case .topicClosed, .memoryFull, .ownerFull: true
     default: false
     }
   }

@@ -3,6 +3,7 @@ import Core
 import FeatureKit
 import Feeds
 import Journal
+import Shard
 import Testing
 
 @testable import Replica
@@ -16,6 +17,47 @@ import Testing
 
   private func send(_ harness: Harness, _ operation: ConsumerOperation, edge: UInt32 = 1) {
     harness.receive(ShardRequest(edge: EdgeReactorID(edge), ticket: harness.ticket(), .consumer(operation)))
+  }
+
+  @Test("Changes of a consumer displace no message, and leave the disk")
+  func bookkeeping() throws {
+    let harness = try Harness {
+      $0.retention.bytes = 20_000
+      $0.smallestErasure = 1000
+      $0.smallestSnapshotEveryBytes = 1000
+    }
+    harness.publish([Draft("kept")])
+    send(harness, .open(name: "n", filters: [try Filter("a/#")], cursor: cursor(1)))
+    for round in 0..<60 as Range<UInt64> {
+      for step in 0..<100 as Range<UInt64> where round < 20 {
+        send(harness, .open(name: "n\(step)", filters: [try Filter("a/#")], cursor: cursor(1)))
+        harness.endTurn()
+        send(harness, .delete(name: "n\(step)"))
+        harness.endTurn()
+        harness.settle()
+      }
+      harness.tick(after: 1000)
+      harness.settle()
+    }
+    #expect(harness.replica.status.counters.erasedBytes > 100_000)
+    #expect(harness.replica.status.bytes < 10_000)
+    try harness.reopen()
+    harness.settle()
+    #expect(Seen.all(try harness.page(.after(.zero), ["#"]).pieces).count == 1)
+  }
+
+  @Test("The memory of the smallest broker limits the consumers, and the limit survives a restart")
+  func memory() throws {
+    let harness = try Harness()
+    harness.replica.memory = ShardMemory(bytes: 1 << 20)
+    for number in 0..<1000 { send(harness, .open(name: "n\(number)", filters: [try Filter("a/#")], cursor: cursor(1))) }
+    harness.endTurn()
+    harness.settle()
+    let accepted = harness.removeConsumerReplies().count { (try? $0.result.get()) != nil }
+    #expect((50...128).contains(accepted))
+    try harness.reopen()
+    harness.settle()
+    #expect(harness.replica.state.tables[ConsumerTable.self].count == accepted)
   }
 
   @Test("A consumer can be created, moved, read and deleted, and changes are confirmed when they are durable")

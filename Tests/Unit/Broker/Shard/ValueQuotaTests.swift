@@ -4,24 +4,25 @@ import Testing
 
 @testable import Shard
 
-@Suite("The quota of current values") struct ValueQuotaTests {
-  /// A leader with room for 1,000 values of the usual size. An owner can have 100 of them, and one in the last quarter.
+@Suite("The memory for topics and current values") struct ValueQuotaTests {
+  /// A leader with room for 1,000 topics with a value of the usual size. An owner can have 500 of them, and one in the last quarter.
   private struct Leader {
     var log = LogWriter()
     var state = ShardState(tables: .ofFeatures)
-    var gate = PublishGate(maximumRetainedBytes: 200_000)
+    var gate = PublishGate(memory: ShardMemory(bytes: 4_000_000))
     var appended: [Bytes] = []
     var number: UInt64 = 0
 
-    /// Appends a record of `size` bytes with a key of an edge, unless the gate refuses it.
-    mutating func put(_ topic: String, by owner: String, size: Int = 200, flags: RecordFlags = .retain) -> Bool {
+    /// Appends a record with a key of an edge, unless the gate refuses it. As a current value, it takes `size` bytes together with its topic.
+    mutating func put(_ topic: String, by owner: String, size: Int = 1000, flags: RecordFlags = .retain) -> Bool {
       number += 1
       // The key must be valid text for `LogWriter`.
       let digits: UInt64 = number / 128 * 256 + number % 128
       let edgeKey = EdgeKey.withKey(edge: 1, number: digits) { String(decoding: $0, as: UTF8.self) }
-      let key = flags.contains(.retain) ? Owner(owner)!.qualify(edgeKey) : edgeKey
+      let key = Owner(owner)!.qualify(edgeKey)
       var measuring = LogWriter()
-      let payload = String(repeating: "x", count: size - measuring.record(topic, "", key: key).count)
+      let empty = Bytes(topic).withUnsafeBytes(TopicHeads.memory(ofTopic:)) + TopicHeads.memory(ofValue: measuring.record(topic, "", key: key).count)
+      let payload = String(repeating: "x", count: size - empty)
       let before = log
       let record = log.record(topic, payload, key: key, flags: flags)
       guard case .accept = admit(record) else {
@@ -54,7 +55,7 @@ import Testing
     }
   }
 
-  @Test("An owner gets a tenth, whether its values are appended, committed or restored from a snapshot")
+  @Test("An owner gets half, whether its values are appended, committed or restored from a snapshot")
   func share() throws {
     var leader = Leader()
     var counts = [leader.fill("a", by: "ann")]
@@ -62,7 +63,7 @@ import Testing
     counts.append(leader.fill("b", by: "ann"))
     try leader.restart()
     counts += [leader.fill("c", by: "ann"), leader.fill("d", by: "bob")]
-    #expect(counts == [100, 0, 0, 100])
+    #expect(counts == [500, 0, 0, 250])
   }
 
   @Test("At its limit, an owner can replace and clear its values, and a value belongs to the owner that has set it last")
@@ -71,13 +72,30 @@ import Testing
     _ = (leader.fill("a", by: "ann"), leader.put("b", by: "bob"))
     try leader.commit()
     let answers = [
-      leader.put("a/0", by: "ann"), leader.put("a/0", by: "ann"), leader.put("a/0", by: "ann", size: 201), leader.put("b", by: "ann"),
-      leader.put("a/1", by: "bob"), leader.put("a/2", by: "ann", flags: .clear), leader.put("plain", by: "ann", flags: []),
+      leader.put("a/0", by: "ann"), leader.put("a/0", by: "ann"), leader.put("a/0", by: "ann", size: 1001), leader.put("b", by: "ann"),
+      leader.put("a/1", by: "bob"), leader.put("a/2", by: "ann", flags: .clear), leader.put("a/3", by: "ann", flags: []),
     ]
     #expect(answers == [true, true, false, false, true, true, true])
     try leader.commit()
     let counts = [leader.fill("c", by: "ann"), leader.fill("d", by: "bob")]
-    #expect(counts == [2, 98])
+    // Ann still pays for the two topics, which she has created.
+    #expect(counts == [1, 248])
+  }
+
+  @Test("Topics without a value count too, until retention removes them, and those that exist take messages")
+  func plainTopics() throws {
+    var leader = Leader()
+    func fill(_ prefix: String) -> Int { (1000..<9000).prefix { leader.put("\(prefix)/\($0)", by: "ann", flags: []) }.count }
+    let room = 500_000 / Bytes("a/1000").withUnsafeBytes(TopicHeads.memory(ofTopic:))
+    #expect(fill("a") == room)
+    try leader.restart()
+    #expect(fill("b") == 0)
+    let answers = [leader.put("a/1000", by: "ann", flags: []), leader.put("b", by: "bob", flags: [])]
+    #expect(answers == [true, true])
+    try leader.commit()
+    try leader.state.apply(leader.log.command([.forgetTopics(before: leader.state.applied.next)]))
+    #expect(leader.state.topicMemory == 0)
+    #expect(fill("c") == room)
   }
 
   @Test("Clearing values and setting them again before the commit gains no room")
@@ -85,19 +103,19 @@ import Testing
     var leader = Leader()
     _ = leader.fill("a", by: "ann")
     try leader.commit()
-    for number in 0..<100 { _ = leader.put("a/\(number)", by: "ann", flags: .clear) }
+    for number in 0..<500 { _ = leader.put("a/\(number)", by: "ann", flags: .clear) }
     _ = leader.fill("a", by: "ann")
-    try leader.commit(100)
+    try leader.commit(500)
     _ = leader.fill("b", by: "ann")
     try leader.commit()
-    #expect(leader.state.topics.retainedCount == 100)
+    #expect(leader.state.topicMemory <= 500_000)
   }
 
   @Test("The last quarter is kept for small owners, the implicit owner can have everything, and the cluster's own value always fits")
   func reserve() throws {
     var leader = Leader()
-    let counts = (0..<10).map { leader.fill("t\($0)", by: "user\($0)") }
-    #expect(counts == [100, 100, 100, 100, 100, 100, 100, 50, 1, 1])
+    let counts = (0..<4).map { leader.fill("t\($0)", by: "user\($0)") }
+    #expect(counts == [500, 250, 1, 1])
     let rest = leader.fill("rest", by: "")
     let answers = [leader.put("late", by: "late"), leader.put("$tidings/cluster", by: "")]
     #expect(rest == 248 && answers == [false, true])

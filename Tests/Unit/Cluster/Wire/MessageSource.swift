@@ -223,7 +223,7 @@ struct MessageSource {
 
   mutating func refusals() -> [ShardError] {
     [
-      .retainedFull,
+      .memoryFull,
       .headMoved(offset()), .topicClosed(offset()), .diskFull, .journalFailed(text()), .damaged(text()), .overloaded, .notLeader(node()),
       .notLeader(nil), .electing, .noQuorum, .unknownOutcome, .noSuchConsumer, .consumerDiffers, .sessionLost, .quotaExceeded, .retryTooLate,
       .tooManyReads,

@@ -21,6 +21,13 @@ struct SystemResourcesTests {
     #expect(SystemResources.controlGroupPath(in: "3:cpu:/old\n0::/a/b\n") == "/a/b")
     #expect(SystemResources.controlGroupPath(in: "0::/\n") == "/")
     #expect(SystemResources.controlGroupPath(in: "3:cpu:/old\n") == nil)
+    #expect(SystemResources.controlGroupPath(in: "4:memory:/old\n0::/a\n", controller: "memory") == "/old")
+  }
+
+  @Test("The memory of the machine is the first line of /proc/meminfo")
+  func memory() throws {
+    #expect(SystemResources.totalMemory(in: "MemTotal:       16384 kB\nMemFree: 1 kB\n") == 16 << 20)
+    #expect(try #require(SystemResources.usableMemory()) > 64 << 20)
   }
 
   @Test("There is at least one processor, and the descriptor limit is raised to the hard limit")

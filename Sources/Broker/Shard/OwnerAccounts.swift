@@ -1,0 +1,46 @@
+internal import Core
+
+/// The memory of each owner's topics and current values.
+///
+/// An account has a number for as long as it has bytes, so a topic remembers its creator in four bytes. The implicit owner has no quota, and
+/// its number is 0.
+struct OwnerAccounts {
+  typealias Number = UInt32
+
+  private var numbers = ByteKeyTable<Number>()
+  private var accounts: [(owner: Bytes, bytes: Int)] = [(Bytes(), 0)]
+  private var freeNumbers: [Number] = []
+  private(set) var total = 0
+
+  func bytes(of owner: UnsafeRawBufferPointer) -> Int { numbers[owner].map { accounts[Int($0)].bytes } ?? 0 }
+
+  func owner(of number: Number) -> Bytes { accounts[Int(number)].owner }
+
+  @discardableResult mutating func charge(_ bytes: Int, to owner: UnsafeRawBufferPointer) -> Number {
+    let number = owner.isEmpty ? 0 : numbers[owner] ?? open(for: owner)
+    accounts[Int(number)].bytes += bytes
+    total += bytes
+    return number
+  }
+
+  mutating func release(_ bytes: Int, of owner: UnsafeRawBufferPointer) { release(bytes, from: numbers[owner] ?? 0) }
+
+  mutating func release(_ bytes: Int, from number: Number) {
+    accounts[Int(number)].bytes -= bytes
+    total -= bytes
+    guard number != 0, accounts[Int(number)].bytes == 0 else { return }
+    exchange(&accounts[Int(number)].owner, with: Bytes()).withUnsafeBytes { _ = numbers.remove($0) }
+    freeNumbers.append(number)
+  }
+
+  private mutating func open(for owner: UnsafeRawBufferPointer) -> Number {
+    if freeNumbers.isEmpty {
+      freeNumbers.append(Number(accounts.count))
+      accounts.append((Bytes(), 0))
+    }
+    let number = freeNumbers.removeLast()
+    accounts[Int(number)].owner = Bytes(copying: owner)
+    numbers.set(owner, number)
+    return number
+  }
+}
