@@ -69,6 +69,20 @@ struct MQTTScenarios {
     }
   }
 
+  @Test("A leader that the edges cannot reach sends no wills before it hands over", arguments: [0, 250, 500, 750])
+  func sessionsOfHiddenLeader(delay: Int) {
+    scenario { cluster in
+      try cluster.require(200, "GET", "/readyz/cluster")
+      let clients = try (0..<8).map { try ScriptedMQTTClient("client-\($0)", at: cluster.edges[0], willDelay: 0, cluster) }
+      let wills = try cluster.watchWills()
+      try cluster.wait(.milliseconds(2000 + delay))
+      cluster.separate([try cluster.requireLeader()], from: cluster.edges, for: .seconds(60))
+      try cluster.wait(.seconds(20))
+      #expect(wills.payloads == [])
+      #expect(clients.allSatisfy { $0.disconnectReason == nil })
+    }
+  }
+
   @Test("A node that is stopped gives its clients time to reconnect before their wills are sent")
   func willsOfStoppedEdge() {
     scenario { cluster in

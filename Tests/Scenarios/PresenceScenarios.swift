@@ -33,6 +33,18 @@ struct PresenceScenarios {
     }
   }
 
+  @Test("A standalone node that was paused does not report its own members as left")
+  func membersOfPausedNode() {
+    scenario(with: { $0.makeStandalone() }) { cluster in
+      let node = cluster.machines[0]
+      try cluster.enter("ann", at: node)
+      let watcher = try cluster.watch(at: node, until: ["ann"])
+      cluster.pause(node, for: .seconds(12))
+      try cluster.wait(.seconds(20))
+      #expect(try watcher.presence().left == [])
+    }
+  }
+
   @Test("A new leader calls its list partial at first, and then reports only true changes")
   func presenceAtNewLeader() {
     scenario { cluster in

@@ -14,6 +14,8 @@ public enum BrokerMessage: Sendable {
   indirect case order(ShardID, PlacementOrder)
   /// See `ShardReplica.fitterBrokers`.
   case fitterBrokers([[NodeID]])
+  /// See `FitnessJudge.isReachable`.
+  case reachable(Bool)
   /// A deleted replica was removed from the disk, or the removal failed.
   indirect case removed(ShardID, DataDirectoryError?)
   /// These edges are gone. Nothing more is sent to them.

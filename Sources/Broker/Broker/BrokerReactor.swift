@@ -58,6 +58,7 @@ public final class BrokerReactor {
   public var isTimeUsable = false
   /// True until all reactors have opened their shards, and the node accepts connections.
   public var isNodeStarting = true
+  private var isReachable = true
   private var fitterBrokers: [[NodeID]] = []
   private static let tickMilliseconds = 50
   /// Called on this reactor's thread when a replica is created or deleted while the node runs.
@@ -159,6 +160,7 @@ public final class BrokerReactor {
       collectOutput(of: shard)
     case .order(let id, let order): execute(order, for: id, at: now)
     case .fitterBrokers(let brokers): fitterBrokers = brokers
+    case .reachable(let isReachable): self.isReachable = isReachable
     case .removed(let id, let problem):
       shardsBeingDeleted.remove(id)
       if let problem { onReplicaChange(id, .failed("\(problem)")) }
@@ -256,7 +258,7 @@ public final class BrokerReactor {
       shard.replica.allow(allowance)
       shard.replica.diskSpace = space
       shard.replica.isTimeUsable = isTimeUsable
-      shard.replica.isNodeStarting = isNodeStarting
+      shard.replica.isReachable = isReachable && !isNodeStarting
       shard.replica.fitterBrokers = fitterBrokers
       shard.countTick()
       shard.replica.tick(at: now, wall: wall, into: &output)

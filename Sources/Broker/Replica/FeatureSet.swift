@@ -38,6 +38,7 @@ struct ReplicaFeatureHost: FeatureHost {
 
   var shard: ShardID { replica.settings.shard }
   var moment: (now: Instant, time: WallTime, term: UInt64) { (replica.clock, replica.features.time, replica.group.term) }
+  var listeningTime: Instant { replica.listeningClock.time(at: replica.clock) }
   var log: (trimmed: Offset, committed: Offset) { (replica.store.beforeFirst, replica.committed) }
   var mayPropose: Bool { replica.appendRefusal == nil && !replica.commandBatch.isFull }
 

@@ -3,8 +3,8 @@ internal import Feeds
 internal import Journal
 internal import Shard
 
-/// Measures how long a leader has accepted messages without a break. Only this time counts against a lease: an election, a full disk or a paused
-/// process is not the producer's fault.
+/// Measures how long a leader has accepted messages without a break. Only this time counts against a lease: an election, a full disk, a paused
+/// process or an unreachable leader is not the producer's fault.
 struct LeaseWatch {
   static let checkInterval = TimeSpan.milliseconds(250)
   /// After a longer time without a check, all leases start again.
@@ -40,7 +40,7 @@ struct LeaseWatch {
 extension ShardReplica {
   /// Closes the topics whose producers have disappeared.
   func tickLeases(wall: WallTime, into output: inout ReplicaOutput) {
-    guard isServing, !isNodeStarting, leaseWatch.isDue(at: clock), appendRefusal == nil, space.refusal(from: .low) == nil else { return }
+    guard isServing, isReachable, leaseWatch.isDue(at: clock), appendRefusal == nil, space.refusal(from: .low) == nil else { return }
     guard let reachable = leaseWatch.beginCheck(at: clock), store.state.hasLeases else { return }
     closeExpiredTopics(reachable: reachable, wall: wall, into: &output)
   }

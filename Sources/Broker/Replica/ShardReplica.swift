@@ -54,8 +54,9 @@ public final class ShardReplica {
   /// Whether the node's time can be used, see `NodeClock.isUsable`. Until then, the replica does not become a leader, because its entries would
   /// get a wrong time.
   public var isTimeUsable = false
-  /// The node accepts no connections yet, so no producer can renew a lease. A single replica leads before that.
-  public var isNodeStarting = false
+  /// False while the node accepts no connections yet, or is about to hand over because edges cannot reach it. No edge and no lease times out then.
+  public var isReachable = true
+  var listeningClock: ListeningClock
 
   init(_ settings: ReplicaSettings, _ store: ReplicaStore, group: consuming RaftGroup, seed: UInt64, at now: Instant) {
     let transfers = ReplicaTransfers(store)
@@ -73,6 +74,7 @@ public final class ShardReplica {
     comparer = EntryComparer(store)
     clock = now
     shardClock = ShardClock(at: now)
+    listeningClock = ListeningClock(at: now)
   }
 
   public internal(set) var state: ShardState {
@@ -153,6 +155,7 @@ public final class ShardReplica {
   public func tick(at now: Instant, wall: WallTime, into output: inout ReplicaOutput) {
     clock = now
     let wall = shardTime(of: wall)
+    listeningClock.tick(at: now, isReachable: isReachable)
     store.log.tick(at: now, into: &output.disk)
     if failure == nil {
       group.wallTime = wall

@@ -63,6 +63,7 @@ final class LinkConnection {
   var lastReceivedAt: Instant
   var linkedSince: Instant?
   var roundTrip: TimeSpan?
+  var lastPongAt: Instant?
 
   init(key: SlotKey, stream: any LinkStream, purpose: Purpose, address: SocketAddress, now: Instant) {
     self.key = key

@@ -101,6 +101,7 @@ extension LinkPort {
         closeSlow(connection)
       }
     case .pong(let stamp):
+      connection.lastPongAt = now
       let span = now - Instant(nanoseconds: Int64(bitPattern: stamp))
       if span >= .zero, span <= settings.silenceLimit { connection.roundTrip = span }
     case .disconnect(let disconnect): handlePeerDisconnect(disconnect, on: connection)

@@ -181,6 +181,9 @@ public final class LinkPort {
 
   public func isLinked(to node: NodeID) -> Bool { link(to: node) != nil }
 
+  /// When the node last answered a ping on its open link. Unlike other input, that proves that both directions work.
+  public func lastPong(from node: NodeID) -> Instant? { link(to: node).flatMap { connections[$0.key]?.lastPongAt } }
+
   /// Adds the message to the end of its lane.
   @discardableResult
   func enqueue(_ message: NodeMessage, on connection: LinkConnection) -> Bool {

@@ -130,9 +130,11 @@ struct HealthAssessment {
   private func linkReasons(of broker: NodeView) -> [String] {
     let others = nodes.filter { $0.id != broker.id && $0.state == .alive }
     let apart = others.filter { $0.unreachable.contains(broker.id) }
-    if apart.isEmpty { return [] }
-    if apart.count == others.count { return ["\(broker.name) does not answer"] }
-    return ["\(names(Set(apart.map(\.id)))) cannot reach \(broker.name); check the network between them"]
+    if !apart.isEmpty, apart.count == others.count { return ["\(broker.name) does not answer"] }
+    let unsteady = others.filter { $0.unsteady.contains(broker.id) }
+    return [(apart, ""), (unsteady, " reliably")].compactMap { some, manner in
+      some.isEmpty ? nil : "\(names(Set(some.map(\.id)))) cannot reach \(broker.name)\(manner); check the network between them"
+    }
   }
 
   private var shardReasons: [String] {

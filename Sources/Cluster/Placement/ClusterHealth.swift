@@ -80,16 +80,20 @@ public struct NodeView: Sendable, Hashable {
   public var state: State
   /// Brokers that this node has no link to, as it reports.
   public var unreachable: [NodeID]
+  /// Brokers that it has a link to, but over a path that fails now or has failed repeatedly. See `PathWatch`.
+  public var unsteady: [NodeID]
   public var fitness: BrokerFitness
 
   public init(
-    id: NodeID, name: String, isBroker: Bool = true, state: State = .alive, unreachable: [NodeID] = [], fitness: BrokerFitness = BrokerFitness()
+    id: NodeID, name: String, isBroker: Bool = true, state: State = .alive, unreachable: [NodeID] = [], unsteady: [NodeID] = [],
+    fitness: BrokerFitness = BrokerFitness()
   ) {
     self.id = id
     self.name = name
     self.isBroker = isBroker
     self.state = state
     self.unreachable = unreachable
+    self.unsteady = unsteady
     self.fitness = fitness
   }
 }

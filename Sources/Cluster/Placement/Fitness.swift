@@ -33,7 +33,7 @@ public struct BrokerFitness: Hashable, Sendable {
 /// How badly a broker would lead. A leader hands over only to a smaller handicap, so equally bad brokers keep their shards.
 public struct Handicap: Hashable, Comparable, Sendable {
   public var hasBadDisk = false
-  /// The number of nodes that cannot reach the broker, without those that are at fault themselves.
+  /// The number of nodes that cannot reach the broker reliably, without those that are at fault themselves.
   public var unreachedBy = 0
   /// The disk is far slower than that of another broker.
   public var hasSlowDisk = false
@@ -52,8 +52,7 @@ extension Handicap {
     let alive = nodes.filter { $0.state == .alive }
     let brokers = alive.count(where: \.isBroker)
     hasBadDisk = broker.fitness.disk != .works
-    // Shards do not follow a node that misses most brokers. They would all end up on the few that it reaches.
-    unreachedBy = alive.count { $0.unreachable.contains(broker.id) && 2 * $0.unreachable.count <= brokers }
+    unreachedBy = alive.count { $0.blames(broker.id, brokers: brokers) }
     hasSlowDisk = broker.slowDiskReason(among: alive) != nil
   }
 }
@@ -62,6 +61,13 @@ extension NodeView {
   /// Faster syncs are never a problem, whatever the others take.
   public static let slowSync = TimeSpan.milliseconds(50)
   private static let slowFactor: Int64 = 8
+
+  /// Shards do not follow a node that misses most brokers. They would all end up on the few that it reaches. But unsteady paths are better than
+  /// none, so they do not keep the shards on a broker to which the node has no link.
+  fileprivate func blames(_ broker: NodeID, brokers: Int) -> Bool {
+    if unreachable.contains(broker) { return 2 * unreachable.count <= brokers }
+    return unsteady.contains(broker) && 2 * (unreachable.count + unsteady.count) <= brokers
+  }
 
   /// Says that this broker's disk is far slower than another one, or nil. Its best sync is compared with the other's worst. So neither one slow sync
   /// counts, nor the moment in which all disks become slow.
@@ -86,6 +92,8 @@ public struct FitnessJudge: Sendable {
 
   /// After this time with a handicap that keeps clients from being served, the penalties of the others no longer count.
   static let longestSuffering = TimeSpan.seconds(4)
+  /// A broker that still leads after it has suffered for this time has found no successor.
+  static let longestHandOver = TimeSpan(nanoseconds: longestSuffering.nanoseconds + 2 * confirmationTime.nanoseconds)
 
   /// What the broker reports.
   public private(set) var handicap = Handicap()
@@ -93,6 +101,8 @@ public struct FitnessJudge: Sendable {
   public private(set) var fitterBrokers: [[NodeID]] = []
   /// When the next `update` can confirm a hand-over.
   public private(set) var confirmsAt: Instant?
+  /// False while nodes cannot reach the broker and it may be about to hand over. Its shards then excuse the silence of edges.
+  public private(set) var isReachable = true
   private var suffersSince: Instant?
   private var held: (handicap: Handicap, until: Instant)?
   private var penalty = FitnessJudge.firstPenalty
@@ -104,7 +114,9 @@ public struct FitnessJudge: Sendable {
   public mutating func update(own: NodeView, nodes: [NodeView], successors: [NodeView], leadsShards: Bool, at now: Instant) {
     let present = Handicap(of: own, among: nodes)
     suffersSince = present.hasBadDisk || present.unreachedBy > 0 ? suffersSince ?? now : nil
-    let ignoresPenalties = suffersSince.map { now - $0 >= Self.longestSuffering } == true
+    let suffering = now - (suffersSince ?? now)
+    isReachable = present.unreachedBy == 0 || suffering >= Self.longestHandOver
+    let ignoresPenalties = suffering >= Self.longestSuffering
     let fitter = successors.filter { other in
       other.state == .alive && (other.fitness.handicap < present || (ignoresPenalties && Handicap(of: other, among: nodes) < present))
     }

@@ -8,6 +8,9 @@ public struct ShardContext<Table: FeatureTable> {
 
   public var id: ShardID { host.shard }
   public var now: Instant { host.moment.now }
+  /// The clock for the silence of edges. It stops while the leader cannot hear them: it is paused, it starts, or it is about to hand over because
+  /// they cannot reach it. Do not compare it with `now`.
+  public var listeningTime: Instant { host.listeningTime }
   public var time: WallTime { host.moment.time }
   public var term: UInt64 { host.moment.term }
   /// The offsets between which the log has committed entries. Retention has deleted those up to the lower bound.
@@ -134,6 +137,7 @@ public struct LogPage {
 package protocol FeatureHost: ShardContents {
   var shard: ShardID { get }
   var moment: (now: Instant, time: WallTime, term: UInt64) { get }
+  var listeningTime: Instant { get }
   var log: (trimmed: Offset, committed: Offset) { get }
   var tables: FeatureTables { get nonmutating set }
   var mayPropose: Bool { get }

@@ -23,7 +23,7 @@ public final class PresenceFeature: ShardFeature {
   public func handle(_ operation: PresenceOperation, from requester: Requester, _ shard: ShardContext<NoTable>) {
     let answer: PresenceAnswer =
       switch operation {
-      case .announce(let announcement): .receipt(table.apply(announcement, from: requester.edge, at: shard.now))
+      case .announce(let announcement): .receipt(table.apply(announcement, from: requester.edge, at: shard.listeningTime))
       case .query(let request): .list(table.query(request))
       }
     shard.reply(to: requester, .success(answer))
@@ -32,11 +32,11 @@ public final class PresenceFeature: ShardFeature {
 
   public func handle(_ event: ShardEvent, _ shard: ShardContext<NoTable>) {
     switch event {
-    case .leads: table.begin(shard.term, at: shard.now)
+    case .leads: table.begin(shard.term, at: shard.listeningTime)
     case .steppedDown: table.end()
-    case .edgeLost(let edge): table.edgeDisconnected(edge, at: shard.now)
+    case .edgeLost(let edge): table.edgeDisconnected(edge, at: shard.listeningTime)
     case .tick:
-      table.tick(at: shard.now)
+      table.tick(at: shard.listeningTime)
       push(changes: true, shard)
     case .applied, .turnEnded, .maintenance: break
     }

@@ -22,15 +22,15 @@ public final class SessionFeature: ShardFeature {
     switch operation {
     case .change(let change):
       if case .open(let opening) = change {
-        ownership.recordContact(opening.owner, from: requester.edge, at: shard.now)
+        ownership.recordContact(opening.owner, from: requester.edge, at: shard.listeningTime)
         if requestTakeover(for: opening, shard) { return ownership.addTakeover(opening, requester, at: shard.now) }
       }
       propose(change, for: requester, shard)
     case .heartbeat(let owner):
-      ownership.recordContact(owner, from: requester.edge, at: shard.now)
+      ownership.recordContact(owner, from: requester.edge, at: shard.listeningTime)
       reply(to: requester, .success(.heartbeat(term: shard.term)), shard)
     case .claim(let owner, let claims):
-      ownership.recordContact(owner, from: requester.edge, at: shard.now)
+      ownership.recordContact(owner, from: requester.edge, at: shard.listeningTime)
       // The loss of this owner may be proposed and not applied yet.
       shard.afterProposals { [self] refusal in
         let table = shard.table
@@ -123,7 +123,7 @@ public final class SessionFeature: ShardFeature {
   /// Handles lost owners, expired sessions and delayed wills.
   private func endDueSessions(_ shard: Shard) {
     guard !ownership.isProposing, shard.table.count > 0, shard.meets(.appending) else { return }
-    var changes = ownership.timedOut(of: shard.table.owners.keys, at: shard.now).map { SessionChange.ownerLost($0) }
+    var changes = ownership.timedOut(of: shard.table.owners.keys, at: shard.listeningTime).map { SessionChange.ownerLost($0) }
     let time = shard.time
     let due = shard.search { $0.dueSessions(at: time, examining: SessionOwnership.sessionsPerTick, atMost: SessionOwnership.changesPerTick) }
     changes += due.map { .expire($0) }

@@ -18,7 +18,6 @@ struct CountTable {
   }
 
   private var sources: [Source] = []
-  private var lastTick: Instant?
   private var channels = ByteKeyTable<Int>()
   /// How many of them are shard channels.
   private var shardChannelCount = 0
@@ -80,16 +79,9 @@ struct CountTable {
     for source in sources where source.edge == edge { source.expiry = min(source.expiry, now + CountLimits.gracePeriod) }
   }
 
-  /// Call it in every tick.
   mutating func removeExpired(at now: Instant) {
-    // This process was suspended, so the heartbeats have had no chance to arrive.
-    if now - (exchange(&lastTick, with: now) ?? now) > CountLimits.gracePeriod {
-      for source in sources { source.expiry = max(source.expiry, now + CountLimits.gracePeriod + CountLimits.gracePeriod) }
-    }
     for source in sources where source.expiry <= now { removeEntries(of: source) { _ in true } }
     sources.removeAll { $0.expiry <= now }
-    // An idle feature gets no ticks.
-    if sources.isEmpty { lastTick = nil }
   }
 
   // MARK: Questions

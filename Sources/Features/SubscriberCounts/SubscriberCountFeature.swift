@@ -42,7 +42,7 @@ public final class SubscriberCountFeature: ShardFeature {
 
   public func handle(_ operation: CountOperation, from requester: Requester, _ shard: ShardContext<NoTable>) {
     if case .report(let report) = operation {
-      return reply(to: requester, .success(.receipt(isAccepted: table.apply(report, from: requester.edge, at: shard.now))), shard)
+      return reply(to: requester, .success(.receipt(isAccepted: table.apply(report, from: requester.edge, at: shard.listeningTime))), shard)
     }
     let question = Question(operation: operation, requester: requester)
     guard case .count(let questions) = operation, questions.awaitsCommit, waitingBytes + question.size <= CountLimits.waitingBytes else {
@@ -84,9 +84,9 @@ public final class SubscriberCountFeature: ShardFeature {
       }
       for edge in table.edges { shard.detach(edge, error) }
       table = CountTable()
-    case .edgeLost(let edge): table.edgeLost(edge, at: shard.now)
+    case .edgeLost(let edge): table.edgeLost(edge, at: shard.listeningTime)
     case .tick:
-      table.removeExpired(at: shard.now)
+      table.removeExpired(at: shard.listeningTime)
       let age = shard.now - leadsSince
       if age >= longestSettlingTime || (age >= CountLimits.settlingTime && table.isComplete) { isSettled = true }
       if isSettled, !waiting.isEmpty, shard.meets(Self.requirement) { answerWaiting(shard) }

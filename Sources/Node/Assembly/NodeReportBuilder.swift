@@ -56,6 +56,7 @@ struct NodeReportBuilder {
         leader: status.isServing ? plan.node : isDiverged(status) ? nil : status.raft.leader, voters: status.raft.membership.voters)
     }
     report.unreachable = reports.compactMap(\.clusterPort).flatMap(\.unreachable)
+    report.unsteady = reports.compactMap(\.clusterPort).flatMap(\.unsteady)
     return report
   }
 

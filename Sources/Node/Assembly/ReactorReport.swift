@@ -32,6 +32,8 @@ struct ClusterPortReport: Sendable {
   var remoteEdges: Int
   /// Brokers that are alive according to gossip, but to which this node has no link.
   var unreachable: [NodeID]
+  /// See `NodeView.unsteady`.
+  var unsteady: [NodeID]
 }
 
 struct Rates: Sendable {

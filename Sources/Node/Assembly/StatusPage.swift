@@ -86,7 +86,7 @@ struct StatusPage {
       // This node is not in the list of its own peers, and it is alive.
       return NodeView(
         id: report.node, name: member?.name ?? plan.configuration.name, isBroker: member.map(\.isBroker) ?? (plan.store != nil),
-        state: member?.status.nodeState ?? .alive, unreachable: report.unreachable, fitness: report.fitness)
+        state: member?.status.nodeState ?? .alive, unreachable: report.unreachable, unsteady: report.unsteady, fitness: report.fitness)
     }
     let silent = membersWithoutReport.map { NodeView(id: $0.node, name: $0.name, isBroker: $0.isBroker, state: $0.status.nodeState) }
     return views + silent

@@ -28,6 +28,8 @@ final class ClusterService: LinkHost, GossipHost {
   private let joining: JoinService
   private let placement: PlacementService
   private var leaderLog = LeaderLog()
+  /// Members without a cluster. They begin a new run when they get one, which is no restart of their process.
+  private var newcomers: Set<NodeID> = []
 
   init(
     plan: NodePlan, loop: EventLoop<NodeReactor>, ask: @escaping (ShardID, ShardRequest) -> Void,
@@ -64,6 +66,7 @@ final class ClusterService: LinkHost, GossipHost {
   func tick() {
     joining.tick()
     membership.tick()
+    peers.tick()
     fitness.tick()
   }
 
@@ -181,6 +184,8 @@ final class ClusterService: LinkHost, GossipHost {
     switch fact {
     case .joined(let member), .updated(let member):
       if case .joined = fact {
+        if member.profile.cluster == nil { newcomers.insert(member.id) } else { newcomers.remove(member.id) }
+        if member.profile.role.ownsShards { peers.watchPath(to: member.id) }
         plan.log.info(
           "node-joined", "\(member.profile.name) is up.",
           [
@@ -197,6 +202,7 @@ final class ClusterService: LinkHost, GossipHost {
       port?.links.reconnectNow(to: node)
     // If the same identity is alive in a newer run, the node has restarted. Its `joined` fact comes next.
     case .died(let node) where members.contains { $0.id == node && $0.status.isLive }:
+      guard !newcomers.contains(node) else { return }
       plan.log.info("node-restarted", "\(plan.sharedState.name(of: node)) has restarted.", logFields(of: node))
     case .died(let node):
       plan.log.warning(
@@ -208,7 +214,10 @@ final class ClusterService: LinkHost, GossipHost {
       plan.log.info("node-left", "\(plan.sharedState.name(of: node)) was stopped.", logFields(of: node))
       port?.links.disconnect(from: node)
       linkToSuccessor(of: node)
-    case .removed(let node): port?.links.disconnect(from: node)
+    case .removed(let node):
+      port?.links.disconnect(from: node)
+      peers.forgetPath(to: node)
+      newcomers.remove(node)
     case .selfSuspected(let by): plan.log.debug("self-suspected", nil, ["by": LogValue(by)])
     }
   }

@@ -124,13 +124,15 @@ final class FitnessService {
     // Without a report, the handicap of a broker is unknown.
     let successors = nodes.prefix(status.reports.count).dropFirst().filter { $0.isBroker && status.peers.member($0.id)?.isDraining == false }
     let before = judge.fitterBrokers
+    let wasReachable = judge.isReachable
     let leadsShards = status.own.shards.contains(where: \.isLeader)
     judge.update(own: nodes[0], nodes: nodes, successors: successors, leadsShards: leadsShards, at: peers.now)
     if exchange(&own.reported.handicap, with: judge.handicap) != judge.handicap { plan.sharedState.statusChanged() }
+    if judge.isReachable != wasReachable { peers.postToAll(.broker(.reachable(judge.isReachable))) }
     guard judge.fitterBrokers != before else { return }
     peers.postToAll(.broker(.fitterBrokers(judge.fitterBrokers)))
     guard before.isEmpty, leadsShards else { return }
-    let apart = nodes.filter { $0.unreachable.contains(plan.node) }.map(\.name)
+    let apart = nodes.filter { $0.unreachable.contains(plan.node) || $0.unsteady.contains(plan.node) }.map(\.name)
     let path = apart.isEmpty ? nil : "\(apart.joined(separator: ", ")) cannot reach it; check the network between them"
     let reason = own.diskProblem ?? path ?? nodes[0].slowDiskReason(among: nodes) ?? "other brokers are fitter"
     plan.log.warning("hands-over", "\(name) hands its shards over to other brokers, because \(reason).")

@@ -48,6 +48,11 @@ struct NodeReport: Sendable {
   /// Brokers that are alive according to gossip, but to which this node has no link.
   var unreachable: [NodeID] = []
   var fitness = BrokerFitness()
+  /// See `NodeView.unsteady`.
+  var unsteady: [NodeID] = []
+
+  /// The brokers that this node's report may not reach directly.
+  var hardToReach: [NodeID] { unreachable + unsteady }
 
   /// The input for the cluster's health and for placement.
   var replicas: [ReplicaView] {
@@ -60,7 +65,7 @@ struct NodeReport: Sendable {
 
   /// Whether at most numbers differ. Such changes are sent with the next second, not immediately.
   func hasSameStatus(as other: NodeReport) -> Bool {
-    problems == other.problems && unreachable == other.unreachable && fitness.handicap == other.fitness.handicap
+    problems == other.problems && unreachable == other.unreachable && unsteady == other.unsteady && fitness.handicap == other.fitness.handicap
       && shards.count == other.shards.count
       && zip(shards, other.shards).allSatisfy {
         $0.id == $1.id && $0.isLeader == $1.isLeader && $0.condition == $1.condition && $0.lacksReplica == $1.lacksReplica && $0.voters == $1.voters

@@ -42,8 +42,8 @@ struct PeerReports {
   /// Whether there is a recent report of the node, received directly or through another node.
   func isRecent(_ node: NodeID, at now: Instant) -> Bool { entries[node].map { now - $0.receivedAt < PeerReports.recentAge } ?? false }
 
-  /// The brokers to which the node had no link in its last report.
-  func unreachable(from node: NodeID) -> [NodeID] { entries[node]?.report.unreachable ?? [] }
+  /// The brokers to which the node had no steady link in its last report.
+  func hardToReach(from node: NodeID) -> [NodeID] { entries[node]?.report.hardToReach ?? [] }
 
   /// When the node wrote the last report that has arrived here.
   func lastHeard(from node: NodeID) -> Instant? { entries[node]?.receivedAt }

@@ -17,6 +17,7 @@ final class Peers {
   private let loop: EventLoop<NodeReactor>
   /// How often this edge has requested the reports.
   private var statusRequests = 0
+  private var paths: [(broker: NodeID, watch: PathWatch)] = []
 
   init(plan: NodePlan, loop: EventLoop<NodeReactor>, post: @escaping (ReactorMessage, Int) -> Void) {
     (self.plan, self.loop, self.post) = (plan, loop, post)
@@ -72,7 +73,25 @@ final class Peers {
   func receive(reports bytes: Bytes, ticket: UInt64, from node: NodeID) {
     if reports.store(bytes, at: now) { plan.sharedState.statusChanged() }
     guard ticket == Self.ownReportTicket else { return }
-    for broker in reports.unreachable(from: node) where isLinked(to: broker) { send(.statusReply(ticket: ticket + 1, bytes), to: broker) }
+    for broker in reports.hardToReach(from: node) where isLinked(to: broker) { send(.statusReply(ticket: ticket + 1, bytes), to: broker) }
+  }
+
+  /// A broker has started or returned. Its absence says nothing about the path to it.
+  func watchPath(to broker: NodeID) {
+    forgetPath(to: broker)
+    paths.append((broker, PathWatch()))
+  }
+
+  func forgetPath(to broker: NodeID) { paths.removeAll { $0.broker == broker } }
+
+  /// Runs every 50 ms.
+  func tick() {
+    for index in paths.indices {
+      let wasUnsteady = paths[index].watch.isUnsteady
+      let answeredAt = port?.links.lastPong(from: paths[index].broker)
+      paths[index].watch.tick(NodeReactor.tickPeriod, answeredAt: answeredAt)
+      if paths[index].watch.isUnsteady != wasUnsteady { plan.sharedState.statusChanged() }
+    }
   }
 
   /// A link has opened, so the network may work again. The node does not wait for the delays of its other links.
@@ -129,7 +148,7 @@ final class Peers {
     return ClusterPortReport(
       links: port.links.counters, linkCount: status.count { $0.state == .linked }, queuedBytes: status.reduce(0) { $0 + $1.queuedBytes },
       gossip: gossip.node.counters, packets: gossip.portCounters, membersAlive: gossip.node.liveCount, remoteEdges: port.remoteEdges.count,
-      unreachable: unreachable)
+      unreachable: unreachable, unsteady: paths.filter { $0.watch.isUnsteady && isLinked(to: $0.broker) }.map(\.broker))
   }
 
   private func isLinked(to node: NodeID) -> Bool { port?.links.isLinked(to: node) ?? false }

@@ -160,6 +160,27 @@ def test_a_leader_that_no_edge_reaches_hands_over():
         publisher.check_stored()
 
 
+def test_a_leader_that_the_edges_reach_now_and_then_hands_over_for_good():
+    with FaultyCluster(edges=1, shards=3) as cluster:
+        publisher, edge = Publisher(cluster, 3), cluster.edges[0]
+        flapping = cluster.leader_of(0)
+
+        for _ in range(3):
+            cluster.cut_from_edges(flapping)
+            time.sleep(3)
+            cluster.repair_network()
+            time.sleep(2)
+        # The path works from now on, but it is not trusted yet.
+        wait_for_handover(publisher, flapping)
+        wait_for_complaint(cluster.nodes, f"{edge.name} cannot reach {flapping.name} reliably")
+        watched = time.monotonic()
+        while time.monotonic() - watched < 3:
+            assert edge.status()["cluster"]["state"] == "degraded"
+            assert not cluster.shards_of(flapping)
+            publisher.publish_to_all_shards()
+        publisher.check_stored()
+
+
 def test_two_brokers_of_three_are_neither_healthy_nor_safe():
     with Cluster(edges=1, shards=2) as cluster:
         publisher, edge, dead = Publisher(cluster, 2), cluster.edges[0], cluster.brokers[2]

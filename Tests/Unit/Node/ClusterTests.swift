@@ -14,6 +14,7 @@ import Testing
     report.problems = (0..<random.below(4)).map { "reason \($0) ü" }
     report.systemTime = WallTime(milliseconds: 1_700_000_000_000)
     report.unreachable = (0..<random.below(3)).map { _ in NodeID(random.next()) }
+    report.unsteady = [NodeID(seed)]
     report.shards = (0..<shards).map {
       NodeReport.Shard(
         id: ShardID($0), isLeader: random.below(2) == 0, lacksReplica: random.below(2) == 0, term: random.next() >> 8, committed: random.next() >> 8,

@@ -11,6 +11,7 @@ public enum LastingFault: String, CaseIterable, Sendable {
   case death = "dead broker"
   case cutFromEdges = "broker that no edge reaches"
   case cutFromOneEdge = "broker that one edge cannot reach"
+  case flappingPath = "broker that the edges reach now and then"
   case cutFromBrokers = "broker that no other broker reaches"
   case cutFromOneBroker = "two brokers that cannot reach each other"
   case faultyEdge = "edge that reaches only one broker"
@@ -113,11 +114,15 @@ extension SimulatedCluster {
       if kind == .removal { truth.removed = broker }
     case .cutFromEdges where !edges.isEmpty: cut(broker, from: edges)
     case .cutFromOneEdge where !edges.isEmpty: cut(broker, from: [edges[random.below(edges.count)]])
+    case .flappingPath where !edges.isEmpty:
+      cut(broker, from: edges)
+      flap(network.partitions[network.partitions.count - 1])
     case .faultyEdge where !edges.isEmpty:
       cut(edges[0], from: brokers.filter { $0 !== broker })
       return truth.unfit.append(edges[0])
     case .cutFromBrokers: cut(broker, from: brokers.filter { $0 !== broker })
-    case .cutFromOneBroker, .cutFromEdges, .cutFromOneEdge, .faultyEdge: cut(broker, from: [fitBrokers[random.below(fitBrokers.count)]])
+    case .cutFromOneBroker, .cutFromEdges, .cutFromOneEdge, .flappingPath, .faultyEdge:
+      cut(broker, from: [fitBrokers[random.below(fitBrokers.count)]])
     case .restartOfAll:
       for broker in brokers { kill(broker, cuttingPower: random.below(2) == 0) }
       for broker in brokers { start(broker) }
@@ -131,6 +136,13 @@ extension SimulatedCluster {
     }
     truth.unfit.append(broker)
     truth.suspects.append(broker)
+  }
+
+  /// Opens the partition for one second in four, until the faults end.
+  private func flap(_ partition: (number: Int, ways: Set<SimulatedNetwork.Way>), isCut: Bool = true) {
+    guard let index = network.partitions.firstIndex(where: { $0.number == partition.number }) else { return }
+    network.partitions[index].ways = isCut ? partition.ways : []
+    after(.seconds(isCut ? 3 : 1)) { self.flap(partition, isCut: !isCut) }
   }
 
   /// Cuts the network in one direction, in the other, or in both.

@@ -41,12 +41,12 @@ import Testing
     #expect(try payloads(after: 10_000) == ["first", "second", ""])
   }
 
-  @Test("A lease does not run until the node of its leader accepts connections")
-  func startingNode() throws {
+  @Test("A lease does not run while its leader cannot be reached")
+  func unreachableLeader() throws {
     let replica = try #require(try group.elect().replica)
-    replica.isNodeStarting = true
+    replica.isReachable = false
     #expect(try payloads(after: 10_000) == ["first"])
-    replica.isNodeStarting = false
+    replica.isReachable = true
     #expect(try payloads(after: 4500) == ["first"])
     #expect(try payloads(after: 1000) == ["first", ""])
   }

@@ -162,6 +162,24 @@ import Testing
     #expect(asks())
   }
 
+  @Test("The time in which the leader is paused or cannot be reached is not the silence of an owner", arguments: [true, false])
+  func deafLeader(isPaused: Bool) throws {
+    let harness = try Harness()
+    send(harness, opening("c", one, nonce: 9))
+    harness.settle()
+    if isPaused {
+      harness.tick(after: 12_000)
+    } else {
+      harness.replica.isReachable = false
+      wait(harness, seconds: 12)
+      harness.replica.isReachable = true
+    }
+    wait(harness, seconds: 4)
+    #expect(harness.replica.state.sessions.owners == [one: 1])
+    wait(harness, seconds: 2)
+    #expect(harness.replica.state.sessions.owners.isEmpty)
+  }
+
   @Test("A new leader gives owners that it has not heard from the full timeout")
   func newLeader() throws {
     let harness = try Harness()

@@ -132,6 +132,13 @@ import Testing
     #expect(health.reasons.first == "broker-2 does not answer", "if no node reaches it")
   }
 
+  @Test("A path that keeps failing is named, but publishing counts as working")
+  mutating func unsteadyPath() {
+    nodes[3].unsteady = [NodeID(2)]
+    #expect(health.reasons == ["edge-1 cannot reach broker-2 reliably; check the network between them"])
+    #expect(health.refusingPublishes == 0)
+  }
+
   @Test("If a leader has not reported to this node, the cluster is not healthy")
   mutating func unheard() {
     for index in reports.indices { reports[index].leaderStatus = nil }

@@ -72,6 +72,28 @@ struct FitnessTests {
     #expect(pass() == [[2, 3]])
   }
 
+  @Test("Shards leave an unsteady path, unless most paths of that edge are bad")
+  mutating func unsteady() {
+    nodes[3].unsteady = [NodeID(1), NodeID(2)]
+    #expect(pass() == [])
+    nodes[3].unsteady = [NodeID(1)]
+    #expect(pass() == [[2, 3]])
+    nodes[3].unsteady = [NodeID(2)]
+    nodes[3].unreachable = [NodeID(1)]
+    #expect(pass() == [[2, 3]], "an unsteady path is better than none")
+  }
+
+  @Test("A broker that an edge cannot reach excuses the silence of edges at once, but only for the time of a hand-over")
+  mutating func excusedSilence() {
+    nodes[3].unsteady = [NodeID(1)]
+    pass(seconds: 1)
+    #expect(!judge.isReachable)
+    pass(seconds: 6)
+    #expect(!judge.isReachable)
+    pass(seconds: 1)
+    #expect(judge.isReachable)
+  }
+
   @Test("A handicap that keeps returning is reported for longer each time, so that the shards do not return with it")
   mutating func penalty() {
     for seconds in [10, 20, 40] {

@@ -1,0 +1,35 @@
+public import Core
+
+/// Judges the path from this node to one broker by the answers to its pings.
+///
+/// A path that flaps or loses most packets has an open link nearly all the time, so its failures must add up, as in route flap damping. A single
+/// failure counts only while it lasts.
+public struct PathWatch: Sendable {
+  /// A path fails if it has had no answer for this time. A link pings every second.
+  static let longestSilence = TimeSpan.milliseconds(2500)
+  /// If a path fails again within this time, it stays unsteady until it has worked for this time.
+  static let probation = TimeSpan.seconds(20)
+
+  /// The sum of all ticks. Unlike a clock, it stops while this node is paused, which must not be blamed on the path.
+  private var now = Instant.zero
+  private var lastAnswer: Instant?
+  private var silentSince = Instant.zero
+  private var probationEndsAt = Instant.zero
+  private var hasFailedAgain = false
+
+  public init() {}
+
+  public var isUnsteady: Bool { isFailing || (hasFailedAgain && now < probationEndsAt) }
+
+  private var isFailing: Bool { now - silentSince >= Self.longestSilence }
+
+  /// `answeredAt` is nil without a link.
+  public mutating func tick(_ period: TimeSpan, answeredAt: Instant?) {
+    let wasFailing = isFailing
+    now = now + period
+    if answeredAt != nil, answeredAt != lastAnswer { silentSince = now }
+    lastAnswer = answeredAt
+    if isFailing, !wasFailing { hasFailedAgain = now < probationEndsAt }
+    if isFailing { probationEndsAt = now + Self.probation }
+  }
+}

@@ -1,0 +1,41 @@
+import Core
+import Testing
+
+@testable import Placement
+
+@Suite("The path to a broker")
+struct PathWatchTests {
+  private var watch = PathWatch()
+  private var answeredAt = Instant.zero
+
+  /// Lets time pass, and returns whether the path is unsteady then.
+  private mutating func pass(seconds: Int, answers: Bool) -> Bool {
+    for _ in 0..<seconds {
+      if answers { answeredAt = answeredAt + .seconds(1) }
+      watch.tick(.seconds(1), answeredAt: answeredAt)
+    }
+    return watch.isUnsteady
+  }
+
+  @Test("Failures that are far apart count only while they last")
+  mutating func singleFailures() {
+    for _ in 0..<3 {
+      #expect(pass(seconds: 20, answers: true) == false)
+      #expect(pass(seconds: 2, answers: false) == false)
+      #expect(pass(seconds: 30, answers: false) == true)
+      #expect(pass(seconds: 1, answers: true) == false)
+    }
+  }
+
+  @Test("A path that fails again stays unsteady until it has worked for 20 s")
+  mutating func flapping() {
+    #expect(pass(seconds: 4, answers: false) == true)
+    #expect(pass(seconds: 1, answers: true) == false)
+    for _ in 0..<3 {
+      #expect(pass(seconds: 3, answers: false) == true)
+      #expect(pass(seconds: 15, answers: true) == true)
+    }
+    #expect(pass(seconds: 4, answers: true) == true)
+    #expect(pass(seconds: 1, answers: true) == false)
+  }
+}
