@@ -16,6 +16,8 @@ public enum BrokerMessage: Sendable {
   case fitterBrokers([[NodeID]])
   /// The share of each shard in the memory of the smallest broker.
   case smallestMemory(ShardMemory)
+  /// See `FitnessJudge.isReachable`.
+  case reachable(Bool)
   /// A deleted replica was removed from the disk, or the removal failed.
   indirect case removed(ShardID, DataDirectoryError?)
   /// These edges are gone. Nothing more is sent to them.

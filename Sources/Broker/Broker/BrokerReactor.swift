@@ -58,6 +58,7 @@ public final class BrokerReactor {
   public var isTimeUsable = false
   /// True until all reactors have opened their shards, and the node accepts connections.
   public var isNodeStarting = true
+  private var isReachable = true
   private var fitterBrokers: [[NodeID]] = []
   /// A leader accepts only what every broker can load.
   private var smallestMemory: ShardMemory
@@ -166,6 +167,7 @@ public final class BrokerReactor {
     case .smallestMemory(let memory):
       smallestMemory = memory
       for shard in hosted { shard.replica.memory = memory }
+    case .reachable(let isReachable): self.isReachable = isReachable
     case .removed(let id, let problem):
       shardsBeingDeleted.remove(id)
       if let problem { onReplicaChange(id, .failed("\(problem)")) }
@@ -263,7 +265,7 @@ public final class BrokerReactor {
       shard.replica.allow(allowance)
       shard.replica.diskSpace = space
       shard.replica.isTimeUsable = isTimeUsable
-      shard.replica.isNodeStarting = isNodeStarting
+      shard.replica.isReachable = isReachable && !isNodeStarting
       shard.replica.fitterBrokers = fitterBrokers
       shard.countTick()
       shard.replica.tick(at: now, wall: wall, into: &output)

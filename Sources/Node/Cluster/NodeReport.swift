@@ -51,6 +51,11 @@ struct NodeReport: Sendable {
   var memory: UInt64 = 0
   /// What an operator should know, although the node works as it was told to.
   var notices: [String] = []
+  /// See `NodeView.unsteady`.
+  var unsteady: [NodeID] = []
+
+  /// The brokers that this node's report may not reach directly.
+  var hardToReach: [NodeID] { unreachable + unsteady }
 
   /// The input for the cluster's health and for placement.
   var replicas: [ReplicaView] {
@@ -63,7 +68,7 @@ struct NodeReport: Sendable {
 
   /// Whether at most numbers differ. Such changes are sent with the next second, not immediately.
   func hasSameStatus(as other: NodeReport) -> Bool {
-    problems == other.problems && unreachable == other.unreachable && fitness.handicap == other.fitness.handicap
+    problems == other.problems && unreachable == other.unreachable && unsteady == other.unsteady && fitness.handicap == other.fitness.handicap
       && shards.count == other.shards.count
       && zip(shards, other.shards).allSatisfy {
         $0.id == $1.id && $0.isLeader == $1.isLeader && $0.condition == $1.condition && $0.lacksReplica == $1.lacksReplica && $0.voters == $1.voters

@@ -109,7 +109,7 @@ class HostileUserTests(AccessTestCase):
             list(pool.map(publish, range(600)))
         for number in range(1500):
             with contextlib.suppress(ConnectionError):
-                self.open_request(f"GET /v1/stream?topic=eve/{number % 64}&topic=eve/own/{number}&since=earliest").sendall(b"\r\n")
+                self.open_request(f"GET /v1/events?topic=eve/{number % 64}&topic=eve/own/{number}&since=earliest").sendall(b"Accept: text/event-stream\r\n\r\n")
         with concurrent.futures.ThreadPoolExecutor(8) as pool:
             list(pool.map(publish, range(128)))
 
