@@ -12,6 +12,7 @@ public struct ShardRequest: Sendable {
   public var edge: EdgeReactorID
   /// `none` for a publish, because each of its messages has a ticket.
   public var ticket: Ticket
+  public var payer: Payer
   public var operation: Operation
   /// For a publish: an earlier batch of this edge is unanswered. A shard that has asked for that one again must not store this one before it.
   public var followsUnanswered = false
@@ -29,9 +30,10 @@ public struct ShardRequest: Sendable {
     indirect case feature(FeatureRequest)
   }
 
-  public init(edge: EdgeReactorID, ticket: Ticket, _ operation: Operation) {
+  public init(edge: EdgeReactorID, ticket: Ticket, payer: Payer = .node, _ operation: Operation) {
     self.edge = edge
     self.ticket = ticket
+    self.payer = payer
     self.operation = operation
   }
 

@@ -13,8 +13,7 @@ struct LogScan {
 
   /// Set if the messages are for a feature instead of an edge.
   var completion: ((Result<LogPage, ShardError>) -> Void)?
-  let edge: EdgeReactorID
-  let ticket: Ticket
+  let requester: Requester
   var filters: FilterSet
   /// Everything up to this offset was examined.
   var position: Offset
@@ -52,8 +51,7 @@ struct LogScan {
   var isNearlyFull: Bool { isFull || bytes > maximumBytes - maximumBytes / 4 }
 
   init(_ request: ReadRequest, for requester: Requester, position start: Offset) {
-    edge = requester.edge
-    ticket = requester.ticket
+    self.requester = requester
     filters = FilterSet(request.filters)
     maximumBytes = request.maximumBytes
     position = start

@@ -1,4 +1,5 @@
 internal import Core
+internal import FeatureKit
 internal import Feeds
 internal import Journal
 
@@ -9,6 +10,13 @@ struct PendingReads {
     /// Searches for a time. The scan starts there.
     case time(LogScan)
     case chain(TopicChainRead)
+
+    var requester: Requester {
+      switch self {
+      case .scan(let scan), .time(let scan): scan.requester
+      case .chain(let chain): chain.requester
+      }
+    }
   }
 
   struct DiskRead {
@@ -26,6 +34,8 @@ struct PendingReads {
   private var fullPageEnds: (newer: Set<Offset>, older: Set<Offset>) = ([], [])
   /// At this number of newer ones, the older ones are forgotten.
   private static let maximumFullPageEnds = 256
+
+  func waitingCount(of payer: Payer) -> Int { diskReads.values.reduce(0) { $0 + $1.operations.count { $0.requester.payer == payer } } }
 
   mutating func fullPageEnded(at offset: Offset) {
     if fullPageEnds.newer.count == PendingReads.maximumFullPageEnds { fullPageEnds = ([], fullPageEnds.newer) }

@@ -95,7 +95,7 @@ extension ReplicaReader {
     defer { allowance.use(steps) }
     guard let heads = store.state.topics.newest(matching: request.filters, after: scan.position, atMost: limit, steps: &steps) else { return nil }
     var chain = TopicChainRead(
-      edge: requester.edge, ticket: requester.ticket, purpose: .since(scan, upTo: store.committed), maximumRecords: limit + 1,
+      requester: requester, purpose: .since(scan, upTo: store.committed), maximumRecords: limit + 1,
       maximumBytes: request.maximumBytes)
     chain.isLast = store.state.topics.areClosed(request.filters)
     chain.after = scan.position

@@ -4,7 +4,8 @@ internal import Feeds
 internal import Journal
 internal import Shard
 
-/// How reads take turns, so that no reader keeps an event loop from its other work.
+/// How reads take turns, so that no reader keeps an event loop from its other work. In the queue, payers take turns, so more reads do not get a
+/// payer more time.
 ///
 /// ```
 ///   request, or entries from the disk ─┬─ allowance left ─▶ work ─┬─▶ reply
@@ -20,56 +21,69 @@ extension ReplicaReader {
   /// A read that could not begin in this time is refused as overloaded, and so is a search that is not complete. Its edge no longer waits for it.
   private static var longestWait: TimeSpan { .seconds(8) }
 
-  /// Does the next part of the read that has waited longest.
+  /// Handles a request for a page or for a history.
+  func receive(_ request: ShardRequest, _ context: ReadContext, into output: inout ReplicaOutput) {
+    if case .read = request.operation { store.counters.reads += 1 } else { store.counters.histories += 1 }
+    beginOrWait(request, since: context.now, context, into: &output)
+  }
+
+  /// Does the next part of one read of the payer whose turn it is.
   func continueQueued(_ context: ReadContext, into output: inout ReplicaOutput) {
-    guard !queue.isEmpty else { return }
-    let work = queue.removeFirst()
+    guard let work = queue.popFirst() else { return }
     work(context, &output)
     // A read that must wait again has done nothing, but the turn has to end.
     allowance.use(1)
   }
 
-  /// Lets a request wait until `begin` accepts it.
-  func enqueue(
-    since: Instant, refuse: @escaping (inout ReplicaOutput) -> Void, begin: @escaping (ReadContext, inout ReplicaOutput) -> Bool,
-    into output: inout ReplicaOutput
-  ) {
-    guard queue.count < Self.longestQueue else { return refuse(&output) }
-    queue.append { [unowned self] context, output in
-      guard context.now - since < Self.longestWait else { return refuse(&output) }
-      if !begin(context, &output) { enqueue(since: since, refuse: refuse, begin: begin, into: &output) }
+  func enqueue(for payer: Payer, _ work: @escaping Work) { queue.append(work, for: payer) }
+
+  private func beginOrWait(_ request: ShardRequest, since: Instant, _ context: ReadContext, into output: inout ReplicaOutput) {
+    guard context.now - since < Self.longestWait else { return refuseAsOverloaded(request, into: &output) }
+    let requester = Requester(edge: request.edge, ticket: request.ticket, payer: request.payer)
+    switch request.operation {
+    case .read(let read) where !mustWait(read, of: request.payer): begin(read, for: requester, context, into: &output)
+    case .history(let history) where !allowance.isUsedUp: begin(history, for: requester, context, into: &output)
+    default:
+      guard Payer.hasRoom(used: queue.count, own: queue.count(of: request.payer), limit: Self.longestQueue) else {
+        return refuseAsOverloaded(request, into: &output)
+      }
+      enqueue(for: request.payer) { [unowned self] context, output in beginOrWait(request, since: since, context, into: &output) }
     }
   }
 
+  private func refuseAsOverloaded(_ request: ShardRequest, into output: inout ReplicaOutput) {
+    output.replies.append(AddressedReply(edge: request.edge, reply: request.refused(.overloaded, by: settings.shard)))
+  }
+
   /// Whether a request must wait for its turn. What takes only some lookups never waits, so that new subscribers can start beside expensive reads.
-  func mustWait(_ request: ReadRequest) -> Bool {
+  private func mustWait(_ request: ReadRequest, of payer: Payer) -> Bool {
     switch request.start {
-    case .latest: false
-    case .after, .earliest, .time, .state: allowance.isUsedUp
-    case .current, .values, .topics, .last:
-      request.filters.contains(where: \.hasWildcard)
-        ? allowance.isUsedUp || searchCount >= Self.mostSearches : allowance.isUsedUp && (request.filters.count > 1 || request.start != .current)
+    case .latest: return false
+    case .after, .earliest, .time, .state: return allowance.isUsedUp
+    case .current where request.filters.count == 1 && !request.filters[0].hasWildcard: return false
+    case .current, .values, .last: if TopicSearch.needsOneStep(request.filters) { return allowance.isUsedUp }
+    case .topics: break
     }
+    return allowance.isUsedUp || !Payer.hasRoom(used: searches.count, own: searches.count { $0 == payer }, limit: Self.mostSearches)
   }
 
   /// Continues a search to its end, over as many turns as it needs.
   func run(
-    _ search: consuming TopicSearch, for requester: Requester, since: Instant? = nil, _ context: ReadContext, into output: inout ReplicaOutput,
+    _ search: consuming TopicSearch, for requester: Requester, since: Instant, _ context: ReadContext, into output: inout ReplicaOutput,
     then finish: @escaping (inout TopicSearch, ReadContext, inout ReplicaOutput) -> Void
   ) {
     var search = search
     let before = search.steps
-    let isComplete = search.advance(in: store.state.topics, by: allowance.steps)
+    let isComplete = store.state.advance(&search, by: allowance.steps)
     allowance.use(search.steps - before)
     guard !isComplete else { return finish(&search, context, &output) }
-    let since = since ?? context.now
     guard context.now - since < Self.longestWait else { return answer(requester, .failure(.overloaded), into: &output) }
-    searchCount += 1
+    searches.append(requester.payer)
     // Without a second reference, the next part need not copy the page.
     var waiting: TopicSearch? = consume search
     let cuts = store.log.counters.cuts
-    queue.append { [unowned self] context, output in
-      searchCount -= 1
+    enqueue(for: requester.payer) { [unowned self] context, output in
+      if let index = searches.firstIndex(of: requester.payer) { searches.remove(at: index) }
       // After a cut, the topics may be those of a snapshot, in another order.
       guard context.canRead, cuts == store.log.counters.cuts, let search = waiting.take() else {
         return answer(requester, .failure(context.refusal), into: &output)

@@ -30,9 +30,9 @@ final class ReplicaReader {
   private var exporter = StateExporter()
   /// Without limit, until the owner of the replica shares one among its shards.
   var allowance = ReadAllowance(stepsPerTurn: .max)
-  /// The reads that wait for their turn, and how many of them are searches that have begun.
-  var queue = Queue<Work>()
-  var searchCount = 0
+  /// The reads that wait for their turn, and the payer of each search among them that has begun.
+  var queue = FairQueue<Payer, Work>()
+  var searches: [Payer] = []
 
   init(_ settings: ReplicaSettings, _ store: ReplicaStore) {
     self.settings = settings
@@ -41,27 +41,15 @@ final class ReplicaReader {
 
   /// The number of reads that wait for the disk.
   var waitingCount: Int { pendingReads.waitingCount }
-  private var hasRoom: Bool { waitingCount < settings.maximumWaitingReads }
 
-  func read(_ request: ReadRequest, for requester: Requester, _ context: ReadContext, into output: inout ReplicaOutput) {
-    store.counters.reads += 1
-    guard mustWait(request) else { return begin(request, for: requester, context, into: &output) }
-    enqueue(
-      since: context.now, refuse: { [unowned self] in answer(requester, .failure(.overloaded), into: &$0) },
-      begin: { [unowned self] context, output in
-        guard !mustWait(request) else { return false }
-        begin(request, for: requester, context, into: &output)
-        return true
-      }, into: &output)
+  private func hasRoom(for requester: Requester) -> Bool {
+    Payer.hasRoom(used: waitingCount, own: pendingReads.waitingCount(of: requester.payer), limit: settings.maximumWaitingReads)
   }
 
-  private func begin(_ request: ReadRequest, for requester: Requester, _ context: ReadContext, into output: inout ReplicaOutput) {
+  func begin(_ request: ReadRequest, for requester: Requester, _ context: ReadContext, into output: inout ReplicaOutput) {
     allowance.use(request.filters.count)
     guard context.canRead else { return answer(requester, .failure(context.refusal), into: &output) }
-    guard hasRoom else {
-      answer(requester, .failure(.overloaded), into: &output)
-      return
-    }
+    guard hasRoom(for: requester) else { return answer(requester, .failure(.overloaded), into: &output) }
     switch request.start {
     case .after(let offset):
       var scan = LogScan(request, for: requester, position: offset)
@@ -112,7 +100,7 @@ final class ReplicaReader {
   ) {
     let limit = request.start == .current ? settings.firstValuesPageBytes : settings.valuesPageBytes
     let search = TopicSearch(for: .values(at: context.wall, maximumBytes: limit), matching: request.filters, after: after, upTo: upTo)
-    run(search, for: requester, context, into: &output) { [unowned self] found, context, output in
+    run(search, for: requester, since: context.now, context, into: &output) { [unowned self] found, context, output in
       var page = ReadReply.Page(
         pieces: found.values, upTo: upTo, committed: store.committed, isCurrentValues: true, isBehind: context.isBehind,
         isLast: upTo == store.committed && store.state.topics.areClosed(request.filters))
@@ -123,8 +111,8 @@ final class ReplicaReader {
 
   private func findNames(_ request: ReadRequest, after: Offset, for requester: Requester, _ context: ReadContext, into output: inout ReplicaOutput) {
     let search = TopicSearch(for: .names(maximumBytes: request.maximumBytes), matching: request.filters, after: after)
-    run(search, for: requester, context, into: &output) { [unowned self] found, _, output in
-      let (names, upTo) = store.state.names(of: &found)
+    run(search, for: requester, since: context.now, context, into: &output) { [unowned self] found, _, output in
+      let (names, upTo) = store.state.names(of: found)
       answer(requester, .success(ReadReply.Page(pieces: names.isEmpty ? [] : [names], upTo: upTo, committed: store.committed)), into: &output)
     }
   }
@@ -134,7 +122,7 @@ final class ReplicaReader {
   ) {
     let limit = settings.maximumChainRecords
     var chain = TopicChainRead(
-      edge: requester.edge, ticket: requester.ticket, purpose: .last(upTo: store.committed), maximumRecords: limit,
+      requester: requester, purpose: .last(upTo: store.committed), maximumRecords: limit,
       maximumBytes: request.maximumBytes)
     chain.isLast = store.state.topics.areClosed(request.filters)
     // Topics can get newer messages during the search.
@@ -142,36 +130,18 @@ final class ReplicaReader {
     guard count > 0 else { return continueRead(.chain(chain), context, into: &output) }
     // The newest messages of all topics are on the chains with the newest heads.
     let search = TopicSearch(for: .heads(atMost: limit), matching: request.filters, after: store.beforeFirst)
-    run(search, for: requester, context, into: &output) { [unowned self] found, context, output in
+    run(search, for: requester, since: context.now, context, into: &output) { [unowned self] found, context, output in
       for head in found.heads { chain.push(TopicChainRead.Step(offset: head, remaining: min(count, limit))) }
       continueRead(.chain(chain), context, into: &output)
     }
   }
 
-  func history(_ request: HistoryRequest, for requester: Requester, _ context: ReadContext, into output: inout ReplicaOutput) {
-    store.counters.histories += 1
-    guard allowance.isUsedUp else { return begin(request, for: requester, context, into: &output) }
-    let refusal = HistoryReply(shard: settings.shard, ticket: requester.ticket, result: .failure(.overloaded))
-    enqueue(
-      since: context.now, refuse: { [unowned self] in answer(requester.edge, refusal, into: &$0) },
-      begin: { [unowned self] context, output in
-        begin(request, for: requester, context, into: &output)
-        return true
-      }, into: &output)
-  }
-
-  private func begin(_ request: HistoryRequest, for requester: Requester, _ context: ReadContext, into output: inout ReplicaOutput) {
-    guard context.canRead else {
-      answer(requester.edge, HistoryReply(shard: settings.shard, ticket: requester.ticket, result: .failure(context.refusal)), into: &output)
-      return
-    }
-    guard hasRoom else {
-      answer(requester.edge, HistoryReply(shard: settings.shard, ticket: requester.ticket, result: .failure(.overloaded)), into: &output)
-      return
-    }
+  func begin(_ request: HistoryRequest, for requester: Requester, _ context: ReadContext, into output: inout ReplicaOutput) {
+    guard context.canRead else { return answer(requester, history: .failure(context.refusal), into: &output) }
+    guard hasRoom(for: requester) else { return answer(requester, history: .failure(.overloaded), into: &output) }
     let limit = min(request.limit, settings.maximumChainRecords)
     var chain = TopicChainRead(
-      edge: requester.edge, ticket: requester.ticket, purpose: .history, maximumRecords: limit,
+      requester: requester, purpose: .history, maximumRecords: limit,
       maximumBytes: HistoryRequest.pageBytes)
     let head = request.topic.bytes.withUnsafeBytes { store.state.topics.newest($0) }
     chain.after = request.topic.bytes.withUnsafeBytes { store.state.visibility.start(of: $0) }
@@ -189,7 +159,7 @@ final class ReplicaReader {
 
   /// Begins a read for a feature.
   func read(_ scan: LogScan, _ context: ReadContext, into output: inout ReplicaOutput) {
-    if hasRoom { continueRead(.scan(scan), context, into: &output) } else { refuse(.scan(scan), .overloaded, into: &output) }
+    if hasRoom(for: scan.requester) { continueRead(.scan(scan), context, into: &output) } else { refuse(.scan(scan), .overloaded, into: &output) }
   }
 
   /// Continues the operations that have waited for a read from the disk.
@@ -201,7 +171,7 @@ final class ReplicaReader {
     for waiting in read.operations {
       switch finished.outcome {
       case .entries(let entries) where allowance.isUsedUp:
-        queue.append { [unowned self] context, output in
+        enqueue(for: waiting.requester.payer) { [unowned self] context, output in
           guard read.cuts == store.log.counters.cuts else { return continueRead(waiting, context, into: &output) }
           resumeRead(waiting, read.plan, entries, context, into: &output)
         }
@@ -285,8 +255,9 @@ final class ReplicaReader {
     output.replies.append(AddressedReply(edge: requester.edge, reply: .read(reply)))
   }
 
-  private func answer(_ edge: EdgeReactorID, _ reply: HistoryReply, into output: inout ReplicaOutput) {
-    output.replies.append(AddressedReply(edge: edge, reply: .history(reply)))
+  private func answer(_ requester: Requester, history result: Result<[Bytes], ShardError>, isBehind: Bool = false, into output: inout ReplicaOutput) {
+    let reply = HistoryReply(shard: settings.shard, ticket: requester.ticket, result: result, isBehind: isBehind)
+    output.replies.append(AddressedReply(edge: requester.edge, reply: .history(reply)))
   }
 
   private func answer(_ scan: LogScan, _ context: ReadContext, into output: inout ReplicaOutput) {
@@ -297,39 +268,24 @@ final class ReplicaReader {
     let page = ReadReply.Page(
       pieces: scan.pieces, upTo: scan.position, committed: store.committed, gap: gap(of: scan), isBehind: context.isBehind,
       isLast: scan.position >= store.committed && store.state.topics.areClosed(scan.filters.filters))
-    let reply = ReadReply(shard: settings.shard, ticket: scan.ticket, result: .success(page))
-    output.replies.append(AddressedReply(edge: scan.edge, reply: .read(reply)))
+    answer(scan.requester, .success(page), into: &output)
   }
 
   private func answer(_ chain: TopicChainRead, _ context: ReadContext, into output: inout ReplicaOutput) {
     switch chain.purpose {
-    case .history:
-      let reply = HistoryReply(shard: settings.shard, ticket: chain.ticket, result: .success(chain.found), isBehind: context.isBehind)
-      answer(chain.edge, reply, into: &output)
+    case .history: answer(chain.requester, history: .success(chain.found), isBehind: context.isBehind, into: &output)
     case .last(let upTo), .since(_, let upTo):
       var whole = ByteBuffer(capacity: chain.bytes)
       for record in chain.found.reversed() { whole.append(record) }
       let pieces = whole.isEmpty ? [] : [whole.freeze()]
-      let reply = ReadReply(
-        shard: settings.shard, ticket: chain.ticket,
-        result: .success(ReadReply.Page(pieces: pieces, upTo: upTo, committed: upTo, isBehind: context.isBehind, isLast: chain.isLast)))
-      output.replies.append(AddressedReply(edge: chain.edge, reply: .read(reply)))
+      let page = ReadReply.Page(pieces: pieces, upTo: upTo, committed: upTo, isBehind: context.isBehind, isLast: chain.isLast)
+      answer(chain.requester, .success(page), into: &output)
     }
   }
 
   private func refuse(_ waiting: PendingReads.Operation, _ refusal: ShardError, into output: inout ReplicaOutput) {
-    switch waiting {
-    case .scan(let scan) where scan.completion != nil: scan.completion?(.failure(refusal))
-    case .scan(let scan), .time(let scan):
-      let reply = ReadReply(shard: settings.shard, ticket: scan.ticket, result: .failure(refusal))
-      output.replies.append(AddressedReply(edge: scan.edge, reply: .read(reply)))
-    case .chain(let chain):
-      if case .history = chain.purpose {
-        answer(chain.edge, HistoryReply(shard: settings.shard, ticket: chain.ticket, result: .failure(refusal)), into: &output)
-      } else {
-        let reply = ReadReply(shard: settings.shard, ticket: chain.ticket, result: .failure(refusal))
-        output.replies.append(AddressedReply(edge: chain.edge, reply: .read(reply)))
-      }
-    }
+    if case .scan(let scan) = waiting, let completion = scan.completion { return completion(.failure(refusal)) }
+    if case .chain(let chain) = waiting, case .history = chain.purpose { return answer(chain.requester, history: .failure(refusal), into: &output) }
+    answer(waiting.requester, .failure(refusal), into: &output)
   }
 }

@@ -93,12 +93,11 @@ public final class ShardReplica {
   public func receive(_ request: ShardRequest, at now: Instant, wall: WallTime, into output: inout ReplicaOutput) {
     clock = now
     let wall = shardTime(of: wall)
-    let requester = Requester(edge: request.edge, ticket: request.ticket)
+    let requester = Requester(edge: request.edge, ticket: request.ticket, payer: request.payer)
     switch request.operation {
     case .publish(let batch): publish(batch, from: request.edge, followsUnanswered: request.followsUnanswered, wall: wall, into: &output)
     case .unstored(let records): return push(unstored: records, from: request.edge, into: &output)
-    case .read(let read): reader.read(read, for: requester, readContext, into: &output)
-    case .history(let history): reader.history(history, for: requester, readContext, into: &output)
+    case .read, .history: reader.receive(request, readContext, into: &output)
     case .interest(let change): changeInterest(change, for: requester, into: &output)
     case .feature(let feature): featureHost.handle(feature, from: requester)
     case .owned(let operation): featureHost.handle(operation, from: requester)

@@ -1,4 +1,5 @@
 internal import Core
+internal import FeatureKit
 internal import Feeds
 internal import Journal
 
@@ -22,8 +23,7 @@ struct TopicChainRead {
     static func < (a: Step, b: Step) -> Bool { a.offset > b.offset }
   }
 
-  let edge: EdgeReactorID
-  let ticket: Ticket
+  let requester: Requester
   let purpose: Purpose
   let maximumRecords: Int
   let maximumBytes: Int
@@ -44,9 +44,8 @@ struct TopicChainRead {
   /// The range before the wanted record did not contain it, so the record must be read alone.
   var wantsSingle = false
 
-  init(edge: EdgeReactorID, ticket: Ticket, purpose: Purpose, maximumRecords: Int, maximumBytes: Int) {
-    self.edge = edge
-    self.ticket = ticket
+  init(requester: Requester, purpose: Purpose, maximumRecords: Int, maximumBytes: Int) {
+    self.requester = requester
     self.purpose = purpose
     self.maximumRecords = maximumRecords
     self.maximumBytes = maximumBytes

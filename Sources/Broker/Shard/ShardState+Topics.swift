@@ -12,13 +12,16 @@ extension ShardState {
   /// Whether a `forgetTopics` would remove a current value. Each call examines another part of them.
   public mutating func findsExpiredValue(at time: WallTime) -> Bool { topics.findsExpiredValue(at: time, examining: Self.examinedValues) }
 
+  /// Continues a search for about this many steps. Returns whether it is complete. Names include the topics that only a feature keeps.
+  public func advance(_ search: inout TopicSearch, by allowed: Int) -> Bool {
+    guard search.advance(in: topics, by: allowed) else { return false }
+    guard case .names = search.goal, let table = tables.ofTopics else { return true }
+    return search.advance(inKept: table, besides: topics, by: allowed)
+  }
+
   /// The page of a complete search for names, as records without content. The next page starts after `upTo`, which is `applied` at the end. A
   /// topic that changes between two pages can appear twice, but it cannot be missed.
-  public func names(of search: inout TopicSearch) -> (records: Bytes, upTo: Offset) {
-    tables.ofTopics?.forEachKept { name, offset in
-      if topics.newest(name) == .zero { search.offer(name: name, at: offset) }
-    }
-    search.trim()
+  public func names(of search: TopicSearch) -> (records: Bytes, upTo: Offset) {
     var records = ByteBuffer()
     let nothing = UnsafeRawBufferPointer(start: nil, count: 0)
     for item in search.page.items {

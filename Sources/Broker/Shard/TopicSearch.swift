@@ -1,4 +1,5 @@
 public import Core
+internal import FeatureKit
 
 /// Finds one page of the topics that match some filters. Clients choose the filters and create the topics, so it works in steps.
 ///
@@ -26,8 +27,10 @@ public struct TopicSearch {
   private(set) var filters: FilterSet
   /// Empty if every topic is a candidate.
   private let patterns: [TopicSignature.Pattern]
-  /// The topics below this index have not been visited.
+  /// The topics below this index have not been visited. With exact filters, it is an index of the filters.
   private var remaining = Int.max
+  /// The same for the rows of the `TopicTable`.
+  private var remainingRows = Int.max
   private var ownSteps = 0
 
   /// Only for values or newest messages after one offset and up to another.
@@ -50,25 +53,47 @@ public struct TopicSearch {
   public var values: [Bytes] { page.items.map(\.bytes) }
   public var heads: [Offset] { page.items.map { Offset(~$0.rank) } }
 
+  /// Whether `advance` completes a search with these filters in its first call.
+  public static func needsOneStep(_ filters: [Filter]) -> Bool { filters.count <= stride && !filters.contains(where: \.hasWildcard) }
+
   /// Continues for about this many steps. Returns whether the search is complete.
   public mutating func advance(in topics: TopicHeads, by allowed: Int = .max) -> Bool {
-    if filters.isExact {
-      ownSteps += filters.filters.count
-      for filter in filters.filters {
-        if let index = filter.bytes.withUnsafeBytes(topics.index(of:)), let rank = wantedRank(at: index, in: topics) { add(index, rank, in: topics) }
-      }
-    } else {
-      let before = steps
-      remaining = min(remaining, topics.count)
-      while remaining > 0 {
-        let part = max(0, remaining - Self.stride)..<remaining
-        remaining = part.lowerBound
-        visit(part, in: topics)
-        if remaining > 0, steps - before >= allowed { return false }
+    remaining = visit(below: min(remaining, filters.isExact ? filters.filters.count : topics.count), by: allowed) { search, part in
+      if search.filters.isExact { search.lookUp(part, in: topics) } else { search.visit(part, in: topics) }
+    }
+    if remaining == 0 { page.trim() }
+    return remaining == 0
+  }
+
+  /// Continues with the topics that have no messages, and that only a feature keeps.
+  mutating func advance(inKept table: some TopicTable, besides topics: TopicHeads, by allowed: Int) -> Bool {
+    remainingRows = visit(below: min(remainingRows, table.rowCount), by: allowed) { search, part in
+      search.ownSteps += part.count
+      table.forEachKept(in: part) { name, offset in
+        if search.page.wants(offset.value), topics.newest(name) == .zero, search.filters.matches(name) { search.add(name: name, offset.value) }
       }
     }
-    page.trim()
-    return true
+    if remainingRows == 0 { page.trim() }
+    return remainingRows == 0
+  }
+
+  /// Passes the indices below `end` part by part, until the steps are used up. Returns the number of those that remain.
+  private mutating func visit(below end: Int, by allowed: Int, _ body: (inout TopicSearch, Range<Int>) -> Void) -> Int {
+    let before = steps
+    var end = end
+    repeat {
+      let part = max(0, end - Self.stride)..<end
+      body(&self, part)
+      end = part.lowerBound
+    } while end > 0 && steps - before < allowed
+    return end
+  }
+
+  private mutating func lookUp(_ indices: Range<Int>, in topics: TopicHeads) {
+    ownSteps += indices.count
+    for filter in filters.filters[indices] {
+      if let index = filter.bytes.withUnsafeBytes(topics.index(of:)), let rank = wantedRank(at: index, in: topics) { add(index, rank, in: topics) }
+    }
   }
 
   private mutating func visit(_ indices: Range<Int>, in topics: TopicHeads) {
@@ -108,11 +133,4 @@ public struct TopicSearch {
   private mutating func add(name: UnsafeRawBufferPointer, _ rank: UInt64) {
     page.add(TopicPage.Item(rank: rank, bytes: Bytes(copying: name), size: RecordLayout.headerSize + name.count))
   }
-
-  /// Adds a topic that has no messages, and that only a feature keeps.
-  mutating func offer(name: UnsafeRawBufferPointer, at offset: Offset) {
-    if page.wants(offset.value), filters.matches(name) { add(name: name, offset.value) }
-  }
-
-  mutating func trim() { page.trim() }
 }

@@ -29,6 +29,7 @@ extension ShardRequest {
     }
     buffer.append(Part.other.rawValue)
     buffer.append(littleEndian: ticket.value)
+    buffer.append(littleEndian: payer.value)
     try buffer.append(value: operation)
   }
 }
@@ -128,7 +129,7 @@ extension FieldReader<WireError> {
       request.followsUnanswered = followsUnanswered
       return request
     case .unstored: return ShardRequest(edge: edge, ticket: .none, .unstored(try RecordValidator.validateUnstored(try rest(of: payload))))
-    case .other: return ShardRequest(edge: edge, ticket: try ticket(), try value())
+    case .other: return ShardRequest(edge: edge, ticket: try ticket(), payer: Payer(try u32()), try value())
     case nil: throw .unknownPart(number)
     }
   }

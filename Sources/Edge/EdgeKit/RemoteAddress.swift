@@ -1,5 +1,6 @@
 package import Access
 public import Core
+package import Feeds
 package import Hosting
 
 /// Where a client connects from. Each connection keeps one, so it is smaller than a `SocketAddress`.
@@ -31,6 +32,8 @@ public struct RemoteAddress: Hashable, Sendable {
   public var withoutPort: RemoteAddress { RemoteAddress(high: high, low: low, port: 0) }
   /// One machine or household: an IPv4 address, or an IPv6 /64, within which a machine can choose any address.
   package var machine: RemoteAddress { RemoteAddress(high: high, low: high == 0 ? low : 0, port: 0) }
+
+  package var payer: Payer { withUnsafeBytes(of: (high, low)) { Payer(name: $0) } }
 
   package var source: ClientSource { host.map { ClientSource(high: high, low: low, text: $0) } ?? .unknown }
 }

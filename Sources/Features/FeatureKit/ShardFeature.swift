@@ -56,10 +56,12 @@ public enum ShardEvent {
 public struct Requester: Sendable {
   public let edge: EdgeReactorID
   public let ticket: Ticket
+  public let payer: Payer
 
-  public init(edge: EdgeReactorID, ticket: Ticket) {
+  public init(edge: EdgeReactorID, ticket: Ticket, payer: Payer = .node) {
     self.edge = edge
     self.ticket = ticket
+    self.payer = payer
   }
 }
 

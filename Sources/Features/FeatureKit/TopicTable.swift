@@ -47,8 +47,10 @@ extension TopicTable {
   package func hasRow(for topic: UnsafeRawBufferPointer) -> Bool { rows.index(of: topic) != nil }
   package func keeps(_ topic: UnsafeRawBufferPointer) -> Bool { rows[topic].flatMap(keepsTopic) != nil }
 
-  package func forEachKept(_ body: (UnsafeRawBufferPointer, Offset) -> Void) {
+  package var rowCount: Int { rows.count }
+
+  package func forEachKept(in indices: Range<Int>, _ body: (UnsafeRawBufferPointer, Offset) -> Void) {
     let rows = rows
-    for index in 0..<rows.count { if let offset = keepsTopic(rows[at: index]) { rows.withKey(at: index) { body($0, offset) } } }
+    for index in indices { if let offset = keepsTopic(rows[at: index]) { rows.withKey(at: index) { body($0, offset) } } }
   }
 }

@@ -41,6 +41,8 @@ struct ShardRoute {
       || unstored.isWaiting
   }
 
+  func requestCount(of payer: Payer) -> Int { requests.count { $0.request.payer == payer } }
+
   func broker(attachedTo feature: FeatureTag) -> NodeID? { attachments.first { $0.feature == feature }?.broker }
 
   /// A leader remembers the edge as soon as it has the request, and can forget it again while the answer waits for the log.

@@ -119,7 +119,9 @@ public struct ShardRouter: ~Copyable {
   }
 
   private mutating func enqueue(_ request: ShardRequest, _ index: Int, at now: Instant, into output: inout RouterOutput) {
-    guard routes[index].requests.count < settings.maximumRequests else {
+    let hasRoom = Payer.hasRoom(
+      used: routes[index].requests.count, own: routes[index].requestCount(of: request.payer), limit: settings.maximumRequests)
+    guard hasRoom else {
       counters.overloads += 1
       output.replies.append(request.refused(.overloaded, by: ShardID(index)))
       return
@@ -168,10 +170,10 @@ public struct ShardRouter: ~Copyable {
 
   private mutating func flushRequests(_ index: Int, to leader: NodeID, at now: Instant, into output: inout RouterOutput) {
     let isPaced = routes[index].reads == .paced
-    var window = isPaced ? settings.reads.narrowed : settings.reads
+    var admission = ReadAdmission(isPaced ? settings.reads.narrowed : settings.reads, requests: routes[index].requests.count)
     routes[index].reads = .sent
     for position in routes[index].requests.indices {
-      guard window.admit(routes[index].requests[position].request) else {
+      guard admission.admit(routes[index].requests[position].request) else {
         routes[index].requests[position].hasWaited = true
         routes[index].reads = isPaced ? .paced : .waiting
         continue
@@ -240,7 +242,7 @@ public struct RoutedSend {
 public struct RouterSettings: Sendable {
   /// The maximum size of the unanswered records of one shard. Beyond it, publishes are refused.
   public var maximumHeldBytes = 16 << 20
-  /// The maximum number of other unanswered requests of one shard.
+  /// The maximum number of other unanswered requests of one shard; see `Payer.hasRoom`.
   public var maximumRequests = 16_384
   public var reads = ReadWindow()
   /// How long a request may remain unanswered, including elections.

@@ -18,7 +18,7 @@ extension Connection {
     }
     changeExtras { $0.questions.append(question) }
     if case .read = operation { edge.counters.reads += 1 }
-    edge.ask(shard, edge.ticket(question.number, of: self), operation)
+    edge.ask(shard, ShardRequest(edge: edge.id, ticket: edge.ticket(question.number, of: self), payer: payer, operation))
   }
 
   private func refusal(of operation: ShardRequest.Operation) -> Problem? {

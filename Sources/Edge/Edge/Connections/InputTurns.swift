@@ -1,19 +1,12 @@
-internal import Access
 internal import Core
 internal import EdgeKit
+internal import Feeds
 
 /// Limits the time that the input of clients takes in one turn, and shares it between those who pay for it.
 ///
 /// The time is measured, so it includes work that nobody has thought of. When it is used up, connections wait in the line of their payer: their
 /// user, or their machine if they have not signed in. Payers take turns, so more connections do not get a payer more time.
 struct InputTurns {
-  private enum Payer: Hashable {
-    case user(ObjectIdentifier)
-    case machine(RemoteAddress)
-
-    init(_ connection: Connection) { self = connection.access.usage.map { .user(ObjectIdentifier($0)) } ?? .machine(connection.address.machine) }
-  }
-
   private let host: any EdgeHost
   private let limit: TimeSpan
   private var waiting = FairQueue<Payer, SlotKey>()
@@ -34,13 +27,13 @@ struct InputTurns {
   func admits(_ connection: Connection) -> Bool {
     guard !connection.isWaitingForTurn, !isUsedUp else { return false }
     // The streams of an HTTP/2 connection use its turn.
-    return waiting.isEmpty || began != nil || waiting.count(of: Payer(connection)) == 0
+    return waiting.isEmpty || began != nil || waiting.count(of: connection.payer) == 0
   }
 
   mutating func add(_ connection: Connection) {
     guard !connection.isWaitingForTurn else { return }
     connection.changeExtras { $0.isWaitingForTurn = true }
-    waiting.append(connection.key, for: Payer(connection))
+    waiting.append(connection.key, for: connection.payer)
     host.requestImmediateTurn()
   }
 
@@ -57,4 +50,8 @@ struct InputTurns {
   mutating func endMeasuring() {
     if let began = began.take() { used.nanoseconds += (host.readClock() - began).nanoseconds }
   }
+}
+
+extension Connection {
+  var payer: Payer { access.usage == nil ? address.machine.payer : access.owner.bytes.withUnsafeBytes { Payer(name: $0) } }
 }

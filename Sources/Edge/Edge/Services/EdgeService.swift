@@ -22,5 +22,4 @@ extension EdgeService {
   }
 
   func ask(_ shard: ShardID, _ request: ShardRequest) { edge.ask(shard, request) }
-  func ask(_ shard: ShardID, _ ticket: Ticket, _ operation: ShardRequest.Operation) { edge.ask(shard, ticket, operation) }
 }

@@ -256,6 +256,25 @@ import Testing
     #expect(next == [9] && replies == 1)
   }
 
+  @Test("A payer that fills the window and the queue leaves a place for each other one")
+  func payers() {
+    var settings = RouterSettings()
+    settings.maximumRequests = 32
+    var fixture = RouterFixture(leader: Self.a, [Self.a], settings: settings)
+    let history = HistoryRequest(topic: Topic(trusting: Bytes("t")), before: nil, limit: 1)
+    for number in UInt64(1)...35 {
+      fixture.submit(ShardRequest(edge: EdgeReactorID(0), ticket: Ticket(number), payer: Payer(number <= 33 ? 1 : 2), .history(history)))
+    }
+    fixture.flush()
+    let first = fixture.removeSends().map(\.request.ticket.value)
+    let refused = fixture.takeReplies().count
+    fixture.receive(Self.a, .history(HistoryReply(shard: ShardID(0), ticket: Ticket(34), result: .success([]))))
+    fixture.flush()
+    let next = fixture.removeSends().map(\.request.ticket.value)
+    #expect(first == [1, 2, 3, 4, 5, 6, 7, 8, 34])
+    #expect(refused == 1 && next == [35])
+  }
+
   @Test("Without a broker, publishes wait for one until they time out")
   func noBroker() {
     var fixture = RouterFixture()

@@ -77,6 +77,48 @@ import Testing
     #expect(page.upTo == page.committed && Set(Seen.all(page.pieces).map(\.topic)).count == 500)
   }
 
+  @Test("A search waits for few parts of another payer's searches, however many there are")
+  func payers() throws {
+    let harness = try Harness { _ in }
+    harness.publish((0..<500).map { Draft("t/\($0)", "x") })
+    harness.settle()
+    let allowance = ReadAllowance(stepsPerTurn: 100)
+    harness.replica.limitReads(to: allowance)
+    for _ in 0..<100 {
+      allowance.renew()
+      _ = try harness.ask(.topics(after: .zero), ["t/+"])
+    }
+    let read = ReadRequest(filters: [try Filter("t/+")], start: .topics(after: .zero), maximumBytes: 1 << 20)
+    let request = ShardRequest(edge: EdgeReactorID(1), ticket: harness.ticket(), payer: Payer(1), .read(read))
+    harness.receive(request)
+    var output = ReplicaOutput()
+    for _ in 0..<20 {
+      allowance.renew()
+      harness.replica.reader.continueQueued(harness.replica.readContext, into: &output)
+    }
+    harness.replies += output.replies
+    #expect(Seen.all(try #require(harness.takeRead(request.ticket)).result.get().pieces).count == 500)
+  }
+
+  @Test("Very many exact filters are looked up over several turns")
+  func exactFilters() throws {
+    let harness = try Harness { _ in }
+    let topics = (0..<500).map { "t/\($0)" }
+    harness.publish(topics.map { Draft($0, "x") })
+    harness.settle()
+    let allowance = ReadAllowance(stepsPerTurn: 100)
+    harness.replica.limitReads(to: allowance)
+    let ticket = try harness.ask(.topics(after: .zero), topics)
+    try #require(harness.replica.hasQueuedReads)
+    var output = ReplicaOutput()
+    while harness.replica.hasQueuedReads {
+      allowance.renew()
+      harness.replica.reader.continueQueued(harness.replica.readContext, into: &output)
+    }
+    harness.replies += output.replies
+    #expect(Seen.all(try #require(harness.takeRead(ticket)).result.get().pieces).map(\.topic) == topics)
+  }
+
   @Test("Pages of any size add up to the whole log, from memory and from the disk")
   func pages() throws {
     let (harness, log) = try filled()

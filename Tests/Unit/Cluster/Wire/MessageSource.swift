@@ -159,7 +159,8 @@ struct MessageSource {
     requests[1].followsUnanswered = true
     for records in [Bytes(), unstoredRecords()] { requests.append(ShardRequest(edge: edge(), ticket: .none, .unstored(records))) }
     for start in starts {
-      requests.append(ShardRequest(edge: edge(), ticket: ticket(), .read(ReadRequest(filters: filters(), start: start, maximumBytes: 4096))))
+      requests.append(
+        ShardRequest(edge: edge(), ticket: ticket(), payer: Payer(.max), .read(ReadRequest(filters: filters(), start: start, maximumBytes: 4096))))
     }
     for before in [nil, Offset(.max)] {
       requests.append(

@@ -20,7 +20,7 @@ struct NodeMessageTests {
   static func meaning(_ message: NodeMessage) -> String {
     switch message {
     case .request(let shard, let request):
-      return "\(shard) \(request.edge) \(request.ticket) \(request.followsUnanswered) \(meaning(request.operation))"
+      return "\(shard) \(request.edge) \(request.ticket) \(request.payer) \(request.followsUnanswered) \(meaning(request.operation))"
     case .reply(let edge, .push(var push)):
       push.pieces = [Bytes(push.pieces.flatMap(\.array))]
       return "\(edge) \(push.shard) \(push.upTo) \(push.pieces[0].array)"

@@ -25,7 +25,8 @@ extension ReadingService {
       }
     }
     counters.reads += 1
-    ask(read.shard, ticket, .read(ReadRequest(filters: read.filters, start: read.start, maximumBytes: read.maximumBytes)))
+    let request = ReadRequest(filters: read.filters, start: read.start, maximumBytes: read.maximumBytes)
+    ask(read.shard, ShardRequest(edge: id, ticket: ticket, payer: connection.payer, .read(request)))
     return number
   }
 
