@@ -56,7 +56,7 @@ extension HTTPSession {
   }
 
   /// Links and images send no origin. They cannot read the response, but a request can change something, such as the cursor of a consumer.
-  private var isFromOtherSite: Bool { head.fields.first(named: "sec-fetch-site", in: headSpan).map { headSpan.text($0) == "cross-site" } ?? false }
+  private var isFromOtherSite: Bool { head.first(.secFetchSite).map { headSpan.text($0) == "cross-site" } ?? false }
 
   /// The credentials of the current request: the header `Authorization`, or else the cookie of `/v1/session`.
   func credentials(_ client: Client) -> Result<Credentials?, Problem> {
