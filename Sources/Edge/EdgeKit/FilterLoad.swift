@@ -1,15 +1,20 @@
 public import Core
 
-/// The number and the weight of some filters.
+/// The number, the weight and the shapes of some filters.
 package struct FilterLoad {
   package var count = 0
   package var weight = 0
+  /// How many filters have each shape.
+  package private(set) var shapes: [FilterShape: Int] = [:]
 
   package init(_ filters: some Sequence<Filter> = []) { for filter in filters { add(filter) } }
 
   package mutating func add(_ filter: Filter, times: Int = 1) {
     count += times
     weight += times * filter.weight
+    guard let shape = FilterShape(filter) else { return }
+    let holders = shapes[shape, default: 0] + times
+    shapes[shape] = holders > 0 ? holders : nil
   }
 }
 

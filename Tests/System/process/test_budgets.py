@@ -80,12 +80,12 @@ class FilterTests(BudgetTestCase):
 
         for user in (None, "ann", "bob"):
             clients = [connect(user) for _ in range(4)]
-            answers = [client.try_subscribing("s", deep_filters(f"{user}{number}", 1, 200)) for number, client in enumerate(clients)]
+            answers = [client.try_subscribing("s", deep_filters(f"{user}{number}", 4, 50)) for number, client in enumerate(clients)]
             self.assertEqual([answer.get("code") for answer in answers], [None, None, "too-many", "too-many"])
             self.assertIn("--user-memory", answers[2]["detail"])
             self.assertEqual(clients[2].try_subscribing("small", [f"news/{user}/+"])["op"], "subscribed")
         clients[0].close()
-        until(lambda: clients[3].try_subscribing("s", deep_filters("later", 1, 200))["op"] == "subscribed", 10, "the budget to be returned")
+        until(lambda: clients[3].try_subscribing("s", deep_filters("later", 4, 50))["op"] == "subscribed", 10, "the budget to be returned")
 
 
 class InputTests(BudgetTestCase):

@@ -23,6 +23,15 @@ def bearer(user):
     return {"Authorization": f"Bearer {create_token(SECRET, user, 600)}"}
 
 
+def json_headers(user):
+    return {"Content-Type": "application/json", **bearer(user)}
+
+
+def overlapping_filters(last_level):
+    """512 filters that differ only in where they have wildcards."""
+    return ["eve/" + "".join("+/" if bits >> level & 1 else "a/" for level in range(9)) + last_level for bits in range(512)]
+
+
 class HostileTestCase(unittest.TestCase):
     """A node with one event loop, on which eve attacks, and ann has a connection that publishes and subscribes."""
 
@@ -64,6 +73,11 @@ class HostileTestCase(unittest.TestCase):
 
 
 class TimeTests(HostileTestCase):
+    def store_deep_topics(self):
+        for first in range(0, 10_000, 1000):
+            events = [{"topic": f"eve/a/a/a/a/a/a/a/a/a/{number}", "data": 1, "retain": True} for number in range(first, first + 1000)]
+            self.assertEqual(self.node.request("POST", "/v1/publish", json.dumps(events), json_headers("eve"), timeout=60)[0], 200)
+
     def test_repeated_filters(self):
         """A subscription that repeats a filter 170,000 times is refused at little cost, to a stranger even before it is decompressed"""
         self.start()
@@ -96,14 +110,11 @@ class TimeTests(HostileTestCase):
     def test_overlapping_filters(self):
         """Reads with 512 overlapping filters over many topics slow down only their own user, and give the right answers"""
         self.start()
-        headers = {"Content-Type": "application/json", **bearer("eve")}
-        for first in range(0, 10_000, 1000):
-            events = [{"topic": f"eve/a/a/a/a/a/a/a/a/a/{number}", "data": 1, "retain": True} for number in range(first, first + 1000)]
-            self.assertEqual(self.node.request("POST", "/v1/publish", json.dumps(events), headers, timeout=60)[0], 200)
+        self.store_deep_topics()
 
         def read(last_level, start):
-            filters = ["eve/" + "".join("+/" if bits >> level & 1 else "a/" for level in range(9)) + last_level for bits in range(512)]
-            status, _, body = self.node.request("POST", "/v1/events", json.dumps({"topics": filters, **start}), headers, timeout=120)
+            query = json.dumps({"topics": overlapping_filters(last_level), **start})
+            status, _, body = self.node.request("POST", "/v1/events", query, json_headers("eve"), timeout=120)
             self.assertEqual(status, 200, body)
             return [event["topic"] for event in json.loads(body)["events"]]
 
@@ -113,6 +124,41 @@ class TimeTests(HostileTestCase):
         # Nearly every topic follows each of these filters to its last level.
         for start in ({"last": 1}, {"retained": True}, {"since": "earliest"}):
             self.assertEqual(self.assert_ann_is_served(lambda: read("7", start)), ["eve/a/a/a/a/a/a/a/a/a/7"], start)
+
+    def test_many_reads(self):
+        """More expensive reads of one user than a shard takes at once do not keep the reads of another waiting"""
+        self.start()
+        self.store_deep_topics()
+        self.assertEqual(self.node.request("PUT", "/v1/topics/ann/1", "x", bearer("ann"))[0], 200)
+        query = json.dumps({"topics": overlapping_filters("7"), "retained": True})
+        fields = "".join(f"{name}: {value}\r\n" for name, value in json_headers("eve").items())
+        for _ in range(300):
+            reader = self.enterContext(socket.create_connection(("127.0.0.1", self.node.port), timeout=30))
+            reader.sendall(f"POST /v1/events HTTP/1.1\r\nHost: localhost\r\n{fields}Content-Length: {len(query)}\r\n\r\n{query}".encode())
+        # Eve's input is handled in its order, so this answer shows that her reads have begun.
+        self.assertEqual(self.node.request("GET", "/v1/events?topic=ann/1", None, bearer("eve"), timeout=60)[0], 403)
+        before = self.node.processor_time()
+        for start in ("retained=true", "last=1", "since=earliest"):
+            status, _, body = self.node.request("GET", f"/v1/events?topic=ann/%23&{start}", None, bearer("ann"), timeout=60)
+            self.assertEqual(status, 200, body)
+            self.assertEqual([event["topic"] for event in json.loads(body)["events"]], ["ann/1"])
+        self.assertLess(self.node.processor_time() - before, 2)
+
+    def test_overlapping_subscriptions(self):
+        """The filters that one user may subscribe to, over all its connections, add little time to its messages"""
+        self.start()
+        mixed = overlapping_filters("z")
+        deep = ["eve/" + "a/" * level + "+/" + "a/" * (400 - level) + "z" for level in range(8)]
+        answers = [self.connect("eve").try_subscribing("s", filters) for filters in [mixed[at:at + 16] for at in range(0, 512, 16)] + [deep]]
+        topics = ["eve/" + "a/" * levels + last for levels in (9, 401) for last in "xy"]
+        batch = json.dumps([{"topic": topic, "data": 1} for topic in topics * 500])
+        before = self.node.processor_time()
+        self.assertEqual(self.node.request("POST", "/v1/publish", batch, json_headers("eve"), timeout=60)[0], 200)
+        self.ann.send({"op": "publish", "topic": "ann/1", "data": "x"})
+        self.ann.message("event")
+        self.assertLess(self.node.processor_time() - before, 0.25)
+        self.assertEqual([answer["op"] for answer in answers], ["subscribed"] + ["error"] * 32)
+        self.assertIn("shapes", answers[1]["detail"])
 
 
 class MemoryTests(HostileTestCase):

@@ -81,6 +81,26 @@ struct InputCostTests {
     #expect(sockets.map(\.hasEnded) == [true, false, true])
   }
 
+  @Test("The connections of a user share the limit for the shapes of filters, and get it back when they end")
+  func shapes() throws {
+    let fixture = try AccessFixture("user reader subscribe #\nuser writer subscribe #")
+    func subscribe(_ user: String, _ start: String) throws -> TestClient {
+      let client = try fixture.harness.connect(sending: TestClient.upgrade)
+      client.sendFrame(#"{"op":"auth","token":"\#(try fixture.token(user))"}"#)
+      client.sendFrame(#"{"op":"subscribe","id":"s","topics":["\#(start + String(repeating: "/a", count: 60))"]}"#)
+      fixture.harness.settle()
+      return client
+    }
+    func isRefused(_ client: TestClient) -> Bool { client.messages().contains { $0.contains("different shapes") } }
+    let first = try subscribe("reader", "a/+")
+    let others = [try subscribe("reader", "b/+"), try subscribe("reader", "+/a"), try subscribe("writer", "+/b")]
+    #expect(([first] + others).map(isRefused) == [false, false, true, false])
+    for client in [first, others[0]] { client.close() }
+    fixture.harness.settle()
+    let last = try subscribe("reader", "+/a")
+    #expect(last.messages().last?.contains("subscribed") == true && !last.hasEnded)
+  }
+
   @Test("A link on another site does not use the password that the browser remembers")
   func links() throws {
     let fixture = try AccessFixture()

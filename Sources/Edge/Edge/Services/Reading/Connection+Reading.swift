@@ -12,7 +12,7 @@ extension Connection {
 
   func subscribe(to query: ReadQuery, as format: EventFormat, advancing cursor: StoredCursor?) -> Problem? {
     guard readingState == .nothing else { return Problem(.conflict, "This connection has a subscription.") }
-    if let problem = refusal(of: query.filters) ?? budgetProblem(of: query.filters) { return problem }
+    if let problem = refusal(of: query.filters) ?? budgetProblem(of: query.filters) ?? shapeProblem(of: query.filters) { return problem }
     let reader = Reader(goal: .subscribe(format), cursors: [edge.makeCursor(for: query)])
     // A client that resumes with a cursor knows its start.
     if case .cursor = query.start { reader.hasAnnouncedStart = true }
@@ -26,6 +26,7 @@ extension Connection {
   func poll(_ request: PollRequest, then: @escaping (Result<PollResult, ShardError>) -> Void) -> Problem? {
     if let problem = refusal(of: request.query.filters) ?? budgetProblem(of: request.query.filters) { return problem }
     let poll = Poll(request, at: edge.now, then: then)
+    if poll.waits, let problem = shapeProblem(of: request.query.filters) { return problem }
     wantsNewest = request.query.wantsNewest
     edge.reading.start(Reader(goal: .poll(poll), cursors: [edge.makeCursor(for: request.query)]), on: self, format: poll.waits ? poll.format : nil)
     return nil
@@ -52,6 +53,10 @@ extension Connection {
 
   func budgetProblem(of filters: [Filter]) -> Problem? {
     edge.memory.refusal(ofFilters: FilterLoad(filters), self).map { recordLimit($0, filters.first) }
+  }
+
+  private func shapeProblem(of filters: [Filter]) -> Problem? {
+    edge.reading.refusal(ofShapes: FilterLoad(filters), self).map { recordLimit($0, filters.first) }
   }
 
   func recordLimit(_ problem: Problem, _ filter: Filter?) -> Problem {

@@ -12,8 +12,9 @@ extension ReadingService {
     guard let audience = connection.ownAudience ?? sharedAudience(format, for: reader, connection) else { return false }
     if let own = audience.own {
       if edge.memory.isOverdrawn(by: audience) { removeAbandonedAudiences() }
+      let hasRoom = makeRoom(forShapes: own.load, connection)
       // Filters that are added later are checked one by one.
-      guard own.isCovered || !edge.memory.isOverdrawn(by: audience) else { return false }
+      guard own.isCovered || (hasRoom && !edge.memory.isOverdrawn(by: audience)) else { return false }
       own.isCovered = true
     }
     audience.emptySince = nil
@@ -24,7 +25,9 @@ extension ReadingService {
 
   private func sharedAudience(_ format: EventFormat, for reader: Reader, _ connection: Connection) -> Audience? {
     let filters = Set(reader.filters).sorted { $0.bytes.precedes($1.bytes) }
-    let weight = filters.weight
+    let load = FilterLoad(filters)
+    let weight = load.weight
+    guard makeRoom(forShapes: load, connection) else { return nil }
     if !edge.memory.covers(filters: weight, of: connection), !fanout.hasAudience(format, filters) {
       // The client may have left an audience for this one.
       removeAbandonedAudiences()
@@ -35,6 +38,7 @@ extension ReadingService {
     if fanout.audienceCount > count {
       audienceWeight += weight
       edge.memory.charge(audience, weight: weight, to: connection)
+      charge(shapes: load, of: audience, to: connection)
     }
     return audience
   }
@@ -43,6 +47,7 @@ extension ReadingService {
     guard let audience = connection.ownAudience else { return }
     connection.ownAudience = nil
     edge.memory.release(audience)
+    shapes.release(audience: audience.index)
     fanout.abandon(audience)
     requestVisit(of: audience)
   }
@@ -51,6 +56,7 @@ extension ReadingService {
     audienceWeight -= audience.filters.weight
     usedAudienceWeight = min(usedAudienceWeight, audienceWeight)
     edge.memory.release(audience)
+    shapes.release(audience: audience.index)
     fanout.removeAudience(audience)
   }
 

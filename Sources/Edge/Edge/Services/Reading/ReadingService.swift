@@ -27,6 +27,7 @@ final class ReadingService: EdgeService {
   /// The weight of the filters of all audiences, and what it was after the abandoned ones were last removed.
   var audienceWeight = 0
   var usedAudienceWeight = 0
+  var shapes = ShapeBudget()
   /// Messages from the shards that were not delivered yet.
   var pushes = PushSequencer()
   var isPushTimerSet = false

@@ -68,7 +68,7 @@ struct Subscriptions: SubscriptionCommands {
     } else {
       var load = request.after
       load.add(filter)
-      if let problem = edge.memory.refusal(ofFilters: load, insteadOf: request.before, connection) { return tooMany(problem, filter) }
+      if let problem = problem(of: load, insteadOf: request.before) { return tooMany(problem, filter) }
       request.after = load
       request.known.insert(filter)
     }
@@ -94,7 +94,11 @@ struct Subscriptions: SubscriptionCommands {
     }
     var request = makeRequest()
     for filter in filters { request.after.add(filter) }
-    return edge.memory.refusal(ofFilters: request.after, insteadOf: request.before, connection).map { tooMany($0, filters.first) }
+    return problem(of: request.after, insteadOf: request.before).map { tooMany($0, filters.first) }
+  }
+
+  private func problem(of wanted: FilterLoad, insteadOf current: FilterLoad) -> Problem? {
+    edge.memory.refusal(ofFilters: wanted, insteadOf: current, connection) ?? edge.reading.refusal(ofShapes: wanted, connection)
   }
 
   private func tooMany(_ problem: Problem, _ filter: Filter?) -> SubscriptionRefusal { .tooMany(connection.recordLimit(problem, filter)) }
@@ -174,6 +178,7 @@ struct Subscriptions: SubscriptionCommands {
     if let audience = connection.ownAudience, let own = audience.own {
       edge.fanout.finishChange(of: audience, format)
       edge.memory.charge(audience, weight: own.load.weight, to: connection)
+      edge.reading.charge(shapes: own.load, of: audience, to: connection)
     }
     edge.reading.start(Reader(goal: .subscribe(format), cursors: cursors), on: connection, format: format)
   }
