@@ -359,7 +359,12 @@ struct NodeSizes {
     settings.reading.pageBytes = page
     settings.reading.smallestPageBytes = min(page, settings.reading.smallestPageBytes)
     settings.reading.window = window
-    if hasShortTurns { settings.inputTime = .zero }
+    if hasShortTurns {
+      settings.inputTime = .zero
+      settings.fanout.readerTime = .zero
+      settings.fanout.appendsPerTurn = -1
+      settings.fanout.burstPerSubscriber = 2
+    }
   }
 
   func adjust(_ settings: inout BrokerSettings) {

@@ -14,6 +14,12 @@ public struct FanoutLimits: Sendable {
   /// Writes to subscribers in one turn. A low number means that messages published in the meantime are included, so
   /// that one round through all subscribers delivers everything that has arrived since it began.
   public var writesPerTurn = 64
+  /// A batch for many audiences costs the product of both. When a turn has appended this many messages that have many audiences, each
+  /// audience gets at most `burstPerSubscriber` for each of its subscribers. Those then read the rest, and take turns at it.
+  public var appendsPerTurn = 50_000
+  public var burstPerSubscriber = 32
+  /// The time in one turn for subscribers that are served individually. The others wait for the turn of their user.
+  public var readerTime = TimeSpan.milliseconds(10)
 
   /// The minimum interval at which an idle SSE stream receives its cursor again. Some clients report each one as an
   /// event without data. If the cursor were never sent, it could expire although the subscriber has not missed

@@ -2,8 +2,10 @@
 
 import concurrent.futures
 import contextlib
+import itertools
 import json
 import pathlib
+import re
 import socket
 import struct
 import tempfile
@@ -159,6 +161,28 @@ class TimeTests(HostileTestCase):
         self.assertLess(self.node.processor_time() - before, 0.25)
         self.assertEqual([answer["op"] for answer in answers], ["subscribed"] + ["error"] * 32)
         self.assertIn("shapes", answers[1]["detail"])
+
+    def test_many_audiences(self):
+        """A large batch for many subscribers with different filters slows down only these, and they get all of it"""
+        self.start()
+        readers = []
+        for number in range(200):
+            readers.append(self.enterContext(socket.create_connection(("127.0.0.1", self.node.port), timeout=120)))
+            readers[-1].sendall(
+                f"GET /v1/events?topic=eve/all&topic=eve/{number} HTTP/1.1\r\nHost: localhost\r\nAccept: application/x-ndjson\r\n"
+                f"Authorization: {bearer('eve')['Authorization']}\r\n\r\n".encode())
+            readers[-1].recv(4096)
+        batch = json.dumps([{"topic": "eve/all", "data": number} for number in range(10_000)])
+
+        def attack():
+            for _ in range(3):
+                self.assertEqual(self.node.request("POST", "/v1/publish", batch, {"Content-Type": "application/json", **bearer("eve")}, timeout=120)[0], 200)
+            numbers = (int(found[1]) for line in readers[-1].makefile("rb") if (found := re.search(rb'"data":(\d+)', line)))
+            return list(itertools.islice(numbers, 30_000))
+
+        before = self.node.peak_memory()
+        self.assertEqual(self.assert_ann_is_served(attack), list(range(10_000)) * 3)
+        self.assertLess(self.node.peak_memory() - before, 80 * MiB)
 
 
 class MemoryTests(HostileTestCase):

@@ -63,6 +63,7 @@ extension EdgeReactor {
       extras.isWaitingForTurn = false
       swap(&events, &extras.eventsAfterInput)
     }
+    if connection.isReaderScheduled { measured { reading.advanceReader(of: connection) } }
     var mayContinue: Bool { !connection.isClosed && !connection.isInputPaused && !connection.isWaitingForTurn }
     if connection.undecodedBytes > 0, mayContinue { receiveRest(on: connection) }
     if connection.mayReadMore, mayContinue { measured { readSocket(of: connection) } }

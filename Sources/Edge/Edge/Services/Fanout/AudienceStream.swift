@@ -51,6 +51,7 @@ struct AudienceStream {
   private var start: UInt64 { contents?.start ?? end }
   var isEmpty: Bool { start == end }
   var byteCount: Int { Int(end - start) }
+  var markCount: Int { contents?.marks.count ?? 0 }
 
   /// Stores the audience's cursor before the first bytes are appended to an empty stream.
   @inline(__always) mutating func begin(shards count: Int, arena: inout RenderArena, _ offset: (Int) -> Offset) {

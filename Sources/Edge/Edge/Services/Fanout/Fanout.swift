@@ -45,6 +45,11 @@ final class Fanout {
   var audiencesToWake: [Audience] = []
   /// Audiences whose members may have received the last message of a subscription.
   var audiencesToRecheck: [Audience] = []
+  /// What remains of `FanoutLimits.appendsPerTurn`. The caller that sets it must detach the subscribers of `cutOffAudiences` afterwards.
+  var spareAppends = Int.max
+  var cutOffAudiences: [Audience] = []
+  /// The appends of a message with this many audiences cost no more than the message itself.
+  private static let fewAudiences = 8
   /// Whether messages were deleted that the edge may have kept.
   var hasDeletions = false
   /// Audiences with readers that have not joined yet.
@@ -206,12 +211,15 @@ final class Fanout {
     recordNumber += 1
     let before = feeds[shard.index].upTo
     feeds[shard.index].advance(to: record.offset)
+    if matched.count > Self.fewAudiences { spareAppends -= matched.count }
+    let isOverloaded = spareAppends < 0
     for index in matched {
       guard let audience = audiences[Int(index)], audience.lastRecord != recordNumber else { continue }
       audience.lastRecord = recordNumber
       let shardIndex = Int(audience.shardIndices[shard.index])
       if audience.hasParkedReaders { wakeParkedReaders(audience, shardIndex, before) }
       if audience.members.isEmpty, !audience.hasWaiters { continue }
+      if isOverloaded, audience.isCutOff || cutsOff(audience) { continue }
       let (rendered, shards) = (self[audience.format], audience.shards)
       if audience.stream.isEmpty {
         audience.stream.begin(shards: shards.count, arena: &rendered.arena) { $0 == shardIndex ? before : feeds[shards[$0].index].upTo }
@@ -226,6 +234,14 @@ final class Fanout {
       markDirty(audience)
       if let closed, rendered.encoder.endsWithTopics, audience.has(closed) { audiencesToRecheck.append(audience) }
     }
+  }
+
+  /// Returns whether the audience has had its share of this turn.
+  @inline(never) private func cutsOff(_ audience: Audience) -> Bool {
+    guard audience.stream.markCount >= limits.burstPerSubscriber * (audience.members.count + audience.waiters.count) else { return false }
+    audience.isCutOff = true
+    cutOffAudiences.append(audience)
+    return true
   }
 
   /// Renders an unstored message, and adds the matching audiences that have readers to `withReaders`.

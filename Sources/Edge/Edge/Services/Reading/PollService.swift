@@ -128,13 +128,29 @@ final class PollService: EdgeService {
           poll.then(.success(result))
         } else {
           counters.unstoredDropped += unstored
-          // The reader takes as many as it may from the recent pushes.
-          (connection.reader, poll.deadline) = (reader, now)
-          fanout.addReader(to: audience, connection.key)
-          edge.reading.scheduleReader(of: connection)
+          resume(reader, of: connection, in: audience)
         }
       }
     }
+  }
+
+  /// The stream of the audience lacks messages, so its polls cannot be answered from there.
+  func readForWaiters(of audience: Audience) {
+    guard audience.hasWaiters else { return }
+    for waiter in exchange(&audience.waiters, with: []) {
+      guard let connection = connections[waiter.connection], let reader = exchange(&connection.waitingPoll, with: nil) else { continue }
+      counters.unstoredDropped += audience.stream.unstoredMessages(from: waiter.position)
+      resume(reader, of: connection, in: audience)
+    }
+    edge.reading.requestVisit(of: audience)
+  }
+
+  /// The reader takes as many messages as it may from the recent pushes, and does not wait again.
+  private func resume(_ reader: Reader, of connection: Connection, in audience: Audience) {
+    connection.reader = reader
+    reader.poll?.deadline = now
+    fanout.addReader(to: audience, connection.key)
+    edge.reading.scheduleReader(of: connection)
   }
 
   private func result(of audience: Audience, from position: UInt64) -> PollResult {

@@ -53,11 +53,7 @@ extension ReadingService {
   }
 
   @inline(never) private func deliverWithUnstored(in order: PushSequencer.Order) {
-    // New readers must be in their audiences. If the budget does not allow it, they are told when they advance.
-    for key in readersToAdvance {
-      guard let connection = connections[key], let reader = connection.reader, let format = reader.wantedFormat else { continue }
-      _ = findAudience(format, for: reader, connection)
-    }
+    for key in readersToAdvance { if let connection = connections[key] { findAudienceIfWanted(of: connection) } }
     let unstored = unstored
     deliverStored(in: order) { shard, record in unstored.deliver(before: record.offset, of: shard) }
     hasUnstored = unstored.deliverAll { pushes.holdsMessages(of: $0) }
@@ -66,6 +62,7 @@ extension ReadingService {
   @inline(__always) private func deliverStored(in order: PushSequencer.Order, beforeEach: (ShardID, RecordView) -> Void) {
     guard !pushes.isEmpty else { return }
     let (fanout, now, wallTime) = (fanout, now, host.wallTime)
+    fanout.spareAppends = fanout.limits.appendsPerTurn
     let delivered = pushes.deliver(at: now, in: fanout.hasSubscribersOfSeveralShards ? order : .byShard) { shard, record in
       beforeEach(shard, record)
       fanout.deliver(record, shard, now: now, wallTime: wallTime)
@@ -77,6 +74,12 @@ extension ReadingService {
     for push in delivered {
       fanout.feeds[push.shard.index].append(push)
       wakeReadersWaiting(on: push.shard)
+    }
+    fanout.spareAppends = .max
+    while let audience = fanout.cutOffAudiences.popLast() {
+      for key in audience.members.map(\.connection) { if let connection = connections[key] { fallBehind(connection) } }
+      edge.polls.readForWaiters(of: audience)
+      audience.isCutOff = false
     }
     if let deadline = pushes.deadline, !isPushTimerSet {
       isPushTimerSet = true

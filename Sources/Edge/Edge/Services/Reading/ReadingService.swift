@@ -75,15 +75,34 @@ extension ReadingService {
       readersToAdvance.append(contentsOf: audience.readers)
       if audience.parkedOffsets != nil { unpark(audience) }
     }
+    let end = readersToAdvance.isEmpty ? now : host.readClock() + settings.fanout.readerTime
+    var hasTime = true
     while index < readersToAdvance.count {
       if let connection = connections[readersToAdvance[index]] {
-        connection.isReaderScheduled = false
-        if let reader = connection.reader, !connection.isClosed { advance(reader, of: connection) }
+        if hasTime { advanceReader(of: connection) } else { postponeReader(of: connection) }
       }
       index += 1
+      if hasTime, index < readersToAdvance.count { hasTime = host.readClock() < end }
     }
     readersToAdvance.clear()
     if audienceWeight > 2 * usedAudienceWeight + Self.lingeringWeight { removeAbandonedAudiences() }
+  }
+
+  func advanceReader(of connection: Connection) {
+    connection.isReaderScheduled = false
+    if let reader = connection.reader, !connection.isClosed { advance(reader, of: connection) }
+  }
+
+  /// Outside of its audience, a reader would miss unstored messages. If the budget does not allow one, it is told when it advances.
+  func findAudienceIfWanted(of connection: Connection) {
+    guard let reader = connection.reader, let format = reader.wantedFormat else { return }
+    _ = findAudience(format, for: reader, connection)
+  }
+
+  private func postponeReader(of connection: Connection) {
+    findAudienceIfWanted(of: connection)
+    connection.isReaderScheduled = true
+    edge.turns.add(connection)
   }
 
   /// The feed of `shard` has advanced: readers that wait for it may continue.
