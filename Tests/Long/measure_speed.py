@@ -129,7 +129,7 @@ def access():
 
     with tempfile.TemporaryDirectory() as folder:
         rules, secret = pathlib.Path(folder, "rules"), pathlib.Path(folder, "secret")
-        rules.write_text("anyone status, publish bench/#, subscribe bench/#\nusers subscribe idle/{user}\n")
+        rules.write_text("anyone status, publish bench/#, subscribe bench/#, writes unlimited\nusers subscribe idle/{user}\n")
         secret.write_text(os.urandom(32).hex())
         secret.chmod(0o600)
         for name, token, option in (

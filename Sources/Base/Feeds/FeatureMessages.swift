@@ -49,10 +49,23 @@ public protocol FeatureValue: Coded {
   static var feature: FeatureTag { get }
   /// Whether links may delay it in favour of live messages. It then loses its order with the other messages of its feature.
   var isBulk: Bool { get }
+  /// What a request does to the log. By default it `writes`, so a feature that says nothing is limited.
+  var effect: FeatureEffect { get }
+}
+
+/// Decides how a request counts for the limit `writes` of its user.
+public enum FeatureEffect: Sendable {
+  /// Nothing enters the log.
+  case reads
+  /// The request is charged, and refused if the limit is used up.
+  case writes
+  /// An acknowledgement or a deletion. It is charged but never refused, so that a user can always clean up.
+  case releases
 }
 
 extension FeatureValue {
   public var isBulk: Bool { false }
+  public var effect: FeatureEffect { .writes }
 }
 
 /// A request of an edge to a feature of a shard. It gets exactly one answer.

@@ -74,16 +74,20 @@ public struct AccessFile: Hashable, Sendable {
       switch verb {
       case "status": grants.append(.privilege(.status))
       case "admin": grants.append(.privilege(.admin))
-      case "connections", "messages":
-        guard subject != .anyone else {
-          throw words.error("'\(verb)' needs a user", hint: "clients that have not signed in cannot be counted; write 'users \(verb) …'")
+      case "connections" where subject == .anyone:
+        throw words.error("'connections' needs a user", hint: "every connection begins without one; write 'users connections …'")
+      case "connections", "messages": grants.append(.limit(try limit(verb, &words)))
+      case "writes":
+        let word = try words.next() ?? ""
+        guard let limit = UserLimit(writes: word) else {
+          throw words.error("'writes \(word)' is not a limit", hint: "write 'writes 100MiB/day', with s, min, h or day, or 'writes unlimited'")
         }
-        grants.append(.limit(try limit(verb, &words)))
+        grants.append(.limit(limit))
       default:
         guard let makeGrant = Grant.withFilter(named: verb) else {
           let hint =
-            "write 'publish FILTER', 'subscribe FILTER', 'stamp FILTER', 'enter-as-anyone FILTER', 'status', 'admin', 'connections COUNT' or "
-            + "'messages COUNT/s' after each comma"
+            "write 'publish FILTER', 'subscribe FILTER', 'stamp FILTER', 'enter-as-anyone FILTER', 'status', 'admin', 'connections COUNT', "
+            + "'messages COUNT/s' or 'writes SIZE/day' after each comma"
           throw words.error("'\(verb)' cannot be allowed", hint: hint)
         }
         guard let filter = try words.next() else { throw words.error("'\(verb)' has no filter", hint: "write '\(verb) orders/#'") }

@@ -55,9 +55,29 @@ public struct AccessPolicy: Sendable {
 
   /// The highest of all limits that apply to the client.
   public func limits(of identity: Identity) -> UserLimits {
-    var limits = UserLimits()
-    for case .limit(let limit) in rules(for: identity).flatMap(\.grants) + identity.grants { limits.raise(to: limit) }
-    return limits
+    let rules = rules(for: identity)
+    var limits: [UserLimit] = []
+    for case .limit(let limit) in rules.flatMap(\.grants) + identity.grants { limits.append(limit) }
+    if hasDefaultWrites(identity, rules) { limits.append(.writes(UserLimits.defaultWrites)) }
+    return UserLimits(limits)
+  }
+
+  /// Whether the client may publish only because everybody may, and nothing says how much it may write.
+  ///
+  /// Rules only add. So a new rule for all users must not limit a client that the operator has named, or that could publish without that rule.
+  private func hasDefaultWrites(_ identity: Identity, _ rules: [AccessRule]) -> Bool {
+    var general: [Grant] = []
+    var own = identity.grants
+    for rule in rules {
+      switch rule.subject {
+      case .anyone, .users: general += rule.grants
+      case .claim: own += rule.grants
+      case .user: return false
+      }
+    }
+    for case .limit(.writes) in general + own { return false }
+    func allowsPublishing(_ grant: Grant) -> Bool { if case .publish(let filter) = grant { filter.filter(for: identity) != nil } else { false } }
+    return general.contains(where: allowsPublishing) && !own.contains(where: allowsPublishing)
   }
 
   // MARK: Explaining
@@ -98,6 +118,14 @@ public struct AccessPolicy: Sendable {
     let device = identity.isFromToken ? nil : identity.user.flatMap { stored.devices?[Bytes($0)] }
     for grant in device?.parsedGrants ?? [] where allows(grant, request, identity) { return .device(grant) }
     return .nothing
+  }
+
+  /// Says in words what decides about the request. For a publish that is allowed, it also says how much the client may write.
+  public func reason(for request: Request, by identity: Identity) -> String {
+    let explanation = explain(request, by: identity)
+    guard explanation.isAllowed, case .publish = request, let writes = limits(of: identity).writes else { return explanation.description }
+    let isDefault = hasDefaultWrites(identity, rules(for: identity))
+    return "\(explanation); its limit is '\(UserLimit.writes(writes))'\(isDefault ? ", the default" : "")"
   }
 
   private func allows(_ grant: Grant, _ request: Request, _ identity: Identity) -> Bool {

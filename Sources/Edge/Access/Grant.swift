@@ -12,7 +12,7 @@ public enum Grant: Hashable, Sendable {
   /// The user's messages on the matching topics are stamped with its name.
   case stamp(FilterTemplate)
   case privilege(Permissions.Privilege)
-  /// How much a user may use at the same time. If there are several limits, the highest counts, because rules only add.
+  /// How much a user may use, see `UserLimits`.
   case limit(UserLimit)
 
   /// Returns what creates the grant of this name from its filter, or nil if no such grant has a filter.
@@ -27,13 +27,6 @@ public enum Grant: Hashable, Sendable {
   }
 }
 
-/// One limit of a user on each node.
-public enum UserLimit: Hashable, Sendable {
-  case connections(Int)
-  /// Messages that the user may publish in a second.
-  case messages(Int)
-}
-
 extension Grant: CustomStringConvertible {
   public var description: String {
     switch self {
@@ -43,8 +36,7 @@ extension Grant: CustomStringConvertible {
     case .stamp(let filter): "stamp \(filter)"
     case .privilege(.status): "status"
     case .privilege(.admin): "admin"
-    case .limit(.connections(let count)): "connections \(count)"
-    case .limit(.messages(let count)): "messages \(count)/s"
+    case .limit(let limit): limit.description
     }
   }
 }

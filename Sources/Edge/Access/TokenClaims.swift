@@ -49,7 +49,7 @@ extension Identity {
 /// What the claims allow by themselves.
 ///
 /// ```
-///   "tidings": {"publish": ["orders/+"], "subscribe": ["orders/#"], "status": true, "connections": 10}
+///   "tidings": {"publish": ["orders/+"], "subscribe": ["orders/#"], "status": true, "connections": 10, "writes": "1GiB/day"}
 ///   "authorization_details": [{"type": "tidings", "actions": ["publish"], "topics": ["orders/+"]}]      (RFC 9396)
 /// ```
 private enum TokenGrants {
@@ -58,7 +58,12 @@ private enum TokenGrants {
     if let own = claims["tidings"] {
       guard let members = own.object?.members else { throw TokenError("'tidings' is not an object") }
       for member in members {
-        if let isAllowed = member.value.boolean {
+        if member.name == "writes" {
+          guard let limit = member.value.string.flatMap(UserLimit.init(writes:)) else {
+            throw TokenError("'writes' must be a text such as '100MiB/day', or 'unlimited'")
+          }
+          grants.append(.limit(limit))
+        } else if let isAllowed = member.value.boolean {
           if isAllowed { grants.append(try grant(member.name, on: nil)) }
         } else if let limit = member.value.double {
           grants.append(.limit(try TokenGrants.limit(member.name, limit)))

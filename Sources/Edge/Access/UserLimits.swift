@@ -1,73 +1,93 @@
-public import Core
+internal import Core
 
-/// How much a user may use on this node at the same time; nil: as much as it wants.
+/// How much a user may use on each node; nil: as much as it wants.
 public struct UserLimits: Hashable, Sendable {
-  /// The highest limit that can be set.
+  /// The highest number of connections or messages that can be set.
   static let highest = 1_000_000_000
+  /// For clients that may publish only because everybody may. It is a tenth of what a shard keeps by default.
+  static let defaultWrites = Rate(100 << 20, per: .day)
 
-  public var connections: Int?
+  public let connections: Int?
+  /// The messages that the user may publish.
+  public let messages: Rate?
+  /// The bytes that the user may make the cluster write to its logs.
+  public let writes: Rate?
+  /// Whether there is a rate at all. It is stored, because each publish looks at it.
+  public let hasRate: Bool
+
+  /// If several limits are of one kind, the highest counts, because rules only add.
+  public init(_ limits: [UserLimit] = []) {
+    var connections: [Int] = []
+    var messages: [Int] = []
+    var writes: [Rate] = []
+    for limit in limits {
+      switch limit {
+      case .connections(let count): connections.append(count)
+      case .messages(let count): messages.append(count)
+      case .writes(let rate): if let rate { writes.append(rate) }
+      }
+    }
+    self.connections = connections.max()
+    self.messages = messages.max().map { Rate($0, per: .second) }
+    self.writes = limits.contains(.writes(nil)) ? nil : writes.max { ($0.perSecond, $0.amount) < ($1.perSecond, $1.amount) }
+    hasRate = self.messages != nil || self.writes != nil
+  }
+}
+
+/// One limit, as a rule or a token gives it.
+public enum UserLimit: Hashable, Sendable, CustomStringConvertible {
+  case connections(Int)
   /// Messages that the user may publish in a second.
-  public var messages: Int?
+  case messages(Int)
+  /// Nil: unlimited.
+  case writes(Rate?)
 
-  public init() {}
+  /// Parses `100MiB/day` or `unlimited`.
+  init?(writes text: String) {
+    guard text != "unlimited" else {
+      self = .writes(nil)
+      return
+    }
+    let parts = text.split(separator: "/", omittingEmptySubsequences: false).map(String.init)
+    guard parts.count == 2, let bytes = try? ByteSize.parse(parts[0]), bytes > 0, let period = Rate.Period(rawValue: parts[1]) else { return nil }
+    self = .writes(Rate(bytes, per: period))
+  }
 
-  mutating func raise(to limit: UserLimit) {
-    switch limit {
-    case .connections(let count): connections = max(connections ?? 0, count)
-    case .messages(let count): messages = max(messages ?? 0, count)
+  public var description: String {
+    switch self {
+    case .connections(let count): "connections \(count)"
+    case .messages(let count): "messages \(count)/s"
+    case .writes(let rate?): "writes \(ByteSize.text(rate.amount))/\(rate.period.rawValue)"
+    case .writes(nil): "writes unlimited"
     }
   }
 }
 
-/// What one user uses on this node at the moment.
-public struct UserUsage: Sendable {
-  private var connections = 0
-  /// The messages that the user may publish now. A batch can make it negative; then the user must wait longer.
-  private var messages = 0.0
-  private var updatedAt: Instant?
-  /// The memory that the user's clients hold for their filters and their unsent output.
-  public var filterBytes = 0
-  public var outputBytes = 0
+/// An amount that can be used at once, and that returns evenly over a period.
+public struct Rate: Hashable, Sendable {
+  public enum Period: String, Sendable {
+    case second = "s"
+    case minute = "min"
+    case hour = "h"
+    case day
 
-  public init() {}
-
-  /// Counts a new connection unless the user has as many as it may have.
-  public mutating func connect(atMost limit: Int?) -> Bool {
-    if let limit, connections >= limit { return false }
-    connections += 1
-    return true
+    fileprivate var seconds: Double {
+      switch self {
+      case .second: 1
+      case .minute: 60
+      case .hour: 3600
+      case .day: 86_400
+      }
+    }
   }
 
-  public mutating func disconnect() { connections -= 1 }
+  public let amount: Int
+  public let period: Period
 
-  /// Counts messages that are being published. Returns false if the user has already published as many as it may.
-  public mutating func publish(_ count: Int, perSecond limit: Int, at now: Instant) -> Bool {
-    refill(perSecond: limit, at: now)
-    guard messages >= 1 else { return false }
-    messages -= Double(count)
-    return true
+  public init(_ amount: Int, per period: Period) {
+    self.amount = amount
+    self.period = period
   }
 
-  /// Counts messages that are already accepted. Returns whether the user must wait before it publishes more.
-  public mutating func mustWait(after count: Int, perSecond limit: Int, at now: Instant) -> Bool {
-    refill(perSecond: limit, at: now)
-    messages -= Double(count)
-    return messages < 1
-  }
-
-  /// The messages of one second can arrive at once.
-  private mutating func refill(perSecond limit: Int, at now: Instant) {
-    let earned = updatedAt.map { Double(max(0, (now - $0).nanoseconds)) / 1e9 * Double(limit) } ?? Double(limit)
-    messages = min(Double(limit), messages + earned)
-    // Each event loop has the time at which its turn began. If this went back, the time in between would count twice.
-    updatedAt = max(updatedAt ?? now, now)
-  }
-
-  /// Whether nothing changes if the user is forgotten after `time` without messages.
-  public func isIdle(for time: TimeSpan, at now: Instant) -> Bool { connections == 0 && updatedAt.map { now - $0 > time } ?? true }
-}
-
-/// The usage of one user, over all event loops of the node.
-public protocol SharedUserUsage: AnyObject {
-  func update<Result: Sendable>(_ change: (inout UserUsage) -> Result) -> Result
+  var perSecond: Double { Double(amount) / period.seconds }
 }

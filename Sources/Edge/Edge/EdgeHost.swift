@@ -79,6 +79,4 @@ public enum ClientCount: Int, CaseIterable, Sendable {
   case connections
   /// Connections beyond the limit that are only accepted for a health check.
   case reservedConnections
-  /// The bytes that the clients without a user hold together; see `MemoryBudgets`.
-  case anonymousFilterBytes, anonymousOutputBytes
 }

@@ -11,8 +11,6 @@ public protocol NodeServices: NodeControl {
   var passwordGate: (any SharedPasswordGate)? { get }
   /// Calls `EdgeReactor.beginTurn` on the event loop of the turn, but not before this call has returned.
   func deliver(_ turn: PasswordGate.Turn)
-  /// Counts what the user does on all event loops of the node; nil: users have no limits.
-  func usage(of user: String) -> (any SharedUserUsage)?
   /// Logs the last of `count` refusals with the same reason.
   func report(_ refusal: Refusal, count: Int)
 }

@@ -35,7 +35,7 @@ open class ClientState {
   public package(set) final var peerHasShutDown = false
   /// The node is full, and has accepted the client only for a health check.
   public package(set) final var isFromReserve = false
-  /// See `throttle`.
+  /// The user has used up its limit of messages with one that `isAdmitted`. A protocol that cannot refuse messages pauses its input meanwhile.
   public package(set) final var isThrottled = false
   /// The connection ends after the next complete write. Unlike after `closeWhenSent`, the protocol continues until then.
   public final var closesWhenSent = false
@@ -127,12 +127,12 @@ public protocol AccessCommands: ClientState {
 
 public protocol PublishingCommands: ClientState {
   /// Returns why the message is refused, or nil. Its parts must be within `RequestLimits`, and its topic must be valid.
-  /// If the rule `--unstored` applies, the message has that flag afterwards.
+  /// If the rule `--unstored` applies, the message has that flag afterwards. The user is charged with the message and the size of its record.
   func publish(_ message: inout NewMessage) -> Problem?
-  /// Counts messages for the user's rate limit. Returns why they must be refused, or nil.
-  func countPublishes(_ count: Int) -> Problem?
-  /// Counts messages that are accepted in any case. If they were too many, the client `isThrottled` until the event `mayPublishAgain`.
-  func throttle(after count: Int)
+  /// Why the user's limit `messages` admits no new request now, or nil. `publish` looks at it itself. The problem is not recorded yet.
+  var rateProblem: Problem? { get }
+  /// The same for the limit `writes`, at which `ask` looks too.
+  var writeProblem: Problem? { get }
 }
 
 public protocol ReadingCommands: ClientState {
@@ -160,7 +160,7 @@ public protocol ReadingCommands: ClientState {
   func countDelivery(of record: RecordView)
 
   /// Sends a request to a shard. `then` gets the reply, unless the client has gone. Messages need the grant `subscribe`, and what other clients own
-  /// needs `admin`, unless the protocol `checksGrants` itself.
+  /// needs `admin`, unless the protocol `checksGrants` itself. The user is charged, see `FeatureEffect`.
   func ask(_ shard: ShardID, _ operation: ShardRequest.Operation, checksGrants: Bool, then: @escaping (Result<ShardReply, Problem>) -> Void)
 }
 
@@ -196,6 +196,13 @@ extension ClientCommands {
     return allows(grant, topic) ? nil : accessProblem("You may not publish to this topic.", topic: Bytes(copying: topic))
   }
 
+  /// Why the user's limits do not admit a request of several messages, or nil. Its messages are then published with `isAdmitted`.
+  public func admitRequest(topic: Bytes = Bytes()) -> Problem? {
+    guard let problem = rateProblem ?? writeProblem else { return nil }
+    context.counters.publishErrors += 1
+    return recorded(problem, topic: topic)
+  }
+
   /// Why the client may not subscribe to these filters, or nil.
   public func refusal(of filters: [Filter]) -> Problem? {
     filters.first { !allows(.subscribe, $0.bytes) }.map { accessProblem("You may not subscribe to '\($0)'.", topic: $0.bytes) }
@@ -227,8 +234,10 @@ extension ClientCommands {
   /// Sends a request to a feature, whose service has checked the grants.
   public func ask<Answer: FeatureValue>(_ shard: ShardID, _ operation: ShardRequest.Operation, then: @escaping (Result<Answer, ShardError>) -> Void) {
     ask(shard, operation, checksGrants: false) { result in
-      guard case .success(let reply) = result, let answer = FeatureAnswer<Answer>(reply) else { return then(.failure(.unknownOutcome)) }
-      then(answer.result)
+      switch result {
+      case .success(let reply): then(FeatureAnswer<Answer>(reply)?.result ?? .failure(.unknownOutcome))
+      case .failure(let problem): then(.failure(problem.cause ?? .unknownOutcome))
+      }
     }
   }
 }

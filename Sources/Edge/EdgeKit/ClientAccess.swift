@@ -16,8 +16,7 @@ public final class ClientAccess {
   /// The user of an identity never changes.
   public private(set) lazy var owner = Owner(identity: identity)
   public let publicName: Bytes?
-  /// Counts what the user does on this node; nil for clients without a name.
-  package let usage: (any SharedUserUsage)?
+  package let meter: UserMeter
   /// The password that the client has signed in with, if the node has checked it.
   public let password: PasswordCheck?
   /// Identifies the credentials; nil for clients without any.
@@ -30,14 +29,14 @@ public final class ClientAccess {
   package var outdatedAt: Instant?
 
   package init(
-    _ identity: Identity, _ permissions: Permissions, _ limits: UserLimits = UserLimits(), usage: (any SharedUserUsage)? = nil,
+    _ identity: Identity, _ permissions: Permissions, _ limits: UserLimits = UserLimits(), meter: UserMeter = UserMeter(),
     password: PasswordCheck? = nil
   ) {
     self.identity = identity
     publicName = identity.publicName
     self.permissions = permissions
     self.limits = limits
-    self.usage = usage
+    self.meter = meter
     self.password = password
   }
 
@@ -67,8 +66,35 @@ public final class ClientAccess {
     withdraw()
   }
 
-  /// For clients without the limits of a user.
-  package func allow(_ permissions: Permissions) { (self.permissions, limits) = (permissions, UserLimits()) }
+  /// For a node without access control.
+  package func allowEverything() {
+    permissions = .everything
+    limits = UserLimits()
+  }
+
+  /// Charges the user's limits, also into debt. The commands of a `Client` do this themselves.
+  public func charge(messages: Int, bytes: Int, at now: Instant) {
+    let limits = limits
+    guard limits.hasRate else { return }
+    meter.update { usage in
+      if let rate = limits.messages { usage.messages.charge(messages, of: rate, at: now) }
+      if let rate = limits.writes { usage.writes.charge(bytes, of: rate, at: now) }
+    }
+  }
+
+  /// Charges what a request makes a feature write. The feature's command has about the size of the request.
+  package func charge(for operation: ShardRequest.Operation, at now: Instant) {
+    guard limits.writes != nil, let request = operation.featureValue, request.effect != .reads else { return }
+    // A request that cannot be encoded is refused by its shard.
+    charge(messages: 0, bytes: RecordLayout.headerSize + ((try? request.encoded())?.count ?? 0), at: now)
+  }
+}
+
+extension ShardRequest.Operation {
+  package var featureValue: (any FeatureValue)? {
+    guard case .feature(let request) = self, case .value(let value) = request.message else { return nil }
+    return value as? any FeatureValue
+  }
 }
 
 /// The answer to a client's credentials.

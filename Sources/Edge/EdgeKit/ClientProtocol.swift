@@ -109,8 +109,8 @@ public enum ClientEvent {
   case accessExpires(at: WallTime)
   /// The client may no longer do what it is doing.
   case accessEnded(AccessEnd)
-  /// A second has passed since `throttle`.
-  case mayPublishAgain
+  /// Comes each second while the client `isThrottled`, and once when that has ended.
+  case throttleChecked
 
   /// The client should connect to another node.
   case drain

@@ -83,6 +83,12 @@ extension EdgeCommands {
     ask(shard, ShardRequest(edge: id, ticket: ticket, operation))
   }
 
+  /// Sends a request that a client has caused, and charges its user. It is never refused, so look at `writeProblem` before accepting the work.
+  public func ask(_ shard: ShardID, _ ticket: Ticket, _ operation: ShardRequest.Operation, paidBy payer: ClientAccess?) {
+    payer?.charge(for: operation, at: now)
+    ask(shard, ticket, operation)
+  }
+
   public func publishEvent(_ type: String, on topic: String, _ json: Bytes) { publishEvent(type, on: topic, json, isStored: true) }
 
   /// Returns a number in `0 ..< bound`.

@@ -15,8 +15,8 @@ public struct NewMessage: ~Copyable {
   /// The shard stores the messages of one request together or not at all. Only the last one has a result.
   public var continuesRequest = false
   public var endsRequest = true
-  /// Whether the protocol has counted it with `countPublishes` or `throttle`.
-  public var isCounted = false
+  /// The user's limits do not refuse it, because they have admitted its request, or because it only ends something. It is charged all the same.
+  public var isAdmitted = false
   /// A record that only notes a read needs no more than `subscribe`. One in which the node says that a producer has gone needs nothing.
   public var grant: Permissions.Action? = .publish
   /// Whose key and current value it is, if not that of the client's present user.

@@ -78,6 +78,8 @@ extension Problem {
         .unavailable, "A broker or its disk failed or is too slow, so the outcome is unknown. Try again; publish with the same Idempotency-Key.")
     case .quotaExceeded:
       self.init(.forbidden, "You have used your share of this shard, or the shard has no room for more. Delete what you no longer need.")
+    case .writeLimit:
+      self.init(.tooManyRequests, "You have used up your limit 'writes'. Nothing was changed. Try again later, or ask for a higher limit.")
     case .feature:
       self.init(.conflict, "The shard has refused the request.")
     }
@@ -94,6 +96,9 @@ public enum PublishOutcome: String, Sendable {
 }
 
 extension ShardError {
+  /// The edge has not sent the request, because its user has used up the limit `writes`. No feature has this tag.
+  public static let writeLimit = feature(FeatureTag(0), code: 1)
+
   /// Whether retrying is pointless.
   public var isPermanent: Bool {
     switch self {

@@ -57,7 +57,7 @@ public final class Registry {
   public var attachments: [any ClientAttachment] = []
   public var clientChanged: [(Client, ClientChange) -> Void] = []
   /// Stores what has been sent for a subscription whose `StoredCursor` is acknowledged automatically.
-  public var storeCursor: ((_ name: String, Cursor) -> Void)?
+  public var storeCursor: ((_ name: String, Cursor, _ payer: ClientAccess) -> Void)?
 
   package private(set) var transports: [Transport] = []
   package private(set) var formats: [(encoder: any EventEncoder, transport: Transport)] = []

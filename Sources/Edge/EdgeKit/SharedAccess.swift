@@ -14,6 +14,7 @@ public final class SharedAccess: Sendable {
     package var version = (newest: 0, ofFiles: 0)
   }
 
+  package let meters = UserMeters()
   private let guarded: Mutex<State>
   private let changes = Atomic(0)
 

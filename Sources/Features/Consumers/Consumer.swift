@@ -65,6 +65,14 @@ extension ConsumerOperation: FeatureValue {
     .show(name: ""), .open(name: "", filters: [], cursor: .blank), .acknowledge(name: "", cursor: .blank, reset: false), .delete(name: ""),
   ]
 
+  public var effect: FeatureEffect {
+    switch self {
+    case .show: .reads
+    case .open, .acknowledge(_, _, reset: true): .writes
+    case .acknowledge, .delete: .releases
+    }
+  }
+
   public func coded(by c: Coder) -> Self {
     switch self {
     case .show(let name): c.kind(0, .show(name: c.name(name)))

@@ -8,8 +8,8 @@ public struct ConsumerPlugin: Plugin {
 
   public func install(in registry: Registry) {
     let service = registry.add(ConsumerService(registry.edge))
-    registry.storeCursor = { name, cursor in
-      service.edge.ask(service.shard(of: name), .none, .consumer(.acknowledge(name: name, cursor: cursor, reset: false)))
+    registry.storeCursor = { name, cursor, payer in
+      service.edge.ask(service.shard(of: name), .none, .consumer(.acknowledge(name: name, cursor: cursor, reset: false)), paidBy: payer)
     }
   }
 }

@@ -19,6 +19,8 @@ extension PresenceOperation: FeatureValue {
 
   public var isBulk: Bool { if case .query = self { true } else { false } }
 
+  public var effect: FeatureEffect { .reads }
+
   public func coded(by c: Coder) -> Self {
     switch self {
     case .announce(let announcement): c.kind(0, .announce(c.value(announcement)))

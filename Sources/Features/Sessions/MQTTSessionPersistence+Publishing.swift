@@ -15,6 +15,9 @@ extension MQTTSessionPersistence {
   /// Whether `handlePublish` has anything to decide for a message.
   public func mayHold(_ qos: MQTTQoS) -> Bool { isDurable && (qos == .exactlyOnce || hasHeldPublishes) }
 
+  /// Whether the client repeats a QoS 2 message that may already be stored.
+  public func isRepeated(_ request: MQTTPublishRequest) -> Bool { request.qos == .exactlyOnce && numbers[request.packetIdentifier] != nil }
+
   /// Handles a message from a client whose session is stored.
   public func handlePublish(_ request: MQTTPublishRequest) -> PublishDecision {
     let (number, isNew) = number(request)

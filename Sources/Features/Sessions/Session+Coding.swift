@@ -26,6 +26,8 @@ extension SessionOperation: FeatureValue {
   public static let feature = FeatureTag.sessions
   public static let blanks: [Self] = [.change(.blank), .heartbeat(.blank), .claim(.blank, []), .search(.blank), .find(Bytes())]
 
+  public var effect: FeatureEffect { if case .change = self { .writes } else { .reads } }
+
   public func coded(by c: Coder) -> Self {
     switch self {
     case .change(let change): c.kind(0, .change(c.value(change)))

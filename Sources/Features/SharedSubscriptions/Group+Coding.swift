@@ -29,6 +29,14 @@ public struct GroupRequest: FeatureValue {
   public let group: GroupName
   public let operation: GroupOperation
 
+  public var effect: FeatureEffect {
+    switch operation {
+    case .release: .reads
+    case .join, .claim, .extendExpiry, .reset: .writes
+    case .leave, .acknowledge, .finish, .delete: .releases
+    }
+  }
+
   public func coded(by c: Coder) -> Self { Self(group: c.value(group), operation: c.value(operation)) }
 }
 

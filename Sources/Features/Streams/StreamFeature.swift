@@ -16,6 +16,8 @@ public struct StreamLookup: FeatureValue {
 
   public init(_ topic: Topic) { self.topic = topic }
 
+  public var effect: FeatureEffect { .reads }
+
   public func coded(by c: Coder) -> Self { Self(c.value(topic)) }
 }
 

@@ -104,6 +104,8 @@ extension CountOperation: FeatureValue {
   public static let feature = FeatureTag.subscriberCounts
   public static let blanks: [Self] = [.report(.blank), .count(.blank), .list(.blank), .totals]
 
+  public var effect: FeatureEffect { .reads }
+
   public func coded(by c: Coder) -> Self {
     switch self {
     case .report(let report): c.kind(0, .report(c.value(report)))

@@ -24,7 +24,6 @@ final class AccessStore: Sendable {
   /// Checks one password after the other, so that guessing many cannot take a processor away from the event loops.
   private let passwords: Worker
   private let application: ApplicationClient?
-  let usages = UserUsages()
   let passwordGate: NodePasswordGate
 
   convenience init(_ files: AccessFiles, on host: any Host) throws(UsageError) {

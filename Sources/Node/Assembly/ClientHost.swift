@@ -61,8 +61,6 @@ extension ClientSocket {
 public final class ClientCounts: Sendable {
   private let connections = Atomic<Int>(0)
   private let reservedConnections = Atomic<Int>(0)
-  private let anonymousFilterBytes = Atomic<Int>(0)
-  private let anonymousOutputBytes = Atomic<Int>(0)
   private let completeHandshakes = Atomic<Int>(0)
   private let resumedHandshakes = Atomic<Int>(0)
   private let failedHandshakes = Atomic<Int>(0)
@@ -98,8 +96,6 @@ public final class ClientCounts: Sendable {
     switch count {
     case .connections: return connections.add(change, ordering: .relaxed).newValue
     case .reservedConnections: return reservedConnections.add(change, ordering: .relaxed).newValue
-    case .anonymousFilterBytes: return anonymousFilterBytes.add(change, ordering: .relaxed).newValue
-    case .anonymousOutputBytes: return anonymousOutputBytes.add(change, ordering: .relaxed).newValue
     }
   }
 }

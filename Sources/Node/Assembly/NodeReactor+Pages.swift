@@ -88,8 +88,6 @@ extension NodeReactor: NodeServices {
     for reactor in 0..<plan.reactors { send(.accessChanged, to: reactor) }
   }
 
-  func usage(of user: String) -> (any SharedUserUsage)? { plan.access?.usages.usage(of: user, at: loop.now) }
-
   func awaitMaintenance(within wait: TimeSpan, while isWanted: @escaping () -> Bool, then: @escaping (Result<Bytes, Problem>) -> Void) {
     maintenanceRequests.add((isWanted, then), until: loop.now + wait)
   }

@@ -56,8 +56,9 @@ enum AccessCommand {
     let isAllowed: Bool
     let reason: String
     if let file = arguments.text("access") ?? ProcessEnvironment.variables["TIDINGS_ACCESS"] {
-      let explanation = try AccessOptions.policy(file).explain(request, by: identity)
-      (isAllowed, reason) = (explanation.isAllowed, explanation.description)
+      let policy = try AccessOptions.policy(file)
+      isAllowed = policy.explain(request, by: identity).isAllowed
+      reason = policy.reason(for: request, by: identity)
     } else {
       guard !arguments.has("jwt") else { throw UsageError("--jwt needs the rules of the node", hint: "add --access FILE") }
       (isAllowed, reason) = try ask(arguments, identity, action, topic)

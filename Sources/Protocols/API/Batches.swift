@@ -26,7 +26,7 @@ final class Batch {
     let isLines =
       type.map { MediaType.matches("application/x-ndjson", $0, in: span) || MediaType.matches("application/jsonl", $0, in: span) } ?? false
     let ranges = try events(in: body.bytes, isLines: isLines)
-    if let problem = client.countPublishes(ranges.count) { throw problem }
+    if let problem = client.admitRequest() { throw problem }
     let batch = Batch(request)
     let first = request.edge.requestNumbers.reserve(ranges.count)
     for (index, range) in ranges.enumerated() {
@@ -35,7 +35,7 @@ final class Batch {
         request.edge.counters.publishErrors += 1
         batch.items.append(.failed(client.recorded(problem)))
       case .success(let event):
-        let problem = event.publish(by: client, as: first &+ UInt32(index), isCounted: true)
+        let problem = event.publish(by: client, as: first &+ UInt32(index), isAdmitted: true)
         batch.items.append(problem.map { .failed($0) } ?? .waiting(topic: event.topic))
         if problem == nil { batch.waiting += 1 }
       }

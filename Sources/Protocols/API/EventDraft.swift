@@ -118,7 +118,7 @@ public struct EventDraft {
   }
 
   /// Returns why the client may not publish the event, or nil.
-  public func publish(by client: Client, as number: UInt32, isCounted: Bool = false) -> Problem? {
+  public func publish(by client: Client, as number: UInt32, isAdmitted: Bool = false) -> Problem? {
     NewMessage.with(topic: Bytes(topic), type: Bytes(type), contentType: Bytes(contentType), key: Bytes(key), payload: payload) { message in
       message.draft.flags = clearsValue ? [.clear, .text] : RecordFlags(payload: payload.bytes, isJSON: isJSON).union(retain ? .retain : [])
       if !isStored { message.draft.flags.insert(.unstored) }
@@ -126,7 +126,9 @@ public struct EventDraft {
       if closesTopic { message.draft.close(hasMessage: hasMessage) }
       if let lease { message.draft.renew(lease, hasMessage: hasMessage) }
       message.draft.timeToLiveMilliseconds = timeToLive
-      (message.number, message.expectedHead, message.isCounted) = (number, expectedHead, isCounted)
+      message.number = number
+      message.expectedHead = expectedHead
+      message.isAdmitted = isAdmitted
       return client.publish(&message)
     }
   }

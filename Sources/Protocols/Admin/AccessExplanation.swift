@@ -41,7 +41,7 @@ enum AccessExplanation {
     let asked: AccessPolicy.Request
     do throws(AccessRequestError) { asked = try AccessPolicy.Request(action, parameters.topic) } catch { throw Problem(.badRequest, "\(error)") }
     let explanation = control?.policy.explain(asked, by: parameters.identity)
-    var reason = explanation?.description ?? "this node has no access rules, so everybody may do everything"
+    var reason = control?.policy.reason(for: asked, by: parameters.identity) ?? "this node has no access rules, so everybody may do everything"
     if explanation == .nothing, control?.asksApplication == true { reason += " (this does not include what your application allows in its answers)" }
     request.respond(json: { json in
       json.member("enforced", control != nil)

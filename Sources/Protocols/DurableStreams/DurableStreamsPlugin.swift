@@ -41,8 +41,6 @@ final class StreamService {
     }
     if topic.withUnsafeBytes(Topic.isSystem) { throw Problem(.forbidden, "Names that begin with '$' are reserved for the system.") }
     guard client.allows(.publish, topic) else { throw client.accessProblem("You may not write to this stream.", topic: topic) }
-    // The messages of other requests are counted when their number is known.
-    if let problem = client.countPublishes(head.method == .delete ? 1 : 0) { throw problem }
     if head.method == .delete { return request.delete(isForced: StreamQuery(head.query, http.headSpan).isForced) }
     let headers = try StreamHeaders.read(head, http.headSpan).get()
     if head.method == .post { return request.append(headers, http.body) }

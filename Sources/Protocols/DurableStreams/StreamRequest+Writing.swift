@@ -6,10 +6,9 @@ internal import Streams
 
 /// Creating, extending and closing durable streams.
 extension StreamRequest {
-  /// Why the client may not write this, or nil. It counts the messages for the client's rate limit.
+  /// Why the client may not write this, or nil.
   private func problem(of write: StreamWrite) -> Problem? {
-    guard write.fits(in: topic, sender: client.access.sender(on: topic), owner: client.owner) else { return StreamWrite.tooLarge }
-    return client.countPublishes(max(1, write.messages.count))
+    write.fits(in: topic, sender: client.access.sender(on: topic), owner: client.owner) ? nil : StreamWrite.tooLarge
   }
 
   // MARK: Appending

@@ -57,13 +57,19 @@ final class StreamRequest {
   }
 
   /// Writes the messages of one request, all or none of them. `then` receives the result of the last one.
-  func write(_ write: StreamWrite, to topic: Bytes, with grant: Permissions.Action = .publish, then: @escaping (PublishResult.Outcome) -> Void) {
+  func write(
+    _ write: StreamWrite, to topic: Bytes, with grant: Permissions.Action = .publish, isAdmitted: Bool = false,
+    then: @escaping (PublishResult.Outcome) -> Void
+  ) {
     let (number, answer) = (edge.requestNumbers.next(), waiting(then))
     var problem: Problem?
     write.forEachRecord { draft, properties, payload, index, isLast in
       guard problem == nil else { return }
       problem = NewMessage.with(topic: topic, contentType: write.contentType, properties: properties, payload: payload) { message in
-        (message.draft, message.number, message.isCounted, message.grant) = (draft, number, true, grant)
+        message.draft = draft
+        message.number = number
+        message.grant = grant
+        message.isAdmitted = isAdmitted
         (message.continuesRequest, message.endsRequest) = (index > 0, isLast)
         return client.publish(&message)
       }
@@ -75,10 +81,10 @@ final class StreamRequest {
     }
   }
 
-  /// Writes a change without a message.
+  /// Writes a change without a message. It removes a stream, or follows from a request that was admitted, so no limit refuses it.
   func write(_ action: StreamChange.Action, to topic: Bytes, then: @escaping (PublishResult.Outcome) -> Void) {
     let grant: Permissions.Action = if case .renew = action { .subscribe } else { .publish }
-    write(StreamWrite(StreamChange(action)), to: topic, with: grant, then: then)
+    write(StreamWrite(StreamChange(action)), to: topic, with: grant, isAdmitted: true, then: then)
   }
 
   /// Whose quotas the client uses for new streams and producers.

@@ -168,10 +168,10 @@ final class BodyPublisher {
   private func publish(_ payload: Bytes, type: Bytes, _ client: Client) {
     if type.withUnsafeBytes(EventType.problem) != nil { return fail(Problem(.badRequest, "An event has an invalid type.")) }
     guard checkAccess(client) else { return }
-    if let problem = client.countPublishes(1) { return fail(problem) }
     // If the two messages get into different batches, the shard can refuse the first one alone.
     let both = 2 * (topic.count + Self.largestOverhead) + payload.count + (next?.payload.count ?? 0)
     publishNext(client, wantsAnswer: !edge.hasRoom(for: both, in: shard))
+    guard problem == nil else { return }
     next = (type, payload)
     messages += 1
   }
@@ -187,8 +187,8 @@ final class BodyPublisher {
   func renewLease(_ client: Client) {
     client.setTimer(after: (lease ?? Lease.standard).renewalInterval)
     guard let lease, !hasEnded, checkAccess(client) else { return }
-    // Otherwise silent requests with short leases could write more than their user may. The request itself has counted for the first renewal.
-    if renewal != nil, lease.milliseconds < Lease.standard.milliseconds, client.countPublishes(1) != nil { return }
+    // Otherwise silent requests with short leases could write more than their user may. The first renewal was admitted with the request.
+    if renewal != nil, lease.milliseconds < Lease.standard.milliseconds, (client.rateProblem ?? client.writeProblem) != nil { return }
     var draft = RecordDraft()
     draft.renew(lease, hasMessage: false)
     let number = edge.requestNumbers.next()
@@ -219,7 +219,10 @@ final class BodyPublisher {
 
   private func enqueue(_ draft: RecordDraft, type: Bytes, _ contentType: Bytes, _ payload: Bytes, as number: UInt32?, _ client: Client) {
     let problem = NewMessage.with(topic: topic, type: type, contentType: contentType, payload: payload) { message in
-      (message.draft, message.number, message.isCounted) = (draft, number, true)
+      message.draft = draft
+      message.number = number
+      // A request whose messages were all accepted must be able to keep its topic open, and to close it.
+      message.isAdmitted = draft.flags.contains(.noMessage)
       return client.publish(&message)
     }
     if let problem { fail(problem) }
@@ -248,7 +251,10 @@ final class BodyPublisher {
 
   private func announceInterruption(_ client: Client) {
     _ = NewMessage.with(topic: topic, type: BodyPublisher.interruptedType, payload: Bytes()) { message in
-      (message.draft.flags, message.draft.timeToLiveMilliseconds, message.isCounted, message.grant) = (.text, timeToLive, true, nil)
+      message.draft.flags = .text
+      message.draft.timeToLiveMilliseconds = timeToLive
+      message.isAdmitted = true
+      message.grant = nil
       return client.publish(&message)
     }
   }
@@ -305,7 +311,7 @@ extension HTTPSession {
     if kind == nil { problem = problem ?? Problem(.badRequest, "Tidings-Split must be 'lines', 'events' or 'chunks'.") }
     problem = problem ?? decodeTopic()
     let topic = Bytes(copying: topics.bytes.extracting(topicStart..<topics.count))
-    problem = problem ?? topic.withUnsafeBytes { client.refusal(ofTopic: $0) } ?? client.countPublishes(1) ?? facts.parse(&head, span, http)
+    problem = problem ?? topic.withUnsafeBytes { client.refusal(ofTopic: $0) } ?? client.admitRequest(topic: topic) ?? facts.parse(&head, span, http)
     if problem == nil, facts.expectedHead != nil || !facts.key.isEmpty {
       problem = Problem(.badRequest, "Tidings-Split cannot be combined with If-Match or Idempotency-Key, because the body becomes several messages.")
     }

@@ -65,11 +65,6 @@ extension MQTTSession {
     switch result {
     case .accepted(let access):
       if let reason = client.use(access) { return mqtt.sessions.rejectConnect(self, client, .quotaExceeded, reason) }
-      // A user cannot publish more by connecting again, or with wills.
-      if connect.will != nil, let problem = client.countPublishes(1) {
-        return mqtt.sessions.rejectConnect(self, client, .quotaExceeded, problem.detail)
-      }
-      countPublish(client, 0)
       mqtt.sessions.openSession(self, connect, client)
     case .refused(let reason): mqtt.sessions.rejectConnect(self, client, .badUserNameOrPassword, reason)
     case .unavailable(let reason): mqtt.sessions.rejectConnect(self, client, .serverBusy, reason)
@@ -99,22 +94,16 @@ extension MQTTSession {
     channel.isConnected && sendNotice(notice.object, to: Bytes("$tidings/\(notice.name)"), client)
   }
 
-  /// Counts a message that was accepted. If the user has published too many, none is refused: the client's next messages wait.
-  func countPublish(_ client: Client, _ count: Int = 1) {
-    if client.access.limits.messages != nil { client.throttle(after: count) }
-  }
-
-  /// How much input is processed at once. The messages of a user with a limit are counted after each part.
+  /// How much input is processed at once. No message is refused for the limit `messages`: after each part, the next ones may have to wait.
   func inputPart(of client: Client, _ count: Int) -> Int { client.access.limits.messages == nil ? count : min(count, 1024) }
 
   /// How many seconds the last messages of a client that has gone can wait.
   private static let longestLingering = 10
 
-  func mayPublishAgain(_ client: Client) {
+  func throttleChecked(_ client: Client) {
     // The end of the connection is behind the input that waits.
     if client.peerHasShutDown { pending.lingering += 1 }
     guard pending.lingering <= Self.longestLingering else { return client.close() }
-    client.throttle(after: 0)
     if !client.isThrottled { resumeChannel(client) }
   }
 

@@ -30,7 +30,7 @@ extension MQTTSession: ClientProtocol {
     case .signedIn(let result): signedIn(result, client)
     case .accessExpires(let time): accessExpires(at: time, client)
     case .accessEnded(let end): accessEnded(end, client)
-    case .mayPublishAgain: mayPublishAgain(client)
+    case .throttleChecked: throttleChecked(client)
     case .drain: drain(client)
     case .socketFailed: if !isClosing { client.close() }
     case .ended: connectionEnded(client)

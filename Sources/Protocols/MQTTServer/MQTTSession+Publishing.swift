@@ -118,7 +118,9 @@ extension MQTTSession {
       mqtt.countRefusedMessage(reason, text, topic: request.topic, client)
       return completePublish(request.ticket, .refused(reason, text), client)
     }
-    countPublish(client)
+    if let problem = client.writeProblem, facts.isStored, !request.topic.withUnsafeBytes(edge.settings.isUnstored) {
+      return refuse(request, overLimit: problem, client)
+    }
     guard let persistence = self.persistence, persistence.isDurable else { return send(request, facts, number: nil, client) }
     switch persistence.handlePublish(request) {
     case .forward(let number): send(request, facts, number: number, client)
@@ -126,12 +128,21 @@ extension MQTTSession {
     }
   }
 
+  /// Waiting, as for the limit `messages`, could take hours. So a message beyond the limit `writes` is refused, as if the disk were full.
+  private func refuse(_ request: MQTTPublishRequest, overLimit problem: Problem, _ client: Client) {
+    edge.counters.publishErrors += 1
+    client.recorded(problem, topic: request.topic)
+    // After a refusal, the client would use the packet identifier for another message, which would count as a duplicate.
+    if persistence?.isRepeated(request) == true { return withChannel(client) { $0.end(.quotaExceeded, problem.detail, at: edge.now, into: &$1) } }
+    completePublish(request.ticket, .refusedTemporarily(.quotaExceeded, problem.detail), client)
+  }
+
   /// Publishes a message that needs none of the work for properties and current values. Returns false if it must be refused.
   @inline(__always) private func publishPlain(_ request: MQTTPublishRequest, _ client: Client, _ edge: EdgeContext) -> Bool {
     request.withTopicAndPayload { topic, payload in
       guard !Topic.isSystem(topic), payload.count <= edge.settings.maximumMessage, client.allows(.publish, topic) else { return false }
       if request.qos == .exactlyOnce, edge.settings.isUnstored(topic) { return false }
-      countPublish(client)
+      if client.access.limits.writes != nil, client.writeProblem != nil { return false }
       var message = NewMessage(topic: topic, payload: payload)
       (message.draft.publisher, message.draft.flags) = (publisher, RecordFlags(payload: payload.bytes, isJSON: false))
       withUnsafeBytes(of: (MQTTRecordProperties.layout, request.qos.rawValue)) { properties in
@@ -142,12 +153,13 @@ extension MQTTSession {
     }
   }
 
-  /// Publishes a message that was checked and counted when it arrived.
+  /// Publishes a message that was checked and admitted when it arrived.
   @inline(__always) private func publish(
     _ message: inout NewMessage, _ ticket: MQTTTicket, packetIdentifier: UInt16, _ client: Client, _ edge: EdgeContext
   ) {
     let sequence = edge.requestNumbers.next()
-    (message.number, message.isCounted) = (sequence, true)
+    message.number = sequence
+    message.isAdmitted = true
     if let problem = client.publish(&message) {
       // The grant has ended while the message was held. It is not acknowledged, so the client sends it again over its next connection.
       if client.isMQTT, !channel.isClosed { withChannel(client) { $0.end(.notAuthorized, problem.detail, at: edge.now, into: &$1) } }

@@ -41,6 +41,12 @@ extension MQTTSession: Subscriber {
       let codes = request.subscriptions.map { _ in MQTTReasonCode.implementationSpecificError }
       return withChannel(client) { $0.subscribed(request.ticket, codes, text.description, at: edge.now, into: &$1) }
     }
+    let isStored = persistence?.isDurable == true || request.subscriptions.contains { MQTTSharedFilter.isShared($0.filter) }
+    if isStored, let problem = client.writeProblem {
+      client.recorded(problem)
+      let codes = request.subscriptions.map { _ in MQTTReasonCode.quotaExceeded }
+      return withChannel(client) { $0.subscribed(request.ticket, codes, problem.detail, at: edge.now, into: &$1) }
+    }
     var codes: [MQTTReasonCode] = []
     let set = client.subscriptions
     var accepted = set.makeRequest()

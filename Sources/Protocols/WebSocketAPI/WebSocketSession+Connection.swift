@@ -167,7 +167,7 @@ extension ShardError {
     case .journalFailed, .notLeader, .electing, .noQuorum, .unknownOutcome, .retryTooLate: "unavailable"
     case .damaged: "damaged"
     case .invalid: "bad-request"
-    case .overloaded, .tooManyReads: "overloaded"
+    case .overloaded, .tooManyReads, .writeLimit: "overloaded"
     case .quotaExceeded: "quota-exceeded"
     case .noSuchConsumer: "no-such-consumer"
     case .consumerDiffers: "consumer-differs"

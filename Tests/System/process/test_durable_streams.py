@@ -135,7 +135,7 @@ class RetentionTests(unittest.TestCase):
 
 
 class AccessTests(unittest.TestCase):
-    RULES = "anyone status\nusers publish t/{user}/#, subscribe t/{user}/#, publish shared, subscribe shared\nuser slow messages 10/s\n"
+    RULES = "anyone status\nusers publish t/{user}/#, subscribe t/{user}/#, publish shared, subscribe shared, writes unlimited\nuser slow messages 10/s\n"
 
     def setUp(self):
         self.folder = pathlib.Path(tempfile.mkdtemp(prefix="tidings-access-"))

@@ -15,7 +15,7 @@ from harness.node import BINARY, Node, free_port, until
 from harness.websocket import WebSocket
 
 # The harness reads the status of all nodes without signing in.
-RULES = "anyone status, subscribe news/#\nusers publish #, subscribe #\nuser root admin\n"
+RULES = "anyone status, subscribe news/#\nusers publish #, subscribe #, writes unlimited\nuser root admin\n"
 STORED = {"clean": False, "session_expiry": 100}
 
 

@@ -8,6 +8,8 @@ extension Connection {
   func markConnected() {
     guard connectedAt == nil, acceptsProtocol else { return }
     (connectedAt, disconnectReason) = (edge.wallTime, nil)
+    // Otherwise a user could publish more by connecting again.
+    throttleIfNeeded()
     for changed in edge.registry.clientChanged { changed(self, .connected) }
   }
 

@@ -1,3 +1,4 @@
+internal import Access
 public import Core
 internal import EdgeKit
 public import Feeds
@@ -12,13 +13,17 @@ struct Question {
 extension Connection {
   func ask(_ shard: ShardID, _ operation: ShardRequest.Operation, checksGrants: Bool, then: @escaping (Result<ShardReply, Problem>) -> Void) {
     if checksGrants, let problem = refusal(of: operation) { return then(.failure(problem)) }
+    // An administrator must be able to revoke a user, whatever it has written itself.
+    if access.limits.writes != nil, operation.featureValue?.effect == .writes, !isAdministrator, let problem = writeProblem {
+      return then(.failure(recorded(problem)))
+    }
     let question = Question(number: edge.requestNumbers.next()) { [unowned self] reply in
       // The rules may have changed meanwhile.
       then((checksGrants ? refusal(of: operation) : nil).map { .failure($0) } ?? .success(reply))
     }
     changeExtras { $0.questions.append(question) }
     if case .read = operation { edge.counters.reads += 1 }
-    edge.ask(shard, edge.ticket(question.number, of: self), operation)
+    edge.ask(shard, edge.ticket(question.number, of: self), operation, paidBy: access)
   }
 
   private func refusal(of operation: ShardRequest.Operation) -> Problem? {

@@ -11,7 +11,9 @@ struct InputTurns {
     case user(ObjectIdentifier)
     case machine(RemoteAddress)
 
-    init(_ connection: Connection) { self = connection.access.usage.map { .user(ObjectIdentifier($0)) } ?? .machine(connection.address.machine) }
+    init(_ connection: Connection) {
+      self = connection.access.digest == nil ? .machine(connection.address.machine) : .user(ObjectIdentifier(connection.access.meter))
+    }
   }
 
   private let host: any EdgeHost

@@ -28,8 +28,7 @@ final class MemoryBudgets: EdgeService {
   private enum Kind { case filters, output }
 
   private struct Charge {
-    /// Nil for clients without a user.
-    let user: (any SharedUserUsage)?
+    let user: UserMeter
     let bytes: Int
     /// Later charges have higher numbers.
     let number: Int
@@ -41,14 +40,13 @@ final class MemoryBudgets: EdgeService {
   private var outputCharges: [SlotKey: Charge] = [:]
   private var lastNumber = 0
   /// The users whose output has exceeded their budget in this turn.
-  private var overdrawn: [(any SharedUserUsage)?] = []
+  private var overdrawn: [UserMeter] = []
 
   init(_ edge: EdgeReactor) { self.edge = edge }
 
   /// Changes what a user holds on all event loops, and returns the new number.
-  @discardableResult private func change(_ kind: Kind, of user: (any SharedUserUsage)?, by bytes: Int) -> Int {
-    guard let user else { return host.changeClientCount(kind == .filters ? .anonymousFilterBytes : .anonymousOutputBytes, by: bytes) }
-    return user.update { (usage: inout UserUsage) -> Int in
+  @discardableResult private func change(_ kind: Kind, of user: UserMeter, by bytes: Int) -> Int {
+    user.update { usage -> Int in
       if kind == .filters { usage.filterBytes += bytes } else { usage.outputBytes += bytes }
       return kind == .filters ? usage.filterBytes : usage.outputBytes
     }
@@ -56,7 +54,7 @@ final class MemoryBudgets: EdgeService {
 
   private func makeCharge(_ bytes: Int, for connection: Connection) -> Charge {
     lastNumber += 1
-    return Charge(user: connection.access.usage, bytes: bytes, number: lastNumber)
+    return Charge(user: connection.access.meter, bytes: bytes, number: lastNumber)
   }
 
   // MARK: Filters
@@ -74,7 +72,7 @@ final class MemoryBudgets: EdgeService {
     guard wanted.weight - wanted.count * Filter.leastWeight <= RequestLimits.filterBytes else { return .tooManyFilters }
     let more = excess(ofFilters: wanted.weight, connection) - excess(ofFilters: current.weight, connection)
     guard more > 0 else { return nil }
-    let user = connection.access.usage
+    let user = connection.access.meter
     var missing = change(.filters, of: user, by: 0) + more - settings.userMemory
     // Abandoned audiences are removed as soon as their memory is needed.
     if missing > 0 {
@@ -87,7 +85,7 @@ final class MemoryBudgets: EdgeService {
   /// Whether the budget of the connection's user covers a new audience whose filters have this weight.
   func covers(filters weight: Int, of connection: Connection) -> Bool {
     let bytes = excess(ofFilters: weight, connection)
-    return bytes == 0 || change(.filters, of: connection.access.usage, by: 0) + bytes <= settings.userMemory
+    return bytes == 0 || change(.filters, of: connection.access.meter, by: 0) + bytes <= settings.userMemory
   }
 
   /// Whether the user of an audience holds more filters than its budget covers.
@@ -101,7 +99,7 @@ final class MemoryBudgets: EdgeService {
     let bytes = excess(ofFilters: weight, connection)
     guard bytes > 0 else { return }
     filterCharges[audience.index] = makeCharge(bytes, for: connection)
-    change(.filters, of: connection.access.usage, by: bytes)
+    change(.filters, of: connection.access.meter, by: bytes)
   }
 
   func isCharged(_ audience: Audience) -> Bool { filterCharges[audience.index] != nil }

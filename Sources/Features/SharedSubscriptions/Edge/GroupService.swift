@@ -67,6 +67,7 @@ public final class GroupService {
     if let problem = client.refusal(of: [name.filter]) { throw problem }
     let group = group(name)
     group.join(client.key, as: member)
+    group.payer = client.access
     group.expiry = max(group.expiry, expiry)
     schedule(group)
     return group
@@ -152,7 +153,7 @@ public final class GroupService {
     let ticket = Ticket(.groups, lastRequest)
     pendingRequests[ticket] = PendingRequest(group: group, shardIndex: shardIndex, operation: operation, then: then)
     group.memberships[shardIndex].pendingRequests += 1
-    edge.ask(group.memberships[shardIndex].shard, ticket, .group(group.name, operation))
+    edge.ask(group.memberships[shardIndex].shard, ticket, .group(group.name, operation), paidBy: group.payer)
   }
 
   fileprivate func flush() {

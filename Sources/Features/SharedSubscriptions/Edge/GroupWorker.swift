@@ -47,6 +47,7 @@ public final class GroupWorker: GroupMember {
   public init(_ options: Options, _ service: GroupService, _ client: Client, handler: @escaping (Event, Client) -> Void) throws(Problem) {
     (self.options, self.service, key, self.handler) = (options, service, client.key, handler)
     name = try service.name(options.group, options.filter, client)
+    if let problem = client.writeProblem { throw client.recorded(problem) }
     group = try service.join(name, as: self, expiry: GroupLimits.workerExpiry, client)
     group?.waitingMembers.insert(key)
   }

@@ -1,4 +1,5 @@
 public import Core
+internal import EdgeKit
 public import Feeds
 
 /// The members of one group at one edge, and the messages that the shards have assigned to them.
@@ -87,6 +88,8 @@ public final class SharedGroup {
   private static var idleRoundLimit: Int { 2 }
 
   public let name: GroupName
+  /// Who is charged for the requests of the group: the member that joined last. All members have the same owner.
+  var payer: ClientAccess?
   var memberships: [ShardMembership]
   /// All members. They take turns.
   var members: [(key: SlotKey, member: any GroupMember)] = []

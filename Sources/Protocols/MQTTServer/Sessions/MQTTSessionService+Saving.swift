@@ -229,7 +229,7 @@ extension MQTTSessionService {
     save.number = persistence.beginSave(at: edge.now)
     session.sharedSubscriptions.beginSave()
     guard save.isStorable else { return handleSaveResult(client.key, persistence.nonce, .failure(.quotaExceeded)) }
-    request(persistence.shard, .change(.save(save)), for: .save(client.key, persistence.nonce))
+    request(persistence.shard, .change(.save(save)), for: .save(client.key, persistence.nonce), paidBy: client.access)
   }
 
   /// Fills in the current state of the session.

@@ -103,12 +103,14 @@ final class MQTTSessionService {
     if persistence.epoch > 0 { registry.shardEntries[persistence.shard.index].sessions -= 1 }
   }
 
-  func close(_ shard: ShardID, _ closing: SessionClosing) {
-    request(shard, .change(.close(closing)), for: .close(shard, closing))
+  func close(_ shard: ShardID, _ closing: SessionClosing, paidBy payer: ClientAccess? = nil) {
+    request(shard, .change(.close(closing)), for: .close(shard, closing), paidBy: payer)
   }
 
-  func request(_ shard: ShardID, _ operation: SessionOperation, for call: MQTTSessionRegistry<SlotKey>.PendingRequest) {
-    edge.ask(shard, registry.ticket(for: call), .session(operation))
+  func request(
+    _ shard: ShardID, _ operation: SessionOperation, for call: MQTTSessionRegistry<SlotKey>.PendingRequest, paidBy payer: ClientAccess? = nil
+  ) {
+    edge.ask(shard, registry.ticket(for: call), .session(operation), paidBy: payer)
   }
 }
 
@@ -126,13 +128,19 @@ extension MQTTSessionService {
       client.recordRefusal(.invalid, "The client identifier is too long.")
       return rejectConnect(session, client, .clientIdentifierNotValid, "The client identifier is too long.")
     }
+    let expiry = mqtt.settings.channel.sessionExpiry(for: connect)
+    // A client that stores nothing can still connect and receive.
+    if let problem = (connect.will == nil ? nil : client.rateProblem) ?? (connect.will == nil && expiry == 0 ? nil : client.writeProblem) {
+      return rejectConnect(session, client, .quotaExceeded, client.recorded(problem).detail)
+    }
     // An existing connection must close its session before this one opens it.
     takeOver(stored)
     let name = CompactBytes(stored)
     session.sessionName = name
     clients[name] = client.key
-    let expiry = mqtt.settings.channel.sessionExpiry(for: connect)
     let will = connect.will.flatMap { session.encodeWill($0, of: client.access) }
+    // The will is written a second time when it is published, by a node that does not know the client.
+    if let will { client.access.charge(messages: 1, bytes: will.record.count, at: edge.now) }
     guard !isAssigned || expiry > 0 || will != nil else {
       var acceptance = MQTTConnectAcceptance()
       acceptance.assignedClientIdentifier = identifier
@@ -144,7 +152,7 @@ extension MQTTSessionService {
     session.persistence = persistence
     let opening = SessionOpening(
       client: stored, owner: registry.owner, nonce: persistence.nonce, isClean: connect.isCleanStart, expiry: expiry, will: will)
-    request(persistence.shard, .change(.open(opening)), for: .open(client.key, persistence.shard, opening))
+    request(persistence.shard, .change(.open(opening)), for: .open(client.key, persistence.shard, opening), paidBy: client.access)
   }
 
   /// `restore` runs after the CONNACK, and before the packets that the client has sent without waiting for it.
@@ -245,6 +253,6 @@ extension MQTTSessionService {
     markLost(persistence)
     let closing = SessionClosing(save, expiry: expiry, will: willAction)
     if isKept { mqtt.groups.transferHoldings(session, closing) }
-    close(persistence.shard, closing)
+    close(persistence.shard, closing, paidBy: client.access)
   }
 }

@@ -321,7 +321,6 @@ final class FuzzedNode: EdgeHost, SocketHost, NodeServices, ShardTransport {
   func replaceToken(ofStream number: UInt64, by token: Bytes) {}
   var passwordGate: (any SharedPasswordGate)? { nil }
   func deliver(_ turn: PasswordGate.Turn) {}
-  func usage(of user: String) -> (any SharedUserUsage)? { nil }
   func check(_ credentials: CredentialCheck, number: UInt32, for edge: EdgeReactorID) {}
 }
 

@@ -41,48 +41,6 @@ struct ApplicationQuestionTests {
   }
 }
 
-@Suite("Limits in rules and tokens")
-struct UserLimitTests {
-  @Test("The highest of all limits counts, because rules only add")
-  func highest() throws {
-    let policy = AccessPolicy(try AccessFile(parsing: "users connections 5, messages 100/s\nuser ann messages 50/s, connections 7"))
-    var ann = Identity(user: "ann")
-    #expect(policy.limits(of: ann).connections == 7 && policy.limits(of: ann).messages == 100)
-    ann.grants = [.limit(.messages(1000))]
-    #expect(policy.limits(of: ann).messages == 1000)
-    #expect(policy.limits(of: .anonymous) == UserLimits())
-  }
-
-  @Test("Mistakes are explained")
-  func mistakes() {
-    for (rule, problem) in [
-      ("anyone connections 5", "'connections' needs a user"), ("users connections 0", "'connections 0' is not a limit"),
-      ("users messages 100", "'messages 100' is not a limit"), ("users connections", "'connections ' is not a limit"),
-    ] {
-      #expect(throws: AccessFileError.self) { try AccessFile(parsing: rule) }
-      do throws(AccessFileError) { _ = try AccessFile(parsing: rule) } catch { #expect(error.problem == problem) }
-    }
-  }
-
-  @Test("A user can publish the messages of one second at once, and then as many as it may each second")
-  func rates() {
-    var usage = UserUsage()
-    let start = Instant(nanoseconds: 1_000_000_000_000)
-    let published = [usage.publish(3, perSecond: 2, at: start), usage.publish(1, perSecond: 2, at: start)]
-    #expect(published == [true, false])
-    let waits = [900, 1100].map { usage.mustWait(after: 0, perSecond: 2, at: start + .milliseconds($0)) }
-    #expect(waits == [true, false])
-  }
-
-  @Test("Time counts only once, although the event loops report different times")
-  func timesOfSeveralLoops() {
-    var usage = UserUsage()
-    let start = Instant(nanoseconds: 1_000_000_000_000)
-    let accepted = (0..<1000).count { usage.publish(1, perSecond: 100, at: start + .milliseconds($0.isMultiple(of: 2) ? 5 : 0)) }
-    #expect(accepted == 100)
-  }
-}
-
 @Suite("Rules of Mosquitto")
 struct MosquittoRulesTests {
   @Test("An ACL file becomes access rules, and what has no equivalent stays visible")

@@ -67,6 +67,38 @@ struct AccessLimitTests {
     #expect(answers.map(\.status) == [200, 429, 200], "\(answers.map(\.body))")
   }
 
+  @Test("A user that has used up its writes is refused what stores something, but can still read, acknowledge and delete")
+  func writes() throws {
+    let fixture = try AccessFixture("users subscribe a, publish a, writes 10kB/day")
+    let ann = try fixture.bearer("ann")
+    #expect(try fixture.status(request("/v1/events?topic=a&consumer=old", ann)) == 200)
+    #expect(try fixture.status(post("/v1/topics/a", String(repeating: "x", count: 11_000), ann)) == 200)
+    let refused = try #require(try fixture.harness.connect(sending: post("/v1/topics/a", "x", ann)).responses().first)
+    #expect(refused.status == 429 && refused.body.contains("writes 10kB/day"))
+    #expect(refused["Retry-After"].flatMap { Int($0) } ?? 0 > 8640)
+    #expect(try fixture.status(post("/v1/publish", "[{\"topic\":\"a\",\"data\":1}]", ann)) == 429)
+    #expect(try fixture.status(request("/v1/events?topic=a&consumer=new", ann)) == 429)
+    #expect(try fixture.status(request("/v1/events?topic=a&consumer=old", ann)) == 200)
+    #expect(try fixture.status(request("/v1/consumers/old", method: "DELETE", ann)) == 204)
+    #expect(try fixture.status(post("/v1/topics/a", "x", try fixture.bearer("bob"))) == 200)
+  }
+
+  @Test("An MQTT client whose user has used up its writes can connect and subscribe, but not publish or store a session")
+  func mqttWrites() throws {
+    let fixture = try AccessFixture("users subscribe #, publish a, writes 10kB/day")
+    let token = try fixture.token("ann")
+    #expect(try fixture.status(post("/v1/topics/a", String(repeating: "x", count: 11_000), try fixture.bearer("ann"))) == 200)
+    #expect(try RawMQTTClient(fixture.harness, "c", user: "", password: token, expiry: 100).packets().first?[3] == 0x97)
+    #expect(try RawMQTTClient(fixture.harness, "c", user: "", password: token, will: "a").packets().first?[3] == 0x97)
+    let client = try RawMQTTClient(fixture.harness, "c", user: "", password: token)
+    #expect(client.packets().first?[3] == 0)
+    #expect(client.subscribe([("b", 1)]).first?.last == 1)
+    #expect(client.subscribe([("$share/g/b", 1)]).first?.last == 0x97)
+    client.client.send(RawMQTTClient.publish("a", identifier: 1, "x"))
+    #expect(client.packets().first?.contains(0x97) == true)
+    #expect(fixture.harness.shard(of: "a").log.count == 1)
+  }
+
   @Test("A user gains nothing by connecting again, and a client that has gone does not keep its connection for long")
   func reconnecting() throws {
     let fixture = try AccessFixture(Self.rules)

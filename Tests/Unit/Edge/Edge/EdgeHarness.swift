@@ -31,6 +31,7 @@ final class EdgeHarness: ShardTransport {
     var http = HTTPSettings()
     var mqtt = MQTTSettings()
     var diagnostics = false
+    var morePlugins: [any Plugin] = []
 
     subscript<Value>(dynamicMember path: WritableKeyPath<EdgeSettings, Value>) -> Value {
       get { edge[keyPath: path] }
@@ -66,7 +67,8 @@ final class EdgeHarness: ShardTransport {
       DurableStreamsPlugin(),
       MQTTPlugin(settings.mqtt), RedisPlugin(prefix: ""), AdminPlugin(), LinePlugin(),
     ]
-    edge = EdgeReactor(edge: EdgeReactorID(0), settings: settings.edge, plugins: plugins, host: loop, nodeServices: pages, shards: self)
+    edge = EdgeReactor(
+      edge: EdgeReactorID(0), settings: settings.edge, plugins: plugins + settings.morePlugins, host: loop, nodeServices: pages, shards: self)
     pages.edge = edge
   }
 
@@ -293,18 +295,6 @@ final class FakeNodeServices: NodeServices {
     passwordChecks.removeFirst()
     edge?.credentialsChecked(
       number, ApplicationQuestion.result(status: status, body: Bytes(body), maximumAge: maximumAge, to: credentials, at: now))
-  }
-
-  private final class Usage: SharedUserUsage {
-    var value = UserUsage()
-    func update<Result: Sendable>(_ change: (inout UserUsage) -> Result) -> Result { change(&value) }
-  }
-
-  private var usages: [String: Usage] = [:]
-  func usage(of user: String) -> (any SharedUserUsage)? {
-    let usage = usages[user] ?? Usage()
-    usages[user] = usage
-    return usage
   }
 
   private(set) var loggedRefusals: [(last: Refusal, count: Int)] = []

@@ -1,3 +1,4 @@
+import Access
 import Core
 import EdgeKit
 import Feeds
@@ -162,7 +163,7 @@ struct ManySubscriptionsTests {
     gateway.client.close()
     harness.advance(by: .seconds(6))
     #expect(harness.edge.report().filters == 0 && harness.edge.report().audiences == 0)
-    #expect(harness.edge.host.changeClientCount(.anonymousFilterBytes, by: 0) == 0)
+    #expect(harness.edge.access.everybody.meter.update { $0.filterBytes } == 0)
   }
 
   @Test("A client that leaves a shared audience for one of its own needs room in the budget of its user")
@@ -173,7 +174,7 @@ struct ManySubscriptionsTests {
     #expect(harness.edge.report().audiences == 1)
     for gateway in gateways { gateway.subscribe(toNumbered: 1, "more") }
     #expect(gateways[0].refusals == 0 && gateways[6].refusals == 1)
-    #expect(harness.edge.host.changeClientCount(.anonymousFilterBytes, by: 0) <= 1 << 20)
+    #expect(harness.edge.access.everybody.meter.update { $0.filterBytes } <= 1 << 20)
   }
 
   @Test(

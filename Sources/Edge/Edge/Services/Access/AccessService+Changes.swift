@@ -20,7 +20,7 @@ extension AccessService {
     (control, edge.isAccessEnforced) = (new.control, new.control != nil)
     control?.policy.stored = stored
     guard exchange(&rulesVersion, with: new.version).ofFiles != new.version.ofFiles else { return }
-    everybody.allow(control?.policy.permissions(of: .anonymous) ?? .everything)
+    updateEverybody()
   }
 
   /// Applies the newest rules and lists to the connected clients too, in the steps of a `Sweep`.
@@ -72,7 +72,7 @@ extension AccessService {
   /// Determines the permissions by the current rules. Returns whether the credentials are still valid.
   private func update(_ access: ClientAccess) -> Bool {
     guard let control else {
-      access.allow(.everything)
+      access.allowEverything()
       return false
     }
     let stored = control.policy.stored

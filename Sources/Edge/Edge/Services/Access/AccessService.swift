@@ -18,7 +18,7 @@ final class AccessService: EdgeService {
   var copiedChanges = 0
   var control: AccessControl?
   /// For clients that have not signed in.
-  let everybody = ClientAccess(.anonymous, .everything)
+  let everybody: ClientAccess
   /// Credentials that were accepted before. Without this, each request would need another check.
   var known: [CredentialDigest: ClientAccess] = [:]
   /// Counts the changes of the files and the stored lists. An element of `known` can have an older number; see `knownAccess`.
@@ -63,8 +63,13 @@ final class AccessService: EdgeService {
     for _ in 0..<4 { key.append(littleEndian: edge.randomNumber()) }
     digestKey = key.freeze()
     shared = edge.settings.access
+    everybody = ClientAccess(.anonymous, .everything, meter: shared.meters.anonymous)
     control = shared.state.control
-    if let control { everybody.allow(control.policy.permissions(of: .anonymous)) }
+    updateEverybody()
+  }
+
+  func updateEverybody() {
+    if let control { everybody.update(.anonymous, by: control.policy) } else { everybody.allowEverything() }
   }
 
   /// Whether clients are restricted at all.
@@ -125,9 +130,9 @@ final class AccessService: EdgeService {
 
   private func makeAccess(_ identity: Identity, _ digest: CredentialDigest, by policy: AccessPolicy, password: PasswordCheck? = nil) -> ClientAccess {
     // Without a name, all clients with the same token count as one user.
-    let user = identity.user ?? "\u{0}\(digest)"
-    return ClientAccess(
-      identity, policy.permissions(of: identity), policy.limits(of: identity), usage: nodeServices.usage(of: user), password: password)
+    let user = identity.user ?? "\u{0}\(identity.tokenDigest ?? "\(digest)")"
+    let meter = shared.meters.meter(of: user, at: now)
+    return ClientAccess(identity, policy.permissions(of: identity), policy.limits(of: identity), meter: meter, password: password)
   }
 
   private func remember(_ access: ClientAccess, as digest: CredentialDigest) -> ClientAccess {
@@ -192,9 +197,9 @@ final class AccessService: EdgeService {
   func apply(_ access: ClientAccess, to connection: Connection) -> String? {
     // Usually, all requests of a connection come from the same user.
     guard connection.access !== access else { return nil }
-    if let usage = access.usage {
-      let isOwn = connection.access.usage === usage
-      guard usage.update({ $0.connect(atMost: isOwn ? nil : access.limits.connections) }) else {
+    if access.digest != nil {
+      let limit = connection.access.meter === access.meter ? nil : access.limits.connections
+      guard access.meter.update({ $0.connect(atMost: limit) }) else {
         let reason = "You already have \(access.limits.connections ?? 0) connections to this node, and may not have more. Close one first."
         connection.recordRefusal(.limit, reason, user: access.identity.user ?? "")
         return reason
@@ -302,7 +307,8 @@ final class AccessService: EdgeService {
     for key in clients {
       guard let connection = connections[key], !connection.isClosed else { continue }
       connection.isThrottled = false
-      connection.notify(.mayPublishAgain)
+      connection.throttleIfNeeded()
+      connection.notify(.throttleChecked)
     }
   }
 }

@@ -28,8 +28,10 @@ extension Connection {
   /// `AccessService.apply` counts the connection for its new user.
   func setAccess(_ new: ClientAccess) {
     let old = exchange(&access, with: new)
-    old.usage?.update { $0.disconnect() }
-    if old.digest != nil { old.connections.remove(key) }
+    if old.digest != nil {
+      old.meter.update { $0.disconnect() }
+      old.connections.remove(key)
+    }
     if new.digest != nil { new.connections.insert(key) }
     if new.identity.expiresAt != old.identity.expiresAt { watchExpiry() }
   }

@@ -10,7 +10,26 @@ extension Connection {
       edge.counters.publishErrors += 1
       return refusal(ofTopic: message.topic, for: grant)
     }
-    if !message.isCounted, access.limits.messages != nil, let problem = countPublishes(1, to: message.topic) { return problem }
+    return access.limits.hasRate ? publishWithinLimits(&message) : enqueue(&message)
+  }
+
+  @inline(never) private func publishWithinLimits(_ message: inout NewMessage) -> Problem? {
+    // The rest of a request is never refused, because its beginning is already in the batch.
+    if !message.isAdmitted, !message.continuesRequest {
+      let isStored = !message.draft.flags.contains(.unstored) && !edge.settings.isUnstored(message.topic)
+      if let problem = rateProblem ?? (isStored ? writeProblem : nil) {
+        edge.counters.publishErrors += 1
+        return recorded(problem, topic: Bytes(copying: message.topic))
+      }
+    }
+    let before = edge.publishing.unsentBytes
+    if let problem = enqueue(&message) { return problem }
+    access.charge(messages: message.grant == .publish ? 1 : 0, bytes: edge.publishing.unsentBytes - before, at: edge.now)
+    if message.isAdmitted { throttleIfNeeded() }
+    return nil
+  }
+
+  @inline(__always) private func enqueue(_ message: inout NewMessage) -> Problem? {
     if access.publicName != nil { message.draft.sender = access.sender(on: message.topic) }
     let ticket = if let number = message.number { edge.ticket(number, of: self) } else { Ticket.none }
     if (edge.examinesPublishes && examine(&message)) || message.draft.flags.contains(.unstored) {
@@ -37,18 +56,28 @@ extension Connection {
     return nil
   }
 
-  func countPublishes(_ count: Int) -> Problem? { countPublishes(count, to: UnsafeRawBufferPointer(start: nil, count: 0)) }
+  // MARK: Limits
 
-  private func countPublishes(_ count: Int, to topic: UnsafeRawBufferPointer) -> Problem? {
-    guard let limit = access.limits.messages, let usage = access.usage else { return nil }
-    guard !usage.update({ $0.publish(count, perSecond: limit, at: edge.now) }) else { return nil }
-    edge.counters.publishErrors += 1
-    return recorded(Problem(.tooManyRequests, "You may publish \(limit) messages per second. Try again in a second."), topic: Bytes(copying: topic))
+  var rateProblem: Problem? {
+    guard let rate = access.limits.messages, let seconds = access.meter.update({ $0.messages.wait(for: rate, at: edge.now) }) else { return nil }
+    return problem("may publish \(rate.amount) messages per second.", wait: seconds, cause: nil)
   }
 
-  func throttle(after count: Int) {
-    guard let limit = access.limits.messages, let usage = access.usage else { return }
-    guard usage.update({ $0.mustWait(after: count, perSecond: limit, at: edge.now) }), !isThrottled else { return }
+  var writeProblem: Problem? {
+    guard let rate = access.limits.writes, let seconds = access.meter.update({ $0.writes.wait(for: rate, at: edge.now) }) else { return nil }
+    return problem(
+      "have used up the limit '\(UserLimit.writes(rate))'. The operator can raise it in the access rules.", wait: seconds, cause: .writeLimit)
+  }
+
+  private func problem(_ text: String, wait seconds: Int, cause: ShardError?) -> Problem {
+    let subject = access.identity.isSignedIn ? "You" : "All clients that have not signed in together"
+    var problem = Problem(.tooManyRequests, "\(subject) \(text) Try again in \(seconds > 1 ? "\(seconds) seconds" : "a second").", cause: cause)
+    problem.retryAfterSeconds = seconds
+    return problem
+  }
+
+  func throttleIfNeeded() {
+    guard !isThrottled, let rate = access.limits.messages, access.meter.update({ $0.messages.wait(for: rate, at: edge.now) }) != nil else { return }
     isThrottled = true
     edge.access.throttled.append(key)
   }

@@ -22,7 +22,8 @@ final class PublishingService {
   private var ownedKey: [UInt8] = []
   /// Batches that had no room for the next record, oldest first.
   private var fullBatches: [(shard: ShardID, batch: PublishBatch)] = []
-  private var unsentBytes = 0
+  /// The size of the stored records of this turn.
+  private(set) var unsentBytes = 0
   var hasMessages: Bool { unsentBytes > 0 }
   var unstored: UnstoredBatches
   var hasUnstored: Bool { unstored.byteCount > 0 }

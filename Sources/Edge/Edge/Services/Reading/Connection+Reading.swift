@@ -225,7 +225,7 @@ extension Connection: ReaderClient {
       report(.caughtUp)
     } else if reader.storedCursor?.acknowledgesAutomatically != true || output.isEmpty {
       // Messages count as acknowledged when they have been sent. Then the reader continues.
-      edge.storedCursors.acknowledge(&reader.storedCursor, at: reader.positions)
+      edge.storedCursors.acknowledge(&reader.storedCursor, at: reader.positions, for: self)
       stopReading()
       report(.closed(""))
     }

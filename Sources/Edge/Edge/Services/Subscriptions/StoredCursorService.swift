@@ -24,20 +24,20 @@ final class StoredCursorService: EdgeService {
     // Output that still waits for the socket has not been sent.
     guard connection.output.isEmpty else { return true }
     let offsets = edge.reading.offsets(ofMember: connection, in: audience)
-    acknowledge(&connection.storedCursor, at: zip(audience.shards, offsets).map { Position($0, $1) })
+    acknowledge(&connection.storedCursor, at: zip(audience.shards, offsets).map { Position($0, $1) }, for: connection)
     for index in subscriptions.indices where subscriptions[index].storedCursor != nil {
       let positions = subscriptions[index].shardCursors.map { Position($0.shard, offsets[Int(audience.shardIndices[$0.shard.index])]) }
-      acknowledge(&subscriptions[index].storedCursor, at: positions)
+      acknowledge(&subscriptions[index].storedCursor, at: positions, for: connection)
     }
     if !subscriptions.isEmpty { connection.subscriptionSet?.resting = subscriptions }
     return true
   }
 
-  func acknowledge(_ stored: inout StoredCursor?, at positions: [Position]) {
+  func acknowledge(_ stored: inout StoredCursor?, at positions: [Position], for connection: Connection) {
     guard let known = stored, known.acknowledgesAutomatically else { return }
     let cursor = Cursor(cluster: settings.cluster, positions: positions)
     guard known.acknowledged != cursor else { return }
     stored?.acknowledged = cursor
-    edge.registry.storeCursor?(known.name, cursor)
+    edge.registry.storeCursor?(known.name, cursor, connection.access)
   }
 }

@@ -1,0 +1,106 @@
+public import Core
+internal import Synchronization
+
+/// What one user uses on this node, over all event loops. All clients that have not signed in share one meter.
+public final class UserMeter: Sendable {
+  public struct Usage: Sendable {
+    fileprivate var connections = 0
+    public var messages = Bucket()
+    /// In bytes.
+    public var writes = Bucket()
+    /// The memory that the user's clients hold for their filters, and for their unfinished input and unsent output.
+    public var filterBytes = 0
+    public var outputBytes = 0
+
+    /// Counts a new connection unless the user has as many as it may have.
+    public mutating func connect(atMost limit: Int?) -> Bool {
+      if let limit, connections >= limit { return false }
+      connections += 1
+      return true
+    }
+
+    public mutating func disconnect() { connections -= 1 }
+  }
+
+  private let usage = Mutex(Usage())
+
+  public init() {}
+
+  @discardableResult public func update<Result: Sendable>(_ change: (inout Usage) -> Result) -> Result { usage.withLock { change(&$0) } }
+
+  /// Whether a new meter would allow the user nothing that this one refuses.
+  fileprivate func isIdle(at now: Instant) -> Bool { update { $0.connections == 0 && $0.messages.isFull(at: now) && $0.writes.isFull(at: now) } }
+}
+
+/// A token bucket. A request is admitted while anything is left, and is then charged in full. So a bucket can be in debt.
+public struct Bucket: Sendable {
+  /// It counts what is missing and not what is left, so that it stays right when the operator changes the rate.
+  private var used = 0.0
+  private var perSecond = 0.0
+  private var updatedAt = Instant.zero
+
+  public init() {}
+
+  public mutating func charge(_ amount: Int, of rate: Rate, at now: Instant) {
+    refill(rate, at: now)
+    used += Double(amount)
+  }
+
+  /// In how many seconds something is left again; nil if it is now.
+  public mutating func wait(for rate: Rate, at now: Instant) -> Int? {
+    refill(rate, at: now)
+    let missing = used + 1 - Double(rate.amount)
+    return missing > 0 ? Int(min(missing / perSecond, Double(Int32.max)).rounded(.up)) : nil
+  }
+
+  fileprivate func isFull(at now: Instant) -> Bool { used <= earned(until: now) }
+
+  private func earned(until now: Instant) -> Double { Double(max(0, (now - updatedAt).nanoseconds)) / 1e9 * perSecond }
+
+  private mutating func refill(_ rate: Rate, at now: Instant) {
+    perSecond = rate.perSecond
+    used = max(0, used - earned(until: now))
+    // Each event loop has the time at which its turn began. If this went back, the time in between would count twice.
+    updatedAt = max(updatedAt, now)
+  }
+}
+
+/// The meters of a node. A user is forgotten only when it gains nothing by that.
+public final class UserMeters: Sendable {
+  private static let firstCleanup = 1000
+
+  private struct State {
+    var users: [Bytes: UserMeter] = [:]
+    var cleanupAt = UserMeters.firstCleanup
+
+    /// Keeps the users whose meter is in use. Otherwise, a user could get two.
+    mutating func removeIdleUsers(at now: Instant) {
+      var idle: [Bytes] = []
+      var index = users.startIndex
+      while index != users.endIndex {
+        if isKnownUniquelyReferenced(&users.values[index]), users.values[index].isIdle(at: now) { idle.append(users.keys[index]) }
+        users.formIndex(after: &index)
+      }
+      for name in idle { users[name] = nil }
+    }
+  }
+
+  public let anonymous = UserMeter()
+  private let state = Mutex(State())
+
+  public init() {}
+
+  public func meter(of user: String, at now: Instant) -> UserMeter {
+    state.withLock { state in
+      let name = Bytes(user)
+      if let meter = state.users[name] { return meter }
+      if state.users.count >= state.cleanupAt {
+        state.removeIdleUsers(at: now)
+        state.cleanupAt = max(UserMeters.firstCleanup, 2 * state.users.count)
+      }
+      let meter = UserMeter()
+      state.users[name] = meter
+      return meter
+    }
+  }
+}

@@ -1,0 +1,129 @@
+"""The limit `writes` bounds what a client makes the node store. It is measured from outside, as the growth of the data folder."""
+
+import contextlib
+import json
+import pathlib
+import subprocess
+import tempfile
+import unittest
+
+from harness.access import create_token
+from harness.mqtt import wire
+from harness.node import BINARY, Node, free_port
+from harness.upload import Upload
+
+KiB, MiB = 1 << 10, 1 << 20
+SECRET = b"0123456789abcdef" * 2
+LONG_TOPIC = "t" * 1000
+RULES = "anyone publish #, subscribe #, writes 1MiB/day\nuser server writes unlimited\n"
+
+
+def bearer(user, **grants):
+    return {"Authorization": f"Bearer {create_token(SECRET, user, 600, tidings=grants)}"}
+
+
+class WriteLimitTests(unittest.TestCase):
+    def start(self, rules=RULES):
+        folder = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory()))
+        (folder / "secret").write_bytes(SECRET)
+        self.rules = folder / "rules"
+        self.rules.write_text(rules)
+        self.mqtt = free_port()
+        self.node = self.enterContext(Node(
+            "--reactors", "2", "--shards", "1", "--mqtt", f"127.0.0.1:{self.mqtt}", "--access", str(self.rules),
+            "--jwt-secret-file", str(folder / "secret")))
+        self.before = self.stored_bytes()
+
+    def stored_bytes(self):
+        """Files can be filled with zeros in advance, so these are not counted."""
+        total = 0
+        for path in pathlib.Path(self.node.data).rglob("*"):
+            with contextlib.suppress(FileNotFoundError, IsADirectoryError):
+                content = path.read_bytes()
+                total += len(content) - content.count(0)
+        return total
+
+    def assert_stored(self, limit):
+        """A record can be in the write-ahead log and in the log of its shard."""
+        # The unlimited user is still served, and everything that was accepted before is on disk afterwards.
+        self.node.publish("end", "x", bearer("server"))
+        self.assertIn(self.stored_bytes() - self.before, range(limit // 4, limit * 3))
+
+    def post(self, body, headers=None):
+        return self.node.request("POST", "/v1/topics/a", body, headers, timeout=60)
+
+    def split_line_feeds(self):
+        """Each line feed becomes a record with the whole topic. Together they would have 200 MiB."""
+        with Upload(self.node.port, LONG_TOPIC, "lines", timeout=120) as upload:
+            upload.piece(b"\n" * (200 * KiB))
+            return upload.end()
+
+    def test_split(self):
+        """A body of line feeds is stored only up to the limit, which all clients without a user share"""
+        self.start()
+        response = self.split_line_feeds()
+        self.assertEqual(response.status, 429)
+        self.assertIn("writes 1MiB/day", response.json()["detail"])
+        self.assert_stored(MiB)
+        self.assertIn(429, [self.post(b"x" * 10_000)[0] for _ in range(4)])
+        self.assertEqual(self.post(b"x", bearer("ann"))[0], 200)
+
+    def test_default(self):
+        """A rule that lets everybody publish has a limit without saying so, but not for a user that a rule names"""
+        self.start("anyone publish #\nuser server status\n")
+        self.assertEqual(self.split_line_feeds().status, 429)
+        self.assert_stored(100 * MiB)
+        for user, has_limit in (("-", True), ("ann", True), ("server", False)):
+            text = subprocess.check_output([BINARY, "access", "explain", "--access", self.rules, user, "publish", "a"], text=True)
+            self.assertEqual("'writes 100MiB/day', the default" in text, has_limit, text)
+
+    def test_topic_alias(self):
+        """An MQTT message pays for its whole topic, also if it sends only an alias"""
+        self.start()
+        client = wire.Client(self.mqtt, timeout=30)
+        self.addCleanup(client.socket.close)
+        self.assertEqual(client.publish(LONG_TOPIC, b"x", qos=1, topic_alias=1), 0)
+        client.send(wire.publish("", b"x", topic_alias=1) * 20_000)
+        self.assertIn(0x97, [client.publish("", b"x" * 10_000, qos=1, topic_alias=1) for _ in range(4)])
+        self.assert_stored(MiB)
+
+    def test_wills(self):
+        """A will pays for its session and for its message when its client connects"""
+        self.start()
+        for _ in range(100):
+            with contextlib.suppress(ConnectionError):
+                wire.Client(self.mqtt, will=("a", b"x" * 60_000), timeout=30).socket.close()
+        self.assert_stored(MiB)
+
+    def test_sessions(self):
+        """Changes of a stored session count too"""
+        self.start()
+        client = wire.Client(self.mqtt, "reader", clean=False, session_expiry=3600, timeout=30)
+        self.addCleanup(client.socket.close)
+        for number in range(200):
+            filters = [f"{number}/{index}/" + "x" * 900 for index in range(50)]
+            if set(client.subscribe(*[(each, 1) for each in filters])[0]) == {0x97}:
+                break
+            client.unsubscribe(*filters)
+        self.assert_stored(MiB)
+
+    def test_batch(self):
+        """A batch is stored completely or not at all, and Retry-After says when the debt is paid"""
+        self.start("anyone publish #, writes 100KiB/day\n")
+        batch = json.dumps([{"topic": "a", "data": "x" * 1000}] * 200)
+        status, _, body = self.node.request("POST", "/v1/publish", batch)
+        self.assertEqual((status, json.loads(body)["published"]), (200, 200))
+        status, headers, _ = self.node.request("POST", "/v1/publish", batch)
+        self.assertEqual(status, 429)
+        self.assertIn(int(headers["Retry-After"]), range(80_000, 120_000))
+
+    def test_token(self):
+        """A token can carry the limit"""
+        self.start("user nobody status\n")
+        limited = bearer("ann", publish=["a"], writes="1KiB/day")
+        self.assertEqual([self.post(b"x" * 2000, limited)[0] for _ in range(2)], [200, 429])
+        self.assertEqual(self.post(b"x", bearer("bob", publish=["a"], writes=1000))[0], 401)
+
+
+if __name__ == "__main__":
+    unittest.main()

@@ -1,0 +1,95 @@
+import Access
+import Consumers
+import Core
+import EdgeKit
+import Feeds
+import Testing
+
+@testable import Edge
+
+/// A protocol that has no thought for limits, and ignores every refusal. It waits for a complete line, however long that is. Then each `p` in it
+/// becomes a message, and each `c` a command.
+private final class CarelessProtocol: ClientProtocol {
+  static let payload = Bytes(String(repeating: "x", count: 1000))
+
+  let profile: ClientProfile
+  private var commands = 0
+
+  init(_ transport: Transport) { profile = ClientProfile(transport) }
+
+  func receive(_ input: UnsafeMutableRawBufferPointer, from client: Client) -> Int {
+    guard let end = input.lastIndex(of: UInt8(ascii: "\n")) else { return 0 }
+    for byte in input[..<end] {
+      if byte == UInt8(ascii: "p") { _ = try? client.publish(Self.payload, to: Bytes("a")) }
+      guard byte == UInt8(ascii: "c") else { continue }
+      let command = ConsumerOperation.open(
+        name: "c\(commands)", filters: [try! Filter("a")], cursor: Cursor(cluster: EdgeHarness.cluster, positions: []))
+      client.ask(ShardID(0), .consumer(command)) { (_: Result<Consumer, ShardError>) in }
+      commands += 1
+    }
+    return end + 1
+  }
+
+  func publishFinished(_ number: UInt32, _ shard: ShardID, _ outcome: PublishResult.Outcome, _ client: Client) {}
+}
+
+private struct CarelessPlugin: Plugin {
+  static let listener = ListenerProtocol("Careless", option: "careless", tlsOption: "careless-tls", applicationProtocols: [])
+
+  func install(in registry: Registry) {
+    let session = CarelessProtocol(registry.transport("careless"))
+    registry.listeners[Self.listener] = Registry.Listener(makeSession: { session })
+  }
+}
+
+@Suite("A plug-in that has no thought for limits is bounded all the same")
+struct CarelessPluginTests {
+  private let harness: EdgeHarness
+
+  init() throws {
+    let control = try AccessFixture.control("anyone publish a, subscribe a, writes 20kB/min")
+    harness = try EdgeHarness(shards: 1) {
+      $0.access = SharedAccess(control)
+      $0.userMemory = 256 << 10
+      $0.morePlugins = [CarelessPlugin()]
+    }
+  }
+
+  private func send(_ letter: Character, times count: Int) throws {
+    try harness.connect(speaking: CarelessPlugin.listener).send(String(repeating: letter, count: count) + "\n")
+    harness.settle()
+  }
+
+  private var storedBytes: Int { harness.shards[0].log.reduce(0) { $0 + $1.count } }
+  private var storedCommands: Int { (0..<2000).count { harness.shards[0].cursor(ofConsumer: "c\($0)") != nil } }
+
+  @Test("Its messages end at the limit, over all connections, and continue as the limit returns")
+  func messages() throws {
+    for _ in 0..<3 { try send("p", times: 500) }
+    #expect((19_000..<22_000).contains(storedBytes))
+    harness.advance(by: .seconds(30))
+    try send("p", times: 500)
+    #expect((29_000..<32_000).contains(storedBytes))
+  }
+
+  @Test("Its commands use up the same limit")
+  func commands() throws {
+    try send("c", times: 2000)
+    #expect((100...20_000 / RecordLayout.headerSize).contains(storedCommands))
+    try send("p", times: 1)
+    #expect(storedBytes == 0)
+  }
+
+  @Test("The input that it never consumes ends at the budget for memory")
+  func input() throws {
+    let clients = try (0..<20).map { _ in try harness.connect(speaking: CarelessPlugin.listener) }
+    let piece = String(repeating: "x", count: 32 << 10)
+    for client in clients {
+      for _ in 0..<4 where !client.hasEnded {
+        client.send(piece)
+        harness.settle()
+      }
+    }
+    #expect((1...4).contains(harness.edge.connectionCount))
+  }
+}
