@@ -53,5 +53,5 @@ struct InputTurns {
 }
 
 extension Connection {
-  var payer: Payer { access.usage == nil ? address.machine.payer : access.owner.bytes.withUnsafeBytes { Payer(name: $0) } }
+  var payer: Payer { access.digest == nil ? address.machine.payer : access.owner.bytes.withUnsafeBytes { Payer(name: $0) } }
 }
