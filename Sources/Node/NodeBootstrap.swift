@@ -406,6 +406,8 @@ final class NodeBootstrap {
     settings.userMemory = configuration.userMemoryBytes ?? configuration.memory.user
     settings.fanout.recentCacheBytes = min(
       settings.fanout.recentCacheBytes, configuration.memory.shard(of: shards.count).cache / configuration.reactors)
+    settings.clientMemory = configuration.memory.clients(perUser: settings.userMemory)
+    settings.unansweredBytes = configuration.memory.unanswered(loops: configuration.reactors, hasUsers: access != nil)
     settings.fanout.readerBuffer = configuration.readerBufferBytes
     settings.writeTimeout = configuration.writeTimeout
     settings.heartbeat = configuration.heartbeat

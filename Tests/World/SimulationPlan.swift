@@ -361,6 +361,7 @@ struct NodeSizes {
     settings.reading.window = window
     if hasShortTurns {
       settings.inputTime = .zero
+      settings.unansweredBytes = 16 << 10
       settings.fanout.readerTime = .zero
       settings.fanout.appendsPerTurn = -1
       settings.fanout.burstPerSubscriber = 2

@@ -8,7 +8,7 @@ public import Core
 ///
 /// It is also the idempotency key with which the edge can send the record again without creating a duplicate.
 ///
-/// The key of a current value, or of a message in a pool, begins with its `Owner`, as every key of a publisher does. `RecordView.messageKey` removes it again.
+/// With access control, it begins with its `Owner`, as every key of a publisher does. `RecordView.messageKey` removes it again.
 public struct EdgeKey: Sendable {
   @inlinable static var mark: UInt8 { 0 }
   @inlinable public static var length: Int { 17 }
@@ -46,7 +46,7 @@ public struct EdgeKey: Sendable {
 }
 
 extension RecordView {
-  /// Whose quota the record uses, as a current value or in a pool. Empty for the implicit owner.
+  /// Who has published the record, and whose quotas it uses. Empty for the implicit owner.
   public var owner: UnsafeRawBufferPointer { Owner.split(key).owner }
 
   /// The key that identifies the message: a publisher's key with its owner, or an `EdgeKey` without one.

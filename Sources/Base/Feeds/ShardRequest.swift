@@ -47,10 +47,13 @@ public protocol ShardTransport: AnyObject {
   func send(_ request: ShardRequest, to shard: ShardID)
   /// The topic of a client's message that its shard has just refused. Results do not contain it, so that they stay small.
   func removeTopic(ofRefused ticket: Ticket) -> Bytes?
+  /// The size of the published records that have no result yet.
+  var unansweredBytes: Int { get }
 }
 
 extension ShardTransport {
   public func removeTopic(ofRefused ticket: Ticket) -> Bytes? { nil }
+  public var unansweredBytes: Int { 0 }
 }
 
 /// Unstamped records that one edge reactor has collected for one shard in one turn of its event loop.

@@ -79,4 +79,6 @@ public enum ClientCount: Int, CaseIterable, Sendable {
   case connections
   /// Connections beyond the limit that are only accepted for a health check.
   case reservedConnections
+  /// What the node holds for all clients; see `MemoryBudgets`.
+  case heldBytes
 }

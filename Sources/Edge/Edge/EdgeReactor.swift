@@ -323,7 +323,11 @@ extension EdgeReactor: EdgeCommands {
     guard !settings.isForming else { return }
     NewMessage.with(topic: Bytes(topic), type: Bytes(type), contentType: Bytes("application/json"), payload: json) { message in
       message.draft.flags = isStored ? [.text, .json] : [.text, .json, .unstored]
-      if isStored { publishing.enqueue(&message, owner: .implicit, .none) } else { publishing.unstored.append(message, .none, at: wallTime) }
+      if isStored {
+        publishing.enqueue(&message, hasOwner: false, owner: .implicit, .none)
+      } else {
+        publishing.unstored.append(message, .none, at: wallTime)
+      }
     }
   }
 

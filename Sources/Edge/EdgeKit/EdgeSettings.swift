@@ -27,6 +27,10 @@ public struct EdgeSettings: Sendable {
   public var maximumConnections = 1_000_000
   /// The memory for the filters of one user's clients on this node, and again for their unfinished input and unsent output; see `MemoryBudgets`.
   public var userMemory = 128 << 20
+  /// What the node holds for the clients of all users together, before their allowances and budgets shrink.
+  public var clientMemory = 1 << 30
+  /// With more bytes of an event loop's publishes on their way to the shards, the users that publish much must wait.
+  public var unansweredBytes = 256 << 20
   /// How long the input of all clients may take in one turn; see `InputTurns`.
   public var inputTime = TimeSpan.milliseconds(4)
   /// The filters of all subscriptions of one connection.

@@ -61,6 +61,7 @@ extension ClientSocket {
 public final class ClientCounts: Sendable {
   private let connections = Atomic<Int>(0)
   private let reservedConnections = Atomic<Int>(0)
+  private let heldBytes = Atomic<Int>(0)
   private let completeHandshakes = Atomic<Int>(0)
   private let resumedHandshakes = Atomic<Int>(0)
   private let failedHandshakes = Atomic<Int>(0)
@@ -96,6 +97,7 @@ public final class ClientCounts: Sendable {
     switch count {
     case .connections: return connections.add(change, ordering: .relaxed).newValue
     case .reservedConnections: return reservedConnections.add(change, ordering: .relaxed).newValue
+    case .heldBytes: return heldBytes.add(change, ordering: .relaxed).newValue
     }
   }
 }

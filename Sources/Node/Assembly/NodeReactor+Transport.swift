@@ -13,6 +13,8 @@ internal import Wire
 ///                        └─ a shard of another node: a link
 /// ```
 extension NodeReactor: ShardTransport {
+  var unansweredBytes: Int { routing.heldBytes }
+
   func send(_ request: ShardRequest, to shard: ShardID) { routing.submit(shard, request, at: loop.now) }
   func removeTopic(ofRefused ticket: Ticket) -> Bytes? { routing.removeTopic(ofRefused: ticket) }
 

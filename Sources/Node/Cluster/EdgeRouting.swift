@@ -16,6 +16,8 @@ final class EdgeRouting {
 
   var needsFlush: Bool { router.needsFlush }
 
+  var heldBytes: Int { router.heldBytes }
+
   var counters: RouterCounters { router.counters }
 
   func submit(_ shard: ShardID, _ request: ShardRequest, at now: Instant) {

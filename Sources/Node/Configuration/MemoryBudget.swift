@@ -12,6 +12,13 @@ struct MemoryBudget {
 
   /// The default of `--user-memory`.
   var user: Int { part(16, within: 8 << 20...128 << 20) }
+  /// For all clients together. It leaves room for two users that use all of their budgets.
+  func clients(perUser: Int) -> Int { max(bytes / 4, 4 * perUser) }
+  /// The default of `--max-connections`. A connection takes up to 32 KiB with TLS and its part of the kernel.
+  var connections: Int { part(32 << 10, within: 4096...1_000_000) }
+  /// For the publishes of one event loop that wait for their shards. Users must wait before a shard's queue is full, or they would get each other
+  /// refused.
+  func unanswered(loops: Int, hasUsers: Bool) -> Int { part(16 * loops, within: 8 << 20...(hasUsers ? 8 << 20 : .max)) }
   /// What waits in the link to one node.
   func link(atMost most: Int) -> Int { part(16, within: min(most, 16 << 20)...most) }
 

@@ -67,7 +67,7 @@ extension NodeConfiguration {
     case "write-timeout": writeTimeout = try OptionValue.duration(text, in: ServeOption.Bounds.writeTimeout, of: location)
     case "heartbeat": heartbeat = try OptionValue.duration(text, in: ServeOption.Bounds.heartbeat, of: location)
     case "drain-window": drainWindow = try OptionValue.duration(text, in: ServeOption.Bounds.drainWindow, of: location)
-    case "max-connections": maximumConnections = try OptionValue.number(text, in: ServeOption.Bounds.connections, of: location)
+    case "max-connections": explicitMaximumConnections = try OptionValue.number(text, in: ServeOption.Bounds.connections, of: location)
     case "max-message": maximumMessageBytes = try OptionValue.size(text, in: ServeOption.Bounds.messageBytes, of: location)
     case "diagnostics": diagnostics = try OptionValue.flag(text, of: location)
     case "log-format": logFormat = try NodeConfiguration.choice(text, option, at: location) as LogFormat

@@ -14,6 +14,7 @@ extension NodeConfiguration {
     case "reactors": "\(reactors)"
     case "memory": ByteSize.rounded(memoryBytes)
     case "user-memory": ByteSize.rounded(memory.user)
+    case "max-connections": "\(maximumConnections)"
     case "auth": access.isEmpty ? authentication.rawValue : "by --access"
     default: nil
     }

@@ -97,7 +97,8 @@ public struct NodeConfiguration: Sendable {
   public var writeTimeout = TimeSpan.seconds(60)
   public var heartbeat = EdgeSettings.defaultHeartbeat
   public var drainWindow = TimeSpan.seconds(30)
-  public var maximumConnections = 1_000_000
+  var explicitMaximumConnections: Int?
+  public var maximumConnections: Int { explicitMaximumConnections ?? memory.connections }
   public var maximumMessageBytes = 1 << 20
   public var diagnostics = false
   /// nil: text on a terminal, otherwise JSON.

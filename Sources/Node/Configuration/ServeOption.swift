@@ -157,7 +157,7 @@ public enum ServeOption {
       "drain-window", "TIME", .duration(Bounds.drainWindow), default: "30s",
       "when the node stops, it asks its clients to reconnect elsewhere, spread over this time"),
     Option(
-      "max-connections", "COUNT", .number(Bounds.connections), default: "1000000",
+      "max-connections", "COUNT", .number(Bounds.connections), default: "32 for each MiB of --memory, at most 1000000",
       "maximum number of connections; the system's limit of open files also applies"),
     Option("max-message", "SIZE", .size(Bounds.messageBytes), default: "1MiB", "maximum size of a message"),
   ]

@@ -107,6 +107,9 @@ public struct ShardRouter: ~Copyable {
     output.replies.append(request.refused(.overloaded, by: ShardID(index)))
   }
 
+  /// The size of the published records of all shards that have no result yet.
+  public var heldBytes: Int { routes.indices.reduce(0) { $0 + routes[$1].heldBytes } }
+
   private mutating func refusal(of bytes: Int, _ index: Int, at now: Instant) -> ShardError? {
     // A single message can be larger than the limit.
     if routes[index].heldBytes > 0, routes[index].heldBytes + bytes > settings.maximumHeldBytes {

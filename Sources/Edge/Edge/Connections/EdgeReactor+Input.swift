@@ -1,5 +1,6 @@
 internal import Core
 internal import EdgeKit
+internal import Feeds
 
 /// How input gets from a socket to a protocol. This is the only way, so all input is measured and counted here.
 ///
@@ -50,12 +51,15 @@ extension EdgeReactor {
   /// Ends the input of a turn. The connections that wait get the time of one turn, and those that have input in the next turn get that again.
   func serveWaitingInput() {
     turns.renew()
+    if turns.hasCongestion, !isCongested { turns.endCongestion() }
     for _ in 0..<turns.waitingCount {
-      if let key = turns.next(), let connection = connections[key] { takeTurn(connection) }
+      if let key = turns.next(), let connection = connections[key], !turns.holdsBack(connection) { takeTurn(connection) }
       if turns.isUsedUp { break }
     }
     turns.renew()
   }
+
+  private var isCongested: Bool { publishing.isCongested(beyond: settings.unansweredBytes) { shards.unansweredBytes } }
 
   private func takeTurn(_ connection: Connection) {
     var events = SocketEvents()
@@ -117,7 +121,11 @@ extension EdgeReactor {
 
   private func receive(_ bytes: UnsafeMutableRawBufferPointer, on connection: Connection) {
     publishing.beginInput(of: connection.key, at: now)
-    defer { publishing.endInput() }
+    let unsentBytes = publishing.unsentBytes
+    defer {
+      publishing.endInput()
+      if publishing.unsentBytes > unsentBytes, isCongested { turns.countDuringCongestion(publishing.unsentBytes - unsentBytes, of: connection) }
+    }
     let session = connection.session
     // A decoder may remember how far it has got, so it must never get less than before.
     let seen = connection.undecodedBytes - connection.unseenBytes

@@ -6,7 +6,8 @@ internal import Reading
 /// Limits the memory that clients can make a node hold: for their filters, for input that they do not finish, and for output that they do not accept.
 ///
 /// Each connection has an allowance, which most never exceed. What exceeds it counts against the budget of its user on this node. All clients
-/// without a user share one budget.
+/// without a user share one budget. More connections or more users must not get more than the node has: when all together hold half of
+/// `clientMemory`, the allowances shrink, and when they hold all of it, the budgets do.
 ///
 /// ```
 ///   filters   counted for as long as their audience exists     budget used up: further subscriptions are refused
@@ -21,6 +22,10 @@ final class MemoryBudgets: EdgeService {
   private static let streamFilterAllowance = 32 << 10
   private static let streamOutputAllowance = 4 << 10
   private static let streamInputAllowance = 4 << 10
+  /// This much is never counted. The limit of connections bounds it.
+  private static let smallestAllowance = 4 << 10
+  /// The part of its budget that a user keeps in a full node.
+  private static let scarceBudgetDivisor = 32
 
   /// The largest message, encoded as text.
   private static let largestResponse = RecordView.maximumLength
@@ -29,7 +34,10 @@ final class MemoryBudgets: EdgeService {
 
   private struct Charge {
     let user: UserMeter
+    /// What exceeds the allowance.
     let bytes: Int
+    /// What counts for the node.
+    let heldBytes: Int
     /// Later charges have higher numbers.
     let number: Int
   }
@@ -52,16 +60,34 @@ final class MemoryBudgets: EdgeService {
     }
   }
 
-  private func makeCharge(_ bytes: Int, for connection: Connection) -> Charge {
+  /// Returns the charge, and what its user holds with it.
+  private func charge(_ kind: Kind, _ bytes: Int, holding heldBytes: Int, to connection: Connection) -> (charge: Charge, total: Int) {
     lastNumber += 1
-    return Charge(user: connection.access.meter, bytes: bytes, number: lastNumber)
+    _ = host.changeClientCount(.heldBytes, by: heldBytes)
+    let user = connection.access.meter
+    return (Charge(user: user, bytes: bytes, heldBytes: heldBytes, number: lastNumber), bytes > 0 ? change(kind, of: user, by: bytes) : 0)
+  }
+
+  private func release(_ kind: Kind, _ charge: Charge?) {
+    guard let charge else { return }
+    _ = host.changeClientCount(.heldBytes, by: -charge.heldBytes)
+    if charge.bytes > 0 { change(kind, of: charge.user, by: -charge.bytes) }
+  }
+
+  private var heldByNode: Int { host.changeClientCount(.heldBytes, by: 0) }
+
+  private var budget: Int { heldByNode > settings.clientMemory ? settings.userMemory / Self.scarceBudgetDivisor : settings.userMemory }
+
+  private func excess(_ bytes: Int, over allowance: Int) -> Int {
+    guard bytes > Self.smallestAllowance else { return 0 }
+    return max(0, bytes - (heldByNode > settings.clientMemory / 2 ? Self.smallestAllowance : allowance))
   }
 
   // MARK: Filters
 
   private func excess(ofFilters weight: Int, _ connection: Connection) -> Int {
     if connection.traits.contains(.isOfNode) { return 0 }
-    return max(0, weight - (connection.socket.isCarried ? Self.streamFilterAllowance : Self.filterAllowance))
+    return excess(weight, over: connection.socket.isCarried ? Self.streamFilterAllowance : Self.filterAllowance)
   }
 
   /// Returns why a connection may not go from the `current` filters to the `wanted` ones, or nil.
@@ -73,7 +99,7 @@ final class MemoryBudgets: EdgeService {
     let more = excess(ofFilters: wanted.weight, connection) - excess(ofFilters: current.weight, connection)
     guard more > 0 else { return nil }
     let user = connection.access.meter
-    var missing = change(.filters, of: user, by: 0) + more - settings.userMemory
+    var missing = change(.filters, of: user, by: 0) + more - budget
     // Abandoned audiences are removed as soon as their memory is needed.
     if missing > 0 {
       for (index, charge) in filterCharges where charge.user === user && fanout.audiences[index]?.isEmpty == true { missing -= charge.bytes }
@@ -85,55 +111,55 @@ final class MemoryBudgets: EdgeService {
   /// Whether the budget of the connection's user covers a new audience whose filters have this weight.
   func covers(filters weight: Int, of connection: Connection) -> Bool {
     let bytes = excess(ofFilters: weight, connection)
-    return bytes == 0 || change(.filters, of: connection.access.meter, by: 0) + bytes <= settings.userMemory
+    return bytes == 0 || change(.filters, of: connection.access.meter, by: 0) + bytes <= budget
   }
 
   /// Whether the user of an audience holds more filters than its budget covers.
   func isOverdrawn(by audience: Audience) -> Bool {
-    filterCharges[audience.index].map { change(.filters, of: $0.user, by: 0) > settings.userMemory } ?? false
+    filterCharges[audience.index].map { $0.bytes > 0 && change(.filters, of: $0.user, by: 0) > budget } ?? false
   }
 
   /// Replaces an earlier charge for the same audience.
   func charge(_ audience: Audience, weight: Int, to connection: Connection) {
     release(audience)
-    let bytes = excess(ofFilters: weight, connection)
-    guard bytes > 0 else { return }
-    filterCharges[audience.index] = makeCharge(bytes, for: connection)
-    change(.filters, of: connection.access.meter, by: bytes)
+    guard weight > Self.smallestAllowance else { return }
+    filterCharges[audience.index] = charge(.filters, excess(ofFilters: weight, connection), holding: weight, to: connection).charge
   }
 
-  func isCharged(_ audience: Audience) -> Bool { filterCharges[audience.index] != nil }
+  func isCharged(_ audience: Audience) -> Bool { (filterCharges[audience.index]?.bytes ?? 0) > 0 }
 
-  func release(_ audience: Audience) {
-    if let charge = filterCharges.removeValue(forKey: audience.index) { change(.filters, of: charge.user, by: -charge.bytes) }
-  }
+  func release(_ audience: Audience) { release(.filters, filterCharges.removeValue(forKey: audience.index)) }
 
   // MARK: Input and output
 
-  private func excess(ofInput connection: Connection) -> Int {
+  private func heldInput(of connection: Connection) -> Int {
     var bytes = connection.session.unfinishedBytes
     if connection.undecodedBytes > 0 {
       // Input that waits behind a complete message is at most one read, and a client that may do something cannot avoid it.
       bytes += connection.undecodedBytes - (connection.isStranger ? 0 : connection.unseenBytes)
     }
-    return max(0, bytes - (connection.socket.isCarried ? Self.streamInputAllowance : Self.inputAllowance))
+    return bytes
   }
 
   /// Call this after a protocol has handled input.
   @inline(__always) func countInput(of connection: Connection) {
-    if excess(ofInput: connection) > 0 { count(connection) } else { recount(connection) }
+    if heldInput(of: connection) > Self.smallestAllowance { count(connection) } else { recount(connection) }
   }
 
   /// Counts what the node holds for a client. Call it when that may have grown, and cannot be sent at once.
   func count(_ connection: Connection) {
-    let allowance = connection.socket.isCarried ? Self.streamOutputAllowance : Self.outputAllowance
+    release(.output, outputCharges.removeValue(forKey: connection.key))
+    guard !connection.isClosed, !connection.traits.contains(.isOfNode) else { return }
+    let input = heldInput(of: connection)
+    let output = connection.heldBytes
+    guard max(input, output) > Self.smallestAllowance else { return }
+    let isCarried = connection.socket.isCarried
     let bytes =
-      connection.isClosed || connection.traits.contains(.isOfNode) ? 0 : max(0, connection.heldBytes - allowance) + excess(ofInput: connection)
-    if let old = outputCharges.removeValue(forKey: connection.key) { change(.output, of: old.user, by: -old.bytes) }
-    guard bytes > 0 else { return }
-    let charge = makeCharge(bytes, for: connection)
+      excess(input, over: isCarried ? Self.streamInputAllowance : Self.inputAllowance)
+      + excess(output, over: isCarried ? Self.streamOutputAllowance : Self.outputAllowance)
+    let (charge, total) = charge(.output, bytes, holding: input + output, to: connection)
     outputCharges[connection.key] = charge
-    guard change(.output, of: charge.user, by: bytes) > settings.userMemory else { return }
+    guard total > budget else { return }
     if !overdrawn.contains(where: { $0 === charge.user }) { overdrawn.append(charge.user) }
   }
 
@@ -145,11 +171,12 @@ final class MemoryBudgets: EdgeService {
   /// Closes connections of the users that exceed their budgets, beginning with those that have accepted nothing for the longest time.
   func disconnectOverdrawn() {
     guard !overdrawn.isEmpty else { return }
+    let budget = budget
     for user in exchange(&overdrawn, with: []) {
-      let charges = outputCharges.filter { $0.value.user === user }.sorted { $0.value.number < $1.value.number }
+      let charges = outputCharges.filter { $0.value.user === user && $0.value.bytes > 0 }.sorted { $0.value.number < $1.value.number }
       // One connection remains, so that one response can be larger than the budget. Freeing more than necessary makes the search rare.
-      let isOneResponse = charges.last.map { $0.value.bytes <= max(settings.userMemory, Self.largestResponse) } ?? false
-      for (key, _) in isOneResponse ? charges.dropLast() : charges.suffix(1) where change(.output, of: user, by: 0) > settings.userMemory / 8 * 7 {
+      let isOneResponse = charges.last.map { $0.value.bytes <= max(budget, Self.largestResponse) } ?? false
+      for (key, _) in isOneResponse ? charges.dropLast() : charges.suffix(1) where change(.output, of: user, by: 0) > budget / 8 * 7 {
         guard let connection = connections[key] else { continue }
         counters.writeTimeouts += 1
         connection.noteDisconnect(.memoryLimit)

@@ -51,6 +51,7 @@ final class EdgeHarness: ShardTransport {
   var delays: SeededGenerator?
   /// How far the clock advances while the shards handle requests.
   var commitTime = TimeSpan.zero
+  var unansweredBytes = 0
   /// The number of turns in the last `settle`.
   private(set) var turns = 0
 

@@ -27,6 +27,40 @@ struct InputCostTests {
     #expect(busy.allSatisfy { $0.readText().split(separator: "\n").count == 100 })
   }
 
+  @Test("While the shards cannot keep up, a machine that publishes much waits and loses nothing, and another one does not wait")
+  func congestion() throws {
+    let harness = try EdgeHarness(shards: 1) { $0.unansweredBytes = 50_000 }
+    let busy = try (0..<20).map { _ in try harness.connect() }
+    let other = try harness.connect(from: "192.0.2.2")
+    harness.unansweredBytes = 1 << 20
+    for client in busy {
+      client.send(post("/v1/topics/a", String(repeating: "x", count: 60_000)))
+      harness.settle()
+    }
+    other.send(post("/v1/topics/b", "x"))
+    harness.settle()
+    #expect(other.responses().map(\.status) == [200])
+    #expect(harness.shards[0].log.count == 6)
+    harness.unansweredBytes = 0
+    harness.settle()
+    #expect(busy.allSatisfy { $0.responses().map(\.status) == [200] })
+  }
+
+  @Test("More connections do not get more than the memory of the node, although each stays within its allowance")
+  func allowances() throws {
+    let harness = try EdgeHarness {
+      $0.userMemory = 100_000
+      $0.clientMemory = 400_000
+    }
+    for _ in 0..<100 {
+      try harness.connect(speaking: LinePlugin.listener).send(String(repeating: "x", count: 30_000))
+      harness.settle()
+    }
+    #expect((7...13).contains(harness.edge.connectionCount))
+    harness.edge.closeAll()
+    #expect(harness.loop.clientCounts[.heldBytes] == 0)
+  }
+
   @Test("Input that waits for its turn is handled before the end of its connection")
   func endOfInput() throws {
     let harness = try EdgeHarness(shards: 1) { $0.inputTime = .zero }

@@ -35,7 +35,7 @@ extension Connection {
     if (edge.examinesPublishes && examine(&message)) || message.draft.flags.contains(.unstored) {
       return publishUnstored(&message, ticket)
     }
-    edge.publishing.enqueue(&message, owner: owner, ticket)
+    edge.publishing.enqueue(&message, hasOwner: edge.isAccessEnforced, owner: owner, ticket)
     return nil
   }
 

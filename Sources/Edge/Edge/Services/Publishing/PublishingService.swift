@@ -24,6 +24,8 @@ final class PublishingService {
   private var fullBatches: [(shard: ShardID, batch: PublishBatch)] = []
   /// The size of the stored records of this turn.
   private(set) var unsentBytes = 0
+  /// The size of the records that were sent and have no result. Results do not lower it, so it can be far too high: see `isCongested`.
+  private var unansweredBytes = 0
   var hasMessages: Bool { unsentBytes > 0 }
   var unstored: UnstoredBatches
   var hasUnstored: Bool { unstored.byteCount > 0 }
@@ -50,12 +52,20 @@ final class PublishingService {
     if let (connection, now) = receiving.take(), hasReceivedMessage { returning.published(connection, at: now) }
   }
 
+  /// Whether more than `limit` bytes of records wait for their shards. `measure` visits all shards, so it is called only if that is possible.
+  @inline(__always) func isCongested(beyond limit: Int, measure: () -> Int) -> Bool {
+    guard unansweredBytes + unsentBytes > limit else { return false }
+    unansweredBytes = measure()
+    return unansweredBytes + unsentBytes > limit
+  }
+
   /// A client gets the result of a publish.
   func answered(_ connection: SlotKey, at now: Instant) { returning.answered(connection, at: now, isHoldingMessages: hasMessages) }
 
   /// Sends all messages.
   func flush(at now: Instant, _ send: (ShardID, PublishBatch) -> Void) {
     returning.messagesSent(at: now)
+    unansweredBytes += unsentBytes
     unsentBytes = 0
     if !fullBatches.isEmpty { for (shard, batch) in exchange(&fullBatches, with: []) { send(shard, batch) } }
     for index in batches.indices {
@@ -65,10 +75,11 @@ final class PublishingService {
     }
   }
 
-  /// Encodes the message into its shard's batch. It is not encoded again later. Only a key, a current value and a pool need the `owner`.
-  @inline(__always) func enqueue(_ message: inout NewMessage, owner: @autoclosure () -> Owner, _ ticket: Ticket) {
+  /// Encodes the message into its shard's batch. It is not encoded again later. With access control, the key names the `owner`, who pays for a
+  /// new topic and a current value.
+  @inline(__always) func enqueue(_ message: inout NewMessage, hasOwner: Bool, owner: @autoclosure () -> Owner, _ ticket: Ticket) {
     let shard = shardMap.shard(of: message.topic)
-    let isOwned = !message.key.isEmpty || message.draft.flags.contains(.retain) || shard.index >= shardMap.generalCount
+    let isOwned = hasOwner || !message.key.isEmpty
     if !message.key.isEmpty {
       (message.owner ?? owner()).qualify(message.key, into: &ownedKey)
     } else if isOwned {

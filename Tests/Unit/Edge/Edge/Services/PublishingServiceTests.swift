@@ -25,7 +25,7 @@ struct PublishingServiceTests {
   ) {
     NewMessage.with(topic: Bytes(topic(in: shard)), key: Bytes(key), payload: payload) { message in
       change(&message)
-      service.enqueue(&message, owner: owner, ticket)
+      service.enqueue(&message, hasOwner: !owner.isImplicit, owner: owner, ticket)
     }
   }
 
@@ -99,13 +99,13 @@ struct PublishingServiceTests {
     #expect(flush { EdgeKey.parts(of: $0.key).map { "\($0.number)" } ?? Bytes(copying: $0.key).text } == [0: ["1", "mine", "2"]])
   }
 
-  @Test("A current value names its owner, and is retried and ordered like every other message")
+  @Test("A message names its owner, and is retried and ordered like one without")
   func owners() throws {
     for (key, retain, owner) in [("", true, "user:ann"), ("", false, "user:ann"), ("mine", true, "user:bob"), ("", true, "")] {
       enqueue(Bytes("x"), key: key, owner: try #require(Owner(owner)), .none) { $0.draft.flags = retain ? .retain : [] }
     }
     let found = flush { "\(Bytes(copying: $0.owner).text) \(EdgeKey.parts(of: $0.messageKey)?.number ?? 0) \(PublishOrder($0).number)" }
-    #expect(found == [0: ["user:ann 1 1", " 2 2", "user:bob 0 0", " 3 3"]])
+    #expect(found == [0: ["user:ann 1 1", "user:ann 2 2", "user:bob 0 0", " 3 3"]])
   }
 
   @Test(
