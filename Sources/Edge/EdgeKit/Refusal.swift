@@ -84,9 +84,13 @@ public struct Refusal: Hashable, Sendable {
   }
 
   /// The detail for the node's log, which more people read than the list of refusals. Invalid input can be anything, also a password, so it is not quoted.
-  public var detailForLog: String {
-    let (text, quote) = (Array(detail.utf8), UInt8(ascii: "'"))
-    guard reason == .invalid, let first = text.indices.first(where: { text[$0] == quote && ($0 == 0 || text[$0 - 1] == UInt8(ascii: " ")) }) else {
+  public var detailForLog: String { reason == .invalid ? Self.hidingQuotes(in: detail) : detail }
+
+  /// Removes everything between the first and the last quotation mark, because the quoted input can contain such marks too.
+  fileprivate static func hidingQuotes(in detail: String) -> String {
+    let text = Array(detail.utf8)
+    let quote = UInt8(ascii: "'")
+    guard let first = text.indices.first(where: { text[$0] == quote && ($0 == 0 || text[$0 - 1] == UInt8(ascii: " ")) }) else {
       return detail
     }
     let last = text[(first + 1)...].lastIndex(of: quote) ?? text.endIndex
@@ -134,7 +138,10 @@ extension ClientCommands {
   {
     let edge = context
     guard edge.refusals.admits(reason, of: key, at: edge.now) else { return }
-    edge.record(Refusal(reason, detail, topic: topic, client: ClientDescription(self, name: name, user: user)))
+    // What a client sends before it has signed in can be its password in the wrong place, and nothing tells a password from other text.
+    let mayQuotePassword = reason == .invalid && edge.isAccessEnforced && !access.identity.isSignedIn
+    let shown = mayQuotePassword ? Refusal.hidingQuotes(in: detail) : detail
+    edge.record(Refusal(reason, shown, topic: topic, client: ClientDescription(self, name: name, user: user)))
   }
 
   /// Records the problem, unless that has happened already.
