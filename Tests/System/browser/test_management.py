@@ -25,6 +25,7 @@ class ManagementTests(BrowserTestCase, TestWithUsers):
         dashboard.submit_credentials("ann", "wrong")
         dashboard.wait_for("password", "#refused")
         dashboard.sign_in("ann", "secret")
+        self.assertEqual(page.evaluate("[sessionStorage.length, localStorage.length, document.cookie, login.elements.secret.value]"), [0, 0, "", ""])
         dashboard.click(SHOWN)
         self.assertIn("office/<b>", dashboard.wait_for("forbidden", "#page tr"))
         self.assertEqual(page.run(CONTRAST % "healthy"), [])
@@ -49,7 +50,7 @@ class ManagementTests(BrowserTestCase, TestWithUsers):
         dashboard.wait_for("This list is incomplete. No answer from shard 1.")
         self.assertEqual(set(page.evaluate('performance.getEntriesByType("resource").map((each) => new URL(each.name).origin)')), {node.url})
         dashboard.sign_out()
-        self.assertEqual((page.evaluate("sessionStorage.length"), page.console), (0, []))
+        self.assertEqual(page.console, [])
 
     def test_every_page(self):
         """The node answers the requests of every page. A trace is started and deleted, and a webhook is created and shows why it fails"""

@@ -53,10 +53,7 @@ class Dashboard:
         self.press("Enter")
 
     def sign_in(self, user, secret):
-        self.wait_for("Sign in", "#login")
-        loads = self.page.loads
         self.submit_credentials(user, secret)
-        self.page.wait_for_load(loads + 1)  # The page loads again, which would end a script that runs in it.
         self.page.until('document.body?.dataset.link === "live"')
 
     def sign_out(self):

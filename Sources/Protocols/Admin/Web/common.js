@@ -2,8 +2,12 @@
 
 // -- Requests
 
-/** The header `Authorization` of the user who has signed in. The browser keeps it for this tab only. */
-export const authorization = sessionStorage.getItem("authorization");
+/** The header `Authorization` of the user who has signed in. It is only in memory, because browsers write even session storage to disk. */
+export let authorization;
+
+export function authorize(header) {
+  authorization = header;
+}
 
 // This covers the requests of tidings.js too, which knows no passwords. The page's policy allows requests only to this node.
 const plainFetch = fetch;

@@ -1,6 +1,6 @@
 // The overview of the cluster, and signing in. The node sends its status every second, and whenever something changes.
 
-import { NONE, age, authorization, byId, bytes, count, each, element, many, mark, now, rate, request, say, send, whole } from "/common.js";
+import { NONE, age, authorization, authorize, byId, bytes, count, each, element, many, mark, now, rate, request, say, send, whole } from "/common.js";
 import { TRANSPORTS, showPages } from "/pages.js";
 import "/messages.js";
 
@@ -13,16 +13,21 @@ const GAP = 25_000; // ms between two samples at which a chart is interrupted
 
 let own = "this node";
 let heardAt = 0;
+let listening; // aborted when the user has to sign in
 
 /** Shows the status until the node refuses the user. `EventSource` could not send credentials. */
 async function listen() {
-  for (;;) {
+  listening = new AbortController();
+  const signedOut = listening.signal;
+  heardAt = 0;
+  while (!signedOut.aborted) {
     const control = new AbortController();
+    const signal = AbortSignal.any([control.signal, signedOut]);
     // A node that hangs does not close its connections, so only missing messages reveal it.
     let timer = setTimeout(() => control.abort(), SILENCE);
     try {
-      const response = await send("GET", "/v1/cluster/events", {}, { signal: control.signal });
-      if (!heardAt) await enter(control.signal);
+      const response = await send("GET", "/v1/cluster/events", {}, { signal });
+      if (!heardAt) await enter(signal);
       const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
       for (let rest = "", piece; !(piece = await reader.read()).done; ) {
         const lines = (rest + piece.value).split("\n");
@@ -31,14 +36,14 @@ async function listen() {
         if (!data) continue;
         clearTimeout(timer);
         timer = setTimeout(() => control.abort(), SILENCE);
-        if (document.body.dataset.link === "signed-out") return control.abort();
         heardAt = performance.now();
         link("live", "live");
         show(JSON.parse(data.slice("data:".length)));
       }
     } catch (error) {
+      if (signedOut.aborted) return;
       if (error.status === 401 || error.status === 403) return askToSignIn(authorization || error.status === 403 ? error.message : "");
-      if (error.status && document.body.dataset.link !== "signed-out") link("lost", error.message);
+      if (error.status) link("lost", error.message);
     }
     control.abort();
     lose();
@@ -47,7 +52,7 @@ async function listen() {
 }
 
 function lose() {
-  if (["lost", "signed-out"].includes(document.body.dataset.link)) return;
+  if (document.body.dataset.link === "lost") return;
   const since = new Date(Date.now() - (heardAt ? performance.now() - heardAt : 0)).toLocaleTimeString("en-GB");
   document.title = `disconnected · ${own} · Tidings`;
   link("lost", heardAt ? `${own} does not respond. Last update: ${since}` : "This node does not respond");
@@ -73,7 +78,8 @@ async function enter(signal) {
 }
 
 function askToSignIn(reason) {
-  sessionStorage.removeItem("authorization");
+  listening.abort();
+  authorize(undefined);
   document.title = "Sign in · Tidings";
   document.querySelector("dialog[open]")?.close();
   link("signed-out", "not signed in");
@@ -91,8 +97,11 @@ byId("login").addEventListener("submit", async (event) => {
   say(byId("refused"), "");
   try {
     await request("GET", "/v1/access", {}, { headers: { Authorization: header } });
-    sessionStorage.setItem("authorization", header);
-    location.reload();
+    event.target.reset();
+    listening.abort(); // The form can be submitted twice.
+    authorize(header);
+    link("connecting", "connecting");
+    listen();
   } catch (error) {
     say(byId("refused"), error.message);
     secret.select();
@@ -100,10 +109,7 @@ byId("login").addEventListener("submit", async (event) => {
 });
 
 byId("sign-in").addEventListener("click", () => askToSignIn(""));
-byId("sign-out").addEventListener("click", () => {
-  sessionStorage.removeItem("authorization");
-  location.reload();
-});
+byId("sign-out").addEventListener("click", () => location.reload());
 
 // -- Status
 
