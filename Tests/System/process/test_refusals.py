@@ -1,6 +1,7 @@
 """An administrator learns from any node why clients were refused and where they are, also if TLS has failed or a proxy is in between."""
 
 import contextlib
+import os
 import pathlib
 import shutil
 import socket
@@ -15,7 +16,7 @@ from harness.node import BINARY, free_port, until
 from harness.users import HASH, basic
 
 PROXY = "127.0.0.2"
-RULES = "anyone status\nuser ann publish orders/#\nuser root admin\n"
+RULES = "anyone status\nuser ann publish orders/#\nuser root admin, publish orders/#, subscribe orders/#\n"
 
 
 class RefusalTests(unittest.TestCase):
@@ -76,3 +77,23 @@ class RefusalTests(unittest.TestCase):
                 till.publish(topic, "more", qos=1)
         item = self.refusal("reason=conflict")
         self.assertEqual([item[name] for name in ("client", "topic", "count")], ["till", "orders/7", 2])
+
+    def test_password_in_the_wrong_place(self):
+        """Invalid input is quoted only if its client has signed in, and an unknown name never"""
+        self.edge.get("/v1/access", basic("hunter2", "ann"))
+        self.edge.get("/v1/events?hunter2")
+        self.edge.get("/v1/access?hunter2")
+        self.edge.get("/v1/access?misspelled", basic("ann"))
+        self.refusal("search=misspelled")
+        self.assertNotIn("hunter2", str(self.broker.json("/v1/refusals", basic("root"))))
+
+    def test_deletion_is_recorded(self):
+        """`tidings delete` of an administrator leaves an event for each topic"""
+        self.edge.publish("orders/old", "x", basic("ann"))
+        command = [BINARY, "delete", "orders/old", "--url", self.edge.url, "--user", "root"]
+        subprocess.run(command, check=True, capture_output=True, env=os.environ | {"TIDINGS_PASSWORD": "secret"})
+
+        def commands():
+            events = self.edge.json("/v1/events?topic=$tidings/access&since=earliest", basic("root"))["events"]
+            return [(event["data"]["user"], event["data"]["detail"]) for event in events if event["type"] == "command"]
+        self.assertEqual(until(commands, 10, "the event"), [("root", "delete topic orders/old")])
