@@ -1,5 +1,6 @@
 """What Tests/Long compiles is not part of the package. These tests notice when a change leaves it behind."""
 
+import json
 import pathlib
 import re
 import runpy
@@ -29,6 +30,15 @@ def test_fuzz_targets_compile():
     """The fuzz targets fit the modules"""
     result = subprocess.run([ROOT / "Tests/Long/fuzz/run", "--check", BINARY.parent / "Modules"], capture_output=True, text=True)
     assert result.returncode == 0, result.stderr
+
+
+def test_costs_are_measured():
+    """The fuzzer for costs can prepare a node, and sees the memory of unfinished messages"""
+    request = {"op": "ping", "ref": {"repeat": 990_000, "text": "", "pad": "x"}}
+    sequence = {
+        "role": "user", "protocol": "websocket", "pace": "burst", "compress": False, "unfinished": True, "connections": {"repeat": 40, "of": [request]}}
+    done = subprocess.run([ROOT / "Tests/Long/costs/run", "--play", json.dumps(sequence)], capture_output=True, text=True)
+    assert re.fullmatch(r"stall \d+ ms, memory [1-9]\d* MiB, written .* for 38\d{3} KiB .*\n", done.stdout), done.stdout + done.stderr
 
 
 def test_nightly_is_complete():

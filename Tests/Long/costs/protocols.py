@@ -1,0 +1,244 @@
+"""The ordinary requests of each protocol, and their bytes. Nothing here is an attack: sequences.py makes them large."""
+
+import json
+import struct
+import urllib.parse
+
+from harness import frames
+from harness import mqtt_packets as mqtt
+
+# The node has many topics below DEEP, a long history in LARGE, and a durable stream.
+DEEP, LARGE, STREAM = "data/a/a/a/a/a/a/a/a", "data/large", "data/stream"
+# Keeps room for the number of a repetition.
+NUMBER = "QQQQQ"
+
+
+class OneOf(tuple):
+    """In a template: a value that is chosen when the request is created."""
+
+
+# Each sequence gets its own {new}, so that it does not find its topic closed or its name taken by an earlier one.
+TOPIC = OneOf(["data/{new}", f"{DEEP}/{{new}}"])
+STORED = OneOf([LARGE, STREAM, f"{DEEP}/1"])
+FILTER = OneOf([f"{DEEP}/+", f"{DEEP}/7", "data/#", LARGE, "data/{new}"])
+DATA = OneOf(["x", "x", [0], {"a": "x"}])
+START = {"last": 1, "retained": True, "since": "earliest", "newest": True, "consumer": "{new}", "ack": "explicit"}
+READ = START | {"wait": 30, "limit": 1000}
+MESSAGE = {"retain": True, "type": "t", "key": "k", "ttl": "1s", "close": True, "lease": "1s"}
+ACCEPT = {"Accept": OneOf(["text/event-stream", "application/x-ndjson"]), "Accept-Encoding": "gzip"}
+PUBLISH = {"Tidings-Event": "t", "Idempotency-Key": "k", "Tidings-TTL": "1s", "Tidings-Lease": "1s", "Tidings-Ack": "none"}
+
+# A template is (required fields, optional fields). In HTTP, capitalized fields are headers, and the others are parameters.
+HTTP = {
+    "POST /v1/topics/": ({"path": TOPIC, "body": "x"}, PUBLISH),
+    "POST /v1/topics/ in parts": ({"path": TOPIC, "body": "x", "Tidings-Split": OneOf(["lines", "lines", "events", "chunks"])}, {}),
+    "PUT /v1/topics/": ({"path": TOPIC, "body": "x"}, PUBLISH),
+    "GET /v1/topics/": ({"path": STORED}, {}),
+    "DELETE /v1/topics/": ({"path": TOPIC}, {}),
+    "POST /v1/publish": ({"json": [OneOf([{"topic": TOPIC, "data": DATA}, {"topic": TOPIC, "data": DATA, "retain": True}])]}, {}),
+    "GET /v1/events": ({"topic": [FILTER]}, READ | ACCEPT | {"group": "{new}"}),
+    "GET /v1/events with presence": ({"Accept": "text/event-stream", "enter": [TOPIC], "presence": [TOPIC]}, {"memberData": DATA}),
+    "POST /v1/events": ({"topics": [FILTER, FILTER]}, READ | ACCEPT),
+    "GET /v1/topics": ({"topic": [FILTER]}, {}),
+    "GET /v1/history": ({"topic": STORED}, {"limit": 1000}),
+    "GET /v1/presence": ({"topic": [TOPIC]}, {"count": True}),
+    "GET /v1/subscribers": ({"topic": [TOPIC]}, {}),
+    "POST /v1/consumers/": ({"path": "{new}/reset", "since": "earliest"}, {}),
+    "POST /v1/groups/": ({"path": "{new}/ack", "topic": FILTER, "json": {"positions": ["0.1"]}}, {}),
+    "PUT /v1/streams/": ({"path": TOPIC, "json": [0]}, {"Stream-TTL": 1, "Stream-Forked-From": f"/v1/streams/{STREAM}"}),
+    "POST /v1/streams/": ({"path": STREAM, "json": [0], "Producer-Id": "{new}-{i}", "Producer-Epoch": 0, "Producer-Seq": 0}, {}),
+    "GET /v1/streams/": ({"path": STORED, "offset": "-1"}, {"live": OneOf(["sse", "long-poll"])}),
+    "DELETE /v1/streams/": ({"path": TOPIC}, {}),
+    "GET /": ({"path": OneOf(["readyz/cluster", "tidings.js", "v1/access", "metrics"])}, {}),
+}
+WEBSOCKET = {
+    "subscribe": ({"id": "s{i}", "topics": [FILTER, FILTER]}, START),
+    "subscribe group": ({"id": "w{i}", "group": "{new}", "topic": FILTER}, {"limit": 1000, "ackWait": 1}),
+    "unsubscribe": ({"id": "s{i}"}, {}),
+    "publish": ({"topic": TOPIC, "data": DATA}, MESSAGE),
+    "presence": ({"topic": TOPIC, "member": {"id": "eve", "data": DATA}}, {"events": True}),
+    "presence leave": ({"topic": TOPIC, "leave": True}, {}),
+    "ack": ({"consumer": "{new}", "position": "0.1"}, {}),
+    "auth": ({"token": "a.b.c"}, {}),
+    "ping": ({"ref": DATA}, {}),
+}
+PROPERTIES = {"user_property": ["p"], "content_type": "t", "message_expiry": 1}
+MQTT = {
+    "connect": ({"client": "{new}-{i}", "clean": OneOf([False, False, True]), "session_expiry": 3600}, {"will": TOPIC, "payload": "x", "retain": True}),
+    "subscribe": ({"filters": [FILTER], "qos": OneOf([0, 1, 1, 2])}, {"share": "{new}", "subscription_identifier": 1}),
+    "unsubscribe": ({"filters": [FILTER]}, {"share": "{new}"}),
+    "publish": ({"topic": TOPIC, "payload": "x", "qos": OneOf([0, 1, 2])}, PROPERTIES | {"retain": True, "topic_alias": 1}),
+    "publish by alias": ({"payload": "x", "qos": OneOf([0, 1])}, {"retain": True}),
+    "ack": ({"kind": OneOf([mqtt.PUBACK, mqtt.PUBREC, mqtt.PUBREL])}, {}),
+    "ping": ({}, {}),
+}
+PATTERN = OneOf(["data/*", f"{DEEP}/*7", "data/*a*b"])
+REDIS = {
+    "PUBLISH": ({"arguments": [TOPIC, "x"]}, {}),
+    "SUBSCRIBE": ({"arguments": [TOPIC]}, {}),
+    "PSUBSCRIBE": ({"arguments": [PATTERN]}, {}),
+    "UNSUBSCRIBE": ({"arguments": [TOPIC]}, {}),
+    "PUBSUB CHANNELS": ({"arguments": [PATTERN]}, {}),
+    "PUBSUB NUMSUB": ({"arguments": [TOPIC]}, {}),
+    "ECHO": ({"arguments": ["x"]}, {}),
+}
+
+
+def text(value):
+    return value if isinstance(value, str) else json.dumps(value, separators=(",", ":"))
+
+
+class Protocol:
+    """`token` is None for a client that does not sign in."""
+
+    listener = "http"
+    # The request with which each sequence begins, if there is one.
+    first = None
+
+    def __init__(self, token, compress):
+        self.token = token
+        self.compress = compress
+
+    def greeting(self):
+        return b""
+
+    def numbered(self, data, number):
+        """Returns a repetition of an encoded request. This is much faster than encoding it again."""
+        return data.replace(NUMBER.encode(), b"%05d" % number)
+
+    def on_wire(self, data, place):
+        """Returns what is sent for the encoded request at this place of its connection."""
+        return data
+
+
+class HTTP1(Protocol):
+    templates = HTTP
+
+    def parts(self, operation, fields):
+        method, target = operation.split()[:2]
+        target += urllib.parse.quote(fields.pop("path", ""))
+        headers = {name: urllib.parse.quote(text(fields.pop(name)), "/") for name in list(fields) if name[0].isupper()}
+        if operation == "POST /v1/events":
+            fields = {"json": fields}
+        headers["Content-Type"] = "application/json" if "json" in fields else "text/plain"
+        body = text(fields.pop("json", fields.pop("body", ""))).encode()
+        pairs = [(name, text(each)) for name, value in fields.items() for each in (value if isinstance(value, list) else [value])]
+        if pairs:
+            target += "?" + urllib.parse.urlencode(pairs, safe="/")
+        if self.token:
+            headers["Authorization"] = f"Bearer {self.token}"
+        return method, target, headers | {"Content-Length": str(len(body))}, body
+
+    def encode(self, operation, fields):
+        method, target, headers, body = self.parts(operation, fields)
+        return "\r\n".join([f"{method} {target} HTTP/1.1", "Host: localhost", *map(": ".join, headers.items()), "", ""]).encode() + body
+
+
+class HTTP2(HTTP1):
+    """Opens its own windows wide, and ignores those of the node."""
+
+    FRAME_BYTES = 16_384
+
+    @staticmethod
+    def frame(kind, flags, stream, payload):
+        return len(payload).to_bytes(3, "big") + struct.pack("!BBI", kind, flags, stream) + payload
+
+    def greeting(self):
+        window = struct.pack("!I", 1 << 30)
+        return b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + self.frame(4, 0, 0, b"\0\4" + window) + self.frame(4, 1, 0, b"") + self.frame(8, 0, 0, window)
+
+    def encode(self, operation, fields):
+        def literal(value):
+            return (bytes([len(value)]) if len(value) < 127 else b"\x7f" + mqtt.variable(len(value) - 127)) + value.encode()
+        method, target, headers, body = self.parts(operation, fields)
+        headers = {":method": method, ":scheme": "http", ":authority": "localhost", ":path": target} | headers
+        head = b"".join(b"\0" + literal(name.lower()) + literal(value) for name, value in headers.items())
+        return struct.pack("!I", len(head)) + head + body
+
+    def on_wire(self, data, place):
+        end = 4 + int.from_bytes(data[:4], "big")
+        heads = frames.chopped(data[4:end], self.FRAME_BYTES)
+        bodies = frames.chopped(data[end:], self.FRAME_BYTES)
+        stream = 2 * place + 1
+        return b"".join(
+            [self.frame(9 if index else 1, 4 * (index == len(heads) - 1), stream, each) for index, each in enumerate(heads)]
+            + [self.frame(0, index == len(bodies) - 1, stream, each) for index, each in enumerate(bodies)])
+
+
+class WebSocket(Protocol):
+    templates = WEBSOCKET
+    last = (None, None)
+
+    def greeting(self):
+        lines = [
+            "GET /v1/ws HTTP/1.1", "Host: localhost", "Connection: Upgrade", "Upgrade: websocket", "Sec-WebSocket-Version: 13",
+            "Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==", "Sec-WebSocket-Protocol: tidings.v1"]
+        lines += ["Sec-WebSocket-Extensions: permessage-deflate"] * self.compress + [f"Authorization: Bearer {self.token}"] * bool(self.token)
+        return "\r\n".join([*lines, "", ""]).encode()
+
+    def encode(self, operation, fields):
+        return text({"op": operation.split()[0], **fields}).encode()
+
+    def on_wire(self, data, place):
+        if data is not self.last[0]:
+            payload = frames.deflated(data) if self.compress else data
+            self.last = (data, frames.frame(frames.TEXT, payload, reserved=4 * self.compress, mask=bytes(4)))
+        return self.last[1]
+
+
+class MQTT5(Protocol):
+    templates = MQTT
+    listener = "mqtt"
+    first = "connect"
+    version = mqtt.V5
+    # No text contains these two bytes.
+    IDENTIFIER = 0xFFFE
+
+    def numbered(self, data, number):
+        return super().numbered(data, number).replace(struct.pack("!H", self.IDENTIFIER), struct.pack("!H", number + 1), 1)
+
+    def encode(self, operation, fields):
+        def short(value):
+            return value[:65_535] if isinstance(value, str) else value
+        payload = fields.pop("payload", "")
+        share = f"$share/{fields.pop('share')}/" if "share" in fields else ""
+        filters = [short(share + each) for each in fields.pop("filters", [])]
+        fields = {name: [(short(each), "v") for each in value] if name == "user_property" else short(value) for name, value in fields.items()}
+        match operation:
+            case "connect":
+                retain = fields.pop("retain", False)
+                will = (fields.pop("will"), short(payload), 1, retain) if "will" in fields else None
+                return mqtt.connect(version=self.version, will=will, user=self.token and "", password=self.token, **fields)
+            case "subscribe":
+                qos = fields.pop("qos")
+                return mqtt.subscribe(self.IDENTIFIER, *[(each, qos) for each in filters], version=self.version, **fields)
+            case "unsubscribe":
+                return mqtt.unsubscribe(self.IDENTIFIER, *filters, version=self.version)
+            case "publish":
+                return mqtt.publish(payload=payload, mid=self.IDENTIFIER, version=self.version, **fields)
+            case "publish by alias":
+                return mqtt.publish("", payload, mid=self.IDENTIFIER, version=self.version, topic_alias=1, **fields)
+            case "ack":
+                return mqtt.ack(fields["kind"], self.IDENTIFIER)
+            case "ping":
+                return mqtt.PING
+
+
+class MQTT3(MQTT5):
+    templates = {name: template for name, template in MQTT.items() if name != "publish by alias"}
+    version = mqtt.V311
+
+
+class Redis(Protocol):
+    templates = REDIS
+    listener = "redis"
+
+    def greeting(self):
+        return self.encode("HELLO 3", {"arguments": ["AUTH", "default", self.token] if self.token else []})
+
+    def encode(self, operation, fields):
+        words = operation.split() + fields["arguments"]
+        return (f"*{len(words)}\r\n" + "".join(f"${len(word)}\r\n{word}\r\n" for word in words)).encode()
+
+
+PROTOCOLS = {"http": HTTP1, "http2": HTTP2, "websocket": WebSocket, "mqtt3": MQTT3, "mqtt5": MQTT5, "redis": Redis}
