@@ -1,5 +1,6 @@
 internal import Core
 internal import EdgeKit
+internal import Feeds
 internal import Reading
 
 /// What a connection needs only while it is busy, and what only few connections need.
@@ -17,6 +18,8 @@ final class ConnectionExtras {
   fileprivate var progress: Progress?
   /// Requests to the shards that wait for their replies, oldest first.
   var questions = Queue<Question>()
+  /// Answers to some of them, which wait for the turn of the client's user.
+  var histories: [HistoryReply] = []
   @OnDemand fileprivate var storedCursor: StoredCursor?
   fileprivate var waitingPoll: Reader?
   fileprivate var ownAudience: Audience?

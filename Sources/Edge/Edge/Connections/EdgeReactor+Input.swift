@@ -67,7 +67,10 @@ extension EdgeReactor {
       extras.isWaitingForTurn = false
       swap(&events, &extras.eventsAfterInput)
     }
-    if connection.isReaderScheduled { measured { reading.advanceReader(of: connection) } }
+    measured {
+      connection.answerWaitingHistories()
+      if connection.isReaderScheduled { reading.advanceReader(of: connection) }
+    }
     var mayContinue: Bool { !connection.isClosed && !connection.isInputPaused && !connection.isWaitingForTurn }
     if connection.undecodedBytes > 0, mayContinue { receiveRest(on: connection) }
     if connection.mayReadMore, mayContinue { measured { readSocket(of: connection) } }
@@ -83,7 +86,7 @@ extension EdgeReactor {
     if connection.traits.contains(.finishesInput) { read(connection) } else { connection.notify(.socketFailed) }
   }
 
-  @inline(__always) private func measured(_ work: () -> Void) {
+  @inline(__always) func measured(_ work: () -> Void) {
     let isOutermost = turns.beginMeasuring()
     work()
     if isOutermost { turns.endMeasuring() }

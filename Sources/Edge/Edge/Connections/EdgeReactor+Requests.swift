@@ -43,6 +43,25 @@ extension Connection {
     question?.then(reply)
     return true
   }
+
+  /// Rendering a history takes much longer than asking for it, so it counts as the client's input does.
+  func receive(_ history: HistoryReply) {
+    guard !edge.turns.admits(self) else { return edge.measured { answer(history.ticket.number, with: .history(history)) } }
+    changeExtras { $0.histories.append(history) }
+    edge.turns.add(self)
+    edge.memory.count(self)
+  }
+
+  func answerWaitingHistories() {
+    guard let histories = extras?.histories, !histories.isEmpty else { return }
+    changeExtras { $0.histories = [] }
+    for history in histories { answer(history.ticket.number, with: .history(history)) }
+    edge.memory.recount(self)
+  }
+
+  var waitingHistoryBytes: Int {
+    extras?.histories.lazy.compactMap { try? $0.result.get() }.joined().reduce(0) { $0 + $1.count } ?? 0
+  }
 }
 
 extension EdgeReactor {

@@ -49,7 +49,11 @@ extension ReadingService {
   private func deliverOrQueue(_ reply: ReadReply) {
     guard case .success(let page) = reply.result, !page.pieces.isEmpty else { return deliverReadReply(reply) }
     bytesThisTurn += page.byteCount
-    if page.upTo < page.committed || bytesThisTurn > Self.bytesPerTurn { oldPages.append(reply) } else { deliverReadReply(reply) }
+    let isTurnFull = bytesThisTurn > Self.bytesPerTurn || pageTimeThisTurn > settings.fanout.readerTime
+    guard page.upTo >= page.committed, !isTurnFull else { return oldPages.append(reply) }
+    let began = host.readClock()
+    deliverReadReply(reply)
+    pageTimeThisTurn.nanoseconds += (host.readClock() - began).nanoseconds
   }
 
   /// Delivers as much of `oldPages` as this turn allows.

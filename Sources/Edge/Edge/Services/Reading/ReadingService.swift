@@ -24,6 +24,7 @@ final class ReadingService: EdgeService {
   var catchUpBudget: CatchUpBudget
   /// The bytes of the pages that have arrived in this turn.
   var bytesThisTurn = 0
+  var pageTimeThisTurn = TimeSpan.zero
   /// The weight of the filters of all audiences, and what it was after the abandoned ones were last removed.
   var audienceWeight = 0
   var usedAudienceWeight = 0
