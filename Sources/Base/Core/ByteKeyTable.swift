@@ -46,8 +46,6 @@ public struct ByteKeyTable<Value> {
 
   @inlinable public var count: Int { entries.count }
   @inlinable public var isEmpty: Bool { entries.isEmpty }
-  /// About the memory for the keys and values that the table contains, with room to grow.
-  public var memory: Int { 2 * (keys.count - wastedKeyBytes + entries.count * (MemoryLayout<Entry>.stride + MemoryLayout<Slot>.stride)) }
 
   @inlinable func slot(of key: UnsafeRawBufferPointer, scope: UInt32, hash: UInt64) -> Int? {
     guard !slots.isEmpty else { return nil }

@@ -59,7 +59,8 @@ public enum FeatureEffect: Sendable {
   case reads
   /// The request is charged, and refused if the limit is used up.
   case writes
-  /// An acknowledgement or a deletion. It is charged but never refused, so that a user can always clean up.
+  /// An acknowledgement or a deletion. It is never refused, so that a user can always receive and clean up. It is charged only to the first half of
+  /// the limit, because a user cannot avoid it, and could otherwise never publish again.
   case releases
 }
 

@@ -46,6 +46,12 @@ public struct Bucket: Sendable {
     used += Double(amount)
   }
 
+  /// Uses up at most half of the bucket.
+  public mutating func chargeGently(_ amount: Int, of rate: Rate, at now: Instant) {
+    refill(rate, at: now)
+    used = max(used, min(used + Double(amount), Double(rate.amount) / 2))
+  }
+
   /// In how many seconds something is left again; nil if it is now.
   public mutating func wait(for rate: Rate, at now: Instant) -> Int? {
     refill(rate, at: now)

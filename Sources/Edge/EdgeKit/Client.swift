@@ -75,6 +75,8 @@ public protocol ConnectionCommands: ClientState {
   func resumeInput(evenIfEmpty: Bool)
   /// Within `receive`: whether it should return now, because others must have their turn. It then gets the rest of its input later.
   func yieldTurn() -> Bool
+  /// Whether the edge lets its input wait, so that its silence means nothing.
+  var isWaitingForTurn: Bool { get }
   /// The input that `receive` has not consumed.
   var undecodedBytes: Int { get }
   /// Call this when `ClientStatus.heldBytes` has changed.

@@ -84,9 +84,11 @@ public final class ClientAccess {
 
   /// Charges what a request makes a feature write. The feature's command has about the size of the request.
   package func charge(for operation: ShardRequest.Operation, at now: Instant) {
-    guard limits.writes != nil, let request = operation.featureValue, request.effect != .reads else { return }
+    guard let rate = limits.writes, let request = operation.featureValue, request.effect != .reads else { return }
     // A request that cannot be encoded is refused by its shard.
-    charge(messages: 0, bytes: RecordLayout.headerSize + ((try? request.encoded())?.count ?? 0), at: now)
+    let bytes = RecordLayout.headerSize + ((try? request.encoded())?.count ?? 0)
+    guard request.effect == .releases else { return charge(messages: 0, bytes: bytes, at: now) }
+    meter.update { $0.writes.chargeGently(bytes, of: rate, at: now) }
   }
 }
 

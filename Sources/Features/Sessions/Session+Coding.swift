@@ -26,7 +26,14 @@ extension SessionOperation: FeatureValue {
   public static let feature = FeatureTag.sessions
   public static let blanks: [Self] = [.change(.blank), .heartbeat(.blank), .claim(.blank, []), .search(.blank), .find(Bytes())]
 
-  public var effect: FeatureEffect { if case .change = self { .writes } else { .reads } }
+  public var effect: FeatureEffect {
+    switch self {
+    case .change(.open(let opening)): opening.will == nil && opening.expiry == 0 ? .releases : .writes
+    case .change(.save(let save)): save.subscriptions == nil ? .releases : .writes
+    case .change: .releases
+    case .heartbeat, .claim, .search, .find: .reads
+    }
+  }
 
   public func coded(by c: Coder) -> Self {
     switch self {

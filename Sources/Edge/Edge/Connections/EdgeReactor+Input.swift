@@ -124,10 +124,9 @@ extension EdgeReactor {
 
   private func receive(_ bytes: UnsafeMutableRawBufferPointer, on connection: Connection) {
     publishing.beginInput(of: connection.key, at: now)
-    let unsentBytes = publishing.unsentBytes
     defer {
-      publishing.endInput()
-      if publishing.unsentBytes > unsentBytes, isCongested { turns.countDuringCongestion(publishing.unsentBytes - unsentBytes, of: connection) }
+      let published = publishing.endInput()
+      if published > 0, isCongested { turns.countDuringCongestion(published, of: connection) }
     }
     let session = connection.session
     // A decoder may remember how far it has got, so it must never get less than before.

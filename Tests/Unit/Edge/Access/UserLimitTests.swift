@@ -58,6 +58,17 @@ struct UserLimitTests {
 struct UserMeterTests {
   private let start = Instant(nanoseconds: 1_000_000_000_000)
 
+  @Test("What a user cannot avoid leaves it half of its bucket")
+  func gentle() {
+    var bucket = Bucket()
+    let rate = Rate(100, per: .second)
+    for _ in 0..<100 { bucket.chargeGently(10, of: rate, at: .zero) }
+    bucket.charge(49, of: rate, at: .zero)
+    #expect(bucket.wait(for: rate, at: .zero) == nil)
+    bucket.charge(1, of: rate, at: .zero)
+    #expect(bucket.wait(for: rate, at: .zero) == 1)
+  }
+
   @Test("A bucket admits a request while anything is left, and then says how long its debt lasts")
   func debt() {
     var bucket = Bucket()

@@ -72,8 +72,6 @@ final class Audience: Hashable {
   /// Changes only if the audience belongs to one client, like `shardList`.
   var format: EventFormat
   var isDirty = false
-  /// Whether the audience is in `cutOffAudiences`: its stream lacks messages that the feeds have passed.
-  var isCutOff = false
   /// Whether the audience is in `audiencesWithReaders`.
   var isListedWithReaders = false
   /// Whether the audience is in `audiencesToWake`.

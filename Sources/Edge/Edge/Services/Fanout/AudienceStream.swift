@@ -31,6 +31,7 @@ struct AudienceStream {
 
     fileprivate var start: UInt64 = 0
     fileprivate var oldestUnsent: WallTime?
+    fileprivate var hasUnstored = false
     fileprivate var parts: [Part] = []
     fileprivate var marks: [Mark] = []
     /// The audience's cursor at `start`, in the order of its shards.
@@ -51,13 +52,15 @@ struct AudienceStream {
   private var start: UInt64 { contents?.start ?? end }
   var isEmpty: Bool { start == end }
   var byteCount: Int { Int(end - start) }
-  var markCount: Int { contents?.marks.count ?? 0 }
+  /// How many messages it has, if a reader can find all of them again in the log; otherwise 0.
+  var rereadableCount: Int { contents.map { $0.hasUnstored ? 0 : $0.marks.count } ?? 0 }
 
   /// Stores the audience's cursor before the first bytes are appended to an empty stream.
   @inline(__always) mutating func begin(shards count: Int, arena: inout RenderArena, _ offset: (Int) -> Offset) {
     let contents = contents ?? arena.spareContents.popLast() ?? Contents()
     self.contents = contents
     contents.base.clear()
+    contents.hasUnstored = false
     for index in 0..<count { contents.base.append(offset(index)) }
     (contents.start, contents.oldestUnsent) = (end, nil)
   }
@@ -78,6 +81,7 @@ struct AudienceStream {
   /// Marks the end of a message.
   mutating func mark(shard: Int, offset: Offset) {
     contents?.marks.append(Mark(end: end, shard: Int32(shard), offset: offset))
+    if shard == Self.unstored { contents?.hasUnstored = true }
   }
 
   /// Fills `vectors` with the bytes from `position` on. Returns the number of vectors and of bytes.

@@ -45,7 +45,7 @@ final class Fanout {
   var audiencesToWake: [Audience] = []
   /// Audiences whose members may have received the last message of a subscription.
   var audiencesToRecheck: [Audience] = []
-  /// What remains of `FanoutLimits.appendsPerTurn`. The caller that sets it must detach the subscribers of `cutOffAudiences` afterwards.
+  /// What remains of `FanoutLimits.appendsPerTurn`. The caller that sets it must detach the subscribers of `cutOffAudiences` after each message.
   var spareAppends = Int.max
   var cutOffAudiences: [Audience] = []
   /// The appends of a message with this many audiences cost no more than the message itself.
@@ -219,7 +219,6 @@ final class Fanout {
       let shardIndex = Int(audience.shardIndices[shard.index])
       if audience.hasParkedReaders { wakeParkedReaders(audience, shardIndex, before) }
       if audience.members.isEmpty, !audience.hasWaiters { continue }
-      if isOverloaded, audience.isCutOff || cutsOff(audience) { continue }
       let (rendered, shards) = (self[audience.format], audience.shards)
       if audience.stream.isEmpty {
         audience.stream.begin(shards: shards.count, arena: &rendered.arena) { $0 == shardIndex ? before : feeds[shards[$0].index].upTo }
@@ -233,15 +232,13 @@ final class Fanout {
       if rendered.carriesCursor { recordAnnouncedCursor(of: audience, now: now) }
       markDirty(audience)
       if let closed, rendered.encoder.endsWithTopics, audience.has(closed) { audiencesToRecheck.append(audience) }
+      if isOverloaded { cutOffAfterBurst(audience) }
     }
   }
 
-  /// Returns whether the audience has had its share of this turn.
-  @inline(never) private func cutsOff(_ audience: Audience) -> Bool {
-    guard audience.stream.markCount >= limits.burstPerSubscriber * (audience.members.count + audience.waiters.count) else { return false }
-    audience.isCutOff = true
-    cutOffAudiences.append(audience)
-    return true
+  @inline(never) private func cutOffAfterBurst(_ audience: Audience) {
+    let subscribers = audience.members.count + audience.waiters.count
+    if audience.stream.rereadableCount >= limits.burstPerSubscriber * subscribers { cutOffAudiences.append(audience) }
   }
 
   /// Renders an unstored message, and adds the matching audiences that have readers to `withReaders`.

@@ -36,6 +36,7 @@ final class PublishingService {
   private var receiving: (connection: SlotKey, at: Instant)?
   /// Whether that input contained a message.
   private var hasReceivedMessage = false
+  private var bytesBeforeInput = 0
   private(set) var returning = ReturningPublishers()
 
   init(shardMap: ShardMap, key: EdgeKey) {
@@ -46,10 +47,16 @@ final class PublishingService {
     sentSizes = batches.map { _ in (0, 0) }
   }
 
-  func beginInput(of connection: SlotKey, at now: Instant) { (receiving, hasReceivedMessage) = ((connection, now), false) }
+  func beginInput(of connection: SlotKey, at now: Instant) {
+    receiving = (connection, now)
+    hasReceivedMessage = false
+    bytesBeforeInput = unsentBytes
+  }
 
-  func endInput() {
+  /// Returns the size of the records from this input. Those of an HTTP/2 stream do not count again for its connection.
+  @discardableResult func endInput() -> Int {
     if let (connection, now) = receiving.take(), hasReceivedMessage { returning.published(connection, at: now) }
+    return unsentBytes - exchange(&bytesBeforeInput, with: unsentBytes)
   }
 
   /// Whether more than `limit` bytes of records wait for their shards. `measure` visits all shards, so it is called only if that is possible.

@@ -134,12 +134,11 @@ final class PollService: EdgeService {
     }
   }
 
-  /// The stream of the audience lacks messages, so its polls cannot be answered from there.
+  /// The polls read their messages themselves, instead of getting them from the stream.
   func readForWaiters(of audience: Audience) {
     guard audience.hasWaiters else { return }
     for waiter in exchange(&audience.waiters, with: []) {
       guard let connection = connections[waiter.connection], let reader = exchange(&connection.waitingPoll, with: nil) else { continue }
-      counters.unstoredDropped += audience.stream.unstoredMessages(from: waiter.position)
       resume(reader, of: connection, in: audience)
     }
     edge.reading.requestVisit(of: audience)

@@ -66,7 +66,9 @@ extension ReadingService {
     let delivered = pushes.deliver(at: now, in: fanout.hasSubscribersOfSeveralShards ? order : .byShard) { shard, record in
       beforeEach(shard, record)
       fanout.deliver(record, shard, now: now, wallTime: wallTime)
+      if !fanout.cutOffAudiences.isEmpty { detachCutOffSubscribers() }
     }
+    fanout.spareAppends = .max
     if fanout.hasDeletions {
       fanout.hasDeletions = false
       sharedReads.removePages()
@@ -75,15 +77,21 @@ extension ReadingService {
       fanout.feeds[push.shard.index].append(push)
       wakeReadersWaiting(on: push.shard)
     }
-    fanout.spareAppends = .max
-    while let audience = fanout.cutOffAudiences.popLast() {
-      for key in audience.members.map(\.connection) { if let connection = connections[key] { fallBehind(connection) } }
-      edge.polls.readForWaiters(of: audience)
-      audience.isCutOff = false
-    }
     if let deadline = pushes.deadline, !isPushTimerSet {
       isPushTimerSet = true
       _ = host.schedule(TimerKey(PollToken(kind: EdgeReactor.pushTimer).rawValue), at: deadline)
+    }
+  }
+
+  /// They are not slow, so they keep receiving unstored messages.
+  @inline(never) private func detachCutOffSubscribers() {
+    while let audience = fanout.cutOffAudiences.popLast() {
+      for key in audience.members.map(\.connection) {
+        guard let connection = connections[key] else { continue }
+        readIndividually(connection)
+        findAudienceIfWanted(of: connection)
+      }
+      edge.polls.readForWaiters(of: audience)
     }
   }
 

@@ -121,8 +121,7 @@ extension ReadingService {
   /// What a member has received, in the order of the audience's shards.
   func offsets(ofMember connection: Connection, in audience: Audience) -> [Offset] {
     let position = audience.members[connection.memberIndex].position
-    let hasEverything = !audience.isCutOff && (audience.stream.isEmpty || position == audience.stream.end)
-    return hasEverything ? fanout.cursor(of: audience) : audience.stream.cursor(at: position)
+    return audience.stream.isEmpty || position == audience.stream.end ? fanout.cursor(of: audience) : audience.stream.cursor(at: position)
   }
 
   /// Returns the cursors of a connection, advanced to what it has received from its audience's stream.
