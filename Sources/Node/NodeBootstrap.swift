@@ -393,6 +393,7 @@ final class NodeBootstrap {
       ageMilliseconds: configuration.retention.age.map { Int64($0.milliseconds) } ?? forever, bytes: configuration.retention.bytes ?? Int.max)
     settings.topicTimeToLive = configuration.topicTimeToLive
     settings.features = shardFeatures
+    settings.journal.segmentBytes = configuration.memory.segment(atMost: settings.journal.segmentBytes)
     settings.journal.claimsDurability = configuration.durability == .fsync
     settings.durability = configuration.durability == .fsync ? .fsync : .memory
     configuration.adjustBroker(&settings)

@@ -22,7 +22,7 @@ final class Eraser {
   private static var patience: TimeSpan { .seconds(30) }
 
   /// A replica that lacks erased entries must copy the whole log. So the others wait for it, until they have this much bookkeeping in excess.
-  /// At twice this size, the leader refuses the commands of clients, which come faster than it can erase them.
+  /// At twice this size, and more than the messages have, the leader refuses the commands of clients: they come faster than it can erase them.
   private static var bookkeepingSlack: Int { 64 << 20 }
 
   private let store: ReplicaStore
@@ -105,7 +105,9 @@ final class Eraser {
   }
 
   /// Call this about once a second.
-  func measureBookkeeping(_ settings: ReplicaSettings) { isOverwhelmed = excessBookkeeping(settings) >= 2 * Eraser.bookkeepingSlack }
+  func measureBookkeeping(_ settings: ReplicaSettings) {
+    isOverwhelmed = excessBookkeeping(settings) >= max(2 * Eraser.bookkeepingSlack, store.log.retainedBytes / 2)
+  }
 
   /// Returns the next part of the log to examine, if there is one. Pass its entries to `erase`.
   func nextRead(maximumBytes: Int, mayBegin: Bool, at now: Instant, into output: inout JournalOutput) -> ReadPlan? {
@@ -115,6 +117,8 @@ final class Eraser {
       let isNext = deletions.commands == commands + 1
       let first = isNext ? min(erasable.lowerBound, range?.lowerBound ?? erasable.lowerBound) : Offset(1)
       range = first...erasable.upperBound
+      // It has kept entries that can be erased now.
+      replacement = nil
       commands = deletions.commands
       command = (store.committed, now)
       remainingEntries = Eraser.entriesAfterCommand

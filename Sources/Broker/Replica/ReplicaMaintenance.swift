@@ -87,7 +87,7 @@ final class ReplicaMaintenance {
 
   /// As the leader: the command that removes expired current values and topics without messages, so that all replicas remove the same ones.
   func sweepCommand(at now: Instant, wall: WallTime) -> ShardCommand? {
-    guard store.state.topics.count > 0 else { return nil }
+    guard store.state.topicMemory > 0 else { return nil }
     if !store.state.isForgetting {
       // If retention has deleted only maintenance entries since the newest message, another pass would find nothing, and its entry would cause the
       // next pass.

@@ -1,34 +1,50 @@
 public import Core
+internal import Feeds
 
-/// The topics whose producers have a lease. Their number needs no limit of its own: an entry is smaller than that of a topic, and ends by itself.
+/// The topics whose producers have a lease. A lease that begins before its topic costs as much as the topic, which its end will create.
 struct LeaseTable {
   struct Entry {
     var lease: Lease
     /// The time of the record that contained the lease.
     var renewed: WallTime
+    /// The owner that pays for it, if it has begun before its topic.
+    var payer: Bytes?
   }
 
   private(set) var table = ByteKeyTable<Entry>()
 
-  @inline(__always) mutating func apply(_ record: RecordView) {
+  /// Call this before the record is applied to the topics.
+  @inline(__always) mutating func apply(_ record: RecordView, _ topics: inout TopicHeads) {
     if record.flags.contains(.close) {
-      remove(record.topic)
+      // The leader closes the topic of a producer that has gone, and must not pay for it.
+      remove(record.topic, &topics)?.withUnsafeBytes { topics.insertTopic(of: record, creator: $0) }
     } else if let lease = Lease(in: record) {
-      set(record.topic, Entry(lease: lease, renewed: record.time))
+      let payer = record.isSilent && topics.newest(record.topic) == .zero ? Bytes(copying: record.owner) : nil
+      set(record.topic, Entry(lease: lease, renewed: record.time, payer: payer), &topics)
     }
   }
 
   /// Returns whether the topic had no lease.
-  @discardableResult mutating func set(_ topic: UnsafeRawBufferPointer, _ entry: Entry) -> Bool {
+  @discardableResult mutating func set(_ topic: UnsafeRawBufferPointer, _ entry: Entry, _ topics: inout TopicHeads) -> Bool {
     let (index, isNew) = table.insert(topic, default: entry)
-    table[at: index] = entry
+    table[at: index].lease = entry.lease
+    table[at: index].renewed = entry.renewed
+    if isNew { entry.payer?.withUnsafeBytes { _ = topics.accounts.charge(TopicHeads.memory(ofTopic: topic), to: $0) } }
     return isNew
   }
 
-  mutating func remove(_ topic: UnsafeRawBufferPointer) { if !table.isEmpty { table.remove(topic) } }
+  /// Returns who has paid for the lease.
+  @discardableResult mutating func remove(_ topic: UnsafeRawBufferPointer, _ topics: inout TopicHeads) -> Bytes? {
+    guard !table.isEmpty, let payer = table.remove(topic)?.payer else { return nil }
+    payer.withUnsafeBytes { topics.accounts.release(TopicHeads.memory(ofTopic: topic), of: $0) }
+    return payer
+  }
 }
 
 extension ShardState {
+  /// Returns whether the topic had no lease.
+  @discardableResult mutating func restore(_ lease: LeaseTable.Entry, of topic: UnsafeRawBufferPointer) -> Bool { leases.set(topic, lease, &topics) }
+
   @inline(__always) public var hasLeases: Bool { !leases.table.isEmpty }
 
   /// Up to `limit` topics that had neither a message nor a renewal for the time of their lease. Producers could reach the shard for the last

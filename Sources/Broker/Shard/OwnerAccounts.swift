@@ -7,6 +7,15 @@ internal import Core
 struct OwnerAccounts {
   typealias Number = UInt32
 
+  /// Pays for what a shard remembers of a deleted topic or of the beginning of a stream, until retention has passed the offset.
+  struct Deposit {
+    let account: Number
+    let bytes: UInt32
+    let offset: Offset
+  }
+
+  /// In the order of their offsets.
+  private(set) var deposits = Queue<Deposit>()
   private var numbers = ByteKeyTable<Number>()
   private var accounts: [(owner: Bytes, bytes: Int)] = [(Bytes(), 0)]
   private var freeNumbers: [Number] = []
@@ -31,6 +40,14 @@ struct OwnerAccounts {
     guard number != 0, accounts[Int(number)].bytes == 0 else { return }
     exchange(&accounts[Int(number)].owner, with: Bytes()).withUnsafeBytes { _ = numbers.remove($0) }
     freeNumbers.append(number)
+  }
+
+  mutating func deposit(_ bytes: UInt32, of owner: UnsafeRawBufferPointer, at offset: Offset) {
+    deposits.append(Deposit(account: charge(Int(bytes), to: owner), bytes: bytes, offset: offset))
+  }
+
+  mutating func releaseDeposits(before first: Offset) {
+    while let oldest = deposits.first, oldest.offset < first { release(Int(deposits.removeFirst().bytes), from: oldest.account) }
   }
 
   private mutating func open(for owner: UnsafeRawBufferPointer) -> Number {

@@ -169,10 +169,10 @@ public struct PublishGate {
     return hasRoom(for: growth, of: record, over: &state) ? growth : nil
   }
 
-  /// Whether a record without a payload belongs to a lease or a stream that has begun before the first message. It must be able to end them.
+  /// Whether a record only renews or ends a lease or a stream that has begun before the first message. These were paid for then.
   private mutating func isAnnounced(_ record: RecordView, over state: inout ShardState) -> Bool {
-    guard record.flags.contains(.noMessage) || record.flags.contains(.close), record.payload.isEmpty else { return false }
-    return state.leases.table.index(of: record.topic) != nil || state.tables.ofTopics?.hasRow(for: record.topic) == true
+    let hasLease = state.leases.table.index(of: record.topic) != nil
+    return record.isSilent ? hasLease || state.tables.ofTopics?.hasRow(for: record.topic) == true : hasLease && record.flags.contains(.close)
   }
 
   /// Divides the memory as `Quota` does, but an owner can have half of it: one server often creates all topics of an application. Only the
@@ -182,8 +182,6 @@ public struct PublishGate {
     if Topic.isSystem(record.topic) { return true }
     let total = state.topicMemory + older.values.growth + newer.values.growth + growth.total
     if growth.total > 0, total > memory.topics { return false }
-    // What a record without a message leaves behind is in nobody's account, so it must not use the reserve.
-    if growth.total > 0, record.isSilent, Quota.isInReserve(total, of: memory.topics) { return false }
     let owner = record.owner
     guard growth.own > 0, !owner.isEmpty else { return true }
     let pending = (older.values.growthByOwner[owner] ?? 0) + (newer.values.growthByOwner[owner] ?? 0)
@@ -219,7 +217,7 @@ public struct PublishGate {
   ) -> ShardError? {
     let topic = record.topic
     let pending = (newer.rows.index(of: topic) != nil ? newer.rows : older.rows)[topic]
-    let mayGrow = !TopicChange.isIn(record) || !Quota.isInReserve(state.topicMemory, of: memory.topics)
+    let mayGrow = !TopicChange.isIn(record) || (state.tables.ofTopics?.memory ?? 0) < memory.rows
     switch state.tables.ofTopics?.admit(record, at: offset, time: time, head: head, after: pending, mayGrow: mayGrow) {
     case .failure(let refusal): return refusal
     case .success(let row?): newer.rows.set(topic, row)

@@ -30,7 +30,7 @@ package struct RestoredState {
 
   /// The time of the renewal does not matter, because the first leader starts all leases again.
   package mutating func add(_ lease: Lease, of topic: UnsafeRawBufferPointer) {
-    state.leases.set(topic, LeaseTable.Entry(lease: lease, renewed: WallTime(milliseconds: 0)))
+    state.restore(LeaseTable.Entry(lease: lease, renewed: WallTime(milliseconds: 0)), of: topic)
   }
 
   /// Adds an item to the table of a feature. Returns false if the table refuses it.

@@ -9,10 +9,8 @@ extension ShardState {
   /// About the size of a snapshot, without features.
   public var estimatedSnapshotBytes: Int { topics.retainedBytes + topics.nameBytes + 35 * topics.count + 64 * keys.count }
 
-  /// What counts for `ShardMemory.topics`. Leases, streams and the starts of deleted topics have no owner.
-  public var topicMemory: Int {
-    topics.accounts.total + leases.table.memory + (tables.ofTopics?.memory ?? 0) + visibility.starts.memory + visibility.hidden.table.memory
-  }
+  /// What counts for `ShardMemory.topics`.
+  public var topicMemory: Int { topics.accounts.total }
 
   /// Whether a `forgetTopics` would remove a current value. Each call examines another part of them.
   public mutating func findsExpiredValue(at time: WallTime) -> Bool { topics.findsExpiredValue(at: time, examining: Self.examinedValues) }

@@ -71,6 +71,7 @@ public struct ShardState {
     } else if tables.topicCount > 0, !record.isSilent {
       tables.ofTopics?.apply(record, newest: topics.newest(record.topic))
     }
+    leases.apply(record, &topics)
     if record.isSilent {
       nonMessages.append(offset)
     } else {
@@ -78,7 +79,6 @@ public struct ShardState {
       messages += 1
     }
     if countsOwner { topics.ownedBytes.add(record, bytes: record.length, topicExists: !record.isSilent || topics.newest(record.topic) > .zero) }
-    leases.apply(record)
     keys.apply(record, name: &keyName)
   }
 
@@ -87,11 +87,15 @@ public struct ShardState {
     tables.ofTopics?.apply(record, newest: head?.newest ?? .zero)
     let beginning = effect == .begin && (head?.newest ?? .zero) == .zero ? Offset((parts?.offsets.lowerBound ?? offset).value - 1) : .zero
     let start = visibility.raiseStart(of: record.topic, to: effect == .delete ? offset : beginning)
+    if start == .zero, effect == .delete || beginning > .zero {
+      let payer = head.map(topics.creator) ?? Bytes(copying: record.owner)
+      payer.withUnsafeBytes { topics.accounts.deposit(UInt32(TopicHeads.memory(ofTopic: record.topic) / 2), of: $0, at: offset) }
+    }
     if effect == .delete {
       deletions.add(bytes: head?.bytes ?? 0, after: start, at: offset, record.time)
       topics.ownedBytes.delete(record.topic, at: offset)
       topics.delete(record.topic)
-      leases.remove(record.topic)
+      leases.remove(record.topic, &topics)
     } else if let parts {
       topics.add(parts, before: record)
       if countsOwner { topics.ownedBytes.add(record, bytes: Int(clamping: parts.bytes)) }
@@ -134,6 +138,7 @@ public struct ShardState {
     case .forgetTopics(let first):
       if sweepAt == 0, first > .zero {
         topics.ownedBytes.release(OwnedBytes.deleted, before: first)
+        topics.accounts.releaseDeposits(before: first)
         tables.ofTopics?.forget(before: first) { [topics] in topics.newest($0) }
         visibility.forget(before: first) { [topics, tables] in topics.newest($0) >= first || tables.ofTopics?.hasRow(for: $0) == true }
       }

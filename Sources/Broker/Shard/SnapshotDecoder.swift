@@ -112,10 +112,17 @@ public struct SnapshotDecoder: ~Copyable {
       guard state.visibility.hidden.restore(key, start: Offset(try reader.u64())) else { throw ShardStateError.malformedSnapshot("invalid digest") }
     case .lease:
       let topic = try reader.copiedField()
-      let entry = LeaseTable.Entry(lease: Lease(milliseconds: try reader.u32()), renewed: try reader.time())
-      guard topic.withUnsafeBytes({ Topic.validationError($0) == nil && state.leases.set($0, entry) }) else {
+      var entry = LeaseTable.Entry(lease: Lease(milliseconds: try reader.u32()), renewed: try reader.time())
+      if !reader.isAtEnd { entry.payer = try reader.copiedField() }
+      guard topic.withUnsafeBytes({ Topic.validationError($0) == nil && state.restore(entry, of: $0) }) else {
         throw ShardStateError.malformedSnapshot("invalid lease")
       }
+    case .deposit:
+      let owner = try reader.copiedField()
+      let bytes = try reader.u32()
+      let offset = Offset(try reader.u64())
+      guard bytes > 0 else { throw ShardStateError.malformedSnapshot("empty deposit") }
+      owner.withUnsafeBytes { state.topics.accounts.deposit(bytes, of: $0, at: offset) }
     case .deletions:
       let waiting = Deletions.Waiting(
         first: Offset(try reader.u64()), last: Offset(try reader.u64()), bytes: try reader.u64(), since: try reader.time())

@@ -10,6 +10,7 @@ public struct SnapshotEncoder {
     case starts(Int)
     case hidden(Int)
     case leases(Int)
+    case deposits(Int)
     case keys(Int?)
     case features(table: Int, item: Int)
     case done
@@ -71,15 +72,23 @@ public struct SnapshotEncoder {
         section = .hidden(index + 1)
       case .leases(let index):
         guard index < state.leases.table.count else {
-          section = .keys(nil)
+          section = .deposits(0)
           continue
         }
         SnapshotEncoder.writeItem(.lease, into: &buffer) { buffer in
           state.leases.table.withKey(at: index) { buffer.append(field: $0) }
           buffer.append(littleEndian: state.leases.table[at: index].lease.milliseconds)
           buffer.append(littleEndian: state.leases.table[at: index].renewed.milliseconds)
+          state.leases.table[at: index].payer?.withUnsafeBytes { buffer.append(field: $0) }
         }
         section = .leases(index + 1)
+      case .deposits(let index):
+        guard index < state.topics.accounts.deposits.count else {
+          section = .keys(nil)
+          continue
+        }
+        write(state.topics.accounts.deposits[index], into: &buffer)
+        section = .deposits(index + 1)
       case .keys(let position):
         let next = state.keys.visitNext(from: position) { name, use in
           keysWritten += 1
@@ -155,6 +164,14 @@ public struct SnapshotEncoder {
     if !state.topics.ownedBytes.runs.isEmpty { state.topics.withTopic(at: index) { writeOwnedBytes(of: $0, into: &buffer) } }
     guard head.isClosed else { return }
     SnapshotEncoder.writeItem(.closed, into: &buffer) { buffer in state.topics.withTopic(at: index) { buffer.append(field: $0) } }
+  }
+
+  private func write(_ deposit: OwnerAccounts.Deposit, into buffer: inout ByteBuffer) {
+    SnapshotEncoder.writeItem(.deposit, into: &buffer) { buffer in
+      state.topics.accounts.owner(of: deposit.account).withUnsafeBytes { buffer.append(field: $0) }
+      buffer.append(littleEndian: deposit.bytes)
+      buffer.append(littleEndian: deposit.offset.value)
+    }
   }
 
   private func writeOwnedBytes(of topic: UnsafeRawBufferPointer, into buffer: inout ByteBuffer) {

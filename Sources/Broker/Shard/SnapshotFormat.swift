@@ -8,7 +8,8 @@ internal import Core
 /// closed       the name of a closed topic; after the topic
 /// owned        topic, owner, u64 last offset, u64 bytes of one run of `OwnedBytes`
 /// start        topic, u64 offset after which its messages begin
-/// lease        topic, u32 milliseconds, i64 renewed
+/// lease        topic, u32 milliseconds, i64 renewed, the payer if any
+/// deposit      owner, u32 bytes, u64 offset; oldest first
 /// hidden       digest of a deleted topic, u64 offset of the deletion
 /// incomplete   see IncompleteRequests; only if there are any
 /// key          u32 length and name, u64 offset, i64 time; oldest first
@@ -19,7 +20,7 @@ internal import Core
 /// end          u64 topics, u64 keys, u64 items of features
 /// ```
 enum SnapshotFormat {
-  static let version: UInt16 = 1
+  static let version: UInt16 = 2
   static let itemHeaderSize = 5
   /// The largest item is a topic whose current value has the maximum size.
   static let maximumItemLength = RecordView.maximumLength + 4096
@@ -34,6 +35,7 @@ enum SnapshotFormat {
     case start = 10
     case hidden = 32
     case lease = 33
+    case deposit = 34
     case deletions = 11
     case topic = 12
     case owned = 13

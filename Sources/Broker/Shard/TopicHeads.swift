@@ -73,8 +73,8 @@ public struct TopicHeads {
   private var retained: [Bytes] = []
   private var freeRetained: [UInt32] = []
   public private(set) var retainedBytes = 0
-  /// It follows from the creators of the topics and the owners of the current values, so a snapshot need not store it.
-  private(set) var accounts = OwnerAccounts()
+  /// It follows from the owners of topics, current values, leases and deposits, so a snapshot need not store it.
+  var accounts = OwnerAccounts()
   /// Empty unless the shard limits the bytes of owners.
   var ownedBytes = OwnedBytes()
   /// The number of current values with a time to live, and the index in `retained` that was examined last for an expired one.
@@ -154,6 +154,12 @@ public struct TopicHeads {
   mutating func add(_ parts: IncompleteRequests.Parts, before record: RecordView) {
     let index = insertTopic(of: record)
     table[at: index].add(parts, at: record.time)
+  }
+
+  /// Creates the topic of a record that is applied next, for another owner than that of the record.
+  mutating func insertTopic(of record: RecordView, creator: UnsafeRawBufferPointer) {
+    let (index, isNew) = table.insert(record.topic, default: Head(newest: .zero, time: record.time, count: 0, bytes: 0))
+    if isNew { register(record.topic, at: index, creator: creator) }
   }
 
   /// Returns the index of the topic, which may exist already.

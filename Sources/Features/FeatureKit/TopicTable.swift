@@ -11,12 +11,12 @@ public protocol TopicTable: FeatureTable {
   var rows: ByteKeyTable<Row> { get }
   /// The number of rows.
   var count: Int { get }
-  /// About the memory of the rows. It counts for `ShardMemory.topics`.
+  /// The memory of the rows beyond their usual size, which their topics pay for. Its limit is `ShardMemory.rows`.
   var memory: Int { get }
 
   /// Decides at the leader about a record that would be appended at `offset`. Only a change can be refused. Returns the topic's row as the record
   /// will leave it, or nil if it has none. Until the record is applied, that row is `pending` for the next record of the topic.
-  /// Without `mayGrow`, the shard is short of memory, and a row must not get larger.
+  /// Without `mayGrow`, `memory` must not increase.
   func admit(_ record: RecordView, at offset: Offset, time: WallTime, head: TopicHead, pending: Row?, mayGrow: Bool) -> Result<Row?, ShardError>
 
   /// Applies an admitted record on every replica. `newest` is the topic's newest offset before it.

@@ -73,7 +73,9 @@ public final class SessionFeature: ShardFeature {
 
   private func propose(_ change: SessionChange, for requester: Requester, _ shard: Shard) {
     let patched = patches.patch(change, of: shard.table)
-    shard.propose(patched?.change ?? change) { [self] result in
+    // A will that cannot be removed is published again and again.
+    let purpose: Proposal.Purpose = if case .removeWill = change { .removal } else { .client }
+    shard.propose(patched?.change ?? change, for: purpose) { [self] result in
       if let patched { patches.finished(patched.client) }
       guard case .success(.opened(let opened, let client, let ended, let holder)) = result else {
         return reply(to: requester, result.map { _ in .done }, shard)

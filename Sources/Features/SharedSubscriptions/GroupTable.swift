@@ -90,7 +90,7 @@ public struct GroupTable: RowTable {
 }
 
 extension GroupProgress: Row {
-  public static var quota: Quota { Quota(count: GroupLimits.perShard) }
+  public static var quota: Quota { Quota(count: GroupLimits.perShard, entryBytes: 4 << 10) }
 
   public var key: GroupName { group }
   public var label: (name: Bytes, topic: Bytes) { (group.name, group.filter.bytes) }

@@ -12,6 +12,7 @@ public struct StreamTable: TopicTable {
   /// The number of streams that were created and not deleted: all, and those of each owner.
   private var created = 0
   private var createdBy: [Bytes: Int] = [:]
+  /// Without the first of each stream.
   private var producerCount = 0
   /// With the longest name and owner.
   private static let producerBytes = 2 * StreamLimits.nameLength + 128
@@ -19,7 +20,7 @@ public struct StreamTable: TopicTable {
   public init() {}
 
   public var count: Int { rows.count }
-  public var memory: Int { rows.memory + producerCount * Self.producerBytes }
+  public var memory: Int { producerCount * Self.producerBytes }
 
   /// The stream of a topic, whose messages are after `start`; nil if it does not exist.
   func status(of topic: UnsafeRawBufferPointer, _ head: TopicHead, start: Offset, at time: WallTime) -> StreamStatus? {
@@ -47,9 +48,9 @@ public struct StreamTable: TopicTable {
       return .failure(refusal.error)
     }
     if case .create = change.action, !hasRoom(for: change.owner) { return .failure(StreamRefusal.tooManyStreams.error) }
-    let producers = stream.producers.count
+    let producers = stream.furtherProducers
     stream.perform(change, record, newest: head.newest, at: offset, time)
-    guard mayGrow || stream.producers.count <= producers else { return .failure(.memoryFull) }
+    guard mayGrow || stream.furtherProducers <= producers else { return .failure(.memoryFull) }
     return .success(stream)
   }
 
@@ -60,9 +61,9 @@ public struct StreamTable: TopicTable {
     }
     let index = rows.insert(record.topic, default: DurableStream()).index
     let creator = rows[at: index].creator
-    producerCount -= rows[at: index].producers.count
+    producerCount -= rows[at: index].furtherProducers
     rows[at: index].perform(change, record, newest: newest(), at: record.offset, record.time)
-    producerCount += rows[at: index].producers.count
+    producerCount += rows[at: index].furtherProducers
     if rows[at: index].creator != creator {
       addStreams(-1, of: creator)
       addStreams(1, of: rows[at: index].creator)
@@ -86,7 +87,7 @@ public struct StreamTable: TopicTable {
     }
   }
 
-  private mutating func remove(_ topic: UnsafeRawBufferPointer) { producerCount -= rows.remove(topic)?.producers.count ?? 0 }
+  private mutating func remove(_ topic: UnsafeRawBufferPointer) { producerCount -= rows.remove(topic)?.furtherProducers ?? 0 }
 
   func topic(at index: Int) -> Bytes { rows.withKey(at: index) { Bytes(copying: $0) } }
 
@@ -111,7 +112,7 @@ public struct StreamTable: TopicTable {
   public mutating func restore(_ item: StoredStream) -> Bool {
     guard item.topic.withUnsafeBytes({ rows.insert($0, default: item.stream).inserted }) else { return false }
     addStreams(1, of: item.stream.creator)
-    producerCount += item.stream.producers.count
+    producerCount += item.stream.furtherProducers
     return true
   }
 
@@ -119,6 +120,10 @@ public struct StreamTable: TopicTable {
 
   public func list(into listing: inout OwnedListing) {}
   public func remove(_ selection: OwnedSelection) -> (count: Int, removal: Void) { (0, ()) }
+}
+
+extension DurableStream {
+  fileprivate var furtherProducers: Int { max(0, producers.count - 1) }
 }
 
 /// An item of a snapshot.

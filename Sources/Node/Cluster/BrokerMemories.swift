@@ -1,6 +1,6 @@
 internal import Core
 
-/// The memory of the cluster's brokers. A broker that is down still counts: when it returns, it must load what the others have accepted.
+/// The memory of the cluster's brokers. A broker that has gone down since this node started still counts: when it returns, it must load what the others have accepted.
 struct BrokerMemories {
   private var bytes: [NodeID: Int] = [:]
   private(set) var smallest: Int?

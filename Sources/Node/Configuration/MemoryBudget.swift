@@ -19,6 +19,8 @@ struct MemoryBudget {
   /// For the publishes of one event loop that wait for their shards. Users must wait before a shard's queue is full, or they would get each other
   /// refused.
   func unanswered(loops: Int, hasUsers: Bool) -> Int { part(16 * loops, within: 8 << 20...(hasUsers ? 8 << 20 : .max)) }
+  /// Erasing holds a whole segment in memory.
+  func segment(atMost most: Int) -> Int { part(32, within: 4 << 20...most) }
   /// What waits in the link to one node.
   func link(atMost most: Int) -> Int { part(16, within: min(most, 16 << 20)...most) }
 

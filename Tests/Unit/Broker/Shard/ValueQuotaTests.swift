@@ -1,5 +1,6 @@
 import Core
 import Feeds
+import Streams
 import Testing
 
 @testable import Shard
@@ -96,6 +97,23 @@ import Testing
     try leader.state.apply(leader.log.command([.forgetTopics(before: leader.state.applied.next)]))
     #expect(leader.state.topicMemory == 0)
     #expect(fill("c") == room)
+  }
+
+  @Test("Deleted topics count for their creator until retention has passed them, so creating and deleting takes nothing from others")
+  func deletedTopics() throws {
+    var leader = Leader()
+    let created = try (1000..<9000).prefix { number in
+      guard leader.put("a/\(number)", by: "ann", flags: []) else { return false }
+      try leader.commit()
+      try leader.state.apply(leader.log.record("a/\(number)", "", flags: .noMessage, change: StreamChange(.delete)))
+      return true
+    }
+    try leader.restart()
+    #expect(created.count < 8000 && leader.state.topicMemory <= 500_000)
+    #expect(leader.fill("b", by: "bob") == 250)
+    try leader.commit()
+    try leader.state.apply(leader.log.command([.forgetTopics(before: leader.state.applied.next)]))
+    #expect(leader.state.topicMemory == 250_000)
   }
 
   @Test("Clearing values and setting them again before the commit gains no room")
