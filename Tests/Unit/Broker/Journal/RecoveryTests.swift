@@ -99,6 +99,15 @@ import Testing
     }
   }
 
+  @Test("A segment whose creation was interrupted gets a size that a power cut cannot take back")
+  func emptySegment() throws {
+    var disk = try shortLog(marked: true).disk
+    let name = JournalFileName.segment(Offset(10))
+    disk.files[name] = SimulatedDisk.File()
+    let file = try #require(try JournalHarness(disk: disk).disk.files[name])
+    #expect(file.bytes.count > 0 && file.durable.count == file.bytes.count)
+  }
+
   @Test("If the mark file has lost its second slot, it is created again, and nothing is lost")
   func shortMark() throws {
     var (disk, entries) = try shortLog(marked: true)
