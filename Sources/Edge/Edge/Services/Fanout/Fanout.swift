@@ -218,7 +218,11 @@ final class Fanout {
       audience.lastRecord = recordNumber
       let shardIndex = Int(audience.shardIndices[shard.index])
       if audience.hasParkedReaders { wakeParkedReaders(audience, shardIndex, before) }
-      if audience.members.isEmpty, !audience.hasWaiters { continue }
+      if audience.members.isEmpty, !audience.hasWaiters {
+        // What the last member has left behind would be a stream with a hole, from which the next member could not get its cursor.
+        if !audience.stream.isEmpty { audience.stream.trim(to: audience.stream.end, arena: &self[audience.format].arena) }
+        continue
+      }
       let (rendered, shards) = (self[audience.format], audience.shards)
       if audience.stream.isEmpty {
         audience.stream.begin(shards: shards.count, arena: &rendered.arena) { $0 == shardIndex ? before : feeds[shards[$0].index].upTo }
