@@ -148,6 +148,8 @@ struct ClientScenarios {
         }
         try cluster.require(202, "POST", "/v1/cluster/nodes/\(leader.name)/resume")
         try cluster.wait(.milliseconds(1500))
+        // If placement moves the shard once more, the publisher waits again for its replies.
+        try cluster.wait(until: "the last message arrives") { ticker.listeners.allSatisfy { $0.received.last == ticker.sent.count - 1 } }
       }
       let lost = ticker.listeners.map { ticker.sent.count - first - $0.received.count { $0 >= first } }
       #expect(lost == [discarded - before, discarded - before] && lost[0] < 20, "\(lost) are lost, and \(discarded - before) were counted")

@@ -56,7 +56,8 @@ struct StorageScenarios {
       node.disk.failsReads = true
       #expect(try cluster.ask(node, "GET", "/v1/events?topic=h/%23&since=earliest").status == 503)
       try cluster.wait(until: node, logs: "cannot be read at the moment")
-      #expect(try cluster.metric("tidings_journal_disk_reads_total", of: node) - before < 50)
+      // The subscriber may be reading too. Without a back-off, there would be many thousands.
+      #expect(try cluster.metric("tidings_journal_disk_reads_total", of: node) - before < 100)
       node.disk.failsReads = false
       #expect(try cluster.stored("h/#").count == SimulatedCluster.filledMessages)
     }

@@ -70,9 +70,8 @@ struct TopicScenarios {
 
   @Test("A new leader knows the owners of current values from batches, WebSockets, MQTT and wills")
   func valueQuota() {
-    scenario(with: { ($0.shards, $0.hasAccessRules, $0.brokerOptions) = (1, true, "--memory 1MiB") }) { cluster in
-      // An owner has room for two of these.
-      let (value, edge) = (String(repeating: "x", count: 50_000), cluster.edges[0])
+    scenario(with: { ($0.shards, $0.hasAccessRules, $0.brokerOptions) = (1, true, "--memory 2MiB") }) { cluster in
+      let (value, edge) = (String(repeating: "x", count: 2000), cluster.edges[0])
       func headers(_ user: String) -> [String] { ["Authorization: Bearer \(SimulatedUsers.token(of: user))"] }
       func fields(_ topic: String) -> String { #""topic":"\#(topic)","data":"\#(value)","retain":true"# }
       func connect(_ user: String, _ number: UInt16, will: MQTTWill? = nil) throws -> ScriptedMQTTClient {
@@ -94,8 +93,10 @@ struct TopicScenarios {
       try cluster.retry(until: "all are stored") { try cluster.stored("u/#").count == 8 }
       cluster.kill(try cluster.requireLeader())
       let users = ["batch", "socket", "device", "mortal", "modest"]
+      // An owner has room for this only if it has nothing else.
+      let large = String(repeating: "x", count: 260_000)
       #expect(
-        try users.map { try cluster.ask(edge, "PUT", "/v1/topics/u/more", headers: headers($0), body: value).status } == [507, 507, 507, 507, 200])
+        try users.map { try cluster.ask(edge, "PUT", "/v1/topics/u/more", headers: headers($0), body: large).status } == [507, 507, 507, 507, 200])
     }
   }
 

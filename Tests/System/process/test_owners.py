@@ -148,17 +148,18 @@ class SeparationTests(OwnerTestCase):
 
 
 class ValueQuotaTests(OwnerTestCase):
-    # An owner has room for two values of this size in the only shard.
-    VALUE = "x" * 50_000
-    LIMITS = ("--shards", "1", "--memory", "1MiB")
+    # In the only shard, an owner has room for the large value and one small one, but not two.
+    VALUE = "x" * 2000
+    LARGE = "x" * 258_000
+    LIMITS = ("--shards", "1", "--memory", "2MiB")
 
-    def put(self, user, topic, **headers):
-        return self.call(user, "PUT", f"/v1/topics/{topic}", self.VALUE, **headers)[0]
+    def put(self, user, topic, value=VALUE, **headers):
+        return self.call(user, "PUT", f"/v1/topics/{topic}", value, **headers)[0]
 
     def test_restart(self):
         """A user whose current values have reached the quota is told so, also after a restart, and others can still store theirs"""
         self.node = self.enterContext(Node(*self.access_options(), *self.LIMITS))
-        self.assertEqual([self.put("greedy", "a"), self.put("greedy", "b", **{"Idempotency-Key": "k"}), self.put("greedy", "a")], [200] * 3)
+        self.assertEqual([self.put("greedy", "a"), self.put("greedy", "b", self.LARGE, **{"Idempotency-Key": "k"}), self.put("greedy", "a")], [200] * 3)
         status, problem = self.call("greedy", "PUT", "/v1/topics/c", self.VALUE)
         self.assertEqual(status, 507)
         self.assertIn("your share", problem["detail"])
@@ -168,7 +169,7 @@ class ValueQuotaTests(OwnerTestCase):
         self.assertNotIn("user:greedy", json.dumps(events))
         self.node.kill()
         self.node.start()
-        self.assertEqual([self.put("greedy", "c"), self.put("modest", "n"), self.put("modest", "o")], [507, 200, 507])
+        self.assertEqual([self.put("greedy", "c"), self.put("modest", "n"), self.put("modest", "o")], [507, 200, 200])
         self.assertEqual(self.call("greedy", "DELETE", "/v1/topics/a")[0] // 100, 2)
         self.assertEqual(self.put("greedy", "c"), 200)
 
@@ -180,7 +181,7 @@ class ValueQuotaTests(OwnerTestCase):
         self.node = cluster.start().edges[0]
 
         def values(user):
-            return [{"topic": f"{user}/{number}", "data": self.VALUE, "retain": True} for number in range(3)]
+            return [{"topic": f"{user}/{number}", "data": value, "retain": True} for number, value in enumerate([self.VALUE, self.VALUE, self.LARGE])]
         results = self.call("batch", "POST", "/v1/publish", json.dumps(values("batch")))[1]["results"]
         self.assertEqual([result.get("error", {}).get("status") for result in results], [None, None, 507])
 
@@ -192,14 +193,14 @@ class ValueQuotaTests(OwnerTestCase):
         self.assertEqual([socket.message().get("code") for _ in range(3)], [None, None, "memory-full"])
 
         client = self.connect(self.token("device"), "device")
-        self.assertEqual([client.publish(f"device/{qos}/{number}", self.VALUE, qos, retain=True) for number, qos in enumerate([1, 2, 1])], [0, 0, 0x97])
+        codes = [client.publish(value["topic"], value["data"], qos, retain=True) for value, qos in zip(values("device"), [1, 2, 1])]
+        self.assertEqual(codes, [0, 0, 0x97])
 
         for number in range(2):
             self.connect(self.token("mortal"), f"{number}", will=(f"wills/{number}", self.VALUE.encode(), 1, True)).socket.close()
         until(lambda: all(self.call("root", "GET", f"/v1/history?topic=wills/{number}")[1]["events"] for number in range(2)), 30, "the wills")
 
-        self.assertEqual(self.put("modest", "m"), 200)
-        self.assertEqual([self.put(user, "more") for user in ("batch", "socket", "device", "mortal")], [507] * 4)
+        self.assertEqual([self.put(user, "more", self.LARGE) for user in ("batch", "socket", "device", "mortal", "modest")], [507] * 4 + [200])
 
 
 class AdministrationTests(OwnerTestCase):

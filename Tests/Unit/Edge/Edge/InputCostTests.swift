@@ -42,7 +42,7 @@ struct InputCostTests {
     #expect(other.responses().map(\.status) == [200])
     #expect(harness.shards[0].log.count == 6)
     harness.unansweredBytes = 0
-    harness.settle()
+    harness.advance(by: .seconds(5))
     #expect(busy.allSatisfy { $0.responses().map(\.status) == [200] })
   }
 
