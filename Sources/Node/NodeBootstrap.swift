@@ -409,6 +409,7 @@ final class NodeBootstrap {
       settings.fanout.recentCacheBytes, configuration.memory.shard(of: shards.count).cache / configuration.reactors)
     settings.clientMemory = configuration.memory.clients(perUser: settings.userMemory)
     settings.unansweredBytes = configuration.memory.unanswered(loops: configuration.reactors, hasUsers: access != nil)
+    settings.waitingPageBytes = configuration.memory.waitingPages(loops: configuration.reactors, atMost: settings.waitingPageBytes)
     settings.fanout.readerBuffer = configuration.readerBufferBytes
     settings.writeTimeout = configuration.writeTimeout
     settings.heartbeat = configuration.heartbeat

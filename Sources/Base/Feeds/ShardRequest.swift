@@ -49,11 +49,14 @@ public protocol ShardTransport: AnyObject {
   func removeTopic(ofRefused ticket: Ticket) -> Bytes?
   /// The size of the published records that have no result yet.
   var unansweredBytes: Int { get }
+  /// Stops or resumes the requests for pages. A shard can read them faster than an edge delivers them.
+  func pausePages(_ isPaused: Bool)
 }
 
 extension ShardTransport {
   public func removeTopic(ofRefused ticket: Ticket) -> Bytes? { nil }
   public var unansweredBytes: Int { 0 }
+  public func pausePages(_ isPaused: Bool) {}
 }
 
 /// Unstamped records that one edge reactor has collected for one shard in one turn of its event loop.

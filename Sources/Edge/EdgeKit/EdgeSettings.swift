@@ -31,6 +31,8 @@ public struct EdgeSettings: Sendable {
   public var clientMemory = 1 << 30
   /// With more bytes of an event loop's publishes on their way to the shards, the users that publish much must wait.
   public var unansweredBytes = 256 << 20
+  /// With more bytes of pages that an event loop has not delivered yet, further reads wait.
+  public var waitingPageBytes = 32 << 20
   /// How long the input of all clients may take in one turn; see `InputTurns`.
   public var inputTime = TimeSpan.milliseconds(4)
   /// The filters of all subscriptions of one connection.

@@ -15,6 +15,11 @@ internal import Wire
 extension NodeReactor: ShardTransport {
   var unansweredBytes: Int { routing.heldBytes }
 
+  func pausePages(_ isPaused: Bool) {
+    routing.pausePages(isPaused)
+    if !isPaused { edge.requestImmediateTurn() }
+  }
+
   func send(_ request: ShardRequest, to shard: ShardID) { routing.submit(shard, request, at: loop.now) }
   func removeTopic(ofRefused ticket: Ticket) -> Bytes? { routing.removeTopic(ofRefused: ticket) }
 

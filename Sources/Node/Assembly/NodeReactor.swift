@@ -82,7 +82,9 @@ final class NodeReactor: EventLoopApplication {
     edge.setTimeUsable(false)
     edge.limitConnections(to: plan.connectionLimit)
     latencyWindow = LatencyWindow(at: loop.now, transports: edge.latencies.count)
-    routing = EdgeRouting(shards: plan.shardCount, settings: plan.configuration.router, seed: plan.seed &+ 77 &* UInt64(index)) { [unowned self] in
+    var router = plan.configuration.router
+    router.reads.pages = plan.configuration.memory.pages(routes: plan.shardCount * plan.configuration.reactors, atMost: router.reads.pages)
+    routing = EdgeRouting(shards: plan.shardCount, settings: router, seed: plan.seed &+ 77 &* UInt64(index)) { [unowned self] in
       send($0)
     }
     if broker != nil, !plan.clusterPlan.awaitsBrokers { routing.brokerConnected(plan.node) }

@@ -30,6 +30,8 @@ final class EdgeRouting {
     collectOutput()
   }
 
+  func pausePages(_ isPaused: Bool) { router.pausePages(isPaused) }
+
   func brokerConnected(_ broker: NodeID) { router.brokerConnected(broker) }
 
   func brokerDisconnected(_ broker: NodeID, at now: Instant) {

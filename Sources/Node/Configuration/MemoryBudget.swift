@@ -19,6 +19,9 @@ struct MemoryBudget {
   /// For the publishes of one event loop that wait for their shards. Users must wait before a shard's queue is full, or they would get each other
   /// refused.
   func unanswered(loops: Int, hasUsers: Bool) -> Int { part(16 * loops, within: 8 << 20...(hasUsers ? 8 << 20 : .max)) }
+  /// How many pages each event loop requests from a shard at a time. A page with one large message has a MiB.
+  func pages(routes: Int, atMost most: Int) -> Int { part((8 << 20) * max(1, routes), within: min(most, 4)...most) }
+  func waitingPages(loops: Int, atMost most: Int) -> Int { part(32 * loops, within: 4 << 20...most) }
   /// Erasing holds a whole segment in memory.
   func segment(atMost most: Int) -> Int { part(32, within: 4 << 20...most) }
   /// What waits in the link to one node.

@@ -57,6 +57,8 @@ struct ReadAdmission {
     lists = Places(window.lists, spare: window.spare, requests: requests)
   }
 
+  mutating func admitNoPages() { pages = Places(0, spare: 0, requests: 0) }
+
   /// Takes a place for the request, if it needs one. Returns false if none is left.
   mutating func admit(_ request: ShardRequest) -> Bool {
     switch request.operation {

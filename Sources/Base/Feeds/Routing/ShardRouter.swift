@@ -19,6 +19,7 @@ public struct ShardRouter: ~Copyable {
   var brokers: [NodeID] = []
   var random: SeededGenerator
   private var lastSilentTicket: UInt32 = 0
+  private var arePagesPaused = false
   /// Shards that may have something to send.
   var scheduled: [Int] = []
   public internal(set) var counters = RouterCounters()
@@ -37,6 +38,12 @@ public struct ShardRouter: ~Copyable {
 
   /// The presumed leader of a shard.
   public func leader(of shard: ShardID) -> NodeID? { routes[shard.index].leader }
+
+  /// See `ShardTransport.pausePages`.
+  public mutating func pausePages(_ isPaused: Bool) {
+    arePagesPaused = isPaused
+    for index in routes.indices where !isPaused && routes[index].reads != .sent { schedule(index) }
+  }
 
   // MARK: Brokers
 
@@ -174,6 +181,7 @@ public struct ShardRouter: ~Copyable {
   private mutating func flushRequests(_ index: Int, to leader: NodeID, at now: Instant, into output: inout RouterOutput) {
     let isPaced = routes[index].reads == .paced
     var admission = ReadAdmission(isPaced ? settings.reads.narrowed : settings.reads, requests: routes[index].requests.count)
+    if arePagesPaused { admission.admitNoPages() }
     routes[index].reads = .sent
     for position in routes[index].requests.indices {
       guard admission.admit(routes[index].requests[position].request) else {

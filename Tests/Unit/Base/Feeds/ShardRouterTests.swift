@@ -275,6 +275,21 @@ import Testing
     #expect(refused == 1 && next == [35])
   }
 
+  @Test("While pages are paused, reads wait and other requests do not")
+  func pausedPages() {
+    var fixture = RouterFixture(leader: Self.a, [Self.a])
+    fixture.router.pausePages(true)
+    let history = HistoryRequest(topic: Topic(trusting: Bytes("t")), before: nil, limit: 1)
+    fixture.submit(ShardRequest(edge: EdgeReactorID(0), ticket: Ticket(1), .read(ReadRequest(filters: [], start: .earliest, maximumBytes: 1))))
+    fixture.submit(ShardRequest(edge: EdgeReactorID(0), ticket: Ticket(2), .history(history)))
+    fixture.flush()
+    let first = fixture.removeSends().map(\.request.ticket.value)
+    fixture.router.pausePages(false)
+    fixture.flush()
+    let next = fixture.removeSends().map(\.request.ticket.value)
+    #expect(first == [2] && next == [1])
+  }
+
   @Test("Without a broker, publishes wait for one until they time out")
   func noBroker() {
     var fixture = RouterFixture()

@@ -33,8 +33,8 @@ extension ReadingService {
   /// Handles a reply for the reader that sent the request, and for those that wait for an identical one.
   func handle(_ reply: ReadReply) {
     let others = sharedReads.handleReply(reply, at: now)
-    deliverOrQueue(reply)
-    for ticket in others { deliverOrQueue(ReadReply(shard: reply.shard, ticket: ticket, result: reply.result)) }
+    deliverOrQueue(reply, isShared: false)
+    for ticket in others { deliverOrQueue(ReadReply(shard: reply.shard, ticket: ticket, result: reply.result), isShared: true) }
   }
 
   /// Handles replies from the cache. This happens in the turn after the request, so that a reader with many messages
@@ -43,14 +43,19 @@ extension ReadingService {
     guard !cachedReplies.isEmpty else { return }
     let replies = cachedReplies
     cachedReplies.removeAll(keepingCapacity: true)
-    for reply in replies { deliverOrQueue(reply) }
+    for reply in replies { deliverOrQueue(reply, isShared: true) }
   }
 
-  private func deliverOrQueue(_ reply: ReadReply) {
+  private func deliverOrQueue(_ reply: ReadReply, isShared: Bool) {
     guard case .success(let page) = reply.result, !page.pieces.isEmpty else { return deliverReadReply(reply) }
     bytesThisTurn += page.byteCount
     let isTurnFull = bytesThisTurn > Self.bytesPerTurn || pageTimeThisTurn > settings.fanout.readerTime
-    guard page.upTo >= page.committed, !isTurnFull else { return oldPages.append(reply) }
+    guard page.upTo >= page.committed, !isTurnFull else {
+      let ownBytes = isShared ? 0 : page.byteCount
+      oldPages.append((reply, ownBytes))
+      oldPageBytes += ownBytes
+      return
+    }
     let began = host.readClock()
     deliverReadReply(reply)
     pageTimeThisTurn.nanoseconds += (host.readClock() - began).nanoseconds
@@ -59,9 +64,9 @@ extension ReadingService {
   /// Delivers as much of `oldPages` as this turn allows.
   func deliverOldPages() {
     var budget = catchUpBudget.bytes(at: now)
-    while budget > 0, let reply = oldPages.first {
+    while budget > 0, let reply = oldPages.first?.reply {
       guard let connection = edge.connection(of: reply.ticket) else {
-        oldPages.removeFirst()
+        oldPageBytes -= oldPages.removeFirst().ownBytes
         continue
       }
       var bytes: Int { connection.output.pendingBytes + (connection.reader?.heldBytes ?? 0) }
@@ -69,10 +74,11 @@ extension ReadingService {
       if case .success(var page) = reply.result,
         connection.reader?.receivePart(of: &page, limit: budget, forRead: reply.ticket.number, connection) == true
       {
-        oldPages[0].result = .success(page)
+        oldPages[0].reply.result = .success(page)
         break
       }
-      deliverReadReply(oldPages.removeFirst())
+      oldPageBytes -= oldPages.removeFirst().ownBytes
+      deliverReadReply(reply)
       // Messages that replace each other take time, but no memory.
       let replaced = connection.wantsNewest ? (try? reply.result.get().byteCount) ?? 0 : 0
       budget -= max(CatchUpBudget.smallestCost, bytes - before, replaced)

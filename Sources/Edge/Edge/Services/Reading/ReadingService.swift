@@ -20,7 +20,14 @@ final class ReadingService: EdgeService {
   /// Read replies that were served from `sharedReads`. They are handled in the next turn.
   var cachedReplies: [ReadReply] = []
   /// Pages for clients that are more than a page behind. They are delivered after the live messages of a turn. A client reads no further meanwhile.
-  var oldPages = Queue<ReadReply>()
+  var oldPages = Queue<(reply: ReadReply, ownBytes: Int)>()
+  /// Their size, without the pages that readers share. Beyond `EdgeSettings.waitingPageBytes`, the shards are asked for no more.
+  var oldPageBytes = 0 {
+    didSet {
+      let limit = settings.waitingPageBytes
+      if (oldPageBytes > limit) != (oldValue > limit) { edge.shards.pausePages(oldPageBytes > limit) }
+    }
+  }
   var catchUpBudget: CatchUpBudget
   /// The bytes of the pages that have arrived in this turn.
   var bytesThisTurn = 0
