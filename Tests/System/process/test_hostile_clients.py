@@ -162,6 +162,17 @@ class TimeTests(HostileTestCase):
         self.assertEqual([answer["op"] for answer in answers], ["subscribed"] + ["error"] * 32)
         self.assertIn("shapes", answers[1]["detail"])
 
+    def test_many_groups(self):
+        """Thousands of shared subscriptions beyond the quota are refused by the edge, and write nothing"""
+        self.start()
+        before = self.node.written_bytes()
+        for number in range(10):
+            client = wire.Client(self.mqtt, user="eve", password=create_token(SECRET, "eve", 600), timeout=60)
+            self.addCleanup(client.socket.close)
+            codes = client.subscribe(*[(f"$share/{number}-{index}/eve/" + "x" * 500, 1) for index in range(1000)])[0]
+            self.assertEqual(codes.count(0x97), 900 if number == 0 else 1000)
+        self.assertLess(self.node.written_bytes() - before, 3 * MiB)
+
     def test_many_audiences(self):
         """A large batch for many subscribers with different filters slows down only these, and they get all of it"""
         self.start()

@@ -53,6 +53,8 @@ public final class GroupService {
   private var byName: [GroupName: SharedGroup] = [:]
   /// All groups, in the order in which they were created.
   public private(set) var all: [SharedGroup] = []
+  /// For each owner, the number of its groups, once for each of their shards.
+  private var memberships: [Owner: Int] = [:]
   /// The groups that have messages to distribute or operations to send.
   fileprivate var scheduled: [SharedGroup] = []
   private var pendingRequests: [Ticket: PendingRequest] = [:]
@@ -65,6 +67,7 @@ public final class GroupService {
   /// Adds the client to a group of its owner, unless it is a member already. The group outlives its members by at least `expiry` seconds.
   public func join(_ name: GroupName, as member: any GroupMember, expiry: UInt32, _ client: Client) throws(Problem) -> SharedGroup {
     if let problem = client.refusal(of: [name.filter]) { throw problem }
+    guard byName[name] != nil || hasRoom(for: Owner(of: name.name)) else { throw client.recorded(Problem(.quotaExceeded), topic: name.filter.bytes) }
     let group = group(name)
     group.join(client.key, as: member)
     group.payer = client.access
@@ -95,10 +98,17 @@ public final class GroupService {
 
   func shards(of name: GroupName) -> [ShardID] { edge.settings.shardMap.shards(of: [name.filter]) }
 
+  /// The shards would refuse further groups, but thousands of such joins make a long turn. The factor leaves room for groups that are ending.
+  private func hasRoom(for owner: Owner) -> Bool {
+    let share = owner.isImplicit ? GroupLimits.perShard : Quota.share(of: GroupLimits.perShard, total: 0)
+    return memberships[owner, default: 0] < 2 * share * edge.settings.shardMap.count
+  }
+
   private func group(_ name: GroupName) -> SharedGroup {
     if let group = byName[name] { return group }
     let group = SharedGroup(name, shards: shards(of: name))
     byName[name] = group
+    memberships[Owner(of: name.name), default: 0] += group.memberships.count
     all.append(group)
     return group
   }
@@ -170,6 +180,8 @@ public final class GroupService {
       }
       guard group.isFinished, byName[group.name] === group else { continue }
       byName[group.name] = nil
+      let owner = Owner(of: group.name.name)
+      memberships[owner] = memberships[owner].flatMap { $0 > group.memberships.count ? $0 - group.memberships.count : nil }
       all.removeAll { $0 === group }
     }
   }

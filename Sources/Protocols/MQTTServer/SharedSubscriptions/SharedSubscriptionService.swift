@@ -68,7 +68,9 @@ extension SharedSubscriptionService {
     let name = GroupName(name: session.owner.qualify(shared.group.withUnsafeBytes { Bytes(copying: $0) }), filter: filter)
     let expiry = session.persistence.flatMap { $0.isDurable ? $0.expiry : nil } ?? 0
     let group: SharedGroup
-    do throws(Problem) { group = try service.join(name, as: MQTTGroupMember(session), expiry: expiry, client) } catch { return (.notAuthorized, nil) }
+    do throws(Problem) { group = try service.join(name, as: MQTTGroupMember(session), expiry: expiry, client) } catch {
+      return (error.cause == .quotaExceeded ? .quotaExceeded : .notAuthorized, nil)
+    }
     session.sharedSubscriptions.add(
       MQTTSharedMembership(filter: subscription.filter, group: group, subscription: subscription, identifier: identifier))
     return (MQTTReasonCode(granted: subscription.qos), group)
