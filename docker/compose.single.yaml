@@ -7,5 +7,6 @@ services:
     ports: ["127.0.0.1:8080:8080", "127.0.0.1:1883:1883", "127.0.0.1:7379:6379"]
     volumes: ["data:/var/lib/tidings"]
     read_only: true
+    mem_limit: ${NODE_MEMORY:-1g}
     stop_grace_period: 60s
 volumes: { data: {} }

@@ -23,6 +23,7 @@ x-node: &node
     TIDINGS_JOIN: broker:7400 # This name resolves to all brokers.
     TIDINGS_CLUSTER_SECRET_FILE: /secrets/cluster-secret
     TIDINGS_DRAIN_WINDOW: 15s
+  mem_limit: ${NODE_MEMORY:-1g} # A node derives its limits from this. Without it, each would plan with all the memory of the machine.
   stop_grace_period: 40s # Longer than the drain window plus up to 20 s to close the log.
   restart: unless-stopped
 
