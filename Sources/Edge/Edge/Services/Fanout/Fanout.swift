@@ -45,9 +45,11 @@ final class Fanout {
   var audiencesToWake: [Audience] = []
   /// Audiences whose members may have received the last message of a subscription.
   var audiencesToRecheck: [Audience] = []
-  /// What remains of `FanoutLimits.appendsPerTurn`. The caller that sets it must detach the subscribers of `cutOffAudiences` after each message.
-  var spareAppends = Int.max
+  /// What remains of `FanoutLimits.appendsPerTurn`.
+  private var spareAppends = Int.max
   var cutOffAudiences: [Audience] = []
+  /// By index, the audiences that need nothing more from this burst. Looking at an audience costs fifty times more than looking here.
+  private var isFinished: [Bool] = []
   /// The appends of a message with this many audiences cost no more than the message itself.
   private static let fewAudiences = 8
   /// Whether messages were deleted that the edge may have kept.
@@ -213,6 +215,7 @@ final class Fanout {
     feeds[shard.index].advance(to: record.offset)
     if matched.count > Self.fewAudiences { spareAppends -= matched.count }
     let isOverloaded = spareAppends < 0
+    if isOverloaded { removeFinishedMatches() }
     for index in matched {
       guard let audience = audiences[Int(index)], audience.lastRecord != recordNumber else { continue }
       audience.lastRecord = recordNumber
@@ -221,6 +224,7 @@ final class Fanout {
       if audience.members.isEmpty, !audience.hasWaiters {
         // What the last member has left behind would be a stream with a hole, from which the next member could not get its cursor.
         if !audience.stream.isEmpty { audience.stream.trim(to: audience.stream.end, arena: &self[audience.format].arena) }
+        if isOverloaded { isFinished[Int(index)] = true }
         continue
       }
       let (rendered, shards) = (self[audience.format], audience.shards)
@@ -238,6 +242,19 @@ final class Fanout {
       if let closed, rendered.encoder.endsWithTopics, audience.has(closed) { audiencesToRecheck.append(audience) }
       if isOverloaded { cutOffAfterBurst(audience) }
     }
+  }
+
+  /// Until `endBurst`, the caller must detach the subscribers of `cutOffAudiences` after each message, and let no subscriber join or park.
+  func beginBurst() { spareAppends = limits.appendsPerTurn }
+
+  func endBurst() {
+    spareAppends = .max
+    if !isFinished.isEmpty { isFinished.clear() }
+  }
+
+  @inline(never) private func removeFinishedMatches() {
+    isFinished += repeatElement(false, count: audiences.count - isFinished.count)
+    matched.removeAll { [isFinished] in isFinished[Int($0)] }
   }
 
   @inline(never) private func cutOffAfterBurst(_ audience: Audience) {

@@ -62,13 +62,13 @@ extension ReadingService {
   @inline(__always) private func deliverStored(in order: PushSequencer.Order, beforeEach: (ShardID, RecordView) -> Void) {
     guard !pushes.isEmpty else { return }
     let (fanout, now, wallTime) = (fanout, now, host.wallTime)
-    fanout.spareAppends = fanout.limits.appendsPerTurn
+    fanout.beginBurst()
     let delivered = pushes.deliver(at: now, in: fanout.hasSubscribersOfSeveralShards ? order : .byShard) { shard, record in
       beforeEach(shard, record)
       fanout.deliver(record, shard, now: now, wallTime: wallTime)
       if !fanout.cutOffAudiences.isEmpty { detachCutOffSubscribers() }
     }
-    fanout.spareAppends = .max
+    fanout.endBurst()
     if fanout.hasDeletions {
       fanout.hasDeletions = false
       sharedReads.removePages()
