@@ -175,7 +175,7 @@ public final class EdgeReactor: EdgeState {
     case .feedEnded(let shard, _): reading.feedEnded(shard)
     // Only the router needs to know.
     case .newLeader, .unstoredAnswer: break
-    case .history(let history): connection(of: history.ticket)?.receive(history)
+    case .history(let answer): connection(of: answer.ticket)?.answer(answer.ticket.number, with: reply)
     case .owned(let answer): connection(of: answer.ticket)?.answer(answer.ticket.number, with: reply)
     case .feature(let message):
       if case .answer(let ticket, _) = message.content, ticket == .none || ticket.owner.connectionSlot != nil {
@@ -262,7 +262,7 @@ public final class EdgeReactor: EdgeState {
     }
     if registry.carriedOutput.flush() { flushWrites() }
     reading.bytesThisTurn = 0
-    reading.pageTimeThisTurn = .zero
+    reading.timeThisTurn = .zero
     memory.disconnectOverdrawn()
     if !connectionsToRead.isEmpty {
       let again = connectionsToRead

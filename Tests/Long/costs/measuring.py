@@ -19,7 +19,7 @@ from sequences import encode
 
 SECRET = b"0123456789abcdef" * 2
 RULES = "user root publish #\nuser ann publish #, subscribe #\nusers publish data/#, subscribe data/#\n"
-OPTIONS = ("--reactors", "1", "--shards", "4", "--user-memory", "16MiB", "--redis-prefix", "none")
+OPTIONS = ("--reactors", "1", "--shards", "4", "--memory", "256MiB", "--redis-prefix", "none")
 TOPICS = 40_000
 
 # A sequence is cut off after this much processor time of the node, and after this much real time.

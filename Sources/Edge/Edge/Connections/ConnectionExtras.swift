@@ -18,8 +18,8 @@ final class ConnectionExtras {
   fileprivate var progress: Progress?
   /// Requests to the shards that wait for their replies, oldest first.
   var questions = Queue<Question>()
-  /// Answers to some of them, which wait for the turn of the client's user.
-  var histories: [HistoryReply] = []
+  /// Answers that wait for the turn of the client's user. There are none unless `isWaitingForTurn`.
+  var waitingAnswers: [(reply: ShardReply, then: (ShardReply) -> Void)] = []
   @OnDemand fileprivate var storedCursor: StoredCursor?
   fileprivate var waitingPoll: Reader?
   fileprivate var ownAudience: Audience?

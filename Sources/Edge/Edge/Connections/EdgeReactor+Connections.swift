@@ -207,7 +207,12 @@ extension EdgeReactor {
     connection.stopReading()
     reading.abandonOwnAudience(of: connection)
     // The protocol and the questions may refer to the connection.
-    if connection.extras != nil { connection.changeExtras { $0.questions = Queue() } }
+    if connection.extras != nil {
+      connection.changeExtras { extras in
+        extras.questions = Queue()
+        extras.waitingAnswers = []
+      }
+    }
     connection.speak(closing)
   }
 

@@ -63,12 +63,15 @@ extension EdgeReactor {
 
   private func takeTurn(_ connection: Connection) {
     var events = SocketEvents()
+    let answers = connection.extras?.waitingAnswers ?? []
     connection.changeExtras { extras in
       extras.isWaitingForTurn = false
+      extras.waitingAnswers = []
       swap(&events, &extras.eventsAfterInput)
     }
     measured {
-      connection.answerWaitingHistories()
+      for (reply, then) in answers where !connection.isClosed && !(connection.session is ClosingProtocol) { then(reply) }
+      if !answers.isEmpty { memory.recount(connection) }
       if connection.isReaderScheduled { reading.advanceReader(of: connection) }
     }
     var mayContinue: Bool { !connection.isClosed && !connection.isInputPaused && !connection.isWaitingForTurn }

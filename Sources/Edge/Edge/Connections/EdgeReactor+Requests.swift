@@ -36,31 +36,33 @@ extension Connection {
   }
 
   /// Returns false if the connection has no question with this number.
+  ///
+  /// What a protocol does with an answer can take much longer than asking for it, so it counts as the client's input does.
   @discardableResult func answer(_ number: UInt32, with reply: ShardReply) -> Bool {
     guard let index = extras?.questions.index(ofRequest: number, { $0.number }) else { return false }
     var question: Question?
     changeExtras { question = $0.questions.remove(at: index) }
-    question?.then(reply)
+    guard let then = question?.then else { return false }
+    if edge.turns.admits(self) {
+      edge.measured { then(reply) }
+    } else {
+      changeExtras { $0.waitingAnswers.append((reply, then)) }
+      edge.turns.add(self)
+      edge.memory.count(self)
+    }
     return true
   }
 
-  /// Rendering a history takes much longer than asking for it, so it counts as the client's input does.
-  func receive(_ history: HistoryReply) {
-    guard !edge.turns.admits(self) else { return edge.measured { answer(history.ticket.number, with: .history(history)) } }
-    changeExtras { $0.histories.append(history) }
-    edge.turns.add(self)
-    edge.memory.count(self)
-  }
+  var waitingAnswerBytes: Int { extras?.waitingAnswers.reduce(0) { $0 + $1.reply.recordBytes } ?? 0 }
+}
 
-  func answerWaitingHistories() {
-    guard let histories = extras?.histories, !histories.isEmpty else { return }
-    changeExtras { $0.histories = [] }
-    for history in histories { answer(history.ticket.number, with: .history(history)) }
-    edge.memory.recount(self)
-  }
-
-  var waitingHistoryBytes: Int {
-    extras?.histories.lazy.compactMap { try? $0.result.get() }.joined().reduce(0) { $0 + $1.count } ?? 0
+extension ShardReply {
+  fileprivate var recordBytes: Int {
+    switch self {
+    case .read(let read): (try? read.result.get().byteCount) ?? 0
+    case .history(let history): (try? history.result.get())?.reduce(0) { $0 + $1.count } ?? 0
+    default: 0
+    }
   }
 }
 

@@ -189,7 +189,7 @@ final class MemoryBudgets: EdgeService {
 extension Connection {
   /// The memory that the node holds for this client alone until the client accepts more.
   fileprivate var heldBytes: Int {
-    output.ownBytes + status.heldBytes + waitingBytes + waitingHistoryBytes
+    output.ownBytes + status.heldBytes + waitingBytes + waitingAnswerBytes
       + (reader.map { $0.heldBytes + ($0.poll?.collected?.events.count ?? 0) } ?? 0)
   }
 }

@@ -49,7 +49,7 @@ extension ReadingService {
   private func deliverOrQueue(_ reply: ReadReply, isShared: Bool) {
     guard case .success(let page) = reply.result, !page.pieces.isEmpty else { return deliverReadReply(reply) }
     bytesThisTurn += page.byteCount
-    let isTurnFull = bytesThisTurn > Self.bytesPerTurn || pageTimeThisTurn > settings.fanout.readerTime
+    let isTurnFull = bytesThisTurn > Self.bytesPerTurn || timeThisTurn > settings.fanout.readerTime
     guard page.upTo >= page.committed, !isTurnFull else {
       let ownBytes = isShared ? 0 : page.byteCount
       oldPages.append((reply, ownBytes))
@@ -58,7 +58,7 @@ extension ReadingService {
     }
     let began = host.readClock()
     deliverReadReply(reply)
-    pageTimeThisTurn.nanoseconds += (host.readClock() - began).nanoseconds
+    timeThisTurn.nanoseconds += (host.readClock() - began).nanoseconds
   }
 
   /// Delivers as much of `oldPages` as this turn allows.

@@ -31,7 +31,8 @@ final class ReadingService: EdgeService {
   var catchUpBudget: CatchUpBudget
   /// The bytes of the pages that have arrived in this turn.
   var bytesThisTurn = 0
-  var pageTimeThisTurn = TimeSpan.zero
+  /// What readers and their pages have taken; see `FanoutLimits.readerTime`.
+  var timeThisTurn = TimeSpan.zero
   /// The weight of the filters of all audiences, and what it was after the abandoned ones were last removed.
   var audienceWeight = 0
   var usedAudienceWeight = 0
@@ -83,14 +84,17 @@ extension ReadingService {
       readersToAdvance.append(contentsOf: audience.readers)
       if audience.parkedOffsets != nil { unpark(audience) }
     }
-    let end = readersToAdvance.isEmpty ? now : host.readClock() + settings.fanout.readerTime
-    var hasTime = true
+    var began = readersToAdvance.isEmpty ? now : host.readClock()
+    var hasTime = timeThisTurn <= settings.fanout.readerTime
     while index < readersToAdvance.count {
       if let connection = connections[readersToAdvance[index]] {
         if hasTime { advanceReader(of: connection) } else { postponeReader(of: connection) }
       }
       index += 1
-      if hasTime, index < readersToAdvance.count { hasTime = host.readClock() < end }
+      guard hasTime else { continue }
+      let ended = host.readClock()
+      timeThisTurn.nanoseconds += (ended - exchange(&began, with: ended)).nanoseconds
+      hasTime = timeThisTurn < settings.fanout.readerTime
     }
     readersToAdvance.clear()
     if audienceWeight > 2 * usedAudienceWeight + Self.lingeringWeight { removeAbandonedAudiences() }
