@@ -162,6 +162,18 @@ class TimeTests(HostileTestCase):
         self.assertEqual([answer["op"] for answer in answers], ["subscribed"] + ["error"] * 32)
         self.assertIn("shapes", answers[1]["detail"])
 
+    def test_many_forks(self):
+        """Forks of a stream, whose answers arrive together, slow down only their own user and are all created"""
+        self.start()
+        headers = {"Content-Type": "application/json", **bearer("eve")}
+        self.assertEqual(self.node.request("PUT", "/v1/streams/eve/origin", json.dumps([0] * 1000), headers)[0], 201)
+
+        def fork(number):
+            return self.node.request("PUT", f"/v1/streams/eve/{number}", "[0]", {**headers, "Stream-Forked-From": "/v1/streams/eve/origin"}, timeout=60)[0]
+
+        with concurrent.futures.ThreadPoolExecutor(100) as pool:
+            self.assertEqual(self.assert_ann_is_served(lambda: list(pool.map(fork, range(200)))), [201] * 200)
+
     def test_many_groups(self):
         """Thousands of shared subscriptions beyond the quota are refused by the edge, and write nothing"""
         self.start()

@@ -18,7 +18,7 @@ final class ConnectionExtras {
   fileprivate var progress: Progress?
   /// Requests to the shards that wait for their replies, oldest first.
   var questions = Queue<Question>()
-  /// Answers that wait for the turn of the client's user. There are none unless `isWaitingForTurn`.
+  /// Answers that wait for the turn of the client's user.
   var waitingAnswers: [(reply: ShardReply, then: (ShardReply) -> Void)] = []
   @OnDemand fileprivate var storedCursor: StoredCursor?
   fileprivate var waitingPoll: Reader?
@@ -28,7 +28,7 @@ final class ConnectionExtras {
 
   fileprivate var isUnused: Bool {
     input.isEmpty && progress == nil && questions.isEmpty && storedCursor == nil && waitingPoll == nil && ownAudience == nil
-      && unstoredBacklog == nil && disconnectReason == nil && !isWaitingForTurn
+      && unstoredBacklog == nil && disconnectReason == nil && !isWaitingForTurn && waitingAnswers.isEmpty
   }
 }
 
