@@ -34,6 +34,9 @@ public struct ShardState {
   private var searchIndex = 0
   private var keyName: [UInt8] = []
 
+  /// What a topic that begins with a change takes in the `TopicTable`, besides its name.
+  private static var rowBytes: Int { 640 }
+
   public init(tables: FeatureTables = FeatureTables()) { self.tables = tables }
 
   /// Applies one committed entry, and appends the results of its commands to `outcomes`.
@@ -89,7 +92,9 @@ public struct ShardState {
     let start = visibility.raiseStart(of: record.topic, to: effect == .delete ? offset : beginning)
     if start == .zero, effect == .delete || beginning > .zero {
       let payer = head.map(topics.creator) ?? Bytes(copying: record.owner)
-      payer.withUnsafeBytes { topics.accounts.deposit(UInt32(TopicHeads.memory(ofTopic: record.topic) / 2), of: $0, at: offset) }
+      let topicBytes = TopicHeads.memory(ofTopic: record.topic)
+      let bytes = effect == .delete ? topicBytes / 2 : topicBytes + Self.rowBytes
+      payer.withUnsafeBytes { topics.accounts.deposit(UInt32(bytes), of: $0, at: offset) }
     }
     if effect == .delete {
       deletions.add(bytes: head?.bytes ?? 0, after: start, at: offset, record.time)

@@ -54,7 +54,7 @@ public struct Quota: Sendable {
     let (own, total) = (held[owner, default: Amount()] + change, total + change)
     return (change.count <= 0 || own.count <= Quota.share(of: capacity.count, total: total.count))
       && (change.bytes <= 0 || own.bytes <= Quota.share(of: capacity.bytes, total: total.bytes))
-      && (memory(of: change) <= 0 || memory(of: own) <= Quota.share(of: memory, total: memory(of: total)))
+      && (memory(of: change) <= 0 || memory(of: own) <= max(entryBytes, Quota.share(of: memory, total: memory(of: total))))
   }
 
   /// Counts a change, whether or not it is allowed.

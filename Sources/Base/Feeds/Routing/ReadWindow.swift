@@ -57,12 +57,13 @@ struct ReadAdmission {
     lists = Places(window.lists, spare: window.spare, requests: requests)
   }
 
-  mutating func admitNoPages() { pages = Places(0, spare: 0, requests: 0) }
+  /// The pages of a feed are still admitted, because live messages wait for them.
+  var admitsPagesOfReaders = true
 
   /// Takes a place for the request, if it needs one. Returns false if none is left.
   mutating func admit(_ request: ShardRequest) -> Bool {
     switch request.operation {
-    case .read: pages.take(for: request.payer)
+    case .read: (admitsPagesOfReaders || request.ticket.owner == .feed) && pages.take(for: request.payer)
     case .history: histories.take(for: request.payer)
     case .feature(let feature): !feature.isBulk || lists.take(for: request.payer)
     case .publish, .unstored, .interest, .owned: true

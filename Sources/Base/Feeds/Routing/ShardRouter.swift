@@ -181,7 +181,7 @@ public struct ShardRouter: ~Copyable {
   private mutating func flushRequests(_ index: Int, to leader: NodeID, at now: Instant, into output: inout RouterOutput) {
     let isPaced = routes[index].reads == .paced
     var admission = ReadAdmission(isPaced ? settings.reads.narrowed : settings.reads, requests: routes[index].requests.count)
-    if arePagesPaused { admission.admitNoPages() }
+    admission.admitsPagesOfReaders = !arePagesPaused
     routes[index].reads = .sent
     for position in routes[index].requests.indices {
       guard admission.admit(routes[index].requests[position].request) else {

@@ -52,8 +52,8 @@ struct AudienceStream {
   private var start: UInt64 { contents?.start ?? end }
   var isEmpty: Bool { start == end }
   var byteCount: Int { Int(end - start) }
-  /// How many messages it has, if a reader can find all of them again in the log; otherwise 0.
-  var rereadableCount: Int { contents.map { $0.hasUnstored ? 0 : $0.marks.count } ?? 0 }
+  var markCount: Int { contents?.marks.count ?? 0 }
+  var hasUnstored: Bool { contents?.hasUnstored ?? false }
 
   /// Stores the audience's cursor before the first bytes are appended to an empty stream.
   @inline(__always) mutating func begin(shards count: Int, arena: inout RenderArena, _ offset: (Int) -> Offset) {

@@ -258,8 +258,10 @@ final class Fanout {
   }
 
   @inline(never) private func cutOffAfterBurst(_ audience: Audience) {
+    // A poll can get unstored messages only from the stream.
+    if audience.hasWaiters, audience.stream.hasUnstored { return }
     let subscribers = audience.members.count + audience.waiters.count
-    if audience.stream.rereadableCount >= limits.burstPerSubscriber * subscribers { cutOffAudiences.append(audience) }
+    if audience.stream.markCount >= limits.burstPerSubscriber * subscribers { cutOffAudiences.append(audience) }
   }
 
   /// Renders an unstored message, and adds the matching audiences that have readers to `withReaders`.

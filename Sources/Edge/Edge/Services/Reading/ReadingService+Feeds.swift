@@ -88,6 +88,7 @@ extension ReadingService {
     while let audience = fanout.cutOffAudiences.popLast() {
       for key in audience.members.map(\.connection) {
         guard let connection = connections[key] else { continue }
+        keepUnstored(connection)
         readIndividually(connection)
         findAudienceIfWanted(of: connection)
       }
