@@ -151,8 +151,10 @@ class Node:
         return self._number("status", "VmHWM") * 1024
 
     def written_bytes(self):
-        """Returns how much the node has written to files."""
-        return self._number("io", "wchar")
+        """Returns how much the node has written to files, without the zeroes that fill its write-ahead log. It may be ready before those are written."""
+        data = pathlib.Path(self.data)
+        until((data / "group-0.mark").exists, 60, "the node to create its write-ahead log")
+        return self._number("io", "wchar") - (data / "group-0.log").stat().st_size
 
     def _number(self, file, name):
         lines = pathlib.Path(f"/proc/{self.process.pid}/{file}").read_text().splitlines()
