@@ -155,18 +155,8 @@ let strict: [SwiftSetting] = [
 let checks = Context.environment["WITH_CHECKS"] == nil ? ["-enforce-exclusivity=unchecked"] : ["-assert-config", "Debug", "-enable-testing"]
 let release: [SwiftSetting] = [.unsafeFlags(checks + ["-cross-module-optimization"], .when(configuration: .release))]
 
-/// Optimising a module takes five times as long as compiling it. With `QUICK_BUILD=1`, which `cluster/up` sets, these modules are not optimised.
-/// The others do most of the work for an ordinary message. docs/decisions.md says what this costs.
-let skippedByQuickBuild: Set = [
-  "tidings", "Terminal", "Client", "Restore", "Node", "Gossip", "Placement", "Admin", "ClientAdmin", "Inspection", "ManagedAccess", "Presence",
-  "SubscriberCounts", "Sessions", "SharedSubscriptions", "Streams", "DurableStreams", "Webhooks", "WebhookAPI", "Consumers", "Access", "TLS",
-  "Server", "GroupLogs", "Disks",
-]
-precondition(skippedByQuickBuild.isSubset(of: modules.map(\.name)), "skippedByQuickBuild names a module that does not exist")
-
 /// Without optimisation, the compiler would by default write the module in a second process, which repeats part of the work.
 let unoptimised = ["-Onone", "-no-emit-module-separately-wmo"]
-let quick: [SwiftSetting] = [.unsafeFlags(unoptimised + ["-assert-config", "Release"] + checks, .when(configuration: .release))]
 
 func dependencies(_ names: [String]) -> [Target.Dependency] {
   names.map { .byName(name: $0) }
@@ -191,8 +181,7 @@ func closure(of name: String) -> Set<String> {
 }
 
 let moduleTargets: [Target] = modules.map { module in
-  let isQuick = Context.environment["QUICK_BUILD"] != nil && skippedByQuickBuild.contains(module.name)
-  let settings = strict + (isQuick ? quick : release)
+  let settings = strict + release
   if module.kind == .program {
     return .executableTarget(name: module.name, dependencies: dependencies(module.imports), path: module.path, swiftSettings: settings)
   }

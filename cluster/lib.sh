@@ -5,8 +5,6 @@ build_packages=(zlib1g-dev libssl-dev libnghttp2-dev libcurl4-openssl-dev pkg-co
 
 # The build with checks (see Package.swift) has its own folder, so that switching between the two compiles nothing.
 scratch="$root/.build${WITH_CHECKS:+/checked}"
-# Only cluster/up chooses the quick build. An inherited value must not slow down a release.
-unset QUICK_BUILD
 
 # Prints an error and exits.
 fail() {
