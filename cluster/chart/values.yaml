@@ -1,5 +1,6 @@
 # The chart creates no Secret. Before it changes anything, it checks that the Secrets which nodes read exist, and that nodes
 # accept them. It does not check image.pullSecrets, restore.secret, backup.secret, ingress.tlsSecret and serviceMonitor.tokenSecret.
+# A random Secret would change whenever a tool renders the chart without asking the cluster, as Argo CD does.
 
 image:
   repository: tidings

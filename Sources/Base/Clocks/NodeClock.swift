@@ -14,6 +14,7 @@ public struct NodeClock: Sendable {
   /// Clocks that differ by at most this many milliseconds agree.
   public static let tolerance: Int64 = 5_000
   /// How long a majority must have jumped before its time is adopted. A standalone node is its own majority.
+  /// Machines can share a host or an NTP server, so a majority can be wrong too, but rarely for this long.
   public static let jumpDelay = TimeSpan.seconds(60)
   /// A small difference is corrected by at most one twentieth of the elapsed time.
   static let slewDivisor: Int64 = 20

@@ -12,6 +12,8 @@ internal import Shard
 ///
 /// A replica that joins later receives a snapshot, and then `erased` entries instead of the messages. A replica that was removed from the shard and
 /// returns with an old log cannot apply such an entry, and starts over.
+///
+/// The leader waits for all replicas, because one that lacked the deleted messages could not continue its log from the others.
 final class Eraser {
   /// Each replica needs two snapshots after the command, and a snapshot needs a new entry. In an idle shard, the leader writes these entries.
   private static var entriesAfterCommand: Int { 3 }

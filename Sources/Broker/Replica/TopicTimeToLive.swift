@@ -2,6 +2,7 @@ public import Core
 internal import Feeds
 
 /// How long messages on some topics are delivered.
+/// Unlike a retention rule, it needs no shards of its own, so it can be added at any time.
 public struct TopicTimeToLive: Hashable, Sendable {
   public var filter: Filter
   public var milliseconds: UInt32

@@ -2,6 +2,9 @@ public import Core
 internal import Feeds
 
 /// The topics whose producers have a lease. A lease that begins before its topic costs as much as the topic, which its end will create.
+///
+/// Leases are in the log, because the producer's node and the leader can fail together. They are not a feature, because each message would then cost
+/// a call through the `TopicTable` whenever any producer of the shard has a lease.
 struct LeaseTable {
   struct Entry {
     var lease: Lease

@@ -5,6 +5,9 @@ internal import Feeds
 ///
 /// The log is not read again when retention deletes a part of it. Instead, the messages of one owner on one topic are counted in a few runs, and a
 /// run counts until its last message is gone. Each run is small beside the owner's total, which is therefore only a little too high.
+///
+/// An owner at its limit is refused: deleting its oldest messages would cut holes into topics that others share. Each shard counts for itself, so
+/// that a publish waits for no other shard.
 struct OwnedBytes {
   struct Run {
     let owner: Bytes

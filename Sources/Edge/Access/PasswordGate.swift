@@ -8,6 +8,8 @@ public import Core
 /// ```
 ///
 /// An attempt beyond a rate waits instead of being refused, because a refusal would lock out the user whose password is being guessed.
+/// The gate comes before the remembered credentials, whose fast answer would tell a guesser which guess is right. An attempt counts as wrong from its
+/// start, because a guesser need not wait for the answer.
 public struct PasswordGate: Sendable {
   /// The end of an attempt's wait.
   public struct Turn: Sendable {

@@ -4,6 +4,7 @@ internal import Core
 /// its credentials expire.
 ///
 /// Finding the due slots reads four bytes for each. A timer for each would take several times that memory, and wake the event loop far more often.
+/// TCP's keep-alive would need no visit at all, but proxies and browsers do not see it.
 struct VisitSchedule {
   private var seconds: [UInt32] = []
 

@@ -1,6 +1,7 @@
 public import Core
 
 /// The recent refusals of one event loop. Equal ones share an entry, and a flood from one machine displaces only its own entries.
+/// They stay in memory: anybody can cause refusals without signing in, and operators need them while no shard has a leader.
 public final class RefusalLog {
   public struct Entry: Sendable {
     /// The last one.

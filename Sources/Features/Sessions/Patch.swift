@@ -5,6 +5,9 @@ internal import Core
 /// ```
 ///   u32 checksum of the new bytes, then any number of:  u32 length, new bytes,  u32 start and u32 length of old bytes
 /// ```
+///
+/// The leader makes the patch, so edges need no copy of the last save, and a repeated save is harmless. The checksum shows if an earlier change was
+/// refused.
 enum Patch {
   /// Shorter common parts are not found.
   private static let blockSize = 64

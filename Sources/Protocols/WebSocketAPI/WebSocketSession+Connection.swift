@@ -107,6 +107,7 @@ extension WebSocketSession: ClientProtocol {
 
   func drain(_ client: Client) {
     if !isEcho { send("drain", client) { $0.member("reconnectAfter", edge.reconnectMilliseconds()) } }
+    // Not 1012, "service restart": a draining node may not return.
     client.closeWebSocket(.goingAway, "this node is draining; connect to another node")
   }
 

@@ -3,6 +3,7 @@
 {{- $brokers := list . "broker" }}
 {{- $resources := "{requests: {cpu: 10m, memory: 32Mi}, limits: {memory: 256Mi}}" -}}
 # Helm changes nothing unless these Jobs succeed.
+# Brokers leave in a hook, because preStop cannot tell scaling from a restart, and the grace period would limit the copying.
 apiVersion: batch/v1
 kind: Job
 metadata:

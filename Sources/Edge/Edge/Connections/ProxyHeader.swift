@@ -2,6 +2,7 @@ internal import Core
 internal import EdgeKit
 
 /// What the first bytes of a connection mean in the PROXY protocol, versions 1 and 2.
+/// Where the header is expected, it is never optional. Otherwise a client could send one through the proxy, and choose its own address.
 enum ProxyHeader: Equatable {
   /// At least this many more bytes belong to the header.
   case needs(Int)

@@ -8,6 +8,9 @@ import Node
 import Terminal
 
 /// `tidings backup`: copies the state and the messages of all shards from a running cluster.
+///
+/// The command talks to the store, so brokers hold no credentials and never wait for it. Shards are not stopped at a common moment: the restore moves
+/// cursors back that are ahead of their shard.
 enum BackupCommand {
   static let description = CommandDescription(
     name: "tidings backup", synopsis: "[OPTION…] PLACE", summary: "Copy everything that a running cluster stores to a folder or to S3.",

@@ -10,6 +10,8 @@ public import Security
 ///
 /// In HTTP/1.1 each message is one chunk. A shared stream consists of complete chunks, and a chunk contains nothing that is specific to one
 /// subscriber. So a client always joins or leaves it between two chunks.
+///
+/// A body without chunks would be shorter, but libraries such as Python's `requests` buffer it until a block is full.
 public final class EventStreamProtocol: ClientProtocol {
   public let profile: ClientProfile
   public let isChunked: Bool

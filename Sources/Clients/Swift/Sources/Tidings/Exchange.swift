@@ -21,6 +21,7 @@ final class Exchange: Sendable {
   }
 
   /// The stream was ended because `maximumWaitingEvents` wait for the application.
+  /// `URLSession` on Linux cannot pause a response.
   struct OverflowError: Error {}
 
   /// The log keeps the rest for a slow application. Current values do not count, because there is no cursor among them to resume at.
