@@ -358,6 +358,7 @@ paths:
         - {name: memberData, in: query, description: Data about the member that other clients can see., content: {application/json: {schema: true}}}
         - {name: presence, in: query, description: Report the members of this topic and their changes; can be repeated. For streams., schema: {type: array, maxItems: 256, items: {$ref: "#/components/schemas/Topic"}}}
         - {name: access_token, in: query, description: Ignored in this version., schema: {type: string}}
+        - {name: datastar, in: query, description: Ignored. Datastar adds it., schema: {type: string}}
         - {name: _, in: query, description: Ignored. Some clients add it to bypass caches., schema: {type: string}}
         - {name: Last-Event-ID, in: header, description: A cursor. Takes precedence over `cursor`., schema: {$ref: "#/components/schemas/CursorOrNone"}}
         - $ref: "#/components/parameters/If-None-Match"
@@ -2597,7 +2598,7 @@ components:
         cursor: {$ref: "#/components/schemas/Cursor"}
         created: {$ref: "#/components/schemas/Time"}
         updated: {$ref: "#/components/schemas/Time"}
-        state: {enum: [ok, failing]}
+        state: {enum: [ok, lagging, failing]}
         node: {type: string, description: The node that posts.}
         lagSeconds: {type: integer, minimum: 0, description: The age of the oldest message that waits.}
         delivered: {type: integer, minimum: 0}

@@ -75,7 +75,7 @@ struct ClientScenarios {
     }
   }
 
-  @Test("A webhook posts everything in order while its node dies, hangs and is replaced, and stores its progress")
+  @Test("A webhook posts each topic in order, and several at once, while its node dies, hangs and is replaced, and stores its progress")
   func webhook() {
     let report = scenario(with: { $0.hasWebhook = true }) { cluster in
       try cluster.wait(.seconds(8))
@@ -92,6 +92,7 @@ struct ClientScenarios {
     }
     // Without stored progress, each of the takeovers would post everything again.
     #expect((report.acknowledged / 2..<report.acknowledged * 3 / 2).contains(report.webhookDeliveries))
+    #expect(report.webhookOvertakings > 0)
   }
 
   @Test("Redis clients stay connected and miss nothing while each broker dies")

@@ -41,6 +41,8 @@ public struct SimulationReport: Sendable {
   public var outcasts = 0
   public var workerDeliveries = 0
   public var webhookDeliveries = 0
+  /// Those that arrived before an earlier message of another topic in their shard.
+  public var webhookOvertakings = 0
   public var unstoredDeliveries = 0
   public var hostileRequests = 0
   public var http2Connections = 0
@@ -62,7 +64,7 @@ public struct SimulationReport: Sendable {
       \.interruptedStarts, \.acknowledged, \.deliveries, \.gaps, \.mqttAcknowledged, \.mqttDeliveries, \.wills, \.streamsCreated, \.streamsClosed,
       \.streamsDeleted, \.streamsExpired, \.streamReads, \.erasedBytes, \.damageFound, \.repaired, \.restarts, \.replacements, \.removals,
       \.restores, \.stoppedShards, \.forks, \.revocations, \.outcasts, \.guestDeliveries, \.hostileRequests, \.http2Connections, \.redisAcknowledged,
-      \.redisDeliveries, \.workerDeliveries, \.webhookDeliveries, \.unstoredDeliveries,
+      \.redisDeliveries, \.workerDeliveries, \.webhookDeliveries, \.webhookOvertakings, \.unstoredDeliveries,
     ]
     for counter in counters { self[keyPath: counter] += other[keyPath: counter] }
   }

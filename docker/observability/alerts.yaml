@@ -196,7 +196,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "A message has waited {{ $value | humanizeDuration }} for a webhook: find it with `tidings webhooks`, and speed up its receiver"
-          description: A webhook posts one message at a time. If the receiver cannot be faster, divide the topics among several webhooks.
+          description: A webhook posts one message of each topic at a time. If the receiver cannot be faster, use more topics.
 
       - alert: TidingsDiskLow
         expr: tidings_disk_free_bytes < 1e9 or tidings_disk_free_bytes < on (job, instance) 0.1 * sum by (job, instance) (tidings_journal_bytes)

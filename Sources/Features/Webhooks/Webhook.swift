@@ -5,7 +5,7 @@ public import Feeds
 public struct Webhook: Sendable {
   /// The shard that stores all webhooks. The node that leads it runs them.
   public static let shard = ShardID(0)
-  /// The most webhooks in a cluster. Each needs a thread on the node that runs it.
+  /// The most webhooks in a cluster. Each needs threads on the node that runs it.
   public static let maximumCount = 100
   public static let maximumNameLength = 128
   public static let maximumURLLength = 2048
@@ -52,6 +52,15 @@ public struct WebhookProgress: Sendable, Equatable {
 
   /// The age of the oldest message that waits.
   public func lagSeconds(at time: WallTime) -> Int { waitingSince.map { Int(max(0, time.milliseconds &- $0.milliseconds) / 1000) } ?? 0 }
+
+  public enum State: String, Sendable {
+    case ok, lagging, failing
+  }
+
+  /// A takeover or an election causes less lag than this.
+  private static let laggingAfterSeconds = 10
+
+  public func state(at time: WallTime) -> State { failures > 0 ? .failing : lagSeconds(at: time) >= Self.laggingAfterSeconds ? .lagging : .ok }
 }
 
 /// A request of an edge. Those that change something are also the commands in the log.

@@ -136,7 +136,7 @@ enum SimCommand {
         + "\(report.streamsExpired) expired; \(report.streamReads) reads, all checked; "
         + "\(report.erasedBytes / 1024) KiB of deleted messages removed from the disks",
       "HTTP workers      \(report.workerDeliveries) messages, all checked",
-      "webhooks          \(report.webhookDeliveries) posts, all checked",
+      "webhooks          \(report.webhookDeliveries) posts, all checked; \(report.webhookOvertakings) overtook another topic",
       "forks             \(report.forks) of streams with pipelining producers, all checked",
       "unstored          \(report.unstoredDeliveries) messages delivered, all checked",
       "access            \(report.revocations) revocations; \(report.guestDeliveries) messages to that user, all checked; \(report.outcasts) outcasts",

@@ -14,7 +14,7 @@ enum WebhooksCommand {
       OptionDescription(switch: "new-secret", "replace the secret, and print it"),
     ]
     return Command(
-      "webhooks", "post messages to URLs", about: "Manage webhooks. A webhook posts the messages of its filters to a URL, in order.",
+      "webhooks", "post messages to URLs", about: "Manage webhooks. A webhook posts the messages of its filters to a URL, each topic in order.",
       actions: [
         Action("list", options: Listing.options) { arguments, _ in
           let columns: [Listing.Column] = [

@@ -148,7 +148,7 @@ extension JSONBuilder {
     member("cursor", progress.cursor.description)
     member("created", webhook.created)
     member("updated", webhook.updated)
-    member("state", progress.failures > 0 ? "failing" : "ok")
+    member("state", progress.state(at: time).rawValue)
     if !progress.node.isEmpty { member("node", progress.node) }
     member("lagSeconds", progress.lagSeconds(at: time))
     member("delivered", Int(clamping: progress.delivered))

@@ -1,5 +1,6 @@
-"""Webhooks post every message in order, signed, whatever their receivers and the nodes do."""
+"""Webhooks post every message, each topic in order, signed, whatever their receivers and the nodes do."""
 
+import concurrent.futures
 import contextlib
 import http.server
 import json
@@ -11,9 +12,11 @@ import pytest
 
 from harness import tools
 from harness.clients import running, website
+from harness.cluster import Cluster
 from harness.documents import blocks
 from harness.node import BINARY, ROOT, Node, free_port, until
 from harness.users import TestWithUsers, basic
+from harness.webhook_load import SlowReceiver, publish_steadily
 from harness.websocket import WebSocket
 
 
@@ -28,7 +31,7 @@ def wait_for(node, name, condition, headers=None):
 
 
 @contextlib.contextmanager
-def receiver(status=lambda: 204):
+def receiver(status=lambda event: 204):
     """Yields a URL, and the identifiers and events that were accepted there. It keeps connections open."""
     accepted = []
 
@@ -37,7 +40,7 @@ def receiver(status=lambda: 204):
 
         def do_POST(self):
             event = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
-            if (code := status() if self.path == "/hook?key=1" else 404) == 204:
+            if (code := status(event) if self.path == "/hook?key=1" else 404) == 204:
                 accepted.append((self.headers["webhook-id"], event))
             with contextlib.suppress(ConnectionError):  # The node may have been killed.
                 self.send_response(code)
@@ -78,7 +81,7 @@ def test_the_receiver_of_the_guide(tmp_path):
 def test_gaps_and_backups(tmp_path, source):
     """A restored webhook continues where it was. Its receiver and its state tell of messages that retention has deleted"""
     is_up = threading.Event()
-    with receiver(lambda: 204 if is_up.is_set() else 503) as (url, accepted):
+    with receiver(lambda _: 204 if is_up.is_set() else 503) as (url, accepted):
         with Node("--shards", "1", "--retention", "1h,2MiB", data=str(tmp_path / "directory")) as node:
             call(node, "POST", "bulk", 201, url=url, topics=["news"])
             node.publish("news", "lost")
@@ -92,6 +95,65 @@ def test_gaps_and_backups(tmp_path, source):
             assert (shown["gaps"], shown["state"], node.metric("tidings_webhook_gaps_total")) == (1, "ok", 1)
             assert [event.get("type") for _, event in accepted] == ["tidings.gap", None, "tidings.closed"]
             assert (accepted[0][1]["data"]["reason"], accepted[1][1]["data"], len(dict(accepted))) == ("expired", "kept", 3)
+
+
+def test_many_topics_while_the_broker_is_killed():
+    """A slow receiver gets several topics at once, and each in order. Tests/Long/measure_webhook.py measures the speed"""
+    with SlowReceiver(0.2) as slow, Cluster(edges=1) as cluster, concurrent.futures.ThreadPoolExecutor() as pool:
+        call(cluster.edges[0], "POST", "load", 201, url=slow.url, topics=["load/#"])
+        publishing = pool.submit(publish_steadily, cluster.edges[0], topics=100, rate=500, count=1000)
+        until(lambda: len(slow.lags) >= 300, 60, "the first messages")
+        cluster.leader_of(0).kill()
+        publishing.result()
+        until(lambda: len(slow.lags) == 1000, 60, "all messages")
+        assert slow.too_early == []
+        assert slow.most_running >= 10
+
+
+def test_a_refused_message():
+    """The rest of its topic waits for a message that the receiver refuses. What other topics have delivered meanwhile is not posted again"""
+    def status(event):
+        if event["data"] != "refused" or is_repaired.is_set():
+            return 204
+        until(lambda: "other" in data(accepted), 60, "the other topic")
+        return 500
+
+    is_repaired = threading.Event()
+    # The first message is accepted while others wait, so the webhook then makes two requests at once.
+    messages = [("a", "first"), ("b", "refused"), ("b", "later"), ("c", "other")]
+    with receiver(status) as (url, accepted), Node("--shards", "1") as node:
+        for topic, text in messages:
+            node.publish(topic, text)
+        call(node, "POST", "all", 201, url=url, topics=["#"], since="earliest")
+        assert wait_for(node, "all", lambda shown: shown["failures"] >= 3)["state"] == "failing"
+        is_repaired.set()
+        wait_for(node, "all", lambda shown: shown["delivered"] == 4 and shown["state"] == "ok")
+        assert [event["data"] for _, event in accepted] == ["first", "other", "refused", "later"]
+
+
+def test_a_growing_lag_is_not_ok():
+    """A webhook whose receiver is too slow is lagging, although no attempt fails, until it has caught up"""
+    is_fast = threading.Event()
+    with receiver(lambda _: (is_fast.wait(1), 204)[1]) as (url, accepted), Node("--shards", "1") as node:
+        call(node, "POST", "slow", 201, url=url, topics=["news"])
+        node.request("POST", "/v1/publish", json.dumps([{"topic": "news", "data": number} for number in range(100)]))
+        shown = wait_for(node, "slow", lambda shown: shown["state"] != "ok")
+        assert (shown["state"], shown["failures"], shown["lagSeconds"] >= 10) == ("lagging", 0, True)
+        is_fast.set()
+        wait_for(node, "slow", lambda shown: shown["state"] == "ok")
+        assert data(accepted) == list(range(100))
+
+
+def test_more_than_the_queue_holds():
+    """A backlog that is larger than the memory of a webhook arrives once and in order"""
+    texts = [f"{number:03}" + "x" * 100_000 for number in range(120)]
+    with receiver() as (url, accepted), Node("--shards", "4") as node:
+        for number, text in enumerate(texts):
+            node.publish(f"large/{number % 6}", text)
+        call(node, "POST", "all", 201, url=url, topics=["#"], since="earliest")
+        wait_for(node, "all", lambda shown: shown["delivered"] >= len(texts))
+        for topic in range(6):
+            assert [int(event["data"][:3]) for _, event in accepted if event["topic"] == f"large/{topic}"] == list(range(topic, 120, 6))
 
 
 def test_only_stored_messages():
@@ -112,7 +174,7 @@ class BadReceiverTests(TestWithUsers):
         """Receivers that hang or redirect delay neither other webhooks nor signing in, and an administrator sees why and repairs them"""
         node, admin, released = self.start("user ann admin, publish #\n"), basic("ann"), threading.Event()
         self.addCleanup(released.set)
-        with (receiver() as (url, accepted), receiver(lambda: released.wait() and 500) as (hanging, _),
+        with (receiver() as (url, accepted), receiver(lambda _: released.wait() and 500) as (hanging, _),
               website(lambda _: (307, {"Location": url}, "")) as redirecting):
             for name, target in [*((f"hangs-{number:02}", hanging) for number in range(20)), ("moved", redirecting.url), ("works", url)]:
                 call(node, "POST", name, 201, admin, url=target, topics=["news"])

@@ -2,7 +2,7 @@ internal import Core
 internal import Node
 
 /// The receiver of a webhook for all topics. It fails at random, is away for a while, and loses responses. A message may only arrive when it has
-/// accepted all earlier ones of the shard, and in the end it must have them all.
+/// accepted all earlier ones of the topic, and in the end it must have them all.
 final class SimulatedReceiver {
   static let url = "http://receiver/events"
   private static let name = "the webhook's receiver"
@@ -10,19 +10,17 @@ final class SimulatedReceiver {
   /// The state that a backup saves and restores.
   struct Progress {
     var isCreated = false
-    /// How far it has accepted each shard without a hole.
-    var accepted: [LedgerCursor]
+    /// How far it has accepted each topic in each shard without a hole. The first index is the shard.
+    var accepted: [[LedgerCursor]]
   }
 
   var progress: Progress
   var awayUntil = Instant.zero
-  private let topics: TopicSet
   private let failurePercent: Int
   private var random: SeededGenerator
 
   init(_ plan: SimulationPlan) {
-    progress = Progress(accepted: Array(repeating: LedgerCursor(), count: plan.shards))
-    topics = TopicSet.all(of: plan)
+    progress = Progress(accepted: Array(repeating: Array(repeating: LedgerCursor(), count: plan.topics), count: plan.shards))
     random = SeededGenerator(seed: plan.seed ^ 0x686f_6f6b)
     failurePercent = [5, 15, 30][random.below(3)]
   }
@@ -55,39 +53,48 @@ final class SimulatedReceiver {
     return response.status < 500
   }
 
-  /// Returns the status; nil if the node gets no response. `own` is what this connection was told has been accepted.
-  fileprivate func receive(_ body: Bytes, id: String?, own: inout Cursor, _ cluster: SimulatedCluster) throws(CheckError) -> Int? {
+  /// Returns the status; nil if the node gets no response. `own` is what this connection was told has been accepted of each topic.
+  fileprivate func receive(_ body: Bytes, id: String?, own: inout [Int: Offset], _ cluster: SimulatedCluster) throws(CheckError) -> Int? {
     let event = try ReceivedJSON.members(of: body)
-    let (shard, follows, offset) = try event["topic"] == nil ? checkGap(event, cluster) : checkMessage(event, id: id, cluster)
-    guard offset > own[shard] else {
-      throw CheckError("\(Self.name) received offset \(offset) of shard \(shard) after it had accepted \(own[shard])")
+    let (shard, topic, follows, offset) = try event["topic"] == nil ? checkGap(event, cluster) : checkMessage(event, id: id, cluster)
+    if let topic, let earlier = own[topic], offset <= earlier {
+      throw CheckError("\(Self.name) received offset \(offset) of shard \(shard) after it had accepted \(earlier) of the same topic")
     }
     var accepted = progress.accepted[shard.index]
-    try cluster.ledger.checkProgress(upTo: follows, shard: shard.index, topics, seen: &accepted, by: Self.name)
+    let isOvertaking = accepted.indices.contains { other in
+      other != topic && cluster.ledger.nextMessage(in: shard.index, TopicSet(other), after: accepted[other]).map { $0.offset < offset } == true
+    }
+    for concerned in topic.map({ [$0] }) ?? Array(accepted.indices) {
+      try cluster.ledger.checkProgress(upTo: follows, shard: shard.index, TopicSet(concerned), seen: &accepted[concerned], by: Self.name)
+      cluster.ledger.skip(to: offset, shard: shard.index, seen: &accepted[concerned])
+    }
     let isFaulty = !cluster.isHealing && random.below(100) < failurePercent
     if cluster.now < awayUntil { return nil }
     if isFaulty, random.below(3) > 0 { return [500, 429, 302][random.below(3)] }
     cluster.log("\(Self.name) accepts \(id ?? "")")
-    cluster.ledger.skip(to: offset, shard: shard.index, seen: &accepted)
     progress.accepted[shard.index] = accepted
     cluster.report.webhookDeliveries += 1
+    if topic != nil, isOvertaking { cluster.report.webhookOvertakings += 1 }
     if isFaulty { return nil }
-    own[shard] = offset
+    if let topic { own[topic] = offset }
     return 204
   }
 
-  /// The post covers the offsets after `follows`, up to `offset`.
-  private typealias Range = (shard: ShardID, follows: Offset, offset: Offset)
+  /// The post covers the offsets after `follows`, up to `offset`. A gap has no topic, and covers them for all.
+  private typealias Range = (shard: ShardID, topic: Int?, follows: Offset, offset: Offset)
 
   private func checkMessage(_ event: [String: String], id: String?, _ cluster: SimulatedCluster) throws(CheckError) -> Range {
     let (position, number) = (try ReceivedJSON.position(event["position"] ?? ""), SimulatedMessage.number(in: event["data"] ?? ""))
-    guard cluster.ledger.record(at: position.offset, position.shard.index)?.message == number else {
+    guard let record = cluster.ledger.record(at: position.offset, position.shard.index), record.message == number else {
       throw CheckError("\(Self.name) received message \(number), which is not committed at \(position)")
+    }
+    guard (0..<cluster.plan.topics).contains(Int(record.topic)) else {
+      throw CheckError("\(Self.name) received the message at \(position), which belongs to another topic")
     }
     guard id?.hasSuffix("_\(position.shard.value)_\(position.offset.value)") == true else {
       throw CheckError("\(Self.name) received the message at \(position) with the identifier \(id ?? "")")
     }
-    return (position.shard, Offset(position.offset.value - 1), position.offset)
+    return (position.shard, Int(record.topic), Offset(position.offset.value - 1), position.offset)
   }
 
   private func checkGap(_ event: [String: String], _ cluster: SimulatedCluster) throws(CheckError) -> Range {
@@ -98,13 +105,15 @@ final class SimulatedReceiver {
     }
     try cluster.ledger.checkExists(end, for: Self.name)
     cluster.report.gaps += 1
-    return (end.shard, from[end.shard], end.offset)
+    return (end.shard, nil, from[end.shard], end.offset)
   }
 
   func recoveryProblem(_ cluster: SimulatedCluster) -> String? {
-    for (shard, accepted) in progress.accepted.enumerated() {
-      guard let missing = cluster.ledger.nextMessage(in: shard, topics, after: accepted) else { continue }
-      return "\(Self.name) has not received message \(missing.message) at offset \(missing.offset) of shard \(shard)"
+    for (shard, topics) in progress.accepted.enumerated() {
+      for (topic, accepted) in topics.enumerated() {
+        guard let missing = cluster.ledger.nextMessage(in: shard, TopicSet(topic), after: accepted) else { continue }
+        return "\(Self.name) has not received message \(missing.message) at offset \(missing.offset) of shard \(shard)"
+      }
     }
     return nil
   }
@@ -118,7 +127,7 @@ struct SimulatedWebServer: WebServer {
 
   private final class Connection: WebClient {
     private let process: SimulatedProcess
-    private var accepted = Cursor(cluster: ClusterID(0))
+    private var accepted: [Int: Offset] = [:]
 
     init(_ process: SimulatedProcess) { self.process = process }
 

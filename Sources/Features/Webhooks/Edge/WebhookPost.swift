@@ -10,10 +10,14 @@ struct WebhookPost {
   /// The same for each attempt, on any node. It contains no full stop, because that separates the parts that are signed.
   let id: String
   let body: Bytes
-  /// When the message was published; nil for a gap.
-  let time: WallTime?
+  /// Nil for a gap.
+  let message: (topic: Bytes, position: Position, time: WallTime)?
   /// Where the webhook continues when the receiver has accepted this.
   var cursor: Cursor
+
+  var isGap: Bool { message == nil }
+  /// An estimate of its memory in a queue.
+  var size: Int { 512 + body.count + cursor.positions.count * MemoryLayout<Position>.stride }
 
   func headers(signedWith secret: Bytes, at time: WallTime) -> [(name: String, value: String)] {
     let timestamp = String(time.milliseconds / 1000)
@@ -33,11 +37,12 @@ extension WebhookPost {
   /// A message that closes its topic is two events. Only the last one moves the cursor past it.
   static func all(of record: RecordView, _ shard: ShardID, after cursor: Cursor, _ renderer: EventRenderer) -> [WebhookPost] {
     var posts: [WebhookPost] = []
+    let message = (topic: Bytes(copying: record.topic), position: Position(shard, record.offset), time: record.time)
     record.forEachEvent(isCurrent: false) { kind in
       var body = ByteBuffer(capacity: record.length + 128)
       renderer.appendEvent(kind, record, shard, into: &body)
       let id = "\(kind == .closed ? "end" : "msg")_\(cursor.cluster)_\(shard.value)_\(record.offset.value)"
-      posts.append(WebhookPost(id: id, body: body.freeze(), time: record.time, cursor: cursor))
+      posts.append(WebhookPost(id: id, body: body.freeze(), message: message, cursor: cursor))
     }
     if !posts.isEmpty { posts[posts.count - 1].cursor[shard] = record.offset }
     return posts
@@ -49,7 +54,7 @@ extension WebhookPost {
       json.member("type", "tidings.gap")
       json.object("data") { $0.members(of: gap) }
     }
-    self.init(id: "gap_\(cursor.cluster)\(range)", body: body, time: nil, cursor: cursor)
+    self.init(id: "gap_\(cursor.cluster)\(range)", body: body, message: nil, cursor: cursor)
   }
 }
 

@@ -6,15 +6,17 @@ internal import Reading
 /// Runs one revision of a webhook. To the edge it is a subscriber without a socket.
 ///
 /// ```
-///   log ─ deliver ─▶ queue ─ one at a time ─▶ WebPoster ─┬─ accepted: the cursor moves
-///    ▲                                                   └─ failed: wait ─┐
-///    └────────────────── subscribe again at the cursor ◀──────────────────┘
+///   log ─ deliver ─▶ PostQueue ─ one for each topic ─▶ WebPosters ─┬─ accepted: the cursor moves to the oldest post that is not
+///    ▲                                                             └─ failed: let the others end, and wait ─┐
+///    └──────────────────────────── subscribe again at the cursor ◀──────────────────────────────────────────┘
 /// ```
 ///
 /// Each attempt after a failure reads the log again, so it never posts a message that has expired or was deleted meanwhile.
 final class WebhookRunner: ClientProtocol {
-  /// Reading stops at one of these limits, and continues when the queue is empty.
-  private static let maximumQueued = (count: 256, bytes: 256 << 10)
+  /// Reading stops when the queue has this much for each request that the webhook may make at once. It continues at half of that.
+  private static let queuedBytesPerRequest = 64 << 10
+  /// A connection and its thread end when they were not needed for this time.
+  private static let idleTime = TimeSpan.seconds(60)
   /// The wait after a failure doubles from the first to the longest. The actual wait is 50 % to 100 % of it.
   private static let firstWaitMilliseconds = 100
   private static let longestWaitMilliseconds = 60_000
@@ -28,10 +30,14 @@ final class WebhookRunner: ClientProtocol {
   private var savedAt: Instant
   /// Nil after the end.
   private var client: Client?
-  private var poster: (any WebPoster)?
-  /// The first one is being posted.
-  private var queue = Queue<WebhookPost>()
-  private var queuedBytes = 0
+  private var queue = PostQueue()
+  /// The most recently used one is last.
+  private var idlePosters: [(poster: any WebPoster, since: Instant)] = []
+  private var runningRequests = 0
+  /// How many requests may run at once. It grows only with success, so a receiver that hangs or fails gets one at a time.
+  private var window = 1
+  /// A failure that takes effect when the running requests have ended.
+  private var failure: Problem?
 
   init(_ webhook: Webhook, _ service: WebhookService) {
     (self.webhook, self.service, progress, savedAt) = (webhook, service, webhook.progress, service.edge.now)
@@ -45,6 +51,10 @@ final class WebhookRunner: ClientProtocol {
   var isRunning: Bool { client != nil }
 
   func stop() { client?.close() }
+
+  func closeUnusedPosters(at now: Instant) {
+    while let oldest = idlePosters.first, now - oldest.since >= Self.idleTime { idlePosters.removeFirst().poster.close() }
+  }
 
   /// The progress, if it differs enough from the stored one.
   func progress(toReplace stored: WebhookProgress) -> WebhookProgress? {
@@ -60,8 +70,10 @@ final class WebhookRunner: ClientProtocol {
 
   // MARK: Reading
 
+  private var maximumQueuedBytes: Int { service.requestsPerWebhook * Self.queuedBytesPerRequest }
+
   private func subscribe(_ client: Client) {
-    let query = ReadQuery(filters: webhook.filters, start: .cursor(progress.cursor))
+    let query = ReadQuery(filters: webhook.filters, start: .cursor(queue.last?.cursor ?? progress.cursor))
     if let problem = client.subscribe(to: query, as: .individual, advancing: nil) { fail(problem, client) }
   }
 
@@ -74,21 +86,27 @@ final class WebhookRunner: ClientProtocol {
   func deliver(_ record: RecordView, _ shard: ShardID, isCurrent: Bool, _ client: Client) -> Bool {
     // It could not be posted again.
     if record.isUnstored { return true }
-    guard queue.count < Self.maximumQueued.count, queuedBytes < Self.maximumQueued.bytes else {
+    guard queue.bytes < maximumQueuedBytes else {
       client.stopReading()
       return false
     }
-    for post in WebhookPost.all(of: record, shard, after: cursor(of: client), client.context.renderer) { enqueue(post, client) }
+    for post in WebhookPost.all(of: record, shard, after: cursor(of: client), client.context.renderer) { queue.append(post) }
+    advance(client)
     return true
   }
 
   func handle(_ event: SubscriptionEvent, _ client: Client) {
     switch event {
-    case .gap(let gap): enqueue(WebhookPost(gap, before: cursor(of: client)), client)
-    case .caughtUp: if queue.isEmpty { (progress.waitingSince, progress.failures) = (nil, 0) }
+    case .gap(let gap):
+      queue.append(WebhookPost(gap, before: cursor(of: client)))
+      advance(client)
+    case .caughtUp:
+      guard queue.isEmpty else { return }
+      progress.waitingSince = nil
+      progress.failures = 0
     case .failed(let error):
       client.stopReading()
-      // Otherwise it reads again after the last post.
+      // Otherwise it reads again after the next post.
       if queue.isEmpty { fail(Problem(.unavailable, "The messages cannot be read. \(Problem(error).detail)"), client) }
     default: client.handleByDefault(event)
     }
@@ -100,58 +118,75 @@ final class WebhookRunner: ClientProtocol {
     case .drain: client.close()
     case .ended:
       self.client = nil
-      poster.take()?.close()
+      for idle in exchange(&idlePosters, with: []) { idle.poster.close() }
     default: client.handleByDefault(event)
     }
   }
 
   // MARK: Posting
 
-  private func enqueue(_ post: WebhookPost, _ client: Client) {
-    queue.append(post)
-    queuedBytes += post.body.count
-    if queue.count == 1 { send(post, client) }
-  }
-
-  private func send(_ post: WebhookPost, _ client: Client) {
-    let edge = client.context
-    progress.waitingSince = post.time ?? progress.waitingSince ?? edge.wallTime
-    let poster = poster ?? edge.node.webPoster(to: webhook.url)
-    self.poster = poster
-    poster.post(post.body, headers: post.headers(signedWith: webhook.secret, at: edge.wallTime)) { [self] problem in
-      guard let client = self.client else { return }
-      if let problem { fail(problem, client) } else { accepted(client) }
+  /// Moves the cursor past what is accepted, and posts what is ready.
+  private func advance(_ client: Client) {
+    if let cursor = queue.removeAccepted() { progress.cursor = cursor }
+    if let oldest = queue.first { progress.waitingSince = oldest.message?.time ?? progress.waitingSince ?? client.context.wallTime }
+    while failure == nil, runningRequests < min(window, service.requestsPerWebhook), let (number, post) = queue.nextReady() {
+      send(post, number, client)
     }
   }
 
-  private func accepted(_ client: Client) {
-    let post = queue.removeFirst()
-    queuedBytes -= post.body.count
-    (progress.cursor, progress.failures) = (post.cursor, 0)
+  private func send(_ post: WebhookPost, _ number: PostQueue.Number, _ client: Client) {
+    let edge = client.context
+    let poster = idlePosters.popLast()?.poster ?? edge.node.webPoster(to: webhook.url)
+    runningRequests += 1
+    poster.post(post.body, headers: post.headers(signedWith: webhook.secret, at: edge.wallTime)) { [self] problem in
+      guard let client = self.client else { return poster.close() }
+      runningRequests -= 1
+      idlePosters.append((poster, client.context.now))
+      if let problem { fail(problem, client) } else { accepted(post, number, client) }
+    }
+  }
+
+  private func accepted(_ post: WebhookPost, _ number: PostQueue.Number, _ client: Client) {
+    if queue.hasReady { window = min(window + 1, service.requestsPerWebhook) }
+    queue.accept(number)
     service.counters.accepted += 1
-    if post.time == nil {
-      (progress.gaps, progress.lastGap) = (progress.gaps &+ 1, client.context.wallTime)
+    if post.isGap {
+      progress.gaps &+= 1
+      progress.lastGap = client.context.wallTime
       service.counters.gaps += 1
       warn("webhook-gap", "A webhook has missed messages that no longer exist. Its receiver was told. Consider a longer --retention.", client)
     } else {
       progress.delivered &+= 1
     }
-    if let next = queue.first { return send(next, client) }
-    if client.readingState == .nothing { subscribe(client) } else { progress.waitingSince = nil }
+    advance(client)
+    guard failure == nil else { return waitAfterFailure(client) }
+    progress.failures = 0
+    if client.readingState != .nothing {
+      if queue.isEmpty { progress.waitingSince = nil }
+    } else if queue.bytes <= maximumQueuedBytes / 2 {
+      subscribe(client)
+    }
   }
 
-  /// Call this only while no post is on its way.
   private func fail(_ problem: Problem, _ client: Client) {
-    let edge = client.context
     client.stopReading()
-    (queue, queuedBytes) = (Queue(), 0)
+    service.counters.failed += 1
+    if failure?.retryAfterSeconds == nil { failure = problem }
+    waitAfterFailure(client)
+  }
+
+  /// Does nothing while requests run. If the log were read again now, their messages would be posted twice at once.
+  private func waitAfterFailure(_ client: Client) {
+    guard runningRequests == 0, let problem = failure.take() else { return }
+    let edge = client.context
+    queue.discard(after: progress.cursor)
+    window = 1
     let doubled = Self.firstWaitMilliseconds << Int(min(progress.failures, 16))
     let wait = min(doubled, Self.longestWaitMilliseconds)
     let asked = 1000 * min(problem.retryAfterSeconds ?? 0, Self.longestWaitMilliseconds / 1000)
     client.setTimer(after: .milliseconds(max(asked, wait - edge.randomNumber(below: wait / 2))))
     progress.failures &+= 1
     progress.lastFailure = WebhookProgress.Failure(time: edge.wallTime, reason: WebhookProgress.shortened(problem.detail))
-    service.counters.failed += 1
     // Single failures need no attention.
     if doubled >= Self.longestWaitMilliseconds {
       warn("webhook-failing", "A webhook keeps failing, and its messages wait. \(problem.detail)", client)

@@ -15,6 +15,9 @@ public struct WebhookPlugin: Plugin {
 
 /// Runs the webhooks that the leader on this event loop assigns to it, and stores their progress.
 final class WebhookService {
+  /// The most requests that run at once. Each needs a thread and a connection.
+  private static let maximumRequests = (ofOne: 64, ofAll: 512)
+
   unowned(unsafe) let edge: EdgeContext
   let transport: Transport
   var counters = (accepted: 0, failed: 0, gaps: 0)
@@ -25,6 +28,9 @@ final class WebhookService {
     edge = registry.edge
     transport = registry.transport("webhook")
   }
+
+  /// The webhooks have equal shares, so that receivers that hang take nothing from the others.
+  var requestsPerWebhook: Int { min(Self.maximumRequests.ofOne, Self.maximumRequests.ofAll / max(1, runners.count)) }
 
   fileprivate func receive(_ reply: ShardReply) -> Bool {
     // The answer to a save changes nothing: the next assignment shows what is stored, and the save is repeated if it has failed.
@@ -42,6 +48,7 @@ final class WebhookService {
     }
     for runner in exchange(&runners, with: assigned) where former[runner.webhook.name] != nil { runner.stop() }
     for (runner, stored) in zip(runners, webhooks) {
+      runner.closeUnusedPosters(at: edge.now)
       guard let progress = runner.progress(toReplace: stored.progress) else { continue }
       let save = WebhookOperation.save(name: stored.name, revision: stored.revision, term: assignment.term, progress)
       edge.ask(Webhook.shard, Ticket(.feature(.webhooks), edge.requestNumbers.next()), .webhook(save))

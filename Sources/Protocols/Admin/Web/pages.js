@@ -334,7 +334,7 @@ const groups = (parameters) => [title("Groups", "Worker groups and shared subscr
 async function editWebhook(name) {
   // The row may be older than the last change.
   const { url = "", topics = [] } = name ? await request("GET", `/v1/webhooks/${name}`) : {};
-  ask(name ? `Change the webhook ${name}` : "Create a webhook", "The cluster posts the messages of its filters to the URL: in order, signed, and at least once.", {
+  ask(name ? `Change the webhook ${name}` : "Create a webhook", "The cluster posts the messages of its filters to the URL: each topic in order, signed, and at least once.", {
     fields: [
       !name && field("Name", "created", { required: true }), field("URL", "url", { value: url, type: "url", required: true }),
       field("Filters, one on each line", "filters", { value: topics.join("\n"), rows: 2, required: true }),
