@@ -1,3 +1,4 @@
+internal import Access
 internal import Core
 public import EdgeKit
 internal import SubscriberCounts
@@ -6,7 +7,7 @@ internal import Synchronization
 /// The commands of Redis for publishing and subscribing, on addresses of their own.
 public struct RedisPlugin: Plugin {
   public static let listeners = [ListenerProtocol.redis]
-  public static let options = [prefixOption]
+  public static let options = [prefixOption, messageOption]
   private static let prefixOption = Option(
     "redis-prefix", "TEXT", .text, default: "@redis/",
     "what precedes a Redis channel in its topic; with 'none', Redis clients reach all topics, but channels have no common order",
@@ -14,19 +15,26 @@ public struct RedisPlugin: Plugin {
       guard text != "none", !ChannelPrefix.isValid(text) else { return nil }
       return "write 'none', or @NAME/ with up to \(ChannelPrefix.nameLength) letters, digits, '-', '_' and '.'"
     })
+  private static let messageOption = Option(
+    "redis-max-message", "SIZE", .size(1024...64 << 20), default: "16MiB, or --max-message if larger",
+    "maximum size of a message from a Redis client that has signed in")
 
   private let prefix: String
+  private let signedInMessage: Int?
   private let clientIDs = RedisClientIDs()
 
-  public init(prefix: String) { self.prefix = prefix }
+  public init(prefix: String, signedInMessage: Int? = nil) {
+    self.prefix = prefix
+    self.signedInMessage = signedInMessage
+  }
 
   public init(_ values: OptionValues) {
     let text = values.text(Self.prefixOption) ?? Self.prefixOption.defaultText
-    self.init(prefix: text == "none" ? "" : text)
+    self.init(prefix: text == "none" ? "" : text, signedInMessage: values.number(Self.messageOption))
   }
 
   public func install(in registry: Registry) {
-    let redis = registry.add(RedisService(registry, ChannelPrefix(prefix), clientIDs))
+    let redis = registry.add(RedisService(registry, ChannelPrefix(prefix), clientIDs, signedInMessage: signedInMessage))
     registry.listeners[.redis] = Registry.Listener(makeSession: { RedisSession(redis) }, refusal: { Bytes(ListenerProtocol.redis.busyResponse) })
   }
 }
@@ -38,6 +46,8 @@ extension ListenerProtocol {
 
 /// The limits of one client, besides those of `RedisDecoder`.
 enum RedisLimits {
+  /// The default of `--redis-max-message`. Socket.IO answers `fetchSockets()` with one message, about 700 bytes for each client of a server.
+  static var signedInMessage: Int { 16 << 20 }
   /// How much longer than the largest message a request can be.
   static var extraRequestBytes: Int { 2 << 20 }
   /// Channels, patterns or commands other than publishes that are handled in one turn. The rest waits.
@@ -82,20 +92,28 @@ final class RedisService {
   let transport: Transport
   let prefix: ChannelPrefix
   let clientIDs: RedisClientIDs
-  let maximumMessage: Int
+  private let anonymousMessage: Int
+  private let signedInMessage: Int
   let shardMap: ShardMap
   let hasUnstoredTopics: Bool
   var matching = MatchingSteps()
   private let streams: [(encoder: RedisMessageEncoder, format: EventFormat)]
 
-  fileprivate init(_ registry: Registry, _ prefix: ChannelPrefix, _ clientIDs: RedisClientIDs) {
+  fileprivate init(_ registry: Registry, _ prefix: ChannelPrefix, _ clientIDs: RedisClientIDs, signedInMessage: Int?) {
     let transport = registry.transport("redis")
     edge = registry.edge
     counts = registry.service()
     (self.transport, self.prefix, self.clientIDs) = (transport, prefix, clientIDs)
-    (maximumMessage, shardMap) = (registry.edge.settings.maximumMessage, registry.edge.settings.shardMap)
+    anonymousMessage = registry.edge.settings.maximumMessage
+    self.signedInMessage = signedInMessage ?? max(RedisLimits.signedInMessage, registry.edge.settings.maximumMessage)
+    shardMap = registry.edge.settings.shardMap
     hasUnstoredTopics = !registry.edge.settings.unstoredTopics.isEmpty
     streams = [RedisMessageEncoder(.two, prefix), RedisMessageEncoder(.three, prefix)].map { ($0, registry.addFormat($0, of: transport)) }
+  }
+
+  /// On a node without access rules, every client counts as signed in.
+  @inline(__always) func maximumMessage(of client: Client) -> Int {
+    edge.isAccessEnforced && !client.access.identity.isSignedIn ? min(anonymousMessage, signedInMessage) : signedInMessage
   }
 
   func stream(_ version: RESPVersion) -> (encoder: RedisMessageEncoder, format: EventFormat) { streams[version == .two ? 0 : 1] }

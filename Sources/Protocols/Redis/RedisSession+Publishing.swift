@@ -41,8 +41,9 @@ extension RedisSession: CountReceiver {
   /// Returns false if the message must wait.
   func publish(_ request: RedisRequest, sharded: Bool, _ client: Client) -> Bool {
     let (channel, payload) = (request[1], request[2])
-    guard payload.count <= redis.maximumMessage else {
-      return refuse(tooLarge: RedisError("A message can have at most \(redis.maximumMessage) bytes."), channel, client)
+    let limit = redis.maximumMessage(of: client)
+    guard payload.count <= limit else {
+      return refuse(tooLarge: RedisError("A message can have at most \(limit) bytes."), channel, client)
     }
     return redis.prefix.withTopic(of: channel, sharded: sharded) { publish(payload, to: $0, client) }
       ?? refuse(tooLarge: .longChannel, channel, client)

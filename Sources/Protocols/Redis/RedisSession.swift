@@ -89,7 +89,7 @@ final class RedisSession: ClientProtocol {
     let mustSignIn = client.isStranger
     let request: RedisRequest?
     do throws(RedisProtocolError) {
-      request = try decoder.decode(input, longestRequest: redis.maximumMessage + RedisLimits.extraRequestBytes, mustSignIn: mustSignIn)
+      request = try decoder.decode(input, longestRequest: redis.maximumMessage(of: client) + RedisLimits.extraRequestBytes, mustSignIn: mustSignIn)
     } catch {
       if finishEarlierCommands(client) {
         redis.edge.counters.protocolErrors += 1

@@ -130,7 +130,7 @@ class RedisTest(NodeTest):
     def test_limits(self):
         """Requests beyond a limit get an error, and large ones within the limits succeed"""
         client, names = self.connect(), [f"many/{number}" for number in range(2000)]
-        client.send(command("PUBLISH", "a", 1) + command("PUBLISH", "a", b"x" * (2**20 + 1)) + command("PUBLISH", "#" * 342, 1) + command("PUBLISH", "a", 2))
+        client.send(command("PUBLISH", "a", 1) + command("PUBLISH", "a", b"x" * (16 * 2**20 + 1)) + command("PUBLISH", "#" * 342, 1) + command("PUBLISH", "a", 2))
         self.assertEqual([reply if reply == 0 else reply[:14] for reply in client.replies(4)], [0, b"-ERR A message", b"-ERR The topic", 0])
         subscriber = self.connect().send(command("SUBSCRIBE", *names))
         self.assertEqual(subscriber.replies(2000), [[b"subscribe", name.encode(), count] for count, name in enumerate(names, 1)])
@@ -156,6 +156,22 @@ class RedisTest(NodeTest):
 
 
 class AccessTest(unittest.TestCase):
+    def test_large_answers(self):
+        """Socket.IO's answer about 20,000 clients reaches the other server. Only clients that have signed in may send so much"""
+        folder, port, secret = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory())), free_port(), b"a secret of 32 bytes for the tests"
+        (folder / "secret").write_bytes(secret)
+        (folder / "rules").write_text("anyone publish @redis/#, subscribe @redis/#\n")
+        options = ["--redis", f"127.0.0.1:{port}", "--access", str(folder / "rules"), "--jwt-secret-file", str(folder / "secret")]
+        answer = b"x" * 700 * 20_000
+        with Node(*options), RedisConnection(port) as asking, RedisConnection(port) as answering:
+            asking.call("SUBSCRIBE", "socket.io-response#/#")
+            self.assertEqual(answering.call("PUBLISH", "a", answer[:2**20 + 1]), b"-ERR A message can have at most 1048576 bytes.")
+            answering.call("AUTH", create_token(secret, "app", 600))
+            self.assertEqual(answering.call("PUBLISH", "socket.io-response#/#", answer), 1)
+            self.assertTrue(asking.reply()[2] == answer)
+        with Node("--redis", f"127.0.0.1:{port}", "--redis-max-message", "1KiB"), RedisConnection(port) as client:
+            self.assertEqual(client.call("PUBLISH", "a", answer[:1025]), b"-ERR A message can have at most 1024 bytes.")
+
     def test_grants_over_tls(self):
         """Over TLS, a client signs in with a token, and gets what its grants allow under any spelling of a channel"""
         folder, port, secret = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory())), free_port(), b"a secret of 32 bytes for the tests"
