@@ -87,7 +87,11 @@ final class ReplicaReader {
         wait(.time(scan), for: plan, into: &output)
       }
     case .last(let count): findLastMessages(request, count, for: requester, context, into: &output)
-    case .current: findValues(request, after: .zero, upTo: store.committed, for: requester, context, into: &output)
+    case .current:
+      // A current value does not say how its topic has ended. So a reader that comes too late starts just before the end, and reads it from the log.
+      let ending = store.state.topics.firstEnding(of: request.filters, after: store.beforeFirst)
+      let upTo = ending.map { min(store.committed, Offset($0.value - 1)) } ?? store.committed
+      findValues(request, after: .zero, upTo: upTo, for: requester, context, into: &output)
     case .values(let after, let upTo):
       guard upTo <= store.committed || context.doubt == nil else { return answer(requester, .failure(context.refusal), into: &output) }
       findValues(request, after: after, upTo: min(upTo, store.committed), for: requester, context, into: &output)

@@ -136,6 +136,18 @@ public struct TopicHeads {
 
   public func areClosed(_ filters: [Filter]) -> Bool { closedCount > 0 && filters.allSatisfy { isClosed($0) } }
 
+  /// The first record that has closed one of these topics without becoming its current value. Nil unless all of them are closed.
+  public func firstEnding(of filters: [Filter], after offset: Offset) -> Offset? {
+    guard areClosed(filters) else { return nil }
+    let endings = filters.compactMap { filter in
+      filter.bytes.withUnsafeBytes { topic -> Offset? in
+        let ending = newest(topic)
+        return ending > offset && retainedValue(topic)?.recordView.offset != ending ? ending : nil
+      }
+    }
+    return endings.min()
+  }
+
   @inline(always) mutating func apply(_ record: RecordView) {
     let index = insertTopic(of: record)
     table[at: index].add(record)

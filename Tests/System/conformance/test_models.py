@@ -12,8 +12,9 @@ import threading
 import unittest
 import urllib.request
 
+from harness.browser import Browser
 from harness.documents import PYTHON_CLIENT, blocks
-from harness.node import ROOT
+from harness.node import ROOT, Node, until
 from harness import tools
 from harness.node_test import NodeTest
 from harness.python_client import PATIENCE, data, serve, take, tidings
@@ -21,6 +22,11 @@ from harness.python_client import PATIENCE, data, serve, take, tidings
 REQUIREMENTS = ("openai==3.74.1", "anthropic==2.24.0", "httpx==0.29.0", "fastapi==0.168.5", "uvicorn==0.58.0")
 WORDS = ["Six times ", "", "seven ", "is ", "42 – of course."]
 ANSWER = "".join(WORDS)
+
+READ_RUN = """
+  const { connect } = await import("/tidings.js");
+  (async () => { for await (window.run of connect().readRun("runs/44", { startWithin: %d })); })();
+"""
 
 # The SDK cannot be installed here. This is how it resumes an answer.
 SDK = """
@@ -71,8 +77,8 @@ class FakeModel(http.server.BaseHTTPRequestHandler):
             if question == "Think forever":
                 self.server.hang_ups.put(self.rfile.read())
                 return
-            if question == "Wait for me":
-                self.server.may_continue.wait(PATIENCE)
+            if question == "Wait for me" or request["messages"][-1]["role"] == "tool":
+                self.server.may_continue.wait(120)
 
     def openai(self, request):
         frame = {"id": "1", "object": "chat.completion.chunk", "created": 1, "model": "fake"}
@@ -163,16 +169,35 @@ class ModelTests(NodeTest):
                 self.assertEqual((answer.body.decode(), answer["Stream-Closed"]), (ANSWER, "true"))
 
     def test_agent(self):
-        """A late reader gets the reasoning, the tool call, its result and the answer of OpenAI's client"""
-        _, python, environment = self.start_model()
+        """A page has the exact reasoning, tool call, result and answer of OpenAI's client after each reload, and is told when they have expired"""
+        def reload(state, start_within):
+            page.navigate(node.url + "/healthz")
+            page.run(READ_RUN % start_within)
+            return page.until(f"window.run?.state === '{state}' && (run.text || run.reason) && run", 60)
+
+        model, python, environment = self.start_model()
+        node = self.enterContext(Node("--shards", "1"))
+        page = self.enterContext(Browser()).open(node.url + "/healthz")
         (recipe,) = [block for block in blocks(ROOT / "docs" / "guides" / "models.md") if block.words == ["agent.py"]]
-        program = "\n".join(recipe.lines).replace("127.0.0.1:8080", self.node.address)
-        done = subprocess.run([python, "-c", program], capture_output=True, text=True, timeout=60, env=environment)
-        self.assertEqual(done.returncode, 0, done.stderr)
-        *_, run = self.enterContext(tidings.Client(self.node.url)).read_run("runs/44")
-        self.assertEqual(run, tidings.Run("complete", (
-            tidings.Piece("reasoning", "I need a tool."), tidings.Piece("tool-call", {"id": "c1", "name": "multiply", "arguments": {"a": 6, "b": 7}}),
-            tidings.Piece("tool-result", {"id": "c1", "result": 42}), tidings.Piece("text", ANSWER))))
+        program = "\n".join(recipe.lines).replace("127.0.0.1:8080", node.address)
+        agent = self.enterContext(subprocess.Popen([python, "-c", program], env=environment))
+        self.addCleanup(agent.kill)
+        steps = [
+            {"type": "reasoning", "data": "I need a tool."}, {"type": "tool-call", "data": {"id": "c1", "name": "multiply", "arguments": {"a": 6, "b": 7}}},
+            {"type": "tool-result", "data": {"id": "c1", "result": 42}}]
+        # The model waits after the first word of its answer.
+        for _ in range(2):
+            self.assertEqual(reload("running", 60_000)["pieces"], [*steps, {"type": "text", "data": WORDS[0]}])
+        model.may_continue.set()
+        complete = {"state": "complete", "text": ANSWER, "pieces": [*steps, {"type": "text", "data": ANSWER}]}
+        self.assertEqual(page.until("run.state !== 'running' && run", 60), complete)
+        self.assertEqual((agent.wait(60), reload("complete", 0)), (0, complete))
+
+        node.terminate()
+        node.options = (*node.options, "--retention", "1s")
+        node.start()
+        until(lambda: not node.json("/v1/history?topic=runs/44")["events"], 60, "the run to expire")
+        self.assertEqual(reload("expired", 0)["pieces"], [])
 
     def test_resuming(self):
         """With the recipe for the AI SDK, an answer can be read from its beginning while it is written, and afterwards there is none"""

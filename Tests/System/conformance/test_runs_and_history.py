@@ -1,6 +1,9 @@
 """Runs and history in the Python and the JavaScript library. Each reads what both have written."""
 
+import contextlib
+import itertools
 import json
+import re
 import unittest
 
 from harness import javascript
@@ -8,6 +11,7 @@ from harness.javascript import NodeJS
 from harness.node import until
 from harness.node_test import NodeTest
 from harness.python_client import PATIENCE, data, tidings
+from harness.websocket import WebSocket
 
 CALL = {"name": "multiply", "arguments": {"a": 6, "b": 7}}
 EXPIRED = "The run has expired, was deleted, or has never started."
@@ -127,6 +131,24 @@ class RunTests(LibraryTest):
               const got = [];
               for await (const {{ type, data }} of client.events("{topic}", {{ retained: true }})) got.push(type ?? data);
               return got;"""), expected)
+
+    def test_late_without_a_library(self):
+        """A page that opens with retained=true after the lease has ended gets the value, the failure and the close, on SSE, a poll and a WebSocket"""
+        self.client.publish("job/late", "30 %", retain=True, lease=1)
+        until(lambda: self.node.json("/v1/events?topic=job/late&wait=0").get("closed"), PATIENCE, "the lease to end")
+        stream = self.node.get("/v1/events?topic=job/late&retained=true", {"Accept": "text/event-stream"})[2].decode()
+        self.assertEqual(re.findall(r"^(?:event|data): (.+)", stream, re.M), ["30 %", "failed", "tidings.closed", "job/late"])
+        expected = ["30 %", "failed", "tidings.closed"]
+        for path in ("/v1/events?topic=job/late&retained=true", "/v1/events?topic=job/late&retained=true&wait=10"):
+            answer = self.node.json(path)
+            self.assertEqual(([event.get("type") or event["data"] for event in answer["events"]], answer["closed"]), (expected, True))
+        with contextlib.closing(WebSocket(self.node.port)) as socket:
+            socket.send({"op": "subscribe", "id": "1", "topics": ["job/late"], "retained": True})
+            frames = itertools.takewhile(lambda frame: frame.get("op") != "closed", iter(socket.message, None))
+            self.assertEqual([frame.get("type") or frame["data"] for frame in frames if "topic" in frame], expected)
+        _, headers, value = self.node.get("/v1/topics/job/late")
+        after = self.node.json(f"/v1/events?topic=job/late&cursor={headers['Tidings-Cursor']}")["events"]
+        self.assertEqual([value.decode(), *(event["type"] for event in after)], expected)
 
 
 class HistoryTests(LibraryTest):

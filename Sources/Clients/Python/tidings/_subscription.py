@@ -9,7 +9,7 @@ import time
 import urllib.parse
 import weakref
 
-from ._messages import CLOSED, Gap, Message, Page, decode_message, items_of
+from ._messages import CLOSED, Gap, Message, items_of
 from ._polling import Inbox, Poller
 
 RECENT = 1  # seconds after catching up in which a subscription can join a shared poll, which has to go back to its cursor
@@ -31,7 +31,6 @@ class AsyncSubscription:
         self._include_closed = include_closed
         self._timeout = timeout
         self._inbox = Inbox(filters, newest)
-        self._lacks_ending = False
         self._was_short = False
         self._lock = asyncio.Lock()
         weakref.finalize(self, setattr, self._inbox, "is_abandoned", True)
@@ -57,7 +56,6 @@ class AsyncSubscription:
         # Only the first request names the consumer. The node would answer the others from the last acknowledgement again.
         consumer = {} if self._consumer is None else {"consumer": self._consumer, "ack": "explicit"}
         self.cursor = str(start["cursor"] or "")
-        self._lacks_ending = bool(start["retained"]) and not start["cursor"]
         await self._poll({**start, **consumer}, forever=False)
 
     async def _fill(self) -> None:
@@ -94,9 +92,6 @@ class AsyncSubscription:
         inbox = self._inbox
         page = await self._poller.request(inbox.filters, {"newest": inbox.newest, **parameters}, forever=forever)
         start, messages = items_of(page.events, page.cursor)
-        if page.is_closed and self._lacks_ending:
-            messages += await self._read_endings(page, forever)
-        self._lacks_ending &= "~values~" in page.cursor
         if page.gap:
             inbox.items.append(Gap(page.gap["reason"], page.gap.get("skipped"), start))
         else:  # The cursor must not pass a gap that the application has not seen.
@@ -109,9 +104,3 @@ class AsyncSubscription:
         if is_short and (self._was_short or not page.events):
             inbox.caught_up_at = time.monotonic()
         self._was_short = is_short
-
-    async def _read_endings(self, values: Page, forever: bool) -> list[Message]:
-        """A current value does not say how its topic has ended. The last message does, for example with the type `failed`."""
-        known = {event.get("position") for event in values.events}
-        last = await self._poller.request(self._inbox.filters, {"last": 1}, forever=forever)
-        return [decode_message(event, values.cursor) for event in last.events if event["position"] not in known]

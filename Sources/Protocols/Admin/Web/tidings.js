@@ -834,12 +834,6 @@ class Client {
     let answer;
     try {
       answer = await this.ask(subscription.filters, question, stream);
-      if (answer.closed && subscription.start.retained && !subscription.received) {
-        // A current value does not say how its topic has ended. The last message does, for example with the type "failed".
-        const known = new Set(answer.events.map(({ position }) => position));
-        const { events } = await this.ask(subscription.filters, { last: 1 }, stream);
-        answer.events.push(...events.filter(({ position }) => !known.has(position)));
-      }
     } catch (error) {
       if (!(error instanceof Refused)) throw error;
       return this.#refuse(subscription, error);
