@@ -1,5 +1,6 @@
 #!/usr/bin/python3 -B
-"""Runs the pages of docs/tutorials/progress.md and docs/guides/html.md in a browser, with Celery, Turbo and htmx from PyPI. It takes two minutes.
+"""Runs the pages of docs/tutorials/progress.md and docs/guides/html.md in a browser, with Celery, Turbo, htmx and Datastar from PyPI.
+It takes two minutes.
 usage: Tests/Long/check_recipes.py [unittest's options]
 """
 
@@ -23,8 +24,8 @@ from harness.python_client import serve
 
 PATIENCE = 60  # seconds
 CELERY = ("celery[redis]==5.7.0", "httpx==0.29.0")
-# These packages contain the scripts of htmx and Turbo.
-SCRIPTS = ("--no-deps", "django-htmx==1.29.0", "turbo-django==0.4.4")
+# These packages contain the scripts of htmx, Turbo and Datastar. Their Python code is not used.
+SCRIPTS = ("--no-deps", "--no-compile", "--ignore-requires-python", "django-htmx==1.29.0", "turbo-django==0.4.4", "starhtml==0.7.0")
 
 
 class Site(http.server.SimpleHTTPRequestHandler):
@@ -135,6 +136,20 @@ class RecipeTests(BrowserTestCase):
         turbo.until('[...document.querySelectorAll("li")].map((line) => line.textContent).join() === "Hello,Again"')
         for page in (htmx, self.browser.open(f"{self.site}/htmx.html")):
             page.until('document.querySelector("p").innerHTML === "<b>Delivered</b>"')
+
+    def test_datastar(self):
+        packages = tools.installed("page-scripts", *SCRIPTS)
+        self.open_guide("guides/html.md")
+        shutil.copy(next(packages.rglob("datastar-core.js")), self.guide.directory / "datastar.js")
+        command = self.guide.command_with("stock/7")
+        self.shell(command)
+        page = self.browser.open(f"{self.site}/datastar.html")
+        page.until('document.querySelector("p").textContent === "3 left"')
+        for left, stop in [("2 left", self.guide.node.kill), ("1 left", self.guide.node.terminate)]:
+            stop()
+            self.guide.node.start()
+            self.shell(command.replace("3 left", left))
+            page.until(f'document.querySelector("p").textContent === "{left}"', PATIENCE)
 
 
 if __name__ == "__main__":

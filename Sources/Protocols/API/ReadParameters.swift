@@ -136,7 +136,8 @@ public struct ReadParameters {
     case "presence": return presence.addTopicToWatch(value)
     case "member": return presence.setMemberID(value)
     case "memberData": return presence.setMemberData(Bytes(value).bytes)
-    case "access_token", "_":
+    // Datastar sends the state of its page with every request.
+    case "access_token", "_", "datastar":
       break
     default:
       return Problem(.badRequest, "Unknown parameter '\(name.prefix(64))'.")

@@ -58,7 +58,8 @@ public final class HTTPService {
   private(set) var router = Router()
   /// The headers that pages of other origins may send.
   public var allowedHeaders = [
-    "Authorization", "Content-Type", "Accept", "Cache-Control", "Idempotency-Key", "If-Match", "If-None-Match", "Last-Event-ID", "Tidings-Ack",
+    "Authorization", "Content-Type", "Accept", "Cache-Control", "Datastar-Request", "Idempotency-Key", "If-Match", "If-None-Match", "Last-Event-ID",
+    "Tidings-Ack",
     "Tidings-Close", "Tidings-Event", "Tidings-Lease", "Tidings-Split", "Tidings-Stored", "Tidings-TTL",
   ]
   /// For all protocols over WebSocket.

@@ -126,6 +126,15 @@ class Operations(NodeTest):
                         self.assertEqual(response.status, 403, response)
                         self.assertNotIn("Access-Control-Allow-Origin", response)
 
+    def test_datastar(self):
+        """A request of Datastar gets an event stream, also from another origin"""
+        asked = {"Origin": "http://localhost:1234", "Access-Control-Request-Method": "GET", "Access-Control-Request-Headers": "datastar-request"}
+        self.assertIn("Datastar-Request", self.fetch("OPTIONS", "/v1/events", asked)["Access-Control-Allow-Headers"].split(", "))
+        self.node.publish("datastar", "elements <p>", {"Tidings-Event": "datastar-patch-elements", "Tidings-Close": "true"})
+        headers = {"Accept": "text/event-stream, text/html, application/json", "Datastar-Request": "true"}
+        body = self.node.get("/v1/events?topic=datastar&since=earliest&datastar=%7B%22a%22%3A1%7D", headers)[2]
+        self.assertIn(b"event: datastar-patch-elements\ndata: elements <p>\n", body)
+
     def test_preflight(self):
         """The response to a preflight request allows the methods and headers that pages need"""
         asked = {"Origin": "http://localhost:1234", "Access-Control-Request-Method": "PUT", "Access-Control-Request-Headers": "content-type, idempotency-key, if-match"}
