@@ -138,7 +138,7 @@ let modules: [Module] = [
     imports: [
       "CLinux", "Core", "JSON", "HTTP", "Feeds", "Journal", "Replica", "Disks", "Linux", "Server", "TLS", "Access", "Security", "Node", "Client",
       "Terminal",
-      "Restore", "COpenSSL",
+      "Restore", "EdgeKit", "COpenSSL",
     ]),
   Module(path: "Sources/Programs/tidings-lab", kind: .program, imports: ["Core", "Linux", "Node", "Terminal", "Bench", "World"]),
 ]

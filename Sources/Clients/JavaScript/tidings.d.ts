@@ -98,7 +98,17 @@ export interface Subscription {
   unsubscribe(): void;
 }
 
-export interface TidingsEvent<Data = unknown> {
+/** What travels beside the data of a message, on every transport. */
+export interface MessageProperties {
+  /** Trace context, CloudEvents attributes, user properties of MQTT. A name that is repeated has an array. */
+  properties?: Record<string, string | string[]>;
+  /** Where the receiver should publish its answer. */
+  responseTopic?: string;
+  /** What the receiver should send with its answer. It arrives as a string if it is UTF-8. */
+  correlationData?: string | Uint8Array;
+}
+
+export interface TidingsEvent<Data = unknown> extends MessageProperties {
   topic: string;
   /** An unstored message has none. */
   position?: string;
@@ -159,7 +169,7 @@ export interface RelayOptions extends Abortable {
   lease?: number;
 }
 
-export interface PublishOptions extends RelayOptions {
+export interface PublishOptions extends RelayOptions, MessageProperties {
   type?: string;
   /** Makes the message the current value of its topic. */
   retain?: boolean;

@@ -1,4 +1,5 @@
 public import Core
+internal import Feeds
 public import JSON
 public import Reading
 
@@ -60,6 +61,8 @@ public final class EventRenderer {
     json.member("topic", text: record.topic)
     addPosition(shard, record.offset, record.time, to: &json)
     if flags.contains(.sender) { json.member("sender", text: record.sender) }
+    // The event that follows a closing message does not repeat its properties.
+    if MessageProperties.areIn(record), kind != .closed || flags.contains(.noMessage) { json.members(ofPropertiesIn: record) }
     if let type = kind.reservedType { return json.plainText("type") { $0.append(type) } }
     if !record.type.isEmpty { json.member("type", text: record.type) }
     if !record.contentType.isEmpty { json.member("datacontenttype", text: record.contentType) }

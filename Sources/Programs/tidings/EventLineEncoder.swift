@@ -1,4 +1,5 @@
 import Core
+import EdgeKit
 import Feeds
 import JSON
 
@@ -39,6 +40,14 @@ struct EventLineEncoder {
       json.member("type", "tidings.closed", into: &buffer)
     } else {
       appendMessage(record, &json, &buffer)
+    }
+    if MessageProperties.areIn(record), !isExpired {
+      let members = Bytes.object { $0.members(ofPropertiesIn: record) }
+      // A record of MQTT may have only its payload format.
+      if members.count > 2 {
+        json.beginValue(into: &buffer)
+        buffer.append(members.slice(1..<members.count - 1))
+      }
     }
     if closes { json.member("close", true, into: &buffer) }
     json.endObject(into: &buffer)

@@ -22,8 +22,7 @@ enum ExportCommand {
     notes: [
       "Use this command to rescue messages that no running broker has: from a diverged shard, or from a damaged disk. For a cluster that has "
         + "lost most of its brokers, use 'tidings restore'. Data that cannot be read is reported on standard error; the rest is exported, and the exit code is 1.",
-      "'tidings pub --events' publishes the lines again, without duplicates. Expired messages, MQTT properties, consumers and sessions are not "
-        + "exported.",
+      "'tidings pub --events' publishes the lines again, without duplicates. Expired messages, consumers and sessions are not exported.",
     ],
     examples: ["tidings export --data broker-2 --shard 9 --from 1042 >rescued.ndjson", "tidings export --data copy 'orders/#'"])
 

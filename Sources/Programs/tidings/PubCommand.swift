@@ -15,6 +15,9 @@ enum PubCommand {
       OptionDescription(
         "type", "TYPE", default: PublishOptions.plainText, "content type; with a JSON type, the message must be valid JSON"),
       OptionDescription("event", "NAME", "event type"),
+      OptionDescription("property", "NAME=VALUE", "a property of the message, such as traceparent; can be repeated"),
+      OptionDescription("response-topic", "TOPIC", "where the receiver should publish its answer"),
+      OptionDescription("correlation-data", "TEXT", "what the receiver should send with its answer"),
       OptionDescription(switch: "retain", "also make the message the topic's current value"),
       OptionDescription(switch: "clear", "clear the topic's current value instead of publishing"),
       OptionDescription(
@@ -49,7 +52,7 @@ enum PubCommand {
       guard arguments.operands.count == 1 else {
         throw UsageError("--clear takes no message", hint: "leave out the message, or --clear")
       }
-      try show(Publisher(client: client).clear(topic: options.topic), arguments)
+      try show(Publisher(client: client).clear(options), arguments)
       return ExitCode.ok
     }
     if arguments.operands.count == 2, arguments.operands[1] == "-" { return try publishInput(client, options, arguments) }
@@ -77,6 +80,12 @@ enum PubCommand {
     options.eventType = try header("event", arguments)
     options.idempotencyKey = try header("key", arguments)
     options.ifMatch = try header("if-match", arguments)
+    options.responseTopic = try header("response-topic", arguments)
+    options.correlationData = try header("correlation-data", arguments)
+    for text in arguments.texts("property") {
+      guard let equals = text.firstIndex(of: "=") else { throw UsageError("--property has no value", hint: "write it as NAME=VALUE") }
+      options.properties.append((String(text[..<equals]), String(text[equals...].dropFirst())))
+    }
     // This only reports errors early. The node gets the text as it was written.
     if try arguments.duration("ttl", in: .milliseconds(1)...TimeSpan(nanoseconds: Int64.max)) != nil {
       options.timeToLive = arguments.text("ttl")
@@ -120,7 +129,8 @@ enum PubCommand {
     guard arguments.operands.isEmpty || arguments.operands == ["-"] else {
       throw UsageError("--events takes no topic", hint: "each event has its own topic: tidings pub --events <FILE")
     }
-    for name in ["type", "event", "retain", "clear", "close", "unstored", "ttl", "key", "if-match"] where arguments.text(name) != nil {
+    let names = ["type", "event", "property", "response-topic", "correlation-data", "retain", "clear", "close", "unstored", "ttl", "key", "if-match"]
+    for name in names where arguments.text(name) != nil {
       throw UsageError("--\(name) and --events cannot be used together", hint: "set this in each event instead")
     }
     var options = PublishOptions(topic: "")

@@ -26,11 +26,16 @@ final class Batch {
     let isLines =
       type.map { MediaType.matches("application/x-ndjson", $0, in: span) || MediaType.matches("application/jsonl", $0, in: span) } ?? false
     let ranges = try events(in: body.bytes, isLines: isLines)
+    let shared = try request.properties()
+    // Otherwise a small request could become records of any size.
+    guard shared.size * ranges.count <= RequestLimits.unansweredBytes else {
+      throw Problem(.contentTooLarge, "The properties in the headers are too large for a batch with so many messages. Split it.")
+    }
     if let problem = client.admitRequest() { throw problem }
     let batch = Batch(request)
     let first = request.edge.requestNumbers.reserve(ranges.count)
     for (index, range) in ranges.enumerated() {
-      switch EventDraft.decode(body.bytes, range, isLine: isLines) {
+      switch EventDraft.decode(body.bytes, range, isLine: isLines, defaults: shared) {
       case .failure(let problem):
         request.edge.counters.publishErrors += 1
         batch.items.append(.failed(client.recorded(problem)))

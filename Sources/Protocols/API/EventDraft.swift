@@ -1,5 +1,6 @@
 public import Core
 public import EdgeKit
+public import Feeds
 internal import HTTP
 internal import HTTPServer
 internal import JSON
@@ -22,16 +23,25 @@ public struct EventDraft {
   var expectedHead: Offset?
   /// Without data and type, the event only renews this lease.
   var lease: Lease?
+  var properties = MessageProperties()
 
-  /// Decodes the object in `range` of `input`. It ignores unknown members, and members that a received event contains
-  /// but publishing does not need (`position`, `time`, `sender`, `id`, `source`). A client can therefore publish a received event
-  /// again.
-  public static func decode(_ input: RawSpan, _ range: Range<Int>, isLine: Bool) -> Result<EventDraft, Problem> {
+  /// The bytes that the client has chosen freely.
+  public var size: Int { payload.count + properties.size }
+
+  /// Decodes the object in `range` of `input`. Unknown members are properties, like the attributes of a CloudEvent. It ignores
+  /// what the node adds to an event, such as `position` and `sender`, so a client can publish a received event again.
+  public static func decode(_ input: RawSpan, _ range: Range<Int>, isLine: Bool, defaults: MessageProperties = MessageProperties()) -> Result<
+    EventDraft, Problem
+  > {
     var event = EventDraft()
     var hasTopic = false
     var hasData = false
     // A string exactly as in the input. It becomes the payload if the content type is JSON.
     var quoted: Bytes?
+    var isCloudEvent = false
+    var hasPosition = false
+    var time: JSONMember?
+    var id: JSONMember?
     do throws(JSONError) {
       if isLine, let error = JSONValidator.validate(input.extracting(range)) {
         return .failure(Problem(.badRequest, "This line is not JSON: \(error.description)."))
@@ -49,6 +59,7 @@ public struct EventDraft {
           guard version == "1.0" else {
             return .failure(Problem(.badRequest, "Version '\(version.prefix(16))' is not supported. 'specversion' must be \"1.0\" or omitted."))
           }
+          isCloudEvent = true
         case "type":
           guard member.kind == .string else { return .failure(Problem(.badRequest, "'type' must be a string.")) }
           event.type = try JSONText.string(input, member.value)
@@ -105,8 +116,12 @@ public struct EventDraft {
             return .failure(Problem(.badRequest, "'data_base64' is not valid base64."))
           }
           event.payload = buffer.freeze()
-        default:
-          break
+        case "position": hasPosition = true
+        case "id": id = member
+        case "time": time = member
+        case "op", "ref", "sender", "retained": break
+        case let name:
+          if let problem = event.properties.read(member, named: name, in: input) { return .failure(problem) }
         }
       }
     } catch {
@@ -114,6 +129,18 @@ public struct EventDraft {
     }
     guard hasTopic else { return .failure(Problem(.badRequest, "The event has no 'topic'.")) }
     if let quoted, event.hasJSONContentType { event.payload = quoted }
+    // In a received event, `id` is that of a worker's subscription, and `time` is the node's.
+    if isCloudEvent || !hasPosition {
+      if let id, let problem = event.properties.read(id, named: "id", in: input) { return .failure(problem) }
+      if let time, isCloudEvent || event.isStored, let problem = event.properties.read(time, named: "time", in: input) { return .failure(problem) }
+    }
+    do throws(Problem) {
+      if isCloudEvent { try event.properties.completeCloudEvent(type: event.type) }
+      try event.properties.add(defaults: defaults)
+      try event.properties.validate()
+    } catch {
+      return .failure(error)
+    }
     return event.validated()
   }
 
@@ -129,7 +156,7 @@ public struct EventDraft {
       message.number = number
       message.expectedHead = expectedHead
       message.isAdmitted = isAdmitted
-      return client.publish(&message)
+      return client.publish(&message, with: properties)
     }
   }
 

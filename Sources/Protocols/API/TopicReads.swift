@@ -80,11 +80,12 @@ final class TopicReads {
           PercentCoding.encode(path: record.sender.bytes, into: &buffer)
           buffer.append("\r\n")
         }
+        buffer.appendPropertyFields(of: record)
         // A browser must not run published content as a page of this origin.
         HTTPFieldEncoder.field("X-Content-Type-Options", "nosniff", into: &buffer)
         HTTPFieldEncoder.field("Content-Security-Policy", "sandbox", into: &buffer)
         HTTPResponseEncoder.connection(options.connection, into: &buffer)
-        options.appendCrossOrigin(into: &buffer)
+        options.appendCrossOrigin(exposing: ResponseOptions.exposedHeadersOfValue, into: &buffer)
         HTTPResponseEncoder.end(into: &buffer)
         if hasBody, body == nil { buffer.append(payload) }
       })

@@ -39,6 +39,10 @@ final class StreamService {
       guard client.allows(.subscribe, topic) else { throw client.accessProblem("You may not read this stream.", topic: topic) }
       return head.method == .get ? request.get(StreamQuery(head.query, http.headSpan)) : request.describe()
     }
+    // A record of a stream has its `TopicChange` in the place of properties.
+    guard try http.properties().isOnlyTraceContext else {
+      throw Problem(.badRequest, "The messages of a durable stream have no properties. Publish this one to /v1/topics/{topic}.")
+    }
     if topic.withUnsafeBytes(Topic.isSystem) { throw Problem(.forbidden, "Names that begin with '$' are reserved for the system.") }
     guard client.allows(.publish, topic) else { throw client.accessProblem("You may not write to this stream.", topic: topic) }
     if head.method == .delete { return request.delete(isForced: StreamQuery(head.query, http.headSpan).isForced) }

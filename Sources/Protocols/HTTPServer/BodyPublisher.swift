@@ -35,6 +35,8 @@ final class BodyPublisher {
   private let shard: ShardID
   private let type: Bytes
   private let contentType: Bytes
+  /// Those of the request, for each of its messages.
+  private let properties: Bytes
   private let isJSON: Bool
   private let timeToLive: UInt32
   private let closesTopic: Bool
@@ -65,14 +67,16 @@ final class BodyPublisher {
   private(set) var newest: (shard: ShardID, offset: Offset, time: WallTime)?
 
   init(
-    _ edge: EdgeContext, _ split: Split, to topic: Bytes, _ headers: PublishHeaders, closes: Bool, _ head: RawSpan, response: UInt32
+    _ edge: EdgeContext, _ split: Split, to topic: Bytes, _ headers: PublishHeaders, _ properties: MessageProperties, closes: Bool,
+    _ head: RawSpan, response: UInt32
   ) {
     self.edge = edge
     self.split = split
     self.topic = topic
     shard = edge.shard(of: topic)
     self.response = response
-    type = Bytes(copying: head.extracting(headers.type))
+    type = headers.type.isEmpty ? properties.cloudEventType : Bytes(copying: head.extracting(headers.type))
+    self.properties = properties.encoded
     let sent = headers.contentType
     let isLines = MediaType.matches("application/x-ndjson", sent, in: head) || MediaType.matches("application/jsonl", sent, in: head)
     // The type of the whole body is not the type of one line or event.
@@ -169,7 +173,7 @@ final class BodyPublisher {
     if type.withUnsafeBytes(EventType.problem) != nil { return fail(Problem(.badRequest, "An event has an invalid type.")) }
     guard checkAccess(client) else { return }
     // If the two messages get into different batches, the shard can refuse the first one alone.
-    let both = 2 * (topic.count + Self.largestOverhead) + payload.count + (next?.payload.count ?? 0)
+    let both = 2 * (topic.count + properties.count + Self.largestOverhead) + payload.count + (next?.payload.count ?? 0)
     publishNext(client, wantsAnswer: !edge.hasRoom(for: both, in: shard))
     guard problem == nil else { return }
     next = (type, payload)
@@ -193,7 +197,7 @@ final class BodyPublisher {
     draft.renew(lease, hasMessage: false)
     let number = edge.requestNumbers.next()
     renewal = number
-    enqueue(draft, type: Bytes(), Bytes(), Bytes(), as: number, client)
+    enqueue(draft, type: Bytes(), Bytes(), properties: Bytes(), Bytes(), as: number, client)
   }
 
   private func publishNext(_ client: Client, wantsAnswer: Bool) {
@@ -209,16 +213,19 @@ final class BodyPublisher {
   private func send(_ draft: RecordDraft, type: Bytes, _ contentType: Bytes, _ payload: Bytes, _ client: Client, wantsAnswer: Bool) {
     var draft = draft
     draft.timeToLiveMilliseconds = timeToLive
-    let bytes = RecordLayout.headerSize + topic.count + type.count + contentType.count + client.access.sender(on: topic).count + payload.count
+    let parts = topic.count + type.count + contentType.count + properties.count + payload.count
+    let bytes = RecordLayout.headerSize + parts + client.access.sender(on: topic).count
     unansweredBytes += bytes
     uncoveredBytes += bytes
     let number = wantsAnswer ? edge.requestNumbers.next() : nil
     if let number { waiting.append((number, exchange(&uncoveredBytes, with: 0))) }
-    enqueue(draft, type: type, contentType, payload, as: number, client)
+    enqueue(draft, type: type, contentType, properties: properties, payload, as: number, client)
   }
 
-  private func enqueue(_ draft: RecordDraft, type: Bytes, _ contentType: Bytes, _ payload: Bytes, as number: UInt32?, _ client: Client) {
-    let problem = NewMessage.with(topic: topic, type: type, contentType: contentType, payload: payload) { message in
+  private func enqueue(
+    _ draft: RecordDraft, type: Bytes, _ contentType: Bytes, properties: Bytes, _ payload: Bytes, as number: UInt32?, _ client: Client
+  ) {
+    let problem = NewMessage.with(topic: topic, type: type, contentType: contentType, properties: properties, payload: payload) { message in
       message.draft = draft
       message.number = number
       // A request whose messages were all accepted must be able to keep its topic open, and to close it.
@@ -316,13 +323,15 @@ extension HTTPSession {
       problem = Problem(.badRequest, "Tidings-Split cannot be combined with If-Match or Idempotency-Key, because the body becomes several messages.")
     }
     if problem == nil, !facts.isStored || topic.withUnsafeBytes(edge.settings.isUnstored) { problem = Problem(needsStorage: "Tidings-Split") }
+    var properties = MessageProperties()
+    do throws(Problem) { properties = try MessageProperties(head.fields, span) } catch { problem = problem ?? error }
     let response = reserveResponse(options)
     if let problem {
       respondWithProblem(client, response, record(problem, topic: topic, client))
       return nil
     }
     let closes = head.first(.tidingsClose).map { span.text($0) != "false" } ?? true
-    let publisher = BodyPublisher(edge, kind ?? .lines, to: topic, facts, closes: closes, span, response: response)
+    let publisher = BodyPublisher(edge, kind ?? .lines, to: topic, facts, properties, closes: closes, span, response: response)
     bodyPublisher = publisher
     publisher.renewLease(client)
     return publisher

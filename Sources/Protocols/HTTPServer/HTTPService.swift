@@ -168,6 +168,14 @@ extension ResponseOptions {
     "ETag, Retry-After, Tidings-Behind, Tidings-Cursor, Tidings-Event, Tidings-Outcome, Tidings-Position, Tidings-Sender"
   }
 
+  /// For a response with `appendPropertyFields`. All other responses would only be longer with these.
+  public static var exposedHeadersOfValue: StaticString {
+    """
+    ETag, Tidings-Behind, Tidings-Correlation-Data, Tidings-Cursor, Tidings-Event, Tidings-Position, Tidings-Properties, \
+    Tidings-Properties-Omitted, Tidings-Response-Topic, Tidings-Sender
+    """
+  }
+
   /// `exposing` names the headers that the pages of other origins may read.
   public func appendCrossOrigin(exposing headers: StaticString = exposedHeaders, into buffer: inout ByteBuffer) {
     guard let origin else { return }

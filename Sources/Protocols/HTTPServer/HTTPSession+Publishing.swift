@@ -45,17 +45,26 @@ extension HTTPSession {
     }
   }
 
-  /// `POST` and `PUT /v1/topics/{topic}`. It allocates no objects.
+  /// `POST` and `PUT /v1/topics/{topic}`. It allocates no objects, unless the message has properties.
   func publish(_ client: Client, _ options: ResponseOptions, body: RawSpan) {
     let topicStart = topics.count
     var headers = PublishHeaders(isRetained: head.method == .put)
     if let problem = decodeTopic() ?? headers.parse(&head, headSpan, http) {
       return refusePublish(problem, topic: topicStart..<topics.count, options, client)
     }
+    let properties: MessageProperties
+    do throws(Problem) { properties = try MessageProperties(head.fields, headSpan) } catch {
+      return refusePublish(error, topic: topicStart..<topics.count, options, client)
+    }
+    guard properties.isEmpty else {
+      // Properties differ from one request to the next, so there is nothing to repeat.
+      _ = enqueue(body, topic: topicStart..<topics.count, headers, properties, options, client, edge)
+      return
+    }
     lastPublish = HTTPRequestPattern(head, fixedPathBytes: Router.topicsPath.utf8CodeUnitCount).map {
       RepeatablePublish(pattern: $0, headers: headers, options: options)
     }
-    _ = enqueue(body, topic: topicStart..<topics.count, headers, options, client, edge)
+    _ = enqueue(body, topic: topicStart..<topics.count, headers, nil, options, client, edge)
   }
 
   /// Publishes the requests at the start of `input` that have the same headers as the last one. Returns the number of consumed bytes.
@@ -89,7 +98,7 @@ extension HTTPSession {
         topic = topicStart..<topics.count
         known = (pathInInput, topic)
       }
-      let isWaiting = isValid && enqueue(rest.extracting(body), topic: topic, headers, options, client, edge)
+      let isWaiting = isValid && enqueue(rest.extracting(body), topic: topic, headers, nil, options, client, edge)
       if pendingResponses.count >= Self.maximumPipelined { isPaused = true }
       // After an immediate response, the caller checks whether the client accepts more.
       if !isWaiting { break }
@@ -105,7 +114,8 @@ extension HTTPSession {
 
   /// Returns whether the response waits for the shard.
   @inline(__always) private func enqueue(
-    _ body: RawSpan, topic: Range<Int>, _ headers: PublishHeaders, _ options: ResponseOptions, _ client: Client, _ edge: EdgeContext
+    _ body: RawSpan, topic: Range<Int>, _ headers: PublishHeaders, _ properties: MessageProperties?, _ options: ResponseOptions, _ client: Client,
+    _ edge: EdgeContext
   ) -> Bool {
     let sequence = reserveResponse(edge.requestNumbers.next(), options, topic: topic)
     let problem = body.withUnsafeBytes { payload in
@@ -118,6 +128,7 @@ extension HTTPSession {
       if let lease = headers.lease { message.draft.renew(lease, hasMessage: hasMessage) }
       message.draft.flags.formUnion(RecordFlags(payload: body, isJSON: headers.isJSON))
       if headers.wantsCommit { message.number = sequence }
+      if let properties { return client.publish(&message, with: properties) }
       return client.publish(&message)
     }
     if problem == nil, headers.wantsCommit { return true }
@@ -154,7 +165,7 @@ extension HTTPSession {
     (message.draft.flags, message.number) = ([.clear, .text], request.number)
     if !headers.isStored { message.draft.flags.insert(.unstored) }
     if headers.closesTopic { message.draft.close(hasMessage: true) }
-    if let problem = request.client.publish(&message) { throw problem }
+    if let problem = request.client.publish(&message, with: try request.properties()) { throw problem }
     pendingResponses[pendingResponses.count - 1].topic = topicStart..<topics.count
   }
 

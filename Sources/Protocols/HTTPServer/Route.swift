@@ -95,7 +95,8 @@ struct Router {
       request.respond(.noContent) { buffer in
         guard isPreflight else { return HTTPFieldEncoder.field("Allow", text: allow, into: &buffer) }
         HTTPFieldEncoder.field("Access-Control-Allow-Methods", "GET, HEAD, POST, PUT, DELETE, QUERY", into: &buffer)
-        HTTPFieldEncoder.field("Access-Control-Allow-Headers", text: request.http.allowedHeaders.joined(separator: ", "), into: &buffer)
+        let headers = request.http.allowedHeaders + PropertyHeaders.allowed(requested: request.field(.accessControlRequestHeaders))
+        HTTPFieldEncoder.field("Access-Control-Allow-Headers", text: headers.joined(separator: ", "), into: &buffer)
         HTTPFieldEncoder.field("Access-Control-Max-Age", decimal: 600, into: &buffer)
       }
     }

@@ -27,6 +27,6 @@ public struct MQTTLimits: Equatable, Sendable {
   /// The maximum number of filters in a SUBSCRIBE or UNSUBSCRIBE, of reason codes in their responses, and of
   /// subscription identifiers in a PUBLISH. Otherwise 0x97.
   public var filters: Int { Int(filterCount) }
-  /// The maximum number of user properties in a packet. Otherwise 0x97.
+  /// The maximum number of user properties in a will, or in a packet other than PUBLISH. Otherwise 0x97.
   public var userProperties: Int { Int(userPropertyCount) }
 }

@@ -64,7 +64,8 @@ public struct MQTTPropertyReader: ~Escapable {
   private mutating func checkRepetition(_ identifier: MQTTPropertyIdentifier) throws(MQTTDecodeError) {
     if identifier == .userProperty {
       userProperties += 1
-      guard userProperties <= userPropertyLimit else { throw .tooManyUserProperties }
+      // A PUBLISH with too many is refused like any other message, which leaves its connection open.
+      guard userProperties <= userPropertyLimit || location == .publish else { throw .tooManyUserProperties }
       return
     }
     let bit: UInt64 = 1 << UInt64(identifier.rawValue)

@@ -46,6 +46,7 @@ public struct MQTTPublish: Equatable, Sendable {
   public var contentType: Range<Int>? { contentTypeRange.optional }
   public var responseTopic: Range<Int>? { responseTopicRange.optional }
   public var correlationData: Range<Int>? { correlationDataRange.optional }
+  /// At most 65,535, even if there are more.
   public var userPropertyCount: Int { Int(storedUserPropertyCount) }
   /// The number of subscription identifiers, which only servers send.
   public var subscriptionIdentifierCount: Int { Int(storedSubscriptionIdentifierCount) }
@@ -116,7 +117,7 @@ public struct MQTTPublish: Equatable, Sendable {
       case .responseTopic: responseTopicRange = CompactRange(part.value)
       case .correlationData: correlationDataRange = CompactRange(part.value)
       case .topicAlias: topicAlias = UInt16(part.number)
-      case .userProperty: storedUserPropertyCount += 1
+      case .userProperty: if storedUserPropertyCount < .max { storedUserPropertyCount += 1 }
       case .subscriptionIdentifier:
         guard rules.role == .client else { throw .subscriptionIdentifierFromClient }
         // There is one for each matching subscription.

@@ -1,5 +1,6 @@
 internal import Core
 internal import EdgeKit
+internal import Feeds
 internal import MQTT
 internal import WebSocket
 
@@ -55,6 +56,6 @@ final class MQTTEventEncoder: EventEncoder {
     if !record.sender.isEmpty { own.appendUserProperty(Bytes(static: MQTTRecordProperties.senderName), Bytes(copying: record.sender)) }
     if let position { own.appendUserProperty(Bytes(static: MQTTRecordProperties.positionName), position) }
     own.append(into: &properties)
-    properties.append(MQTTRecordProperties.encoded(of: record))
+    properties.append(MessageProperties.inMQTTFormat(record))
   }
 }

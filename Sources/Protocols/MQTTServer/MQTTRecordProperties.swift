@@ -1,16 +1,10 @@
 internal import Core
+internal import EdgeKit
+internal import Feeds
 internal import MQTT
 
-/// The properties of a record that only MQTT publishers can set.
-///
-/// ```
-///  0  u8  1: this layout
-///  1  u8  QoS of the publish
-///  2      MQTT 5.0 properties: payload format, response topic, correlation data, user properties
-/// ```
+/// What MQTT adds to the `MessageProperties` of a record.
 enum MQTTRecordProperties {
-  static let layout: UInt8 = 1
-  static let headerSize = 2
   /// The user properties that correspond to fields of a record.
   static let typeName: StaticString = "tidings-event"
   static let keyName: StaticString = "tidings-key"
@@ -23,29 +17,23 @@ enum MQTTRecordProperties {
   static let positionName: StaticString = "tidings-position"
   /// The verified name of the publisher.
   static let senderName: StaticString = "tidings-sender"
-  /// The most bytes of a publisher's properties. The rest of the record's field is for their framing.
-  static let maximumLength = RecordLayout.longestProperties - 16
 
   /// Messages that were not published over MQTT have no QoS of their own, so the subscription decides. An unstored one cannot be sent again.
   static func qos(of record: RecordView) -> MQTTQoS {
     if record.isUnstored { return .atMostOnce }
     let properties = record.properties
-    guard properties.count >= headerSize, properties[0] == layout else { return .exactlyOnce }
+    guard properties.count >= MessageProperties.headerSize, properties[0] == MessageProperties.layout else { return .exactlyOnce }
     return MQTTQoS(rawValue: properties[1]) ?? .exactlyOnce
   }
 
   /// Whether the message was not published over MQTT.
-  static func isForeign(_ record: RecordView) -> Bool { record.properties.first != layout }
-
-  /// The encoded MQTT properties; empty if there are none.
-  static func encoded(of record: RecordView) -> UnsafeRawBufferPointer {
+  static func isForeign(_ record: RecordView) -> Bool {
     let properties = record.properties
-    guard properties.count > headerSize, properties[0] == layout else { return UnsafeRawBufferPointer(start: nil, count: 0) }
-    return UnsafeRawBufferPointer(rebasing: properties[headerSize...])
+    return properties.count < MessageProperties.headerSize || properties[0] != MessageProperties.layout || properties[1] == MessageProperties.noQoS
   }
 
   static func begin(_ qos: MQTTQoS, into buffer: inout ByteBuffer) {
-    buffer.append(layout)
+    buffer.append(MessageProperties.layout)
     buffer.append(qos.rawValue)
   }
 }
@@ -84,6 +72,10 @@ struct MQTTRecordFields {
         properties.appendUserProperty(property.name, property.value)
       }
     }
+    guard type.isEmpty, userProperties.contains(where: { $0.name.isEqual(to: "specversion") }) else { return }
+    var event = MessageProperties()
+    event.pairs = userProperties.map { ($0.name, $0.value) }
+    type = event.cloudEventType
   }
 }
 

@@ -80,9 +80,7 @@ extension MQTTService {
       return (.implementationSpecificError, "A content type must be a single line of at most \(RequestLimits.contentTypeLength) bytes.")
     }
     let size = facts.properties.encodedSize + (responseTopic?.count ?? 0) + (correlationData?.count ?? 0)
-    guard size <= MQTTRecordProperties.maximumLength else {
-      return (.quotaExceeded, "The properties of a message can have at most \(MQTTRecordProperties.maximumLength) bytes in total.")
-    }
+    guard size <= MessageProperties.maximumSize else { return (.quotaExceeded, MessageProperties.tooLarge.detail) }
     return nil
   }
 }
@@ -113,8 +111,10 @@ extension MQTTSession {
     mqtt.traffic.payloadBytesReceived += request.payloadCount
     if request.isPlain, persistence?.mayHold(request.qos) != true, publishPlain(request, client, edge) { return }
     if request.topic.isEqual(to: Self.tokenTopic) { return renew(request.payload, .publish(request.ticket), client) }
-    let facts = MQTTRecordFields(request.userProperties)
-    if let (reason, text) = mqtt.refusal(of: request, facts, client) {
+    // A packet can have 200,000 of them, so they are counted before they are read.
+    let isTooMany = request.userPropertyCount > MessageProperties.maximumCount
+    let facts = MQTTRecordFields(isTooMany ? [] : request.userProperties)
+    if let (reason, text) = isTooMany ? (.quotaExceeded, MessageProperties.tooMany.detail) : mqtt.refusal(of: request, facts, client) {
       mqtt.countRefusedMessage(reason, text, topic: request.topic, client)
       return completePublish(request.ticket, .refused(reason, text), client)
     }
@@ -145,7 +145,7 @@ extension MQTTSession {
       if client.access.limits.writes != nil, client.writeProblem != nil { return false }
       var message = NewMessage(topic: topic, payload: payload)
       (message.draft.publisher, message.draft.flags) = (publisher, RecordFlags(payload: payload.bytes, isJSON: false))
-      withUnsafeBytes(of: (MQTTRecordProperties.layout, request.qos.rawValue)) { properties in
+      withUnsafeBytes(of: (MessageProperties.layout, request.qos.rawValue)) { properties in
         message.properties = properties
         publish(&message, request.ticket, packetIdentifier: 0, client, edge)
       }

@@ -92,7 +92,7 @@ extension WebSocketSession {
     if let problem = event.publish(by: client, as: number) {
       return sendError(client, OperationError(problem, fallback: problem.kind == .badRequest ? "bad-request" : "overloaded"), reference: reference)
     }
-    isWaitingForResults = pending.begin(PendingPublish(sequence: number, reference: reference ?? Bytes(), payloadBytes: event.payload.count))
+    isWaitingForResults = pending.begin(PendingPublish(sequence: number, reference: reference ?? Bytes(), payloadBytes: event.size))
   }
 
   /// Handles a binary frame: the members of the operation as JSON on the first line, and the payload after it.

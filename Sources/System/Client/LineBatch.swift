@@ -109,6 +109,7 @@ struct LineBatch: ~Copyable {
     var request = ClientRequest(.post, "/v1/publish")
     request.headers.append(("Content-Type", "application/x-ndjson"))
     if !options.waitsForCommit { request.headers.append(("Tidings-Ack", "none")) }
+    request.headers += options.propertyHeaders
     request.body = Bytes(copying: body.bytes)
     return request
   }

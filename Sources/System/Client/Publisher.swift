@@ -24,6 +24,9 @@ public struct PublishOptions: Sendable {
   public var isStored = true
   /// Whether to wait until the message is committed.
   public var waitsForCommit = true
+  public var properties: [(name: String, value: String)] = []
+  public var responseTopic: String?
+  public var correlationData: String?
 
   public static let plainText = "text/plain; charset=utf-8"
 
@@ -37,6 +40,23 @@ public struct PublishOptions: Sendable {
     guard isJSON || linesAreEvents, let error = JSONValidator.validate(payload) else { return nil }
     let line = error.line > 1 ? "line \(error.line), " : ""
     return "not JSON at \(line)column \(error.column): \(error.explanation)"
+  }
+
+  /// In a batch, they apply to each message.
+  var propertyHeaders: [(name: String, value: String)] {
+    func encoded(_ text: String) -> String {
+      var buffer = ByteBuffer()
+      let bytes = Bytes(text)
+      PercentCoding.encode(queryPart: bytes.bytes, into: &buffer)
+      return buffer.freeze().text
+    }
+    var headers: [(name: String, value: String)] = []
+    if !properties.isEmpty {
+      headers.append(("Tidings-Properties", properties.map { "\(encoded($0.name))=\(encoded($0.value))" }.joined(separator: "&")))
+    }
+    if let responseTopic { headers.append(("Tidings-Response-Topic", encoded(responseTopic))) }
+    if let correlationData { headers.append(("Tidings-Correlation-Data", encoded(correlationData))) }
+    return headers
   }
 
   static func isJSON(_ contentType: String) -> Bool {
@@ -57,8 +77,10 @@ public struct Publisher {
   }
 
   /// Clears the topic's current value.
-  public func clear(topic: String) throws(ClientError) -> ClientResponse {
-    try client.performExpectingSuccess(ClientRequest(.delete, RequestTarget.topicPath(topic)))
+  public func clear(_ options: PublishOptions) throws(ClientError) -> ClientResponse {
+    var request = ClientRequest(.delete, RequestTarget.topicPath(options.topic))
+    request.headers += options.propertyHeaders
+    return try client.performExpectingSuccess(request)
   }
 
   static func request(_ payload: Bytes, _ options: PublishOptions) -> ClientRequest {
@@ -71,6 +93,7 @@ public struct Publisher {
     if !options.waitsForCommit { request.headers.append(("Tidings-Ack", "none")) }
     if !options.isStored { request.headers.append(("Tidings-Stored", "false")) }
     if options.closesTopic { request.headers.append(("Tidings-Close", "true")) }
+    request.headers += options.propertyHeaders
     request.body = payload
     return request
   }

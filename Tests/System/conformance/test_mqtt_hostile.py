@@ -65,7 +65,6 @@ class Hostile(MQTTTest):
         yield "payload format 2", "3.3.2.3.2", p("a", payload_format=2), PROTOCOL_ERROR
         yield "a response topic with a wildcard", "3.3.2-14", p("a", response_topic="b/+"), PROTOCOL_ERROR
         yield "a user property that is not UTF-8", "1.5.7-1", p("a", user_property=[(b"\xff", "x")]), MALFORMED
-        yield "too many user properties", "limits", p("a", user_property=[("a", "b")] * 257), 0x97
         yield "neither a topic nor an alias", "3.3.2.1", p(""), PROTOCOL_ERROR
         yield "alias 0", "3.3.2-8", p("a", topic_alias=0), 0x94
         yield "an alias above the maximum", "3.3.2-9", p("a", topic_alias=65), 0x94

@@ -20,6 +20,7 @@ struct LedgerRecord {
 
 /// Everything that was ever committed. All commits, acknowledgements and deliveries are checked against it.
 struct Ledger {
+  var properties = PropertyCheck()
   struct Shard {
     /// A digest of the entry at each offset, starting with offset 1.
     var entries: [UInt64] = []

@@ -236,12 +236,23 @@ final class SimulatedMQTTClient: SimulatedClient {
     }
   }
 
+  private func property(of publish: MQTTPublish, _ bytes: Bytes) throws(CheckError) -> String? {
+    var parts = MQTTPropertyReader(bytes.bytes, publish.properties, of: .publish)
+    do throws(MQTTDecodeError) {
+      while let part = try parts.next() {
+        if part.identifier == .userProperty, bytes.slice(part.name).text == PropertyCheck.name { return bytes.slice(part.value).text }
+      }
+    } catch { throw CheckError("MQTT client \(index) received invalid properties: \(error)") }
+    return nil
+  }
+
   private func handle(_ publish: MQTTPublish, of bytes: Bytes, _ cluster: SimulatedCluster) throws(CheckError) {
     let topic = bytes.slice(publish.topic)
     guard topic.count == 2, topic[0] == UInt8(ascii: "t") else {
       throw CheckError("MQTT client \(index) received a message of the unknown topic '\(topic.text)': \(bytes.slice(publish.payload).text)")
     }
     let number = SimulatedMessage.number(in: bytes.slice(publish.payload).text)
+    if version == .v5 { try cluster.ledger.properties.check(try property(of: publish, bytes), of: number, by: "MQTT client \(index)") }
     if publish.qos == .exactlyOnce, let known = unreleased.first(where: { $0.identifier == publish.packetIdentifier }) {
       guard publish.isDuplicate, known.message == number else {
         throw CheckError(
@@ -332,9 +343,14 @@ final class SimulatedMQTTClient: SimulatedClient {
     let head = MQTTPublishHead(qos: message.qos, isDuplicate: again, packetIdentifier: message.identifier)
     let topic = Bytes([UInt8(ascii: "t"), UInt8(48 + message.topic)])
     let payload = Bytes(SimulatedMessage.payload(message.message, padding: cluster.plan.payloadBytes))
-    let nothing = Bytes()
+    var properties = MQTTProperties()
+    if version == .v5, let value = cluster.ledger.properties.value(for: message.message) {
+      properties.appendUserProperty(Bytes(PropertyCheck.name), Bytes(value))
+    }
+    var encoded = ByteBuffer()
+    properties.append(into: &encoded)
     var bytes = ByteBuffer()
-    head.append(version, topic: topic.bytes, properties: nothing.bytes, payload: payload.bytes, into: &bytes)
+    head.append(version, topic: topic.bytes, properties: encoded.bytes, payload: payload.bytes, into: &bytes)
     send(bytes, cluster)
   }
 }

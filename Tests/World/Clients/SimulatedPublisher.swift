@@ -46,12 +46,14 @@ final class SimulatedPublisher: SimulatedClient {
   func sendMessage(_ cluster: SimulatedCluster) {
     guard let socket = socket ?? connect(cluster) else { return publishFailed() }
     isWaiting = true
-    if usesWebSocket { return cluster.send(WebSocketInput.frame(operation(cluster.plan)), through: socket) }
+    let property = cluster.ledger.properties.value(for: message)
+    if usesWebSocket { return cluster.send(WebSocketInput.frame(operation(cluster.plan, property)), through: socket) }
     var headers: [String] = []
     if setsIdempotencyKeys { headers.append("Idempotency-Key: \(message)") }
     if conditionalTopic != nil { headers.append("If-Match: \"\(head)\"") }
     let timeToLive = cluster.plan.timeToLive(of: message)
     if timeToLive > 0 { headers.append("Tidings-TTL: \(timeToLive)ms") }
+    if let property { headers.append("Tidings-Properties: \(PropertyCheck.name)=\(property)") }
     let method = cluster.plan.isRetained(message) ? "PUT" : "POST"
     cluster.send(
       HTTPExchange.request(method, "/v1/topics/t\(topic)", headers, body: SimulatedMessage.payload(message, padding: cluster.plan.payloadBytes)),
@@ -70,13 +72,14 @@ final class SimulatedPublisher: SimulatedClient {
   }
 
   /// The message as an operation of `tidings.v1`.
-  private func operation(_ plan: SimulationPlan) -> String {
+  private func operation(_ plan: SimulationPlan, _ property: String?) -> String {
     var text = "{\"op\":\"publish\",\"ref\":\(message),\"topic\":\"t\(topic)\""
     if setsIdempotencyKeys { text += ",\"key\":\"\(message)\"" }
     if conditionalTopic != nil { text += ",\"ifMatch\":\(head)" }
     let timeToLive = plan.timeToLive(of: message)
     if timeToLive > 0 { text += ",\"ttl\":\"\(timeToLive)ms\"" }
     if plan.isRetained(message) { text += ",\"retain\":true" }
+    if let property { text += ",\"properties\":{\"\(PropertyCheck.name)\":\"\(property)\"}" }
     return text + ",\"data\":\"\(SimulatedMessage.payload(message, padding: plan.payloadBytes))\"}"
   }
 

@@ -91,6 +91,7 @@ final class SimulatedReceiver {
     guard (0..<cluster.plan.topics).contains(Int(record.topic)) else {
       throw CheckError("\(Self.name) received the message at \(position), which belongs to another topic")
     }
+    try cluster.ledger.properties.check(event: event, by: Self.name)
     guard id?.hasSuffix("_\(position.shard.value)_\(position.offset.value)") == true else {
       throw CheckError("\(Self.name) received the message at \(position) with the identifier \(id ?? "")")
     }

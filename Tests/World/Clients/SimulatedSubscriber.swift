@@ -190,6 +190,7 @@ final class SimulatedSubscriber: SimulatedClient {
     guard let owner = subscriptions.firstIndex(where: { $0.topics.contains(topic) }) else {
       throw CheckError("subscriber \(index) received a message of topic '\(members["topic"] ?? "")', to which it has not subscribed")
     }
+    try cluster.ledger.properties.check(event: members, by: description)
     try subscriptions[owner].receiveMessage(number, at: position, isCurrent: members["retained"] == "true", cluster, by: description)
     subscriptions[owner].resume?.advance(to: position)
   }

@@ -7,7 +7,7 @@ import functools
 import os
 import ssl
 import threading
-from collections.abc import Callable, Coroutine, Iterable, Iterator, Sequence
+from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping, Sequence
 from typing import Any, TypeVar
 
 from ._client import AsyncClient
@@ -107,12 +107,13 @@ class Client:
     def publish(
         self, topic: str, data: object, *, type: str | None = None, content_type: str | None = None, key: str | None = None,
         ttl: float | None = None, retain: bool = False, if_match: str | None = None, close: bool = False, lease: float | None = None,
-        stored: bool = True,
+        stored: bool = True, properties: Mapping[str, str | Sequence[str]] | None = None, response_topic: str | None = None,
+        correlation_data: bytes | None = None,
     ) -> Published:
         """Publishes a message, and returns when it is on disk. See `AsyncClient.publish`."""
         return _run(self._client.publish(
             topic, data, type=type, content_type=content_type, key=key, ttl=ttl, retain=retain, if_match=if_match, close=close, lease=lease,
-            stored=stored))
+            stored=stored, properties=properties, response_topic=response_topic, correlation_data=correlation_data))
 
     def subscribe(
         self, filters: str | Sequence[str], *, cursor: str | None = None, since: str | datetime.datetime | None = None,

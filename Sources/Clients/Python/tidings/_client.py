@@ -6,13 +6,13 @@ import inspect
 import math
 import secrets
 import ssl
-from collections.abc import AsyncGenerator, AsyncIterable, Sequence
+from collections.abc import AsyncGenerator, AsyncIterable, Mapping, Sequence
 
 from ._errors import TidingsError
 from ._history import read_history
 from ._messages import Message
 from ._polling import Poller
-from ._publishing import Published, Publisher
+from ._publishing import Properties, Published, Publisher
 from ._relay import LEASE, Relay, Relayed, encode
 from ._runs import START_WITHIN, Run, read_run
 from ._subscription import AsyncSubscription
@@ -53,7 +53,8 @@ class AsyncClient:
     async def publish(
         self, topic: str, data: object, *, type: str | None = None, content_type: str | None = None, key: str | None = None,
         ttl: float | None = None, retain: bool = False, if_match: str | None = None, close: bool = False, lease: float | None = None,
-        stored: bool = True,
+        stored: bool = True, properties: Mapping[str, str | Sequence[str]] | None = None, response_topic: str | None = None,
+        correlation_data: bytes | None = None,
     ) -> Published:
         """Publishes text, bytes, or any other value as JSON, and returns when the message is on disk.
 
@@ -62,6 +63,7 @@ class AsyncClient:
         topic's last message; with empty text and no type, it only closes the topic. With `lease`, the node closes the topic as `failed`
         after that many seconds without a message or a renewal; with empty text and no type, this only renews the lease.
         With `stored=False`, the message only reaches subscribers that are waiting now, and a repeated attempt can deliver it twice.
+        Subscribers on every transport get `properties` (such as `traceparent`), `response_topic` and `correlation_data`.
         """
         payload, default_type = encode(data)
         key = secrets.token_hex(16) if key is None else key
@@ -70,7 +72,9 @@ class AsyncClient:
             "lease": _duration(lease), "retain": retain or None, "close": close or None, "stored": None if stored else False,
         }
         try:
-            return await self._publisher.publish(topic, payload, {name: value for name, value in fields.items() if value is not None})
+            return await self._publisher.publish(
+                topic, payload, {name: value for name, value in fields.items() if value is not None},
+                Properties(properties or {}, response_topic, correlation_data))
         except TidingsError as error:
             error.key = key
             raise

@@ -30,6 +30,10 @@ class Message:
     """Subscribe with this cursor to continue after this message."""
     sender: str | None = None
     """The user that has published the message, if a rule or its token has `stamp` for the topic. No client can forge it."""
+    properties: dict[str, str | list[str]] = dataclasses.field(default_factory=dict, hash=False)
+    """Trace context, CloudEvents attributes, user properties of MQTT. A name that is repeated has a list."""
+    response_topic: str | None = None
+    correlation_data: bytes | None = None
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
@@ -81,10 +85,14 @@ def items_of(events: list[Any], cursor: str) -> tuple[str, list[Message]]:
 
 
 def decode_message(event: dict[str, Any], cursor: str) -> Message:
+    correlation_data = event["correlationData"].encode() if "correlationData" in event else None
+    if "correlationData_base64" in event:
+        correlation_data = base64.b64decode(event["correlationData_base64"])
     return Message(
         topic=event["topic"], data=base64.b64decode(event["data_base64"]) if "data_base64" in event else event.get("data"),
         type=event.get("type"), content_type=event.get("datacontenttype"), time=datetime.datetime.fromisoformat(event["time"]),
-        position=event.get("position", ""), retained=event.get("retained", False), cursor=cursor, sender=event.get("sender"))
+        position=event.get("position", ""), retained=event.get("retained", False), cursor=cursor, sender=event.get("sender"),
+        properties=event.get("properties", {}), response_topic=event.get("responseTopic"), correlation_data=correlation_data)
 
 
 def parse_cursor(cursor: str) -> tuple[str, dict[int, int]]:

@@ -7,6 +7,7 @@ import copy
 import dataclasses
 import json
 import urllib.parse
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 import httpx
@@ -35,6 +36,31 @@ class Published:
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
+class Properties:
+    """What travels beside the data of a message."""
+
+    named: Mapping[str, str | Sequence[str]]
+    response_topic: str | None
+    correlation_data: bytes | None
+
+    def fields(self) -> dict[str, object]:
+        fields: dict[str, object] = {"properties": dict(self.named)} if self.named else {}
+        if self.response_topic is not None:
+            fields["responseTopic"] = self.response_topic
+        if self.correlation_data is not None:
+            fields["correlationData_base64"] = base64.b64encode(self.correlation_data).decode()
+        return fields
+
+    def headers(self) -> dict[str, str]:
+        headers = {"Tidings-Properties": urllib.parse.urlencode(self.named, doseq=True)} if self.named else {}
+        if self.response_topic is not None:
+            headers["Tidings-Response-Topic"] = urllib.parse.quote(self.response_topic)
+        if self.correlation_data is not None:
+            headers["Tidings-Correlation-Data"] = urllib.parse.quote(self.correlation_data)
+        return headers
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
 class _Route:
     """Messages with the same route can share a request."""
 
@@ -59,7 +85,7 @@ class Publisher:
         self._max_batch = MAX_BATCH
         self._queues: dict[_Route, tuple[collections.deque[_Waiting], asyncio.Task[None]]] = {}
 
-    async def publish(self, topic: str, payload: bytes, fields: dict[str, str | bool]) -> Published:
+    async def publish(self, topic: str, payload: bytes, fields: dict[str, str | bool], properties: Properties) -> Published:
         """`fields` are those of an event in a batch."""
         for name, value in fields.items():
             # A batch would accept more than headers do, and the size of a message must not decide what is valid.
@@ -67,7 +93,7 @@ class Publisher:
                 raise InvalidRequestError(f"The {name} is empty, or contains a line break or outer spaces. Correct it.")
         line = None
         if len(payload) <= self._max_batch:
-            event: dict[str, object] = {"topic": topic, "data_base64": base64.b64encode(payload).decode(), **fields}
+            event: dict[str, object] = {"topic": topic, "data_base64": base64.b64encode(payload).decode(), **fields, **properties.fields()}
             line = json.dumps(event, ensure_ascii=False, separators=(",", ":")).encode() + b"\n"
         can_wait = "lease" in fields and "type" not in fields and not payload
 
@@ -78,18 +104,18 @@ class Publisher:
             while line and len(line) <= self._max_batch:
                 if published := await self._enqueue(route, line):
                     return published
-            return await self._send_alone(route, topic, payload, fields)
+            return await self._send_alone(route, topic, payload, fields, properties)
 
         return await self._transport.retry(attempt)
 
-    async def _send_alone(self, route: _Route, topic: str, payload: bytes, fields: dict[str, str | bool]) -> Published:
+    async def _send_alone(self, route: _Route, topic: str, payload: bytes, fields: dict[str, str | bool], properties: Properties) -> Published:
         """Without base64 and the fields around it, a payload can be as large as the node allows."""
         headers = {HEADERS[name]: value if isinstance(value, str) else json.dumps(value) for name, value in fields.items() if name != "retain"}
         # httpx would resolve the levels `.` and `..`, and publish to another topic.
         levels = [level.replace(".", "%2E") if level in (".", "..") else urllib.parse.quote(level) for level in topic.split("/")]
         return await self._transport.send(
             route.url, route.token, "PUT" if "retain" in fields else "POST", "/v1/topics/" + "/".join(levels),
-            lambda response: _published(response.json()), body=payload, headers=headers)
+            lambda response: _published(response.json()), body=payload, headers=headers | properties.headers())
 
     def _enqueue(self, route: _Route, line: bytes) -> asyncio.Future[Published | None]:
         if route not in self._queues or self._queues[route][1].done():

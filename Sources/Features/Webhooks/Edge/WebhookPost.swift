@@ -14,10 +14,12 @@ struct WebhookPost {
   let message: (topic: Bytes, position: Position, time: WallTime)?
   /// Where the webhook continues when the receiver has accepted this.
   var cursor: Cursor
+  /// The trace context of the message, for receivers that are instrumented.
+  var traceHeaders: [(name: String, value: String)] = []
 
   var isGap: Bool { message == nil }
   /// An estimate of its memory in a queue.
-  var size: Int { 512 + body.count + cursor.positions.count * MemoryLayout<Position>.stride }
+  var size: Int { 512 + body.count + cursor.positions.count * MemoryLayout<Position>.stride + traceHeaders.reduce(0) { $0 + $1.value.utf8.count } }
 
   func headers(signedWith secret: Bytes, at time: WallTime) -> [(name: String, value: String)] {
     let timestamp = String(time.milliseconds / 1000)
@@ -29,7 +31,7 @@ struct WebhookPost {
       }
     }
     precondition(isSigned, "OpenSSL does not support HMAC-SHA256")
-    return [("webhook-id", id), ("webhook-timestamp", timestamp), ("webhook-signature", "v1," + Bytes(code).base64)]
+    return [("webhook-id", id), ("webhook-timestamp", timestamp), ("webhook-signature", "v1," + Bytes(code).base64)] + traceHeaders
   }
 }
 
@@ -42,7 +44,7 @@ extension WebhookPost {
       var body = ByteBuffer(capacity: record.length + 128)
       renderer.appendEvent(kind, record, shard, into: &body)
       let id = "\(kind == .closed ? "end" : "msg")_\(cursor.cluster)_\(shard.value)_\(record.offset.value)"
-      posts.append(WebhookPost(id: id, body: body.freeze(), message: message, cursor: cursor))
+      posts.append(WebhookPost(id: id, body: body.freeze(), message: message, cursor: cursor, traceHeaders: record.traceHeaders))
     }
     if !posts.isEmpty { posts[posts.count - 1].cursor[shard] = record.offset }
     return posts
@@ -55,6 +57,23 @@ extension WebhookPost {
       json.object("data") { $0.members(of: gap) }
     }
     self.init(id: "gap_\(cursor.cluster)\(range)", body: body, message: nil, cursor: cursor)
+  }
+}
+
+extension RecordView {
+  /// The longest header that a publisher can cause. A receiver that refuses a long one would never get past the message.
+  private static let longestTraceHeader = 1024
+
+  /// A value with anything but printable ASCII is only in the body, because it could end its line and add another header.
+  fileprivate var traceHeaders: [(name: String, value: String)] {
+    guard MessageProperties.areIn(self) else { return [] }
+    let properties = MessageProperties(self)
+    return MessageProperties.traceNames.compactMap { name in
+      guard let value = properties[name], (1...Self.longestTraceHeader).contains(value.count),
+        value.withUnsafeBytes({ $0.allSatisfy { $0 >= 0x20 && $0 < 0x7f } })
+      else { return nil }
+      return (name.description, value.text)
+    }
   }
 }
 

@@ -103,6 +103,11 @@ function row(item, isCalm) {
   const topic = element("span", "topic", item.topic);
   if (item.type) topic.append(element("span", "tag", item.type));
   if (item.retained) topic.append(element("span", "tag", "current value"));
+  const { properties, responseTopic, correlationData } = item;
+  if (properties || responseTopic || correlationData) {
+    const title = JSON.stringify({ properties, responseTopic, correlationData: correlationData?.toString() }, null, 1);
+    topic.append(Object.assign(element("span", "tag", "properties"), { title }));
+  }
   line.append(when, element("span", "position", item.position ?? "unstored"), topic);
   line.append(payload(item.data) ?? "");
   return line;

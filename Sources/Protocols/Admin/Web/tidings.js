@@ -1205,12 +1205,17 @@ class Client {
    * duplicate}` when the message is stored on disk. Until then it is repeated with the same key, so there are no
    * duplicates. If it fails, the error has an `outcome`: "refused" if the message was certainly not stored, otherwise
    * "unknown". After `signal` is aborted, the message may be stored or not. With `stored: false`, it only reaches
-   * those who are subscribed now, and has no position.
+   * those who are subscribed now, and has no position. Subscribers on every transport get `properties` (an object of
+   * strings, such as `traceparent`), `responseTopic` and `correlationData` (text or bytes).
    */
-  async publish(topic, data, { type, retain, ttl, contentType, close, lease, stored, key = randomKey(), signal } = {}) {
+  async publish(topic, data, options = {}) {
+    const { type, retain, ttl, contentType, close, lease, stored, properties, responseTopic, correlationData, key = randomKey(), signal } = options;
     signal?.throwIfAborted();
     const message = { topic, type, retain, ttl, key, close, stored, ...((close || lease) && data === undefined ? {} : encoded(data, contentType)) };
     if (lease !== undefined) message.lease = `${Math.ceil(lease)}ms`;
+    Object.assign(message, { properties, responseTopic });
+    if (isBytes(correlationData)) message.correlationData_base64 = toBase64(correlationData);
+    else message.correlationData = correlationData;
     JSON.stringify(message); // Data that cannot be encoded must fail now, and not look like a failure of the network.
     const attempts = new AbortController();
     const timer = setTimeout(() => attempts.abort(new Error("no response in time")), Math.min(this.options.retryFor ?? RETRYING, LONGEST_TIMER));
@@ -1585,9 +1590,23 @@ function parsePosition(text) {
 }
 
 /** Converts an event for handlers: `data` is a value parsed from JSON, text, or a Uint8Array. */
-function readable({ op, data_base64: base64, ...event }) {
-  if (base64 !== undefined) event.data = Uint8Array.from(atob(base64), (character) => character.charCodeAt(0));
+function readable({ op, data_base64: data, correlationData_base64: correlationData, ...event }) {
+  if (data !== undefined) event.data = fromBase64(data);
+  if (correlationData !== undefined) event.correlationData = fromBase64(correlationData);
   return event;
+}
+
+function isBytes(value) {
+  return value instanceof ArrayBuffer || ArrayBuffer.isView(value);
+}
+
+function fromBase64(text) {
+  return Uint8Array.from(atob(text), (character) => character.charCodeAt(0));
+}
+
+function toBase64(value) {
+  const bytes = new Uint8Array(value.buffer ?? value, value.byteOffset, value.byteLength);
+  return btoa(Array.from(bytes, (byte) => String.fromCharCode(byte)).join(""));
 }
 
 /**
@@ -1598,11 +1617,9 @@ function encoded(data, contentType) {
   if (typeof data === "string" && !/^application\/(.*\+)?json\b/.test(contentType ?? "")) {
     return { data, datacontenttype: contentType ?? "text/plain; charset=utf-8" };
   }
-  const isBinary = data instanceof ArrayBuffer || ArrayBuffer.isView(data);
-  if (!isBinary && typeof data !== "string") return { data: data ?? null, datacontenttype: contentType ?? "application/json" };
-  const bytes = typeof data === "string" ? new TextEncoder().encode(data) : new Uint8Array(data.buffer ?? data, data.byteOffset, data.byteLength);
-  const characters = Array.from(bytes, (byte) => String.fromCharCode(byte)).join("");
-  return { data_base64: btoa(characters), datacontenttype: contentType ?? "application/octet-stream" };
+  if (!isBytes(data) && typeof data !== "string") return { data: data ?? null, datacontenttype: contentType ?? "application/json" };
+  const bytes = typeof data === "string" ? new TextEncoder().encode(data) : data;
+  return { data_base64: toBase64(bytes), datacontenttype: contentType ?? "application/octet-stream" };
 }
 
 /** A random delay (full jitter), so that clients that disconnect together do not reconnect together. */

@@ -63,7 +63,7 @@ public struct MQTTPublishRequest: Sendable {
     guard publish.userPropertyCount > 0 else { return [] }
     var found: [MQTTUserProperty] = []
     found.reserveCapacity(publish.userPropertyCount)
-    var parts = MQTTPropertyReader(body.bytes, publish.properties, of: .publish, limits: MQTTLimits(userProperties: publish.userPropertyCount))
+    var parts = MQTTPropertyReader(body.bytes, publish.properties, of: .publish)
     do {
       while let part = try parts.next() {
         guard part.identifier == .userProperty else { continue }

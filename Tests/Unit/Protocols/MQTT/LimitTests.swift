@@ -70,14 +70,15 @@ import Testing
     #expect(MQTTDecodeError.tooManyFilters.reasonCode == .quotaExceeded)
   }
 
-  @Test("The number of user properties in a packet is limited")
+  @Test("The number of user properties in a packet is limited. Those of a message are counted by the server, which refuses only the message")
   func userProperties() {
     let limits = MQTTLimits(userProperties: 2)
     let property = wire(0x26, 0, 0, 0, 0)
-    for (first, before, after) in [(UInt8(0x30), wire(0, 1, "a"), []), (0x40, [0, 1, 0], []), (0x82, [0, 1], wire(0, 1, "a", 0))] {
+    for (first, before, after) in [(UInt8(0x40), wire(0, 1, 0), []), (0x82, [0, 1], wire(0, 1, "a", 0))] {
       #expect(isAccepted(serverReceives(packet(first, before + [10] + property + property + after), .v5, limits)))
       #expect(serverReceives(packet(first, before + [15] + property + property + property + after), .v5, limits) == [.failed(.tooManyUserProperties)])
     }
+    #expect(isAccepted(serverReceives(packet(0x30, wire(0, 1, "a", 15) + property + property + property), .v5, limits)))
     #expect(MQTTDecodeError.tooManyUserProperties.reasonCode == .quotaExceeded)
   }
 

@@ -29,7 +29,7 @@ struct PublishTests {
     options.waitsForCommit = false
     options.contentType = "application/json"
     #expect(try publisher.publish(Bytes("{}"), options).body.text.contains("0.1"))
-    #expect(try publisher.clear(topic: "x").isSuccess)
+    #expect(try publisher.clear(PublishOptions(topic: "x")).isSuccess)
     let requests = server.requests
     #expect(requests[0].hasPrefix("POST /v1/topics/a/b%20c HTTP/1.1\r\nHost: 127.0.0.1:\(server.port)\r\nAuthorization: Bearer secret\r\n"))
     #expect(requests[0].contains("Content-Type: text/plain; charset=utf-8\r\n"))

@@ -42,6 +42,12 @@ public struct Message: Sendable {
   public let isRetained: Bool
   /// Subscribe with this cursor to continue after this message. Current values have none, because they have no order.
   public let cursor: String?
+  /// Trace context, CloudEvents attributes, user properties of MQTT. A name has several values if the publisher has repeated it.
+  public let properties: [String: [String]]
+  /// Where the publisher expects an answer.
+  public let responseTopic: String?
+  /// What the publisher expects with an answer.
+  public let correlationData: Data?
 
   /// The payload as UTF-8 text.
   public var text: String { String(decoding: data, as: UTF8.self) }
@@ -53,6 +59,12 @@ public struct Message: Sendable {
 }
 
 extension Message {
+  private struct Values: Decodable {
+    let all: [String]
+
+    init(from decoder: any Decoder) throws { all = try (try? [String(from: decoder)]) ?? [String](from: decoder) }
+  }
+
   private struct Envelope: Decodable {
     let topic: String
     let position: String?
@@ -62,9 +74,14 @@ extension Message {
     let sender: String?
     let retained: Bool?
     let bytes: Data?
+    let properties: [String: Values]?
+    let responseTopic: String?
+    let correlationData: String?
+    let correlationBytes: Data?
 
     enum CodingKeys: String, CodingKey {
-      case topic, position, time, type, sender, retained
+      case topic, position, time, type, sender, retained, properties, responseTopic, correlationData
+      case correlationBytes = "correlationData_base64"
       case contentType = "datacontenttype"
       case bytes = "data_base64"
     }
@@ -74,7 +91,7 @@ extension Message {
   init(event: Data, cursor: String?) throws {
     var rest = event
     var value = Data()
-    if let field = event.range(of: Data(#","data":"#.utf8)) {
+    if let field = Message.dataField(of: event) {
       value = Data(Message.firstValue(of: event[field.upperBound...]))
       rest.removeSubrange(field.lowerBound..<field.upperBound + value.count)
     }
@@ -86,10 +103,22 @@ extension Message {
     self.init(
       topic: envelope.topic, data: envelope.bytes ?? value, type: envelope.type, contentType: envelope.contentType, sender: envelope.sender,
       time: try Date.ISO8601FormatStyle(includingFractionalSeconds: true).parse(envelope.time), position: envelope.position ?? "",
-      isRetained: envelope.retained ?? false, cursor: cursor)
+      isRetained: envelope.retained ?? false, cursor: cursor, properties: envelope.properties?.mapValues(\.all) ?? [:],
+      responseTopic: envelope.responseTopic, correlationData: envelope.correlationBytes ?? envelope.correlationData.map { Data($0.utf8) })
   }
 
-  /// Returns the JSON value at the start of the rest of an object.
+  /// Finds the name of the field `data`, with the comma before it. A property can have the same name, so the fields are visited in order.
+  private static func dataField(of event: Data) -> Range<Data.Index>? {
+    let name = Data(#","data":"#.utf8)
+    var at = event.firstIndex(of: UInt8(ascii: "{")) ?? event.endIndex
+    while at < event.endIndex {
+      if event[at...].starts(with: name) { return at..<at + name.count }
+      at += 1 + firstValue(of: event[(at + 1)...]).count
+    }
+    return nil
+  }
+
+  /// Returns the rest of an object up to the end of its first field.
   private static func firstValue(of json: Data) -> Data {
     var depth = 0
     var isInString = false

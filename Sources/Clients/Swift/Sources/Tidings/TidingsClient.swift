@@ -77,6 +77,14 @@ public struct TidingsClient: Sendable {
       let topic, datacontenttype, key: String
       let type, ttl, ifMatch: String?
       let retain, close, stored: Bool
+      let properties: [String: [String]]?
+      let responseTopic: String?
+      let correlationBytes: Data?
+
+      enum CodingKeys: String, CodingKey {
+        case topic, datacontenttype, key, type, ttl, ifMatch, retain, close, stored, properties, responseTopic
+        case correlationBytes = "correlationData_base64"
+      }
     }
     struct Answer: Decodable {
       struct Result: Decodable {
@@ -91,7 +99,8 @@ public struct TidingsClient: Sendable {
     let event = Event(
       topic: topic, datacontenttype: contentType, key: key, type: options.type,
       ttl: options.timeToLive.map { String(format: "%.0fms", ($0 / .milliseconds(1)).rounded(.up)) }, ifMatch: options.ifMatch,
-      retain: options.retain, close: options.close, stored: options.isStored)
+      retain: options.retain, close: options.close, stored: options.isStored, properties: options.properties.isEmpty ? nil : options.properties,
+      responseTopic: options.responseTopic, correlationBytes: options.correlationData)
     let body = try TidingsClient.encode(event).dropLast() + Data(",\"\(field)\":".utf8) + value + Data("}".utf8)
     do {
       return try await transport.send(Transport.Request(path: "v1/publish", body: body)) { reply in
@@ -128,10 +137,16 @@ public struct PublishOptions: Sendable {
   public var close: Bool
   /// If false, the message only reaches those who are subscribed now.
   public var isStored: Bool
+  /// Subscribers on every transport get these, such as `["traceparent": [context]]`.
+  public var properties: [String: [String]]
+  /// Where the receiver should publish its answer.
+  public var responseTopic: String?
+  /// What the receiver should send with its answer.
+  public var correlationData: Data?
 
   public init(
     type: String? = nil, key: String? = nil, timeToLive: Duration? = nil, retain: Bool = false, ifMatch: String? = nil, close: Bool = false,
-    isStored: Bool = true
+    isStored: Bool = true, properties: [String: [String]] = [:], responseTopic: String? = nil, correlationData: Data? = nil
   ) {
     self.type = type
     self.key = key
@@ -140,6 +155,9 @@ public struct PublishOptions: Sendable {
     self.ifMatch = ifMatch
     self.close = close
     self.isStored = isStored
+    self.properties = properties
+    self.responseTopic = responseTopic
+    self.correlationData = correlationData
   }
 }
 

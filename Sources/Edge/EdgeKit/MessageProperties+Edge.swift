@@ -1,0 +1,113 @@
+public import Core
+public import Feeds
+public import JSON
+
+/// The rules for properties, in all protocols.
+extension MessageProperties {
+  /// The names of W3C Trace Context and Baggage. They are also the names of their HTTP headers.
+  public static var traceNames: [StaticString] { ["traceparent", "tracestate", "baggage"] }
+  /// MQTT subscribers get the fields of a message under these names, and rely on them.
+  private static let reservedNames = Set(["event", "key", "close", "stored", "position", "sender"].map { Bytes("tidings-" + $0) })
+
+  public static var tooMany: Problem { Problem(.badRequest, "A message can have at most \(maximumCount) properties. Put the rest into its data.") }
+  public static var tooLarge: Problem {
+    Problem(.badRequest, "The properties of a message can have at most \(maximumSize) bytes in total. Put the rest into its data.")
+  }
+
+  /// Adds a pair that a client has sent. It must be valid in MQTT, because a subscriber would close its connection otherwise.
+  public mutating func add(_ name: Bytes, _ value: Bytes) throws(Problem) {
+    guard pairs.count < Self.maximumCount else { throw Self.tooMany }
+    guard Self.isText(name), Self.isText(value) else {
+      throw Problem(.badRequest, "The name and the value of a property must be UTF-8 text without U+0000.")
+    }
+    guard !Self.reservedNames.contains(name) else { throw Problem(.badRequest, "The property '\(name.text)' is reserved. Use another name.") }
+    pairs.append((name, value))
+  }
+
+  public static func isText(_ bytes: Bytes) -> Bool { bytes.withUnsafeBytes { !$0.contains(0) && UTF8Validator.isValid($0) } }
+
+  /// Adds what the message does not have itself. A trace context is taken as a whole, because its parts belong to one span.
+  public mutating func add(defaults: MessageProperties) throws(Problem) {
+    guard !defaults.isEmpty else { return }
+    let own = Set(pairs.map(\.name))
+    let hasTrace = self["traceparent"] != nil
+    for pair in defaults.pairs where !own.contains(pair.name) && !(hasTrace && Self.isTraceName(pair.name)) { try add(pair.name, pair.value) }
+    responseTopic = responseTopic ?? defaults.responseTopic
+    correlationData = correlationData ?? defaults.correlationData
+  }
+
+  /// Checks what `add` cannot. Only properties that have passed may be encoded.
+  public func validate() throws(Problem) {
+    guard size <= Self.maximumSize else { throw Self.tooLarge }
+    guard let topic = responseTopic, !Self.isText(topic) || topic.isEmpty || topic.withUnsafeBytes({ $0.contains(where: "+#".utf8.contains) }) else {
+      return
+    }
+    throw Problem(.badRequest, "The response topic must be the name of a topic, without wildcards.")
+  }
+
+  private static func isTraceName(_ name: Bytes) -> Bool {
+    traceNames.contains { known in known.withUTF8Buffer { known in name.withUnsafeBytes { $0.elementsEqual(known) } } }
+  }
+
+  /// Instrumented HTTP clients add a trace context to every request, also to those that publish no message.
+  public var isOnlyTraceContext: Bool { responseTopic == nil && correlationData == nil && pairs.allSatisfy { Self.isTraceName($0.name) } }
+
+  /// The event type of a CloudEvent whose publisher has set no other; empty if there is none.
+  public var cloudEventType: Bytes {
+    guard self["specversion"] != nil, let type = self["type"], type.withUnsafeBytes(EventType.problem) == nil else { return Bytes() }
+    return type
+  }
+}
+
+extension ClientCommands {
+  /// Publishes a message with properties that have passed `validate`.
+  public func publish(_ message: inout NewMessage, with properties: MessageProperties) -> Problem? {
+    if properties.isEmpty { return publish(&message) }
+    if message.draft.flags.contains(.noMessage), !message.draft.flags.contains(.close) {
+      if properties.isOnlyTraceContext { return publish(&message) }
+      // Subscribers do not see a record that only renews a lease.
+      message.draft.flags.remove(.noMessage)
+    }
+    let type = properties.cloudEventType
+    return properties.encoded.withUnsafeBytes { encoded in
+      type.withUnsafeBytes { type in
+        message.properties = encoded
+        if message.type.isEmpty, message.draft.flags.isDisjoint(with: [.noMessage, .clear]) { message.type = type }
+        return publish(&message)
+      }
+    }
+  }
+}
+
+extension JSONBuilder {
+  /// Adds `properties`, `responseTopic` and `correlationData`. A repeated name has an array of values.
+  @inline(never) public mutating func members(ofPropertiesIn record: RecordView) {
+    let properties = MessageProperties(record)
+    if !properties.pairs.isEmpty { value("properties") { $0.appendObject(properties.pairs) } }
+    if let topic = properties.responseTopic { member("responseTopic", text: topic) }
+    properties.correlationData?.withUnsafeBytes { data in
+      if UTF8Validator.isValid(data) { return member("correlationData", text: data) }
+      plainText("correlationData_base64") { Base64.append(encoded: data, into: &$0) }
+    }
+  }
+}
+
+extension ByteBuffer {
+  fileprivate mutating func appendObject(_ pairs: [(name: Bytes, value: Bytes)]) {
+    var unwritten = Dictionary(grouping: pairs, by: \.name)
+    var separator = UInt8(ascii: "{")
+    for pair in pairs {
+      guard let same = unwritten.removeValue(forKey: pair.name) else { continue }
+      append(separator)
+      separator = UInt8(ascii: ",")
+      pair.name.withUnsafeBytes { append(jsonString: $0) }
+      append(same.count > 1 ? ":[" : ":")
+      for index in same.indices {
+        if index > 0 { append(separator) }
+        same[index].value.withUnsafeBytes { append(jsonString: $0) }
+      }
+      if same.count > 1 { append(UInt8(ascii: "]")) }
+    }
+    append(UInt8(ascii: "}"))
+  }
+}

@@ -1,0 +1,75 @@
+internal import Core
+internal import EdgeKit
+internal import Feeds
+internal import JSON
+
+/// The properties of an event that a client publishes as JSON.
+extension MessageProperties {
+  /// Reads a member of the event that is no other field of it. Returns what is wrong with the member, or nil.
+  mutating func read(_ member: JSONMember, named name: String, in input: RawSpan) -> Problem? {
+    guard member.kind != .null else { return nil }
+    do throws(Problem) {
+      switch name {
+      case "properties": try add(object: member, in: input)
+      case "responseTopic": responseTopic = try Self.text(member.kind, member.value, of: name, in: input)
+      case "correlationData": correlationData = try Self.text(member.kind, member.value, of: name, in: input)
+      case "correlationData_base64":
+        var data = ByteBuffer()
+        let text = try Self.text(member.kind, member.value, of: name, in: input)
+        guard text.withUnsafeBytes({ Base64.append(decoded: $0, into: &data) }) else { throw Problem(.badRequest, "'\(name)' is not valid base64.") }
+        correlationData = data.freeze()
+      default: try add(member, named: name, in: input)
+      }
+      return nil
+    } catch {
+      return error
+    }
+  }
+
+  /// Subscribers then find all attributes among the properties, where the MQTT binding of CloudEvents expects them.
+  mutating func completeCloudEvent(type: String) throws(Problem) {
+    if self["specversion"] == nil { try add(Bytes("specversion"), Bytes("1.0")) }
+    if self["type"] == nil, !type.isEmpty { try add(Bytes("type"), Bytes(type)) }
+  }
+
+  private mutating func add(object: JSONMember, in input: RawSpan) throws(Problem) {
+    guard object.kind == .object else { throw Problem(.badRequest, "'properties' must be an object.") }
+    var members = JSONObjectReader(input, in: object.value)
+    while true {
+      let member: JSONMember
+      let name: String
+      do throws(JSONError) {
+        guard let next = try members.next() else { return }
+        member = next
+        name = try JSONText.name(of: member, in: input)
+      } catch { throw Self.problem(error) }
+      if member.kind != .null { try add(member, named: name, in: input) }
+    }
+  }
+
+  /// An array repeats the name.
+  private mutating func add(_ member: JSONMember, named name: String, in input: RawSpan) throws(Problem) {
+    let nameBytes = Bytes(name)
+    guard member.kind == .array else { return try add(nameBytes, try Self.text(member.kind, member.value, of: name, in: input)) }
+    var elements = JSONArrayReader(input, in: member.value)
+    while true {
+      let element: JSONElement?
+      do throws(JSONError) { element = try elements.next() } catch { throw Self.problem(error) }
+      guard let element else { return }
+      try add(nameBytes, try Self.text(element.kind, element.range, of: name, in: input))
+      // Each element repeats the work for a long name.
+      guard size <= Self.maximumSize else { throw Self.tooLarge }
+    }
+  }
+
+  /// Numbers and booleans become text, as CloudEvents prescribes for headers.
+  private static func text(_ kind: JSONKind, _ range: Range<Int>, of name: String, in input: RawSpan) throws(Problem) -> Bytes {
+    if kind == .number || kind == .boolean { return Bytes(copying: input.extracting(range)) }
+    guard kind == .string else {
+      throw Problem(.badRequest, "The property '\(name.prefix(64))' must be a string, a number or a boolean. Put other values into 'data'.")
+    }
+    do throws(JSONError) { return Bytes(try JSONText.string(input, range)) } catch { throw problem(error) }
+  }
+
+  private static func problem(_ error: JSONError) -> Problem { Problem(.badRequest, "The event is not JSON: \(error.description).") }
+}
