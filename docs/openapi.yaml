@@ -37,7 +37,7 @@ paths:
       operationId: publish
       tags: [publish]
       summary: Publish the body
-      description: The answer comes when the message is on disk. Any media type is allowed; subscribers get the same Content-Type.
+      description: The answer comes when the message is on disk. Any media type is allowed; subscribers get the same Content-Type. The headers `Tidings-Properties` (like a query), `Tidings-Response-Topic`, `Tidings-Correlation-Data`, `traceparent`, `tracestate`, `baggage` and `ce-NAME` become properties of the message.
       parameters:
         - {name: Tidings-Split, in: header, description: "Publish the body as several messages, while it arrives. Then close the topic, unless Tidings-Close is `false`.", schema: {enum: [lines, events, chunks]}}
         - $ref: "#/components/parameters/Tidings-Event"
@@ -116,6 +116,10 @@ paths:
             Cache-Control: {$ref: "#/components/headers/Cache-Control"}
             Tidings-Position: {$ref: "#/components/headers/Tidings-Position"}
             Tidings-Sender: {description: "The verified user, percent-encoded, if the message is stamped.", schema: {type: string}}
+            Tidings-Properties: {description: "The properties, encoded like a query.", schema: {type: string}}
+            Tidings-Response-Topic: {description: Percent-encoded., schema: {type: string}}
+            Tidings-Correlation-Data: {description: Percent-encoded., schema: {type: string}}
+            Tidings-Properties-Omitted: {description: "Instead of those three, if they exceed 3 KiB.", schema: {const: "true"}}
             Tidings-Cursor: {$ref: "#/components/headers/Tidings-Cursor"}
             Tidings-Event: {$ref: "#/components/headers/Tidings-Event"}
             X-Content-Type-Options: {description: Browsers must not guess the content type., schema: {const: nosniff}}
@@ -2467,7 +2471,7 @@ components:
     Draft:
       type: object
       required: [topic]
-      description: A message to publish. The member names follow CloudEvents. Unknown members are ignored.
+      description: A message to publish. The member names follow CloudEvents. Unknown members become properties.
       properties:
         topic: {$ref: "#/components/schemas/Topic"}
         data: {description: "A string is published as text, any other value as JSON."}
@@ -2482,6 +2486,10 @@ components:
         stored: {type: boolean, default: true, description: "`false`: the message only reaches current subscribers."}
         close: {type: boolean, description: "The message is the last one of its topic. Without data, it only closes the topic."}
         specversion: {const: "1.0"}
+        properties: {type: object, description: "Up to 256 values: strings, numbers or booleans. An array repeats its name."}
+        responseTopic: {type: string}
+        correlationData: {type: string}
+        correlationData_base64: {type: string, contentEncoding: base64}
       not: {required: [data, data_base64]}
     Published:
       type: object
@@ -2540,6 +2548,10 @@ components:
         sender: {type: string, minLength: 1, description: "The verified user, if the message is stamped."}
         type: {type: string, minLength: 1}
         datacontenttype: {type: string, minLength: 1}
+        properties: {type: object, description: A repeated name has an array., additionalProperties: {type: [string, array], items: {type: string}}}
+        responseTopic: {type: string}
+        correlationData: {type: string}
+        correlationData_base64: {type: string, description: "Instead of `correlationData`, if that is not UTF-8."}
         retained: {const: true}
         stored: {const: false, description: "Instead of `position`, if the message is not stored."}
         data: {description: "JSON if the content type is JSON and the payload is valid; otherwise a string."}

@@ -11,7 +11,8 @@ enum Driver {
   struct Command: Decodable {
     let id: Int
     let op: String
-    let name, client, tokenUrl, topic, text, hex, type, key, since, cursor, consumer: String?
+    let name, client, tokenUrl, topic, text, hex, type, key, since, cursor, consumer, responseTopic, correlation: String?
+    let properties: [String: [String]]?
     let urls, filters: [String]?
     let json: [String: [Int?]]?
     let retryFor: Double?
@@ -86,11 +87,17 @@ enum Driver {
   }
 
   static func publish(_ command: Command, _ client: TidingsClient, to topic: String) async throws -> Published {
-    let options = PublishOptions(type: command.type, key: command.key, retain: command.retain ?? false, close: command.close ?? false)
+    let options = PublishOptions(
+      type: command.type, key: command.key, retain: command.retain ?? false, close: command.close ?? false, properties: command.properties ?? [:],
+      responseTopic: command.responseTopic, correlationData: command.correlation.map(bytes))
     if let text = command.text { return try await client.publish(topic, text: text, options: options) }
-    guard let hex = command.hex.map(Array.init) else { return try await client.publish(topic, json: command.json, options: options) }
-    let bytes = stride(from: 0, to: hex.count, by: 2).map { UInt8(String(hex[$0...$0 + 1]), radix: 16)! }
-    return try await client.publish(topic, data: Data(bytes), options: options)
+    guard let hex = command.hex else { return try await client.publish(topic, json: command.json, options: options) }
+    return try await client.publish(topic, data: bytes(hex), options: options)
+  }
+
+  static func bytes(_ hex: String) -> Data {
+    let digits = Array(hex)
+    return Data(stride(from: 0, to: digits.count, by: 2).map { UInt8(String(digits[$0...$0 + 1]), radix: 16)! })
   }
 
   static func describe(_ item: Item) throws -> [String: Any?] {
@@ -98,6 +105,11 @@ enum Driver {
     case .gap(let gap): return ["gap": gap.reason]
     case .message(let message):
       var fields: [String: Any?] = ["topic": message.topic, "type": message.type, "sender": message.sender, "cursor": message.cursor]
+      if !message.properties.isEmpty {
+        fields["properties"] = message.properties
+        fields["responseTopic"] = message.responseTopic
+        fields["correlation"] = message.correlationData?.map { String(format: "%02x", $0) }.joined()
+      }
       switch message.contentType {
       case "application/json": fields["json"] = try message.decode([String: [Int?]].self)
       case "application/octet-stream": fields["hex"] = message.data.map { String(format: "%02x", $0) }.joined()

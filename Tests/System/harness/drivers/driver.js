@@ -16,9 +16,11 @@ class Uncompressed extends WebSocket {
   }
 }
 
-function describe({ topic, type = null, sender = null, data }) {
-  if (data instanceof Uint8Array) return { topic, type, sender, hex: Buffer.from(data).toString("hex") };
-  return { topic, type, sender, [typeof data === "string" ? "text" : "json"]: data };
+function describe({ topic, type = null, sender = null, data, properties, responseTopic, correlationData }) {
+  const fields = { topic, type, sender, responseTopic, correlation: correlationData && Buffer.from(correlationData).toString("hex") };
+  if (properties) fields.properties = Object.fromEntries(Object.entries(properties).map(([name, value]) => [name, [value].flat()]));
+  if (data instanceof Uint8Array) return { ...fields, hex: Buffer.from(data).toString("hex") };
+  return { ...fields, [typeof data === "string" ? "text" : "json"]: data };
 }
 
 const commands = {
@@ -32,8 +34,9 @@ const commands = {
     clients[name] = connect(url, { transports: [process.argv[2]], WebSocket: Uncompressed, retryFor: retryFor * 1000, token });
   },
 
-  async publish({ client, topic, text, json, hex, type, key, retain, close }) {
-    const { duplicate } = await clients[client].publish(topic, hex ? Buffer.from(hex, "hex") : text ?? json, { type, key, retain, close, signal: control.signal });
+  async publish({ client, topic, text, json, hex, type, key, retain, close, properties, responseTopic, correlation }) {
+    const options = { type, key, retain, close, properties, responseTopic, correlationData: correlation && Buffer.from(correlation, "hex"), signal: control.signal };
+    const { duplicate } = await clients[client].publish(topic, hex ? Buffer.from(hex, "hex") : text ?? json, options);
     return { duplicate };
   },
 

@@ -25,7 +25,8 @@ async def reset():
         await clients.popitem()[1].aclose()
 
 
-async def publish(client, topic, text=None, json=None, hex=None, **options):
+async def publish(client, topic, text=None, json=None, hex=None, responseTopic=None, correlation=None, **options):
+    options |= {"response_topic": responseTopic, "correlation_data": correlation and bytes.fromhex(correlation)}
     data = bytes.fromhex(hex) if hex else json if text is None else text
     return {"duplicate": (await clients[client].publish(topic, data, **options)).duplicate}
 
@@ -38,7 +39,11 @@ def describe(item):
     if isinstance(item, tidings.Gap):
         return {"gap": item.reason}
     kind = {str: "text", bytes: "hex"}.get(type(item.data), "json")
-    return {"topic": item.topic, "type": item.type, "sender": item.sender, "cursor": item.cursor, kind: item.data.hex() if kind == "hex" else item.data}
+    fields = {"topic": item.topic, "type": item.type, "sender": item.sender, "cursor": item.cursor, kind: item.data.hex() if kind == "hex" else item.data}
+    if item.properties:
+        lists = {name: [value] if isinstance(value, str) else value for name, value in item.properties.items()}
+        fields |= {"properties": lists, "responseTopic": item.response_topic, "correlation": item.correlation_data.hex()}
+    return fields
 
 
 async def take(name, count):
