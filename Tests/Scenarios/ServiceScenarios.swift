@@ -44,6 +44,33 @@ struct ServiceScenarios {
     }
   }
 
+  @Test("Replicas are created and deleted on slow disks, and no event loop waits for that")
+  func movingReplicas() {
+    scenario(with: {
+      $0.brokers = 4
+      $0.shards = 4
+      $0.replaceAfterSeconds = 5
+      $0.sizes.makeRoomForSlowDisks()
+    }) { cluster in
+      try cluster.require(200, "GET", "/readyz/cluster")
+      let absent = cluster.brokers[3]
+      let node = try #require(absent.disk.nodeID)
+      let others = cluster.brokers.filter { $0 !== absent }
+      let syncs = others.map(\.syncsOfEventLoops)
+      for broker in others { broker.syncTime = .milliseconds(150) }
+      cluster.kill(absent)
+      try cluster.wait(until: "all shards have other members") {
+        (0..<4).allSatisfy { cluster.leader(of: $0)?.status.raft.membership.contains(node) == false }
+      }
+      cluster.start(absent)
+      try cluster.wait(until: "another broker has deleted a replica") {
+        others.contains { broker in (0..<4).contains { broker.process?.checker.status(of: $0) == nil } }
+      }
+      try cluster.wait(.seconds(2))
+      #expect(others.map(\.syncsOfEventLoops) == syncs)
+    }
+  }
+
   @Test("A disk that hangs again and again costs fewer and fewer elections")
   func flappingDisk() {
     scenario(with: { ($0.shards, $0.publishers) = (3, 1) }) { cluster in

@@ -18,6 +18,8 @@ public enum BrokerMessage: Sendable {
   case smallestMemory(ShardMemory)
   /// See `FitnessJudge.isReachable`.
   case reachable(Bool)
+  /// The files of a new replica were created, or that failed.
+  indirect case created(ShardID, Result<CreatedReplica, BrokerError>)
   /// A deleted replica was removed from the disk, or the removal failed.
   indirect case removed(ShardID, DataDirectoryError?)
   /// These edges are gone. Nothing more is sent to them.
@@ -25,4 +27,10 @@ public enum BrokerMessage: Sendable {
   /// The results of a journal thread, in order for each journal. The number of a journal is that of its shard.
   case written([DiskBatchResult])
   indirect case readCompleted(ShardID, ReadTicket, Result<CheckedRead, DiskError>)
+}
+
+/// A replica on its way from the thread that has created it to its event loop. That thread keeps no reference, which makes `@unchecked Sendable` correct.
+public struct CreatedReplica: @unchecked Sendable {
+  let shard: HostedShard
+  let output: ReplicaOutput
 }

@@ -6,31 +6,45 @@ internal import Placement
 internal import Raft
 internal import Replica
 
-/// Creates and deletes replicas while the node runs.
+/// Creates and deletes replicas while the node runs. That takes up to a dozen syncs. On a slow disk, an event loop that waited for them would lose
+/// the leadership of its other shards, so another thread does.
 ///
 /// ```
 ///   leader's first message ─▶ create an empty replica; it becomes a member when the log contains the change
-///   leader's `deleteReplica` ─▶ remove it from the list of held shards ─▶ close the journal ─▶ delete the files
+///   leader's `deleteReplica` ─▶ close the journal ─▶ remove it from the list of held shards ─▶ delete the files
 /// ```
 extension BrokerReactor {
   /// Creates a replica for a shard that this node does not have, when its leader sends the first message. This is how a
-  /// new member learns that it is one.
-  func createReplica(_ id: ShardID, for message: ReplicaMessage, at now: Instant) -> HostedShard? {
-    guard case .raft(let raft, _) = message, raft.isFromLeader, !isClosing, !shardsBeingDeleted.contains(id) else { return nil }
-    guard creationRetries[id]?.isDue(at: now) ?? true else { return nil }
-    do throws(BrokerError) {
-      let shard = try open(id, isNewHere: true, at: now)
-      do throws(DataDirectoryError) { try store.heldShards?.add(id) } catch { throw .directory(error) }
-      register(shard)
+  /// new member learns that it is one. The leader repeats its messages until the replica exists.
+  func createReplica(_ id: ShardID, for message: ReplicaMessage, at now: Instant) {
+    guard case .raft(let raft, _) = message, raft.isFromLeader, !isClosing else { return }
+    guard creationRetries[id]?.isDue(at: now) ?? true else { return }
+    guard shardsWaitingForFiles.insert(id).inserted else { return }
+    store.folders.perform { [postToSelf, store, settings, seed] in
+      let result = Result { () throws(BrokerError) in
+        var output = ReplicaOutput()
+        let shard = try HostedShard(opening: id, isNewHere: true, in: store, settings, seed: seed, at: now, into: &output)
+        do throws(DataDirectoryError) { try store.heldShards?.add(id) } catch { throw .directory(error) }
+        return CreatedReplica(shard: shard, output: output)
+      }
+      postToSelf(.created(id, result))
+    }
+  }
+
+  func finishCreating(_ id: ShardID, _ result: Result<CreatedReplica, BrokerError>, at now: Instant) {
+    shardsWaitingForFiles.remove(id)
+    switch result {
+    case .success(let created):
+      // The next start finds the empty replica.
+      guard !isClosing else { return }
+      output = created.output
+      register(created.shard)
       creationRetries[id] = nil
       onReplicaChange(id, .created)
-      return shard
-    } catch {
-      // A later message of the leader causes another attempt. The output of this one must not be taken for that of another shard.
-      output.removeAll()
+    case .failure(let error):
+      // A later message of the leader causes another attempt.
       creationRetries[id, default: RetrySchedule(first: .milliseconds(200), longest: .seconds(5))].failed(at: now)
       onReplicaChange(id, .failed("\(error)"))
-      return nil
     }
   }
 
@@ -56,27 +70,22 @@ extension BrokerReactor {
 
   private func deleteReplica(_ shard: HostedShard) {
     let id = shard.id
-    do throws(DataDirectoryError) {
-      try store.heldShards?.remove(id)
-    } catch {
-      return onReplicaChange(id, .failed("\(error)"))
-    }
     hosted.removeAll { $0 === shard }
     shardsByNumber[id.index] = nil
     changedShards.removeAll { $0 === shard }
     journalBatches.removeAll { $0.journal == id.index }
-    shardsBeingDeleted.insert(id)
-    let (post, reader, directory) = (postToSelf, store.reader, store.directory)
-    journals.detach(id.index) {
-      reader.perform {
-        do throws(DataDirectoryError) {
-          try directory.remove(id)
-          post(.removed(id, nil))
-        } catch {
-          post(.removed(id, error))
-        }
+    shardsWaitingForFiles.insert(id)
+    let delete: @Sendable () -> Void = { [postToSelf, store] in
+      do throws(DataDirectoryError) {
+        try store.heldShards?.remove(id)
+        try store.directory.remove(id)
+        postToSelf(.removed(id, nil))
+      } catch {
+        postToSelf(.removed(id, error))
       }
     }
+    // The writes and reads in progress end first. A crash before the list is changed only brings the whole replica back.
+    journals.detach(id.index) { [store] in store.reader.perform { store.folders.perform(delete) } }
     onReplicaChange(id, .deleted)
   }
 }

@@ -52,7 +52,7 @@ public final class BrokerReactor {
   private let readAllowance: ReadAllowance
   /// The shards whose reads wait for their turn.
   private var readingShards = Queue<HostedShard>()
-  private let seed: UInt64
+  let seed: UInt64
   var isClosing = false
   /// Whether entries may get the node's time.
   public var isTimeUsable = false
@@ -65,8 +65,8 @@ public final class BrokerReactor {
   private static let tickMilliseconds = 50
   /// Called on this reactor's thread when a replica is created or deleted while the node runs.
   public var onReplicaChange: (ShardID, ReplicaChange) -> Void = { _, _ in }
-  /// Replicas whose files are not deleted yet.
-  var shardsBeingDeleted: Set<ShardID> = []
+  /// Replicas whose files are being created or deleted.
+  var shardsWaitingForFiles: Set<ShardID> = []
   /// Replicas that could not be created.
   var creationRetries: [ShardID: RetrySchedule] = [:]
 
@@ -104,47 +104,19 @@ public final class BrokerReactor {
   /// Opens all shards, one after another. Reactors do this in parallel. Must be called before the first message.
   public func open(at now: Instant) throws(BrokerError) {
     settings.observer?.started(self)
-    for id in shards { register(try open(id, at: now)) }
+    for id in shards {
+      register(try HostedShard(opening: id, isNewHere: false, in: store, settings, seed: seed, at: now, into: &output))
+    }
   }
 
   func register(_ shard: HostedShard) {
     journals.attach(shard.directory, as: shard.id.index)
     shard.replica.limitReads(to: readAllowance)
+    shard.replica.memory = smallestMemory
     hosted.append(shard)
     while shardsByNumber.count <= shard.id.index { shardsByNumber.append(nil) }
     shardsByNumber[shard.id.index] = shard
     collectOutput(of: shard)
-  }
-
-  func open(_ id: ShardID, isNewHere: Bool = false, at now: Instant) throws(BrokerError) -> HostedShard {
-    let directory: DirectoryHandle
-    do throws(DataDirectoryError) {
-      directory = try store.directory.shard(id)
-    } catch { throw .directory(error) }
-    var disk = JournalDisk(directory: directory, durability: store.durability)
-    var replicaSettings = ReplicaSettings(shard: id, node: store.directory.identity.node)
-    replicaSettings.waitsForDisk = store.durability == .fsync
-    let pool = id.index < settings.poolLimits.count ? settings.poolLimits[id.index] : nil
-    replicaSettings.retention = pool?.retention ?? settings.retention
-    replicaSettings.bytesPerOwner = pool?.bytesPerOwner
-    replicaSettings.topicTimeToLive = settings.topicTimeToLive
-    replicaSettings.fitBuffers(into: settings.memory)
-    replicaSettings.members = Membership(voters: isNewHere ? [] : settings.firstVoters(id))
-    replicaSettings.isClustered = settings.isClustered
-    replicaSettings.features = settings.features
-    if !settings.isClustered { replicaSettings.settlingTime = .zero }
-    replicaSettings.reportsCommits = settings.observer != nil
-    settings.adjustReplica(&replicaSettings)
-    var journal = settings.journal
-    journal.segmentBytes = min(journal.segmentBytes, store.directory.reserve.segmentBytes)
-    journal.firstReserveBytes = min(journal.firstReserveBytes, store.directory.reserve.firstGrowthBytes)
-    if isNewHere { journal.allowsNewLog = true }
-    let replica: ShardReplica
-    do throws(ReplicaOpenError) {
-      replica = try ReplicaOpener.open(replicaSettings, journal: journal, disk: &disk, seed: seed ^ UInt64(id.value), at: now, into: &output)
-    } catch { throw .shard(id, error) }
-    replica.memory = smallestMemory
-    return HostedShard(id: id, replica: replica, directory: directory)
   }
 
   public func receive(_ mailboxMessage: BrokerMessage, at now: Instant, wall: WallTime) {
@@ -159,7 +131,7 @@ public final class BrokerReactor {
       shard.replica.receive(request, at: now, wall: wall, into: &output)
       collectOutput(of: shard)
     case .message(let id, let node, let message):
-      guard let shard = shard(id) ?? createReplica(id, for: message, at: now) else { return }
+      guard let shard = shard(id) else { return createReplica(id, for: message, at: now) }
       shard.replica.receive(message, from: node, at: now, into: &output)
       collectOutput(of: shard)
     case .order(let id, let order): execute(order, for: id, at: now)
@@ -168,8 +140,9 @@ public final class BrokerReactor {
       smallestMemory = memory
       for shard in hosted { shard.replica.memory = memory }
     case .reachable(let isReachable): self.isReachable = isReachable
+    case .created(let id, let result): finishCreating(id, result, at: now)
     case .removed(let id, let problem):
-      shardsBeingDeleted.remove(id)
+      shardsWaitingForFiles.remove(id)
       if let problem { onReplicaChange(id, .failed("\(problem)")) }
     case .edgesRemoved(let edges):
       for shard in hosted { for edge in edges { shard.replica.removeEdge(edge) } }

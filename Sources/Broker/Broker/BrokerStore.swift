@@ -9,8 +9,10 @@ internal import Synchronization
 public final class BrokerStore: Sendable {
   public let directory: DataDirectory
   let journals: JournalThread
-  /// Reads and deletes, so that no event loop waits for the disk.
+  /// Reads, so that no event loop waits for the disk.
   let reader: Worker
+  /// Creates and deletes replicas, so that no read waits for their syncs.
+  let folders: Worker
   private let watch: DiskWatch
   public let probe: DiskProbe
   /// Nil on a standalone node, and before the node joins a cluster. Only in a cluster can shards be added and removed.
@@ -26,14 +28,16 @@ public final class BrokerStore: Sendable {
       directory,
       try JournalThread.start(
         on: machine, durability: settings.durability, logsIn: directory, settings.groupLog, onLogFailure: onGroupLogError, onShortage: onShortage),
-      try Worker(named: "journal-read", on: machine), try DiskWatch(directory.reserve, on: machine),
+      try Worker(named: "journal-read", on: machine), try Worker(named: "journal-folders", on: machine),
+      try DiskWatch(directory.reserve, on: machine),
       try DiskProbe(in: directory, durability: settings.durability, on: machine))
   }
 
-  private init(_ directory: DataDirectory, _ journals: JournalThread, _ reader: Worker, _ watch: DiskWatch, _ probe: DiskProbe) {
+  private init(_ directory: DataDirectory, _ journals: JournalThread, _ reader: Worker, _ folders: Worker, _ watch: DiskWatch, _ probe: DiskProbe) {
     self.directory = directory
     self.journals = journals
     self.reader = reader
+    self.folders = folders
     self.watch = watch
     self.probe = probe
   }
@@ -53,8 +57,9 @@ public final class BrokerStore: Sendable {
   /// Completes the submitted work and ends the threads. Call this when all reactors are closed, or when that takes too
   /// long.
   public func stop() {
-    reader.stop()
     journals.stop()
+    reader.stop()
+    folders.stop()
     watch.stop()
     probe.stop()
   }

@@ -1,5 +1,7 @@
 internal import Core
 internal import Disks
+internal import Journal
+internal import Raft
 internal import Replica
 
 /// One shard on its reactor: the replica, and its reads until the end of the turn. It must only be used on
@@ -26,6 +28,40 @@ final class HostedShard {
     self.id = id
     self.replica = replica
     self.directory = directory
+  }
+
+  /// Opens the replica's files, and waits for the disk.
+  convenience init(
+    opening id: ShardID, isNewHere: Bool, in store: BrokerStore, _ settings: BrokerSettings, seed: UInt64, at now: Instant,
+    into output: inout ReplicaOutput
+  ) throws(BrokerError) {
+    let directory: DirectoryHandle
+    do throws(DataDirectoryError) {
+      directory = try store.directory.shard(id)
+    } catch { throw .directory(error) }
+    var disk = JournalDisk(directory: directory, durability: store.durability)
+    var replicaSettings = ReplicaSettings(shard: id, node: store.directory.identity.node)
+    replicaSettings.waitsForDisk = store.durability == .fsync
+    let pool = id.index < settings.poolLimits.count ? settings.poolLimits[id.index] : nil
+    replicaSettings.retention = pool?.retention ?? settings.retention
+    replicaSettings.bytesPerOwner = pool?.bytesPerOwner
+    replicaSettings.topicTimeToLive = settings.topicTimeToLive
+    replicaSettings.fitBuffers(into: settings.memory)
+    replicaSettings.members = Membership(voters: isNewHere ? [] : settings.firstVoters(id))
+    replicaSettings.isClustered = settings.isClustered
+    replicaSettings.features = settings.features
+    if !settings.isClustered { replicaSettings.settlingTime = .zero }
+    replicaSettings.reportsCommits = settings.observer != nil
+    settings.adjustReplica(&replicaSettings)
+    var journal = settings.journal
+    journal.segmentBytes = min(journal.segmentBytes, store.directory.reserve.segmentBytes)
+    journal.firstReserveBytes = min(journal.firstReserveBytes, store.directory.reserve.firstGrowthBytes)
+    if isNewHere { journal.allowsNewLog = true }
+    let replica: ShardReplica
+    do throws(ReplicaOpenError) {
+      replica = try ReplicaOpener.open(replicaSettings, journal: journal, disk: &disk, seed: seed ^ UInt64(id.value), at: now, into: &output)
+    } catch { throw .shard(id, error) }
+    self.init(id: id, replica: replica, directory: directory)
   }
 
   func countTick() {

@@ -33,6 +33,8 @@ final class SimulatedMachine {
   var syncTime = TimeSpan.zero
   /// No operation of the disk ends while this is set, as on a frozen file system.
   var isDiskHung = false
+  /// How many syncs its event loops have waited for.
+  var syncsOfEventLoops: Int64 = 0
   /// What it has sent to other nodes.
   var sent = Traffic()
 

@@ -88,6 +88,7 @@ final class SimulatedThread: Poller, @unchecked Sendable {
     runStep()
     let syncs = Int64(disk.syncCount - before)
     syncsEndAt = cluster.now + TimeSpan(nanoseconds: syncs * computer.syncTime.nanoseconds)
+    if name.hasPrefix("reactor") { computer.syncsOfEventLoops += syncs }
     isWaitingForHungDisk = syncs > 0 && computer.isDiskHung
     if process.computer.process === process, process.computer.disk.isOff { cluster.diskStopped(on: process.computer) }
   }
