@@ -49,7 +49,7 @@ let modules: [Module] = [
     path: "Sources/Features/Inspection", kind: .plugin,
     imports: ["Core", "Clocks", "Feeds", "Reading", "EdgeKit", "FeatureKit", "Consumers", "SharedSubscriptions"]),
   Module(path: "Sources/Features/Streams", kind: .plugin, imports: ["Core", "Feeds", "FeatureKit"]),
-  Module(path: "Sources/Features/ManagedAccess", kind: .plugin, imports: ["Core", "Clocks", "Access", "Feeds", "EdgeKit", "FeatureKit"]),
+  Module(path: "Sources/Features/ManagedAccess", kind: .plugin, imports: ["Core", "Clocks", "JSON", "Access", "Feeds", "EdgeKit", "FeatureKit"]),
   Module(path: "Sources/Features/Webhooks", kind: .plugin, imports: ["Core", "JSON", "Feeds", "Reading", "EdgeKit", "FeatureKit", "COpenSSL"]),
   Module(path: "Sources/Cluster/Gossip", kind: .pure, imports: ["Core"]),
   Module(path: "Sources/Cluster/Sealing", kind: .pure, imports: ["Core", "Gossip", "COpenSSL"]),
@@ -92,7 +92,7 @@ let modules: [Module] = [
     ]),
   Module(
     path: "Sources/Protocols/ClientAdmin", kind: .plugin,
-    imports: ["Core", "Clocks", "JSON", "Security", "Access", "Feeds", "EdgeKit", "Sessions", "MQTT", "HTTP", "HTTPServer", "API"]),
+    imports: ["Core", "Clocks", "JSON", "Security", "Access", "Feeds", "EdgeKit", "Sessions", "ManagedAccess", "MQTT", "HTTP", "HTTPServer", "API"]),
   Module(
     path: "Sources/Protocols/WebhookAPI", kind: .plugin,
     imports: ["Core", "JSON", "Security", "Access", "Feeds", "Reading", "EdgeKit", "Webhooks", "HTTP", "HTTPServer", "API"]),

@@ -703,6 +703,7 @@ paths:
     parameters:
       - {name: user, in: query, description: Only the clients of this user., schema: {type: string}, example: ann}
       - {name: clientId, in: query, description: Only the clients with this identifier., schema: {type: string}}
+      - {name: name, in: query, description: Only the clients that have this as their user or their identifier., schema: {type: string}}
     get:
       operationId: listClients
       tags: [operate]
@@ -742,7 +743,7 @@ paths:
       operationId: disconnectClients
       tags: [operate]
       summary: Disconnect all clients of a user or with an identifier
-      description: "Requires `user` or `clientId`."
+      description: "Requires `name`, `user` or `clientId`."
       responses:
         "200":
           description: The clients were disconnected.
@@ -798,63 +799,6 @@ paths:
         "404": {$ref: "#/components/responses/NotFound"}
         "408": {$ref: "#/components/responses/TooSlow"}
         "413": {$ref: "#/components/responses/TooLarge"}
-        "414": {$ref: "#/components/responses/TargetTooLong"}
-        "417": {$ref: "#/components/responses/NoSuchExpectation"}
-        "429": {$ref: "#/components/responses/TooMany"}
-        "431": {$ref: "#/components/responses/HeadTooLarge"}
-        "503": {$ref: "#/components/responses/Unavailable"}
-  /v1/sessions:
-    get:
-      operationId: listSessions
-      tags: [operate]
-      summary: List the stored MQTT sessions
-      description: "`search` looks at the client identifier and the owner."
-      parameters:
-        - $ref: "#/components/parameters/pageSearch"
-        - $ref: "#/components/parameters/pageLimit"
-        - $ref: "#/components/parameters/pageAfter"
-        - {name: connected, in: query, description: Only the sessions whose client is connected or away., schema: {type: boolean}}
-      responses:
-        "200":
-          description: One page.
-          content:
-            application/json:
-              schema:
-                type: object
-                required: [items]
-                additionalProperties: false
-                properties:
-                  items: {type: array, items: {$ref: "#/components/schemas/Session"}}
-                  next: {$ref: "#/components/schemas/PageNext"}
-                  missing: {$ref: "#/components/schemas/PageMissing"}
-        "400": {$ref: "#/components/responses/Malformed"}
-        "401": {$ref: "#/components/responses/Unauthorized"}
-        "403": {$ref: "#/components/responses/Forbidden"}
-        "408": {$ref: "#/components/responses/TooSlow"}
-        "414": {$ref: "#/components/responses/TargetTooLong"}
-        "417": {$ref: "#/components/responses/NoSuchExpectation"}
-        "429": {$ref: "#/components/responses/TooMany"}
-        "431": {$ref: "#/components/responses/HeadTooLarge"}
-        "503": {$ref: "#/components/responses/Unavailable"}
-  /v1/sessions/{clientId}:
-    parameters:
-      - {name: clientId, in: path, required: true, description: The client identifier., schema: {type: string, minLength: 1}, example: meter-7}
-      - $ref: "#/components/parameters/owner"
-    get:
-      operationId: showSession
-      tags: [operate]
-      summary: Show a stored MQTT session and what waits for it
-      responses:
-        "200":
-          description: The session.
-          content:
-            application/json:
-              schema: {$ref: "#/components/schemas/Session"}
-        "400": {$ref: "#/components/responses/Malformed"}
-        "401": {$ref: "#/components/responses/Unauthorized"}
-        "403": {$ref: "#/components/responses/Forbidden"}
-        "404": {$ref: "#/components/responses/NotFound"}
-        "408": {$ref: "#/components/responses/TooSlow"}
         "414": {$ref: "#/components/responses/TargetTooLong"}
         "417": {$ref: "#/components/responses/NoSuchExpectation"}
         "429": {$ref: "#/components/responses/TooMany"}
@@ -1179,14 +1123,17 @@ paths:
     get:
       operationId: listDevices
       tags: [operate]
-      summary: List the devices
+      summary: List the stored devices, and the other MQTT clients that are connected or have a session
+      description: "`search` looks at the user and the client identifier. Exact matches come first."
       parameters:
         - $ref: "#/components/parameters/pageSearch"
         - $ref: "#/components/parameters/pageLimit"
         - $ref: "#/components/parameters/pageAfter"
+        - {name: state, in: query, description: "`offline` includes those that were never seen.", schema: {enum: [online, offline, revoked]}}
+        - {name: sort, in: query, description: "By name, or by when a device was last seen.", schema: {enum: [name, newest, oldest], default: name}}
       responses:
         "200":
-          description: One page, ordered by name.
+          description: One page.
           content:
             application/json:
               schema:
@@ -1194,8 +1141,14 @@ paths:
                 required: [items]
                 additionalProperties: false
                 properties:
-                  items: {type: array, items: {$ref: "#/components/schemas/Device"}}
+                  items: {type: array, items: {$ref: "#/components/schemas/DeviceState"}}
+                  total:
+                    type: object
+                    description: "Of all pages and all states."
+                    additionalProperties: false
+                    properties: {online: {type: integer}, offline: {type: integer}, revoked: {type: integer}}
                   next: {$ref: "#/components/schemas/PageNext"}
+                  missing: {$ref: "#/components/schemas/PageMissing"}
         "400": {$ref: "#/components/responses/Malformed"}
         "401": {$ref: "#/components/responses/Unauthorized"}
         "403": {$ref: "#/components/responses/Forbidden"}
@@ -1245,9 +1198,33 @@ paths:
         "503": {$ref: "#/components/responses/Unavailable"}
         "507": {$ref: "#/components/responses/DiskFull"}
   /v1/devices/{name}:
-    parameters:
-      - {name: name, in: path, required: true, schema: {$ref: "#/components/schemas/DeviceName"}, example: pump-1}
+    get:
+      operationId: showDevice
+      tags: [operate]
+      summary: Show a device with its connections and sessions
+      parameters:
+        - {name: name, in: path, required: true, description: "A user, or else a client identifier.", schema: {type: string, minLength: 1}, example: pump-1}
+        - $ref: "#/components/parameters/owner"
+      responses:
+        "200":
+          description: The device.
+          content:
+            application/json:
+              schema: {$ref: "#/components/schemas/DeviceState"}
+        "400": {$ref: "#/components/responses/Malformed"}
+        "401": {$ref: "#/components/responses/Unauthorized"}
+        "403": {$ref: "#/components/responses/Forbidden"}
+        "404": {$ref: "#/components/responses/NotFound"}
+        "408": {$ref: "#/components/responses/TooSlow"}
+        "409": {$ref: "#/components/responses/Conflict"}
+        "414": {$ref: "#/components/responses/TargetTooLong"}
+        "417": {$ref: "#/components/responses/NoSuchExpectation"}
+        "429": {$ref: "#/components/responses/TooMany"}
+        "431": {$ref: "#/components/responses/HeadTooLarge"}
+        "503": {$ref: "#/components/responses/Unavailable"}
     delete:
+      parameters:
+        - {name: name, in: path, required: true, schema: {$ref: "#/components/schemas/DeviceName"}, example: pump-1}
       operationId: deleteDevice
       tags: [operate]
       summary: Delete a device and end its connections
@@ -2308,6 +2285,52 @@ components:
         created: {type: string, format: date-time}
         rotated: {type: string, format: date-time}
         previousSecretExpires: {type: string, format: date-time}
+    DeviceState:
+      type: object
+      required: [name, state]
+      additionalProperties: false
+      properties:
+        name: {type: string}
+        state: {enum: [online, offline, never-seen]}
+        revoked: {const: true}
+        user: {type: string}
+        owner: {type: string}
+        clientId: {type: string}
+        since: {type: string, format: date-time, description: Only while it is online.}
+        connections: {type: integer, minimum: 1}
+        lastSeen: {type: string, format: date-time, description: Only while it is offline.}
+        reason: {type: string, description: Why its last connection has ended.}
+        address: {type: string}
+        node: {type: string}
+        transport: {type: string}
+        protocolVersion: {type: string}
+        keepAlive: {type: integer, minimum: 0, description: In seconds.}
+        will: {$ref: "#/components/schemas/Will"}
+        session:
+          type: object
+          required: [expiry]
+          additionalProperties: false
+          properties:
+            expiry: {type: integer, minimum: 1, description: For how many seconds the session outlives a connection.}
+            expiresAt: {type: string, format: date-time}
+            willAt: {type: string, format: date-time, description: When a delayed will is published.}
+        grants: {$ref: "#/components/schemas/DeviceGrants"}
+        created: {type: string, format: date-time, description: Only for a stored device.}
+        rotated: {type: string, format: date-time}
+        previousSecretExpires: {type: string, format: date-time}
+        clients: {type: array, maxItems: 10, items: {$ref: "#/components/schemas/Client"}, description: Not in a list.}
+        sessions: {type: array, maxItems: 10, items: {$ref: "#/components/schemas/Session"}, description: Not in a list.}
+        missing: {$ref: "#/components/schemas/PageMissing"}
+    Will:
+      type: object
+      required: [topic, payload, qos, retain, delay]
+      additionalProperties: false
+      properties:
+        topic: {type: string}
+        payload: {type: string, description: "The first 256 bytes, as text."}
+        qos: {enum: [0, 1, 2]}
+        retain: {type: boolean}
+        delay: {type: integer, minimum: 0, description: In seconds.}
     DeviceSecret:
       type: object
       required: [name, secret]
@@ -2329,6 +2352,10 @@ components:
         transport: {type: string}
         node: {type: string}
         since: {type: string, format: date-time}
+        owner: {type: string}
+        protocolVersion: {type: string}
+        keepAlive: {type: integer, minimum: 0, description: In seconds.}
+        will: {$ref: "#/components/schemas/Will"}
         subscriptions: {type: integer, minimum: 0}
         filters: {type: array, items: {type: string}, description: "Up to 3 in a list, otherwise up to 1,000."}
         behind:
@@ -2351,15 +2378,16 @@ components:
       additionalProperties: false
       properties:
         clientId: {type: string}
-        owner: {type: string}
         connected: {type: boolean}
+        expiry: {type: integer, minimum: 1}
+        willAt: {type: string, format: date-time}
         disconnectedAt: {type: string, format: date-time}
         expiresAt: {type: string, format: date-time}
         subscriptions: {type: integer, minimum: 0}
-        filters: {type: array, items: {type: string}, description: "Up to 3 in a list, otherwise up to 1,000."}
+        filters: {type: array, items: {type: string}, description: "Up to 1,000."}
         waiting:
           type: object
-          description: "Only for one session, whose client is away."
+          description: "Only while its client is away."
           required: [messages, bytes, more]
           additionalProperties: false
           properties:

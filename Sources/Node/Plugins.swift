@@ -23,7 +23,7 @@ internal import Webhooks
 /// The features of every shard. Brokers, routers and links know them only by this list.
 public let shardFeatures: [any ShardFeature.Type] = [
   ConsumerFeature.self, SessionFeature.self, GroupFeature.self, PresenceFeature.self, SubscriberCountFeature.self, StreamFeature.self,
-  ListFeature<StoredRevocation>.self, ListFeature<Device>.self,
+  ListFeature<StoredRevocation>.self, ListFeature<Device>.self, ListFeature<Sighting>.self,
   inspectionFeature,
   WebhookFeature.self,
 ]

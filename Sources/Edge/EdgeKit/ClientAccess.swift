@@ -109,7 +109,7 @@ public enum SignInResult {
 
 extension Owner {
   /// The owner of what a client of a node with access control creates.
-  init(identity: Identity) {
+  public init(identity: Identity) {
     let text = identity.user.map { "user:" + Owner.escaped($0) } ?? identity.tokenDigest.map { "token:" + $0 } ?? "anonymous"
     guard let owner = Owner(text) ?? Owner("long-name:" + Identity.digest(of: Array(text.utf8))) else {
       preconditionFailure("a digest is short and printable")
@@ -117,8 +117,23 @@ extension Owner {
     self = owner
   }
 
+  /// Nil if the owner is not a user, or has only a digest of a long name.
+  public var user: String? {
+    bytes.withUnsafeBytes { text in
+      guard text.starts(with: "user:".utf8) else { return nil }
+      var rest = text.dropFirst("user:".utf8.count)
+      var name: [UInt8] = []
+      while let byte = rest.popFirst() {
+        let escaped = byte == UInt8(ascii: "%") ? UInt8(String(decoding: rest.prefix(2), as: UTF8.self), radix: 16) : nil
+        name.append(escaped ?? byte)
+        if escaped != nil { rest = rest.dropFirst(2) }
+      }
+      return String(decoding: name, as: UTF8.self)
+    }
+  }
+
   /// Percent-encodes all bytes that are not printable ASCII.
-  private static func escaped(_ name: String) -> String {
+  public static func escaped(_ name: String) -> String {
     name.utf8.map { byte in
       if byte > 0x20, byte < 0x7f, byte != UInt8(ascii: "%") { return String(Unicode.Scalar(byte)) }
       return (byte < 16 ? "%0" : "%") + String(byte, radix: 16, uppercase: true)

@@ -61,6 +61,7 @@ public struct ClientStatus {
   public var onlyInspects = false
   /// For a client without subscriptions that gets messages in another way. Administrators see it as its subscription.
   public var filter: Filter?
+  public var terms: ClientTerms?
 
   public init(isIdle: Bool = false, heldBytes: Int = 0, mayContinue: Bool = true, name: Bytes = Bytes()) {
     (self.isIdle, self.heldBytes, self.mayContinue, self.name) = (isIdle, heldBytes, mayContinue, name)

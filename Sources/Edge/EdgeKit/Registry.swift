@@ -56,6 +56,8 @@ public final class Registry {
   public var providesStoredAccess = false
   public var attachments: [any ClientAttachment] = []
   public var clientChanged: [(Client, ClientChange) -> Void] = []
+  /// Called when a client has signed in with the secret of a device. With HTTP, that is every request.
+  public var deviceSignedIn: ((Client) -> Void)?
   /// Stores what has been sent for a subscription whose `StoredCursor` is acknowledged automatically.
   public var storeCursor: ((_ name: String, Cursor, _ payer: ClientAccess) -> Void)?
 

@@ -2,6 +2,7 @@ public import Access
 public import Core
 public import FeatureKit
 public import Feeds
+public import JSON
 
 /// Only the stored form of a secret leaves the edge that has generated it.
 public enum DeviceChange: Coded {
@@ -67,5 +68,15 @@ extension Device: ListedRow {
       return table.store(device)
     case .remove(let name): return table.remove(named: name)
     }
+  }
+}
+
+extension JSONBuilder {
+  /// Writes what administrators see of a stored device, apart from its name.
+  public mutating func members(of device: Device) {
+    if !device.grants.isEmpty { member("grants", text: device.grants) }
+    member("created", device.created)
+    if let rotated = device.rotated { member("rotated", rotated) }
+    if let previous = device.previous { member("previousSecretExpires", previous.expires) }
   }
 }

@@ -10,7 +10,9 @@ public struct ManagedAccessPlugin: Plugin {
 
   public func install(in registry: Registry) {
     registry.providesStoredAccess = true
-    guard registry.edge.isAccessEnforced, registry.edge.id == EdgeReactorID(0), !registry.edge.settings.isForming else { return }
+    guard registry.edge.isAccessEnforced, !registry.edge.settings.isForming else { return }
+    registry.add(SightingReporter(registry))
+    guard registry.edge.id == EdgeReactorID(0) else { return }
     let lists = NodeLists()
     registry.add(ListFollower(registry, updating: \.revocations, of: lists))
     registry.add(ListFollower(registry, updating: \.devices, of: lists))

@@ -122,7 +122,7 @@ extension SessionOpening: Coded {
   public func coded(by c: Coder) -> Self {
     Self(
       client: c.client(client), owner: c.value(owner), nonce: c.number(nonce), isClean: c.flag(isClean), expiry: c.number(expiry),
-      will: c.optional(will))
+      will: c.optional(will), terms: c.value(terms))
   }
 }
 
@@ -143,13 +143,14 @@ extension SessionClosing: Coded {
 }
 
 extension SessionClosing.WillAction: Coded {
-  public static let blanks: [Self] = [.discard, .publish, .delay(seconds: 0)]
+  public static let blanks: [Self] = [.discard, .publish, .delay(seconds: 0), .publishNow]
 
   public func coded(by c: Coder) -> Self {
     switch self {
     case .discard: c.kind(0, .discard)
     case .publish: c.kind(1, .publish)
     case .delay(let seconds): c.kind(2, .delay(seconds: c.number(seconds)))
+    case .publishNow: c.kind(3, .publishNow)
     }
   }
 }

@@ -34,6 +34,17 @@ public struct SessionWill: Hashable, Sendable {
     self.record = record
     self.delay = delay
   }
+
+  /// Follows a record in place of its sender, if the sender's permission is not to be checked again.
+  public static let approval = Bytes([0xff] as [UInt8])
+
+  /// The will as `SessionClosing.WillAction.publishNow` publishes it.
+  var approved: SessionWill {
+    guard let length = record.withUnsafeBytes({ RecordView.draftLength($0) }), length < SessionChange.maximumWillLength else {
+      return SessionWill(record: record, delay: 0)
+    }
+    return SessionWill(record: Bytes(joining: [record.slice(0..<length), Self.approval]), delay: 0)
+  }
 }
 
 /// A client has connected. Its session now belongs to this owner, and no longer to the previous one.
@@ -47,14 +58,16 @@ public struct SessionOpening: Hashable, Sendable {
   /// How many seconds the session remains after the client has disconnected; `.max` for no limit.
   public var expiry: UInt32
   public var will: SessionWill?
+  public var terms: SessionTerms
 
-  public init(client: Bytes, owner: SessionOwner, nonce: UInt64, isClean: Bool, expiry: UInt32, will: SessionWill?) {
+  public init(client: Bytes, owner: SessionOwner, nonce: UInt64, isClean: Bool, expiry: UInt32, will: SessionWill?, terms: SessionTerms = .blank) {
     self.client = client
     self.owner = owner
     self.nonce = nonce
     self.isClean = isClean
     self.expiry = expiry
     self.will = will
+    self.terms = terms
   }
 }
 
@@ -86,6 +99,8 @@ public struct SessionClosing: Hashable, Sendable {
     case publish
     /// The node is shutting down. The will is published after at least this many seconds, so that the client can reconnect to another node.
     case delay(seconds: UInt32)
+    /// The client has just lost the permission for its retained will. The will is published all the same, without its delay.
+    case publishNow
   }
 
   public var save: SessionSave

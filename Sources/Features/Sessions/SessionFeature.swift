@@ -38,7 +38,7 @@ public final class SessionFeature: ShardFeature {
       }
     case .search(let search): reply(to: requester, .success(shard.table.run(search)), shard)
     case .find(let client):
-      let session = shard.table[client]?.summary(of: client, withProgress: true)
+      let session = shard.table[client]?.summary(of: client, withParts: true)
       reply(to: requester, .success(.found(session.map { [$0] } ?? [], remaining: 0)), shard)
     }
   }

@@ -30,6 +30,7 @@ extension StoredSession: Coded {
     (session.wasPresent, session.wasExact, session.isExact) = (c.flag(wasPresent), c.flag(wasExact), c.flag(isExact))
     session.owner = c.optional(owner)
     if session.owner == nil { session.disconnectedAt = c.value(disconnectedAt) }
+    session.terms = c.value(terms)
     session.will = c.optional(will)
     if session.will != nil { session.willDue = c.optional(willDue) }
     (session.subscriptions, session.progress) = (c.part(subscriptions), c.part(progress))

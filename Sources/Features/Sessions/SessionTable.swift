@@ -91,6 +91,7 @@ public struct SessionTable: FeatureTable {
       var session = StoredSession(epoch: offset.value, identity: opening.nonce, nonce: opening.nonce, expiry: opening.expiry)
       session.owner = opening.owner
       session.will = opening.will
+      if opening.expiry > 0 { session.terms = opening.terms }
       guard quota.allows(session.amount(of: opening.client), for: Owner(of: opening.client)) else { return .failure(.quotaExceeded) }
       insert(opening.client, session)
       return .success(.opened(session.opened, of: opening.client, ended: nil, heldBy: nil))
@@ -119,6 +120,7 @@ public struct SessionTable: FeatureTable {
     session.expiry = opening.expiry
     session.will = opening.will
     session.willDue = nil
+    if opening.expiry > 0 { session.terms = opening.terms }
     guard mayReplace(index, session, adding: dueWill?.amount.bytes ?? 0) else { return .failure(.quotaExceeded) }
     if let dueWill { add(dueWill) }
     replace(index, session)
@@ -166,6 +168,9 @@ public struct SessionTable: FeatureTable {
       session.will = nil
       willDelay = 0
     case .publish: willDelay = 0
+    case .publishNow:
+      session.will = session.will?.approved
+      willDelay = 0
     case .delay(let seconds): willDelay = seconds
     }
     disconnect(index, session, willDelay: willDelay, at: time)
@@ -314,13 +319,15 @@ public struct SessionTable: FeatureTable {
   func run(_ search: SessionSearch) -> SessionAnswer {
     var (found, bytes, index) = ([SessionSummary](), 0, min(count, Int(search.remaining ?? .max)))
     let end = max(0, index - SessionSearch.sessionsPerStep)
-    while index > end, found.count < search.limit, bytes < SessionSearch.bytesPerStep {
+    while index > end, found.count < OwnedPage.maximumItems, bytes < SessionSearch.bytesPerStep {
       index -= 1
-      guard search.isConnected != (byClient[at: index].owner == nil), byClient.withKey(at: index, { search.text.occurs(in: $0) }) else { continue }
+      guard search.isConnected != (byClient[at: index].owner == nil),
+        byClient.withKey(at: index, { name in search.texts.contains { $0.occurs(in: name) } })
+      else { continue }
       let (client, session) = session(at: index)
-      guard let summary = session.summary(of: client, withProgress: false) else { continue }
+      guard let summary = session.summary(of: client, withParts: false) else { continue }
       found.append(summary)
-      bytes += client.count + summary.subscriptions.count
+      bytes += client.count
     }
     return .found(found, remaining: UInt32(clamping: index))
   }

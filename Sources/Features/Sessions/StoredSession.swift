@@ -35,8 +35,14 @@ public struct StoredSession: Hashable, Sendable {
     var subscriptions = Bytes()
     var progress = Bytes()
     var disconnectedAt = WallTime(milliseconds: 0)
+    var terms = SessionTerms(version: 0, keepAlive: 0)
 
-    var isUnused: Bool { number == 0 && subscriptions.isEmpty && progress.isEmpty && disconnectedAt.milliseconds == 0 }
+    var isUnused: Bool { number == 0 && subscriptions.isEmpty && progress.isEmpty && disconnectedAt.milliseconds == 0 && terms == .blank }
+  }
+
+  var terms: SessionTerms {
+    get { saved.terms }
+    set { saved.terms = newValue }
   }
 
   public internal(set) var subscriptions: Bytes {

@@ -36,6 +36,7 @@ extension Restoration {
     }
     copyList(of: StoredRevocation.self)
     copyList(of: Device.self)
+    copyList(of: Sighting.self)
     for (name, progress) in groups { try copy(name, progress) }
     // Last, because streams use up offsets.
     for source in sources {

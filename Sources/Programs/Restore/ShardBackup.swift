@@ -103,7 +103,7 @@ extension FeatureTables {
   static var restorable: FeatureTables {
     FeatureTables([
       ConsumerTable.self, SessionTable.self, GroupTable.self, StreamTable.self, WebhookTable.self,
-      ListTable<StoredRevocation>.self, ListTable<Device>.self,
+      ListTable<StoredRevocation>.self, ListTable<Device>.self, ListTable<Sighting>.self,
     ])
   }
 }

@@ -44,13 +44,13 @@ extension Command {
       Command(DeleteCommand.description, "FILTER…", "delete the messages and values of topics", DeleteCommand.run),
       TopicsCommand.command, ConsumersCommand.consumers, ConsumersCommand.groups, WebhooksCommand.command,
     ]
-    let clients = [ClientsCommand.clients, ClientsCommand.disconnect, ClientsCommand.sessions, RefusalsCommand.refusals, RefusalsCommand.trace]
+    let clients = [DevicesCommand.command, ClientsCommand.clients, ClientsCommand.disconnect, RefusalsCommand.refusals, RefusalsCommand.trace]
     let access: [Command] = [
       Command(CertificateCommand.description, "[HOST…]", "create a certificate for development", CertificateCommand.run),
       Command(PasswordCommand.description, "FILE NAME", "add, change or delete a user's password", PasswordCommand.run),
       Command(TokenCommand.description, "--user NAME", "create a token for a client", TokenCommand.run),
       Command(AccessCommand.description, "explain", "explain who may do what", words: ["explain", "convert"], AccessCommand.run),
-      CredentialsCommand.devices, CredentialsCommand.revoke,
+      CredentialsCommand.revoke,
       Command(OwnedCommand.description, "KIND", "list and remove what clients have created", words: OwnedCommand.kinds, OwnedCommand.run),
     ]
     let cluster: [Command] = [

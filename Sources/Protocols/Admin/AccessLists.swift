@@ -55,7 +55,7 @@ enum AccessLists<Row: ListedRow> {
     return body
   }
 
-  private static func ask(_ operation: ListOperation<Row>, _ request: Request, then: @escaping (ListAnswer<Row>) throws(Problem) -> Void) {
+  static func ask(_ operation: ListOperation<Row>, _ request: Request, then: @escaping (ListAnswer<Row>) throws(Problem) -> Void) {
     let respond = request.onSuccess(then)
     request.client.ask(ListLimits.shard, .feature(FeatureRequest(operation, .forClient))) { (result: Result<ListAnswer<Row>, ShardError>) in
       respond(result.mapError(problem))

@@ -35,7 +35,6 @@ public struct AdminPlugin: Plugin {
     http.add([.get, .head], "/v1/revocations", for: .admin, RevocationRoutes.list)
     http.add([.post], "/v1/revocations", for: .admin, RevocationRoutes.add)
     http.add([.delete], "/v1/revocations", for: .admin, RevocationRoutes.remove)
-    http.add([.get, .head], "/v1/devices", for: .admin, DeviceRoutes.list)
     http.add([.post], "/v1/devices", for: .admin, DeviceRoutes.create)
     http.add([.delete], "/v1/devices/*", for: .admin, DeviceRoutes.remove)
     http.add([.post], "/v1/devices/*/secret", for: .admin, DeviceRoutes.rotate)

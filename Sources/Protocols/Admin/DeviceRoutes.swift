@@ -6,15 +6,13 @@ internal import HTTPServer
 internal import JSON
 internal import ManagedAccess
 
-/// `/v1/devices`: administrators manage users with generated secrets.
+/// `/v1/devices`: administrators manage users with generated secrets. The module ClientAdmin lists them.
 enum DeviceRoutes {
   private typealias List = AccessLists<Device>
 
   private static let nameRule =
     "The name of a device has 1 to \(Device.maximumNameLength) letters, digits, '.', '_', '@' and '-', and begins with a letter or a digit."
   private static var notFound: Problem { Problem(.notFound, "There is no device with this name.") }
-
-  static func list(_ request: Request) throws(Problem) { try List.list(request, write) }
 
   static func create(_ request: Request) throws(Problem) {
     let body = try List.body(of: request, fields: ["names", "grants"])
@@ -59,14 +57,20 @@ enum DeviceRoutes {
     guard let grants = try grants(in: List.body(of: request, fields: ["grants"])) else { throw Problem(.badRequest, "'grants' is missing.") }
     try List.change(.setGrants(Bytes(name), to: Bytes(grants)), "set the grants of device \(name): \(grants)", request) { device throws(Problem) in
       guard let device else { throw notFound }
-      request.respond(json: { write(device, &$0) })
+      request.respond(json: { json in
+        json.member("name", name)
+        json.members(of: device)
+      })
     }
   }
 
   static func remove(_ request: Request) throws(Problem) {
     try request.parameters { name, _ in Problem(unknownParameter: name) }
     let name = try name(in: request)
-    try List.remove(.remove(Bytes(name)), "delete device \(name)", request)
+    try List.change(.remove(Bytes(name)), "delete device \(name)", request) { device in
+      AccessLists<Sighting>.ask(.change(.forget(Bytes(name))), request) { _ in request.respond(json: { $0.member("removed", device == nil ? 0 : 1) })
+      }
+    }
   }
 
   private static func name(in request: Request) throws(Problem) -> String {
@@ -86,13 +90,5 @@ enum DeviceRoutes {
   private static func write(_ name: String, secret: String, _ json: inout JSONBuilder) {
     json.member("name", name)
     json.member("secret", secret)
-  }
-
-  private static func write(_ device: Device, _ json: inout JSONBuilder) {
-    json.member("name", text: device.name)
-    if !device.grants.isEmpty { json.member("grants", text: device.grants) }
-    json.member("created", device.created)
-    if let rotated = device.rotated { json.member("rotated", rotated) }
-    if let previous = device.previous { json.member("previousSecretExpires", previous.expires) }
   }
 }

@@ -4,7 +4,7 @@ internal import HTTP
 internal import HTTPServer
 internal import Security
 
-/// Lists and disconnects clients, shows the sessions of absent ones, and publishes connects and disconnects.
+/// Lists clients and devices, disconnects them, and publishes connects and disconnects.
 public struct ClientAdminPlugin: Plugin {
   private static let events = Option(
     "client-events", "MODE", .choice(ClientEvents.Mode.allCases.map(\.rawValue)), default: ClientEvents.Mode.live.rawValue,
@@ -25,8 +25,8 @@ public struct ClientAdminPlugin: Plugin {
     http.add([.delete], "/v1/clients", for: .admin, ClientRoutes.disconnectAll)
     http.add([.get, .head], "/v1/clients/*", for: .admin, ClientRoutes.show)
     http.add([.delete], "/v1/clients/*", for: .admin, ClientRoutes.disconnect)
-    http.add([.get, .head], "/v1/sessions", for: .admin) { request throws(Problem) in try SessionList(request).continueSearch() }
-    http.add([.get, .head], "/v1/sessions/*", for: .admin, SessionRoutes.show)
+    http.add([.get, .head], "/v1/devices", for: .admin) { request throws(Problem) in try DeviceList(request).start() }
+    http.add([.get, .head], "/v1/devices/*", for: .admin) { request throws(Problem) in try DevicePage(request).start() }
   }
 }
 
@@ -34,8 +34,8 @@ public struct ClientAdminPlugin: Plugin {
 enum ShownLimits {
   static let filtersInList = 3
   static let filtersInDetail = 1000
-  /// Of a client identifier. A search looks at all of it.
-  static let nameBytes = 256
+  /// The connections of one device, and its sessions.
+  static let partsOfDevice = 10
 }
 
 extension Problem {

@@ -1,7 +1,9 @@
 internal import Access
 internal import Core
 internal import EdgeKit
+internal import Feeds
 internal import JSON
+internal import ManagedAccess
 
 /// Answers questions about the clients of one event loop.
 final class ClientDirectory {
@@ -15,6 +17,7 @@ final class ClientDirectory {
   init(_ registry: Registry) {
     (edge, visits, loop) = (registry.edge, ClientVisits(registry), registry.edge.randomNumber())
     registry.answer(FindClients.self, find)
+    registry.answer(FindDevices.self, findDevices)
     registry.answer(DescribeClients.self) { [self] question, reply in reply(describe(question)) }
     registry.answer(DisconnectClients.self, disconnect)
   }
@@ -35,6 +38,25 @@ final class ClientDirectory {
     }
   }
 
+  private func findDevices(_ question: FindDevices, reply: @escaping (FindDevices.Answer) -> Void) {
+    var found = FindDevices.Answer(connections: [])
+    let last = question.after.first { $0.loop == loop }
+    guard last != nil || question.after.isEmpty else { return reply(found) }
+    let devices = edge.accessControl?.policy.stored.devices
+    visits.visit(from: last.map { Int($0.key.index) + 1 } ?? 0) { [loop] client in
+      guard let since = client.connectedAt else { return true }
+      let facts = ConnectionFacts(client)
+      let user = Bytes(client.access.identity.user ?? "")
+      guard question.findsAll || facts.terms != nil || devices?[user] != nil,
+        [user, facts.clientID].contains(where: { $0.withUnsafeBytes(question.search.occurs) })
+      else { return true }
+      found.connections.append(DeviceConnection(id: ClientID(loop: loop, key: client.key), owner: client.owner, since: since, facts: facts))
+      return found.connections.count < FindDevices.connectionsPerStep
+    } then: {
+      reply(found)
+    }
+  }
+
   private func describe(_ question: DescribeClients) -> DescribeClients.Answer {
     var (answer, bytes) = (DescribeClients.Answer(loop: loop, objects: []), 0)
     for client in question.clients.ids.compactMap(client) {
@@ -42,6 +64,8 @@ final class ClientDirectory {
       let lag = client.lag
       let object = Bytes.object { json in
         identify(client, in: &json)
+        if !client.owner.isImplicit { json.member("owner", client.owner.description) }
+        if let terms = client.session.status(of: client).terms { json.members(of: terms) }
         json.member("subscriptions", count)
         json.array("filters") { json in for filter in filters { json.member(nil, filter.description) } }
         json.object("behind") { json in
@@ -60,7 +84,7 @@ final class ClientDirectory {
     json.member("id", ClientID(loop: loop, key: client.key).description)
     if let user = client.access.identity.user { json.member("user", user) }
     let name = client.name
-    if !name.isEmpty { json.member("clientId", String(name, cutAt: ShownLimits.nameBytes)) }
+    if !name.isEmpty { json.member("clientId", String(name, cutAt: ClientTerms.shownBytes)) }
     if let address = client.address.text { json.member("address", address) }
     json.member("transport", client.session.profile.transport.name)
     json.member("node", edge.settings.nodeName)

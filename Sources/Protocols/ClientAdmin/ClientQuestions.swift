@@ -35,7 +35,9 @@ struct ClientSelection: Coded {
   var id: ClientID?
   /// Must occur in the user, the client identifier or the address.
   var search = Bytes()
-  var user, name, transport: Bytes?
+  var user, clientID, transport: Bytes?
+  /// Must be the user or the client identifier.
+  var name: Bytes?
   var isBehind: Bool?
   /// One of the subscriptions must match it.
   var topic: Topic?
@@ -43,7 +45,8 @@ struct ClientSelection: Coded {
   func contains(_ client: Client) -> Bool {
     guard client.connectedAt != nil else { return false }
     if let user, client.access.identity.user?.utf8.elementsEqual(user.array) != true { return false }
-    if let name, client.name != name { return false }
+    if let clientID, client.name != clientID { return false }
+    if let name, client.name != name, Bytes(client.access.identity.user ?? "") != name { return false }
     if let transport, Bytes(client.session.profile.transport.name) != transport { return false }
     if let isBehind, (client.lag != (0, 0)) != isBehind { return false }
     if let topic, !client.isSubscribed(to: topic) { return false }
@@ -56,8 +59,8 @@ struct ClientSelection: Coded {
   func coded(by c: Coder) -> Self {
     func text(_ text: Bytes?) -> Bytes? { c.optional(text, blank: Bytes()) { c.bytes($0, atMost: QuestionLimits.questionBytes) } }
     return Self(
-      id: c.optional(id), search: c.bytes(search, atMost: ListQuery.maximumSearchLength), user: text(user), name: text(name),
-      transport: text(transport), isBehind: c.optional(isBehind, blank: false, c.flag), topic: c.optional(topic))
+      id: c.optional(id), search: c.bytes(search, atMost: ListQuery.maximumSearchLength), user: text(user), clientID: text(clientID),
+      transport: text(transport), name: text(name), isBehind: c.optional(isBehind, blank: false, c.flag), topic: c.optional(topic))
   }
 }
 

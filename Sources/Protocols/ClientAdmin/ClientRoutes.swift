@@ -66,10 +66,12 @@ enum ClientRoutes {
   static func disconnectAll(_ request: Request) throws(Problem) {
     var selection = ClientSelection()
     try request.parameters { selection.apply($0, $1) }
-    let subjects = [("user", selection.user), ("client identifier", selection.name)].compactMap { kind, text in text.map { "\(kind) \($0.text)" } }
+    let subjects = [("user", selection.user), ("client identifier", selection.clientID), ("name", selection.name)].compactMap { kind, text in
+      text.map { "\(kind) \($0.text)" }
+    }
     // A forgotten parameter must not disconnect everybody.
-    guard !subjects.isEmpty, selection.name?.isEmpty != true else {
-      throw Problem(.badRequest, "Say which clients to disconnect, with 'user' or 'clientId'.")
+    guard !subjects.isEmpty, selection.clientID?.isEmpty != true, selection.name?.isEmpty != true else {
+      throw Problem(.badRequest, "Say which clients to disconnect, with 'name', 'user' or 'clientId'.")
     }
     disconnect(selection, "the clients with " + subjects.joined(separator: " and "), request) { count, missing in
       request.respond(json: { json in
@@ -92,7 +94,7 @@ enum ClientRoutes {
   private static func id(in request: Request) throws(Problem) -> ClientID {
     try request.parameters { name, _ in Problem(unknownParameter: name) }
     guard let id = ClientID(try request.nameAsText()) else {
-      throw Problem(.notFound, "This is not the 'id' of a client. To find a client by its client identifier, use /v1/clients?clientId=NAME.")
+      throw Problem(.notFound, "This is not the 'id' of a client. To find a client by its name, use /v1/devices/NAME.")
     }
     return id
   }
@@ -107,7 +109,8 @@ extension ClientSelection {
   fileprivate mutating func apply(_ parameter: String, _ value: String) -> Problem? {
     switch parameter {
     case "user": user = Bytes(value)
-    case "clientId": name = Bytes(value)
+    case "clientId": clientID = Bytes(value)
+    case "name": name = Bytes(value)
     default: return Problem(unknownParameter: parameter)
     }
     return nil

@@ -9,6 +9,8 @@ public enum MQTTVersion: UInt8, CaseIterable, Sendable {
 
   /// The protocol name at the beginning of CONNECT.
   public var protocolName: StaticString { self == .v31 ? "MQIsdp" : "MQTT" }
+  /// As the standards write it.
+  public var number: String { self == .v31 ? "3.1" : self == .v311 ? "3.1.1" : "5.0" }
 }
 
 /// A side of a connection. For decoders, it is the side that decodes.

@@ -19,7 +19,22 @@ extension MQTTSession: ClientProtocol {
   var profile: ClientProfile { ClientProfile(mqtt.transport, traits: .deliversItself, subscriber: self) }
 
   func status(of client: Client) -> ClientStatus {
-    ClientStatus(name: sessionName == nil ? channel.requestedIdentifier ?? Bytes() : clientIdentifier)
+    guard sessionName != nil else { return ClientStatus(name: channel.requestedIdentifier ?? Bytes()) }
+    let will = channel.currentWill
+    var status = ClientStatus(mayContinue: will.map { action(for: $0, client) } != .publishNow, name: clientIdentifier)
+    status.terms = ClientTerms(
+      version: channel.version?.number ?? "", keepAlive: channel.keepAlive, sessionExpiry: channel.sessionExpiry,
+      will: will.map(ClientTerms.Will.init))
+    return status
+  }
+
+  /// What happens to the will if the connection is lost now. The client may have lost the permission since it has connected.
+  ///
+  /// Discarding a retained will would leave a status such as `online` for good. So losing the permission for it ends the connection, and publishes
+  /// the will at once. That gives the client nothing: a moment earlier, it could have published the same message itself.
+  private func action(for will: MQTTWill, _ client: Client) -> SessionClosing.WillAction {
+    if will.topic.withUnsafeBytes({ client.access.permissions.allows(.publish, $0) }) { return .publish }
+    return will.isRetained && !will.topic.withUnsafeBytes(Topic.isSystem) ? .publishNow : .discard
   }
 
   func handle(_ event: ClientEvent, _ client: Client) {
@@ -95,6 +110,12 @@ extension MQTTSession: ClientProtocol {
     let deadlines = [channel.deadline, pending.readRetryAt, pending.closesAt].compactMap(\.self)
     guard let deadline = deadlines.min() else { return client.setTimer(after: mqtt.settings.idleCheckInterval) }
     client.setTimer(after: max(deadline - edge.now, .milliseconds(1)))
+  }
+}
+
+extension ClientTerms.Will {
+  fileprivate init(_ will: MQTTWill) {
+    self.init(topic: will.topic, payload: will.payload, qos: will.qos.rawValue, isRetained: will.isRetained, delay: will.properties.willDelay ?? 0)
   }
 }
 
@@ -225,8 +246,8 @@ extension MQTTSession {
     case .refused(let reason, let text, let topic, let identifier):
       client.recordRefusal(reason == .packetTooLarge ? .tooLarge : .invalid, "\(text)", topic: topic, name: identifier)
     case .refusedConnect(let identifier, let reason, let text): mqtt.reportRefusedConnect(of: identifier, reason, text)
-    // The will is sent to the shard when the session is closed. The client may have lost the permission since it has connected.
-    case .will(let will, _): pending.isWillDue = client.allows(.publish, will.topic)
+    // The will is sent to the shard when the session is closed.
+    case .will(let will, _): pending.will = self.action(for: will, client)
     case .close: closeAfterSubscribing(client)
     }
   }

@@ -87,13 +87,13 @@ final class MQTTSession {
     var dropped: (count: Int, nextReportAt: Instant)?
     /// For how many seconds the client has been gone while its input waits.
     var lingering: UInt8 = 0
-    /// Whether the connection ended without DISCONNECT, so that the will must be published.
-    var isWillDue = false
+    /// Set if the connection ended without DISCONNECT.
+    var will = SessionClosing.WillAction.discard
     /// Set while the end of the connection waits for the start of the subscriptions that preceded DISCONNECT.
     var closesAt: Instant?
 
     var isUnused: Bool {
-      signIn == nil && subscribes.isEmpty && readRetryAt == nil && backlog.isEmpty && dropped == nil && lingering == 0 && !isWillDue
+      signIn == nil && subscribes.isEmpty && readRetryAt == nil && backlog.isEmpty && dropped == nil && lingering == 0 && will == .discard
         && closesAt == nil
     }
   }

@@ -149,6 +149,7 @@ struct SessionChecker {
       if let will = session.will, willExpectations[will.message] != .undetermined { willExpectations[will.message] = .delayed }
       return
     }
+    if closing.will == .publishNow { sessions[client]?.will?.delay = 0 }
     disconnect(client, isNormal: closing.will == .discard)
   }
 

@@ -25,11 +25,16 @@ final class SimulatedVisitor: SimulatedClient {
 
 /// An operator who lists and disconnects clients.
 extension SimulatedCluster {
-  /// During the faults: lists the event streams and disconnects one. Its subscriber must resume as after any other end.
+  /// During the faults: lists the devices and the event streams, and disconnects a stream. Its subscriber must resume as after any other end.
   func disconnectRandomStream() {
     guard !isHealing else { return }
     after(.milliseconds(1000 + clientRandom.below(6000)), disconnectRandomStream)
     guard let node = randomEdge else { return }
+    request("GET", "/v1/devices?sort=newest", to: node) { response throws(CheckError) in
+      guard let response, response.status == 200 else { return }
+      let names = try Self.page(response.body).items.map { [$0["name"], $0["owner"]] }
+      guard Set(names).count == names.count else { throw CheckError("\(node.name) lists a device twice: \(response.body.text)") }
+    }
     request("GET", "/v1/clients?transport=sse", to: node) { [self] response throws(CheckError) in
       guard let response, response.status == 200 else { return }
       let ids = try Self.page(response.body).items.compactMap { $0["id"] }

@@ -1,4 +1,4 @@
-// The part of the dashboard that publishes and subscribes. It does not subscribe automatically, because a busy cluster
+// The playground, which publishes and subscribes. It does not subscribe automatically, because a busy cluster
 // has more messages than a browser can handle.
 
 import { authorization, byId, element, payload, say } from "/common.js";

@@ -11,13 +11,13 @@ const same = (...values) => Object.fromEntries(values.map((value) => [value, val
 const only = (kind, ...labels) => ({ ...kind, columns: kind.columns.filter(([label]) => labels.includes(label)) });
 const found = (words) => words && link(words, "find", { search: words });
 const hostOf = (address) => address?.replace(/^\[(.*)\]:\d+$|^([^:]*):\d+$/, "$1$2");
-const transportOf = ({ transport }) => TRANSPORTS[transport] ?? transport;
+const transportOf = ({ transport, protocolVersion }) => [TRANSPORTS[transport] ?? transport, protocolVersion].filter(Boolean).join(" ");
 const someFilters = ({ filters, subscriptions }) => filters.join(", ") + (subscriptions > filters.length ? ` and ${count(subscriptions - filters.length)} more` : "");
 const allFilters = (filters) => filters.length > 0 && element("ul", "", filters.map((filter) => element("li", "", filter)));
 const remove = (what, explanation, path, parameters, then) =>
   ask(`Delete ${what}?`, explanation, { verb: "Delete", isDangerous: true, run: () => request("DELETE", path, parameters), done: `Deleted ${what}.`, then });
 
-// -- Clients and sessions
+// -- Clients
 
 const nameOf = (client) => client.clientId || client.user || client.address || client.id;
 
@@ -47,7 +47,7 @@ const CLIENTS = {
 };
 
 const clients = (parameters) => [
-  title("Clients", "Who is connected now, on all nodes."),
+  title("Clients", "The connections of all transports, on all nodes."),
   list(CLIENTS, parameters, {
     hint: "Search by client, user or address",
     choices: {
@@ -61,6 +61,7 @@ async function client({ id }) {
   const path = `/v1/clients/${segment(id)}`;
   const first = await request("GET", path);
   const { user, clientId } = first;
+  if (first.transport === "mqtt") return device({ name: clientId, owner: first.owner });
   const search = clientId || user || hostOf(first.address);
   const back = () => address("clients");
   return [
@@ -79,41 +80,6 @@ async function client({ id }) {
     list(REFUSALS, { search }, { heading: "Refusals", more: link("All", "refusals", { search }) }),
   ];
 }
-
-const removeSession = ({ clientId, owner }, then) =>
-  remove(`the session of ${clientId}`, "The client loses its subscriptions, and does not get the messages that wait for it.", "/v1/owned", { kind: "sessions", owner, name: clientId }, then);
-const presenceOf = (session) => (session.connected ? badge("connected", "good") : badge("absent"));
-
-const SESSIONS = {
-  path: "/v1/sessions", key: ({ clientId, owner }) => [clientId, owner], empty: "There are no such sessions.",
-  columns: [
-    ["Client", ({ clientId, owner }) => link(clientId, "session", { clientId, owner })],
-    ["Owner", ({ owner }) => owner],
-    ["State", presenceOf],
-    ["Left", ({ disconnectedAt }) => when(disconnectedAt), "short"],
-    ["Expires", ({ expiresAt }) => when(expiresAt), "short"],
-    ["Subscriptions", someFilters, "long"],
-    ["", (session) => actions(button("Delete", () => removeSession(session)))],
-  ],
-};
-
-const sessions = (parameters) => [
-  title("Sessions", "Stored MQTT sessions. Open one to see what waits for its device."),
-  list(SESSIONS, parameters, { hint: "Search by client or owner", choices: { connected: { "": "Absent or connected", false: "Absent", true: "Connected" } } }),
-];
-
-const session = ({ clientId, owner }) => [
-  title(clientId, "A stored session.", button("Trace", () => startTrace("client", clientId)), button("Delete", () => removeSession({ clientId, owner }, () => address("sessions")))),
-  facts(async (signal) => {
-    const session = await request("GET", `/v1/sessions/${segment(clientId)}`, { owner }, { signal });
-    const { waiting } = session;
-    return {
-      Owner: session.owner, State: presenceOf(session), Left: when(session.disconnectedAt), Expires: when(session.expiresAt),
-      Waiting: waiting && `${waiting.more ? "over " : ""}${many(waiting.messages, "message")}, ${bytes(waiting.bytes)}`, Subscriptions: allFilters(session.filters) || "none",
-    };
-  }),
-  list(REFUSALS, { search: clientId }, { heading: "Refusals", more: link("All", "refusals", { search: clientId }) }),
-];
 
 // -- Refusals and traces
 
@@ -263,7 +229,7 @@ function topic({ name, since }) {
     return items[0];
   };
   const watch = () => {
-    location.hash = "#/";
+    location.hash = "#/playground";
     addEventListener("hashchange", () => document.dispatchEvent(new CustomEvent("topic", { detail: name })), { once: true });
   };
   const close = () => ask(`Close ${name}?`, "Its messages stay. Subscribers are told that nothing follows, and nobody can publish to it.", {
@@ -391,29 +357,103 @@ const rotate = (name) => ask(`Replace the secret of ${name}?`, "When the old sec
   verb: "Replace", isDangerous: true, run: ({ grace }) => request("POST", `/v1/devices/${segment(name)}/secret`, { grace }), done: `Replaced the secret of ${name}.`,
 });
 
+const STATES = { online: ["online", "good"], offline: ["offline", "wait"], "never-seen": ["never seen"] };
+const stateOf = ({ state, revoked }) => [badge(...STATES[state]), revoked && badge("revoked", "bad")];
+const keepAliveOf = ({ keepAlive }) => keepAlive !== undefined && (keepAlive > 0 ? age(keepAlive) : "off");
+const FOREVER = 2 ** 32 - 1;
+const sessionOf = ({ expiry, expiresAt }) => (expiresAt ? ["ends ", when(expiresAt)] : expiry === FOREVER ? "kept for ever" : `kept for ${age(expiry)}`);
+
 const DEVICES = {
-  path: "/v1/devices", key: ({ name, grants }) => [name, grants], empty: "There are no devices.",
+  path: "/v1/devices", key: ({ name, owner }) => [name, owner], empty: "There are no such devices.",
+  summary: ({ total }) => `${count(total.online)} online · ${count(total.offline)} offline · ${count(total.revoked)} revoked`,
   columns: [
-    ["Device", ({ name }) => found(name)],
-    ["Grants", ({ grants }) => grants, "long"],
-    ["Secret from", ({ created, rotated, previousSecretExpires: end }) => [when(rotated ?? created), end && small("the old one ends ", when(end))], "short"],
-    ["", (device) => actions(
-      button("Grants", () => changeGrants(device)), button("New secret", () => rotate(device.name)),
-      button("Delete", () => remove(`the device ${device.name}`, "It is disconnected, and its secret no longer works.", `/v1/devices/${segment(device.name)}`)))],
+    ["Device", ({ name, owner, user, clientId }) => [
+      link(name, "device", { name, owner: user === name ? "" : owner }), user && user !== name && small("user ", user), clientId && clientId !== name && small("client ", clientId),
+    ]],
+    ["State", stateOf, "short"],
+    ["Last seen", ({ since, lastSeen, reason }) => (since ? ["now", small("connected ", when(since))] : [when(lastSeen), reason && small(reason)]), "short"],
+    ["Address", ({ address, node }) => [address, node && small("at ", node)], "short"],
+    ["Protocol", transportOf, "short"],
+    ["Keep-alive", keepAliveOf, "short"],
+    ["Session", ({ session }) => session && sessionOf(session), "short"],
+    ["Will", ({ will, session }) => will?.topic ?? (session?.willAt && ["due ", when(session.willAt)]), "long"],
   ],
 };
 
 const devices = (parameters) => [
-  title("Devices", "Users with a generated secret, stored in the cluster.", button("Add devices", addDevices, "")),
-  list(DEVICES, parameters, { hint: "Search by name" }),
+  title("Devices", "The devices that you have added, and all other MQTT clients that are connected or have a session.", button("Add devices", addDevices, "")),
+  list(DEVICES, parameters, {
+    hint: "Search by name, user or client",
+    choices: {
+      state: { "": "All states", online: "Online", offline: "Offline", revoked: "Revoked" },
+      sort: { "": "By name", newest: "Last seen: newest first", oldest: "Last seen: oldest first" },
+    },
+  }),
 ];
 
-const revoke = (user = "") => ask("Revoke access", "All nodes disconnect the clients and refuse them from now on.", {
+function device({ name, owner }) {
+  const path = `/v1/devices/${segment(name)}`;
+  // One request serves all parts of the page. The lists show its answer, and nothing after a failure.
+  let latest = { clients: [], sessions: [] };
+  const part = (field, kind, heading) => list({ ...kind, load: async () => ({ items: latest[field] }) }, {}, { heading });
+  const removeSession = ({ clientId }) => remove(
+    `the session of ${clientId}`, "The client loses its subscriptions, and does not get the messages that wait for it.", "/v1/owned", { kind: "sessions", owner: latest.owner, name: clientId });
+  const waitingOf = ({ waiting }) => waiting && `${waiting.more ? "over " : ""}${many(waiting.messages, "message")}, ${bytes(waiting.bytes)}`;
+  const filters = ["Subscriptions", ({ filters }) => allFilters(filters) || "none", "long"];
+  const parts = [
+    part("clients", { ...CLIENTS, empty: "It is not connected.", columns: [
+      ["Client", nameOf], ...only(CLIENTS, "Address", "Transport", "Node", "Connected").columns, filters, ...only(CLIENTS, "Behind", "").columns,
+    ] }, "Connections"),
+    part("sessions", { key: ({ clientId }) => clientId, empty: "No session is stored.", columns: [
+      ["Client", ({ clientId }) => clientId], ["Left", ({ disconnectedAt }) => when(disconnectedAt) ?? "connected", "short"], ["Session", sessionOf, "short"],
+      ["Waiting", waitingOf, "short"], filters, ["", (session) => actions(button("Delete", () => removeSession(session)))],
+    ] }, "Sessions"),
+  ];
+  const heading = title(name, "A device, on all nodes.");
+  let offered;
+  function offer({ user, state, revoked, created }) {
+    // The buttons are replaced only if they change, so that they keep the focus.
+    if (offered === (offered = JSON.stringify([user, state, revoked, created]))) return;
+    heading.lastChild.replaceWith(actions(
+      button("Trace", () => startTrace(user === name ? "user" : "client", name)),
+      state === "online" && button("Disconnect", () => disconnect(name, "/v1/clients", user === name ? { user } : { user, clientId: name })),
+      user && (revoked ? button("Undo the revocation", () => undo({ user })) : button(user === name ? "Revoke" : "Revoke the user", () => revoke(user, null))),
+      created && [
+        button("Grants", () => changeGrants(latest)), button("New secret", () => rotate(name)),
+        button("Delete", () => remove(`the device ${name}`, "It is disconnected, and its secret no longer works.", path, {}, () => address("devices"))),
+      ]));
+  }
+  const status = facts(async (signal) => {
+    latest = await request("GET", path, { owner }, { signal });
+    const { user, will, session, created, previousSecretExpires: end, missing } = latest;
+    offer(latest);
+    for (const section of parts) section.dispatchEvent(new Event("refresh"));
+    return {
+      State: stateOf(latest), "No answer from": missing && badge(missing.join(", "), "wait"), Connected: when(latest.since), "Last seen": when(latest.lastSeen),
+      Reason: latest.reason, Connections: latest.connections > 1 && count(latest.connections), User: user !== name && found(user),
+      Client: latest.clientId !== name && latest.clientId, Address: latest.address, Node: latest.node, Protocol: transportOf(latest),
+      "Keep-alive": keepAliveOf(latest), Session: session && sessionOf(session), "Will due": when(session?.willAt),
+      "Secret from": created && [when(latest.rotated ?? created), end && [", the old one ends ", when(end)]],
+      Will: will ? [
+        link(will.topic, "topic", { name: will.topic }), badge(`QoS ${will.qos}`), will.retain && badge("retained"), will.delay > 0 && badge(`after ${age(will.delay)}`), payload(will.payload),
+      ] : latest.since && latest.protocolVersion && "none",
+      Grants: payload(latest.grants),
+    };
+  });
+  // A search also finds longer names, which are other devices.
+  const refused = async (parameters, signal) => {
+    const { items, missing } = await request("GET", REFUSALS.path, { search: name }, { signal });
+    return { items: items.filter(({ client, user }) => client === name || user === name).slice(0, parameters.limit), missing };
+  };
+  return [heading, status, ...parts, list({ ...REFUSALS, load: refused }, {}, { heading: "Refusals", more: link("All", "refusals", { search: name }) })];
+}
+
+const revoke = (user = "", then = () => address("revocations")) => ask("Revoke access", "All nodes disconnect the clients and refuse them from now on.", {
   fields: [
     field("What", "what", { choices: { user: "A user", before: "The tokens, certificates and secrets that a user has now", token: "One token, by its jti" } }),
     field("Name or jti", "name", { value: user, required: true }), field("Reason", "reason", { placeholder: "optional" }),
   ],
-  verb: "Revoke", isDangerous: true, done: "Revoked.", then: () => address("revocations"),
+  verb: "Revoke", isDangerous: true, done: "Revoked.", then,
   run: ({ what, name, reason }) => {
     const subject = { user: { user: name }, before: { user: name, before: "now" }, token: { token: name } }[what];
     return request("POST", "/v1/revocations", {}, { json: { ...subject, ...(reason && { reason }) } });
@@ -444,25 +484,38 @@ const revocations = (parameters) => [
 
 const find = ({ search }) => [
   title(search, "Everything that has this in its name."),
-  Object.entries({ Clients: CLIENTS, Refusals: REFUSALS, Sessions: SESSIONS, Topics: TOPICS, Devices: DEVICES, Revocations: REVOCATIONS, Consumers: CONSUMERS, Groups: GROUPS })
+  Object.entries({ Devices: DEVICES, Clients: CLIENTS, Refusals: REFUSALS, Topics: TOPICS, Revocations: REVOCATIONS, Consumers: CONSUMERS, Groups: GROUPS })
     .map(([heading, kind]) => list(kind, { search }, { heading, more: link("All", heading.toLowerCase(), { search }) })),
 ];
 
+const STRUGGLING = {
+  key: ({ name }) => name, empty: "None is failing or behind.",
+  load: async ({ limit }, signal) => {
+    const { items, missing } = await request("GET", "/v1/webhooks", {}, { signal });
+    return { items: items.filter(({ state }) => state !== "ok").slice(0, limit), missing };
+  },
+  columns: [["Webhook", ({ name }) => link(name, "webhooks", { search: name })], ["State", ({ state }) => badge(state, "bad")], ["Lag", ({ lagSeconds }) => delay(lagSeconds), "number"]],
+};
+
 const highlights = () => [
-  list(only(TOPICS, "Topic", "Messages /s"), { sort: "rate" }, { heading: "Busiest topics", more: link("All topics", "topics") }),
-  list(only(CONSUMERS, "Name", "Waiting", "Lag"), { sort: "lag" }, { heading: "Slowest consumers", more: link("All consumers", "consumers") }),
+  list({ ...only(DEVICES, "Device", "State", "Last seen"), empty: "None is offline." }, { state: "offline", sort: "newest" }, { heading: "Offline devices", more: link("All devices", "devices") }),
   list(only(REFUSALS, "Client", "When", "Reason"), {}, { heading: "Latest refusals", more: link("All refusals", "refusals") }),
+  list(only(TOPICS, "Topic", "Messages /s"), { sort: "rate" }, { heading: "Busiest topics", more: link("All topics", "topics") }),
+  list({ ...only(CLIENTS, "Client", "Behind"), empty: "All keep up." }, { behind: true }, { heading: "Clients that are behind", more: link("All that are behind", "clients", { behind: true }) }),
+  list(only(CONSUMERS, "Name", "Waiting", "Lag"), { sort: "lag" }, { heading: "Slowest consumers", more: link("All consumers", "consumers") }),
+  list(STRUGGLING, {}, { heading: "Webhooks in trouble", more: link("All webhooks", "webhooks") }),
 ];
 
 // -- Navigation
 
-const PAGES = new Map(Object.entries({ clients, client, sessions, session, refusals, traces, trace, topics, tree, topic, consumers, groups, webhooks, devices, revocations, find }));
+const PAGES = new Map(Object.entries({ devices, device, clients, client, refusals, traces, trace, topics, tree, topic, consumers, groups, webhooks, revocations, find }));
 let isAdministrator = false;
 let visits = 0;
 
 export function showPages(mayAdminister) {
   isAdministrator = mayAdminister;
-  for (const part of document.querySelectorAll("nav, #find, #highlights")) part.hidden = !isAdministrator;
+  document.querySelector("nav").hidden = false;
+  for (const part of document.querySelectorAll("nav a:not(:first-child, :last-child), #find, #highlights")) part.hidden = !isAdministrator;
   navigate();
 }
 
@@ -470,10 +523,11 @@ async function navigate() {
   const visit = ++visits;
   const [name, parameters] = location.hash.slice(2).split("?");
   const page = isAdministrator && PAGES.get(name);
-  [byId("page").hidden, byId("home").hidden] = [!page, Boolean(page)];
+  const shown = page ? "page" : name === "playground" ? name : "home";
+  for (const id of ["page", "playground", "home"]) byId(id).hidden = id !== shown;
   byId("page").replaceChildren();
-  byId("highlights").replaceChildren(...(isAdministrator && !page ? highlights() : []));
-  const tabs = page ? [`#/${name}`, `#/${name}s`, name === "tree" && "#/topics"] : ["#/"];
+  byId("highlights").replaceChildren(...(isAdministrator && shown === "home" ? highlights() : []));
+  const tabs = shown !== "home" ? [`#/${name}`, `#/${name}s`, name === "tree" && "#/topics"] : ["#/"];
   for (const tab of document.querySelectorAll("nav a")) tab.ariaCurrent = tabs.includes(tab.hash) ? "page" : null;
   document.querySelector("nav [aria-current]")?.scrollIntoView({ block: "nearest", inline: "center" });
   if (!page) return;

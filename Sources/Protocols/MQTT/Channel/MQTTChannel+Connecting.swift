@@ -72,11 +72,7 @@ extension MQTTChannel {
   /// in the order of section 3.2.2.3.
   private mutating func negotiate(_ connect: MQTTConnect, _ acceptance: MQTTConnectAcceptance, _ properties: inout MQTTProperties) {
     let request = connect.properties
-    let longest = settings.maximumKeepAlive
-    // Before 5.0, the server cannot announce a different keep-alive, so the client would be disconnected for using its
-    // own.
-    let isOverruled = longest > 0 && connect.version == .v5 && (connect.keepAlive == 0 || Int(connect.keepAlive) > longest)
-    keepAlive = isOverruled ? UInt16(longest) : connect.keepAlive
+    keepAlive = settings.keepAlive(for: connect)
     sendQuota = min(request.receiveMaximum ?? 0xffff, UInt16(settings.maximumInFlight))
     sessionExpiry = acceptance.sessionExpiry ?? settings.sessionExpiry(for: connect)
     guard connect.version == .v5 else { return }
@@ -96,7 +92,7 @@ extension MQTTChannel {
     for property in acceptance.userProperties { properties.appendUserProperty(property.name, property.value) }
     if !settings.isSharedSubscriptionAvailable { properties.sharedSubscriptionAvailable = false }
     // [MQTT-3.2.2-21].
-    if isOverruled { properties.serverKeepAlive = UInt16(longest) }
+    if keepAlive != connect.keepAlive { properties.serverKeepAlive = keepAlive }
     // [MQTT-3.1.2-28].
     if request.requestResponseInformation == true { properties.responseInformation = acceptance.responseInformation }
     // [MQTT-4.12.0-5].
@@ -163,6 +159,14 @@ extension MQTTChannel {
 }
 
 extension MQTTChannelSettings {
+  /// The keep-alive that this client must use, in seconds.
+  public func keepAlive(for connect: MQTTConnect) -> UInt16 {
+    // Before 5.0, the server cannot announce a different keep-alive, so the client would be disconnected for using its
+    // own.
+    let isOverruled = maximumKeepAlive > 0 && connect.version == .v5 && (connect.keepAlive == 0 || Int(connect.keepAlive) > maximumKeepAlive)
+    return isOverruled ? UInt16(maximumKeepAlive) : connect.keepAlive
+  }
+
   /// How long the session of this client is stored after the connection ends, in seconds.
   public func sessionExpiry(for connect: MQTTConnect) -> UInt32 {
     // Before 5.0, persistent sessions have no expiry, so they are stored for the maximum time.

@@ -50,7 +50,7 @@ public struct MQTTChannel: ~Copyable {
   var clientPacketLimit = UInt32.max
   var clientMaximumPacketSize: Int { Int(clientPacketLimit) }
   /// The number of seconds without a packet after which the client counts as disconnected, or 0 for no limit.
-  var keepAlive: UInt16 = 0
+  public internal(set) var keepAlive: UInt16 = 0
   /// How many QoS 1 and 2 messages to the client can be unacknowledged.
   var sendQuota: UInt16 = 0
   var outgoingAliasLimit: UInt8 = 0
@@ -78,6 +78,11 @@ public struct MQTTChannel: ~Copyable {
   /// The client identifier in CONNECT, until the client is accepted or refused.
   public var requestedIdentifier: Bytes? {
     if case .connecting(let connect) = phase { connect.clientIdentifier } else { nil }
+  }
+
+  /// The will in CONNECT, until the connection ends.
+  public var currentWill: MQTTWill? {
+    if case .some(let will) = will { will } else if case .connecting(let connect) = phase { connect.will } else { nil }
   }
 
   public var isConnected: Bool {

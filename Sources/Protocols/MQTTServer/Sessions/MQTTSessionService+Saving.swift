@@ -114,11 +114,13 @@ extension MQTTSessionService {
     // The leader sends it again.
     guard edge.accessControl?.policy.stored.isComplete != false else { return }
     guard let length = record.withUnsafeBytes({ RecordView.draftLength($0) }) else { return }
-    let sender = length == record.count ? AbsentSender.anonymous : AbsentSender(decoding: record.slice(length..<record.count))
+    let suffix = record.slice(length..<record.count)
+    let sender = suffix.isEmpty ? AbsentSender.anonymous : AbsentSender(decoding: suffix)
     record.slice(0..<length).withUnsafeBytes { bytes in
       let view = RecordView(trusting: bytes.baseAddress.unsafelyUnwrapped)
       // The client may have lost the permission during the will's delay, or its node may have failed.
-      if let control = edge.accessControl, sender?.mayPublish(to: view.topic, by: control, at: edge.wallTime) != true {
+      if let control = edge.accessControl, suffix != SessionWill.approval, sender?.mayPublish(to: view.topic, by: control, at: edge.wallTime) != true
+      {
         edge.counters.requestsRefused += 1
         let (detail, gone) = (
           "The sender of a will may no longer publish to its topic.", ClientDescription(address: .unknown, transport: mqtt.transport.name)

@@ -151,7 +151,8 @@ extension MQTTSessionService {
     persistence.hasAssignedIdentifier = isAssigned
     session.persistence = persistence
     let opening = SessionOpening(
-      client: stored, owner: registry.owner, nonce: persistence.nonce, isClean: connect.isCleanStart, expiry: expiry, will: will)
+      client: stored, owner: registry.owner, nonce: persistence.nonce, isClean: connect.isCleanStart, expiry: expiry, will: will,
+      terms: SessionTerms(version: connect.version.rawValue, keepAlive: mqtt.settings.channel.keepAlive(for: connect)))
     request(persistence.shard, .change(.open(opening)), for: .open(client.key, persistence.shard, opening), paidBy: client.access)
   }
 
@@ -249,7 +250,7 @@ extension MQTTSessionService {
       mqtt.groups.releaseUnsavedHoldings(session)
     }
     let willAction: SessionClosing.WillAction =
-      !session.pending.isWillDue ? .discard : edge.isDraining ? .delay(seconds: mqtt.settings.drainWillDelay) : .publish
+      session.pending.will == .publish && edge.isDraining ? .delay(seconds: mqtt.settings.drainWillDelay) : session.pending.will
     markLost(persistence)
     let closing = SessionClosing(save, expiry: expiry, will: willAction)
     if isKept { mqtt.groups.transferHoldings(session, closing) }

@@ -268,7 +268,8 @@ import Testing
       .open(SessionOpening(client: Bytes(), owner: owner, nonce: 5, isClean: false, expiry: 0, will: SessionWill(record: Bytes("r"), delay: 9))),
       .save(save), .save(SessionSave(claim, number: 3, subscriptions: nil, progress: Bytes("p"))),
       .close(SessionClosing(save, expiry: 8, will: .discard)), .close(SessionClosing(save, expiry: 8, will: .publish)),
-      .close(SessionClosing(save, expiry: 8, will: .delay(seconds: 4))), .ownerLost(owner), .expire(claim), .removeWill(99),
+      .close(SessionClosing(save, expiry: 8, will: .delay(seconds: 4))), .close(SessionClosing(save, expiry: 8, will: .publishNow)),
+      .ownerLost(owner), .expire(claim), .removeWill(99),
     ]
     for change in changes {
       let bytes = try change.encoded()

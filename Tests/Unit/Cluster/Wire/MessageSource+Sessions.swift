@@ -17,7 +17,7 @@ extension MessageSource {
       .change(.close(SessionClosing(save, expiry: 9, will: .delay(seconds: 3)))), .change(.close(SessionClosing(save, expiry: 9, will: .publish))),
       .change(.close(SessionClosing(save, expiry: 9, will: .discard))), .change(.ownerLost(owner())), .change(.expire(claim())),
       .change(.removeWill(random.next())), .heartbeat(owner()), .claim(owner(), []), .claim(owner(), [claim(), claim()]),
-      .search(SessionSearch(text: id(), isConnected: false, remaining: 9, limit: 5)), .find(id()),
+      .search(SessionSearch(texts: [id()], isConnected: false, remaining: 9)), .find(id()),
     ]
   }
 

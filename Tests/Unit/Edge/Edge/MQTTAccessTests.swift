@@ -79,6 +79,21 @@ struct MQTTAccessTests {
     #expect(wills == [end == .revoked ? .discard : .publish])
   }
 
+  @Test("A client that loses the permission for its retained will is disconnected, and the will is published at once")
+  func retainedWill() throws {
+    let fixture = try AccessFixture()
+    let client = try RawMQTTClient(fixture.harness, "w", user: "", password: try fixture.token("writer"), will: "orders/1", retainsWill: true)
+    #expect(client.packets().first?[3] == 0)
+    try fixture.setRules("users subscribe orders/#")
+    fixture.harness.settle()
+    #expect(client.packets().last?.first == 0xe0)
+    let wills = fixture.harness.shards.flatMap(\.sessions.changes).compactMap { change -> SessionClosing.WillAction? in
+      guard case .close(let closing) = change else { return nil }
+      return closing.will
+    }
+    #expect(wills == [.publishNow])
+  }
+
   @Test("When its rule is removed, a client is told and loses only those topics, also in its stored session")
   func revocation() throws {
     let fixture = try AccessFixture()

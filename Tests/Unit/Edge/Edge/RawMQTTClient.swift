@@ -20,11 +20,12 @@ struct RawMQTTClient {
   /// Connects with a user name and a password. `expiry` is that of the session, in seconds; `will` is the topic of a will message.
   init(
     _ harness: EdgeHarness, _ name: String, user: String?, password: String?, isClean: Bool = true, expiry: UInt8 = 0, will: String? = nil,
-    properties more: [UInt8] = []
+    retainsWill: Bool = false, properties more: [UInt8] = []
   ) throws {
     self.harness = harness
     client = try harness.connect(speaking: ListenerProtocol.mqtt)
-    let flags: UInt8 = (isClean ? 2 : 0) | (user == nil ? 0 : 0x80) | (password == nil ? 0 : 0x40) | (will == nil ? 0 : 4)
+    let willFlags: UInt8 = will == nil ? 0 : retainsWill ? 0x24 : 4
+    let flags: UInt8 = (isClean ? 2 : 0) | (user == nil ? 0 : 0x80) | (password == nil ? 0 : 0x40) | willFlags
     let properties: [UInt8] = RawMQTTClient.withLength((expiry == 0 ? [] : [0x11, 0, 0, 0, expiry]) + more)
     let message = will.map { [0] + RawMQTTClient.text($0) + RawMQTTClient.text("gone") } ?? []
     let credentials = [user, password].compactMap { $0.map(RawMQTTClient.text) }.flatMap(\.self)

@@ -11,7 +11,12 @@ extension Connection {
   var isAccessCurrent: Bool { edge.access.isCurrent(access) }
 
   func signIn(with credentials: Credentials) -> SignInResult? { edge.access.signIn(self, with: credentials) }
-  func use(_ access: ClientAccess?) -> String? { edge.access.apply(access ?? edge.access.everybody, to: self) }
+  func use(_ access: ClientAccess?) -> String? {
+    let refusal = edge.access.apply(access ?? edge.access.everybody, to: self)
+    if refusal == nil, access?.identity.isDevice == true { edge.registry.deviceSignedIn?(self) }
+    return refusal
+  }
+
   func renew(with result: SignInResult) -> String? { edge.access.renew(self, with: result) }
   func enforceAccess() { edge.access.enforce(on: self) }
   func expectToken() -> UInt64 { edge.access.expectToken(for: self) }

@@ -1,0 +1,85 @@
+public import Access
+public import Core
+public import EdgeKit
+public import FeatureKit
+public import Feeds
+
+/// Where and how a client was connected.
+public struct ConnectionFacts: Coded {
+  public static let blanks = [Self()]
+
+  public var clientID = Bytes()
+  public var address = RemoteAddress.unknown
+  public var transport = ""
+  public var node = ""
+  public var terms: ClientTerms?
+
+  private init() {}
+
+  public init(_ client: Client) {
+    let status = client.session.status(of: client)
+    clientID = status.name.slice(0..<min(status.name.count, Owner.maximumStoredNameLength))
+    address = client.address
+    transport = client.session.profile.transport.name
+    node = client.context.settings.nodeName
+    terms = status.terms
+  }
+
+  public func coded(by c: Coder) -> Self {
+    var facts = Self()
+    facts.clientID = c.bytes(clientID, atMost: Owner.maximumStoredNameLength)
+    facts.address = c.value(address)
+    facts.transport = c.shown(transport)
+    facts.node = c.shown(node)
+    facts.terms = c.optional(terms)
+    return facts
+  }
+}
+
+/// The last time that a node has seen a `Device`. These rows have a list of their own, because no node needs a copy of them.
+public struct Sighting: ListedRow {
+  public enum Change: Coded {
+    case record([Sighting])
+    case forget(Bytes)
+
+    public static let blanks: [Self] = [.record([]), .forget(Bytes())]
+
+    public func coded(by c: Coder) -> Self {
+      switch self {
+      case .record(let sightings): c.kind(0, .record(c.list(sightings, atMost: ListLimits.rowsPerMessage)))
+      case .forget(let name): c.kind(1, .forget(c.text(name, atMost: Device.maximumNameLength)))
+      }
+    }
+  }
+
+  public static let feature = FeatureTag(24)
+  public static let gauge = FeatureGauge("tidings_shard_devices_seen", "Devices with a generated secret that have signed in at least once.")
+  public static let isRestriction = false
+  public static let blanks = [Self(name: Bytes(), time: .blank, connection: .blank, reason: "")]
+
+  public let name: Bytes
+  /// By the clock of the shard, which sets it.
+  public private(set) var time: WallTime
+  public let connection: ConnectionFacts
+  /// Why the connection has ended; empty if it had not.
+  public let reason: String
+
+  public func coded(by c: Coder) -> Self {
+    Self(name: c.text(name, atMost: Device.maximumNameLength), time: c.value(time), connection: c.value(connection), reason: c.shown(reason))
+  }
+
+  public static func isUrgent(_ change: Change) -> Bool { if case .forget = change { true } else { false } }
+
+  public static func apply(_ change: Change, to table: inout ListTable<Self>, at time: WallTime) -> Result<ListAnswer<Self>, ShardError> {
+    switch change {
+    case .record(let sightings):
+      var result = Result<ListAnswer<Self>, ShardError>.success(.changed(nil))
+      for var sighting in sightings {
+        sighting.time = time
+        if case .failure(let error) = table.store(sighting) { result = .failure(error) }
+      }
+      return result
+    case .forget(let name): return table.remove(named: name)
+    }
+  }
+}

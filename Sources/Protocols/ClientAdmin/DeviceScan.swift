@@ -1,0 +1,131 @@
+internal import Access
+internal import Core
+internal import EdgeKit
+internal import Feeds
+internal import HTTPServer
+internal import ManagedAccess
+internal import Sessions
+
+/// Collects what the cluster knows about devices: connections from all event loops, sessions from all shards, and then the stored devices.
+///
+/// Each source answers in steps of a bounded size, and the scan keeps nothing. So a large fleet makes it slow, but delays no message.
+final class DeviceScan {
+  enum Finding {
+    case connection(DeviceConnection)
+    case session(SessionSummary)
+    case sighting(Sighting)
+    /// It follows all other findings about this device.
+    case device(Device)
+  }
+
+  private let request: Request
+  /// Must occur in the user or the client identifier.
+  private let search: Bytes
+  /// Also finds the sessions of connected clients, and the connections of all transports.
+  private let findsAll: Bool
+  private let visit: (Finding) -> Void
+  private let finish: (_ missing: [String]) -> Void
+  private var missing: Set<String> = []
+  private var unfinishedSources = 0
+
+  init(_ request: Request, search: Bytes, findsAll: Bool, visit: @escaping (Finding) -> Void, then finish: @escaping ([String]) -> Void) {
+    self.request = request
+    self.search = search
+    self.findsAll = findsAll
+    self.visit = visit
+    self.finish = finish
+  }
+
+  func start() {
+    let shards = request.edge.settings.shardCount
+    unfinishedSources = shards + 2
+    // The name of a session contains its user as an owner, which has escapes.
+    let escaped = Bytes(Owner.escaped(search.text))
+    let texts = escaped == search || escaped.count > Owner.maximumLength ? [search] : [search, escaped]
+    for shard in 0..<shards {
+      findSessions(SessionSearch(texts: texts, isConnected: findsAll ? nil : false, remaining: nil), in: ShardID(shard))
+    }
+    findRows(as: Finding.sighting, then: sourceFinished)
+    findConnections(after: [], of: nil)
+  }
+
+  private func sourceFinished() {
+    unfinishedSources -= 1
+    if unfinishedSources == 0 { findRows(as: Finding.device) { [self] in finish(missing.sorted()) } }
+  }
+
+  private func findConnections(after places: [ClientID], of nodes: Set<String>?) {
+    let handle = request.onSuccess { [self] (answers: ClusterAnswers<FindDevices.Answer>) in
+      // A connection that has ended must not ask further questions.
+      guard request.isWaiting else { return }
+      missing.formUnion(answers.missing)
+      for (_, answer) in answers.all { for connection in answer.connections { visit(.connection(connection)) } }
+      let full = answers.all.filter { $0.value.connections.count == FindDevices.connectionsPerStep }
+      guard !full.isEmpty else { return sourceFinished() }
+      findConnections(after: full.compactMap { $0.value.connections.last?.id }, of: Set(full.map(\.node)))
+    }
+    request.edge.node.ask(FindDevices(search: search, findsAll: findsAll, after: places), of: nodes, then: handle)
+  }
+
+  private func findSessions(_ search: SessionSearch, in shard: ShardID) {
+    request.client.ask(shard, .sessionQuery(.search(search))) { [self] (result: Result<SessionAnswer, ShardError>) in
+      guard case .success(.found(let sessions, let remaining)) = result else {
+        missing.insert("shard \(shard.index)")
+        return sourceFinished()
+      }
+      for session in sessions { visit(.session(session)) }
+      guard remaining > 0 else { return sourceFinished() }
+      findSessions(SessionSearch(texts: search.texts, isConnected: search.isConnected, remaining: remaining), in: shard)
+    }
+  }
+
+  private func findRows<Row: ListedRow>(after name: Bytes = Bytes(), as finding: @escaping (Row) -> Finding, then: @escaping () -> Void) {
+    let page = ListOperation<Row>.page(after: name, search: search, limit: ListLimits.rowsPerMessage)
+    request.client.ask(ListLimits.shard, .feature(FeatureRequest(page, .forClient))) { [self] (result: Result<ListAnswer<Row>, ShardError>) in
+      guard case .success(.page(let rows, let next, _)) = result else {
+        missing.insert("shard \(ListLimits.shard.index)")
+        return then()
+      }
+      for row in rows { visit(finding(row)) }
+      if let next { findRows(after: next, as: finding, then: then) } else { then() }
+    }
+  }
+}
+
+/// A connection, as the list of devices needs it.
+struct DeviceConnection: Coded {
+  static let blanks = [Self(id: .blank, owner: .implicit, since: .blank, facts: .blank)]
+
+  let id: ClientID
+  let owner: Owner
+  let since: WallTime
+  let facts: ConnectionFacts
+
+  func coded(by c: Coder) -> Self { Self(id: c.value(id), owner: c.value(owner), since: c.value(since), facts: c.value(facts)) }
+}
+
+/// Asks each event loop for its next connections: those of MQTT, and those of stored devices.
+struct FindDevices: ClusterQuestion {
+  struct Answer: Coded {
+    static let blanks = [Self(connections: [])]
+
+    var connections: [DeviceConnection]
+
+    func coded(by c: Coder) -> Self { Self(connections: c.list(connections, atMost: FindDevices.connectionsPerStep)) }
+  }
+
+  static let tag: UInt8 = 4
+  static let connectionsPerStep = 500
+  static let blanks = [Self(search: Bytes(), findsAll: false, after: [])]
+
+  let search: Bytes
+  let findsAll: Bool
+  /// Empty in the first step. Later it has the last connection of each event loop that has more, and the other loops have finished.
+  let after: [ClientID]
+
+  func coded(by c: Coder) -> Self {
+    Self(
+      search: c.bytes(search, atMost: ListQuery.maximumSearchLength), findsAll: c.flag(findsAll),
+      after: c.list(after, atMost: QuestionLimits.questionBytes))
+  }
+}
