@@ -161,6 +161,11 @@ def do_tasks(browser, cluster, devices, pictures):
         dashboard.press("Enter")
         dashboard.click(name_of(found), row="MQTT")
         dashboard.wait_for(f"127.1.{found // 250}.{1 + found % 250}", ".facts")
+    picture("dashboard-device", size=(1280, 720))
+    dashboard.click("Devices")
+    dashboard.type(name_of(found)[:-1])
+    until(lambda: 0 < len(dashboard.texts("#page tbody tr")) <= 10, 30, "the result of the search")
+    picture("dashboard-devices", size=(1280, 640))
 
     with task("see why another was refused"):
         dashboard.click("Refusals")
@@ -169,11 +174,12 @@ def do_tasks(browser, cluster, devices, pictures):
     picture("dashboard-phone", "dark", (390, 720))
 
     with task("disconnect a third"):
-        dashboard.click("Clients")
-        dashboard.type(name_of(kicked)[:-1])
-        until(lambda: 0 < len(dashboard.texts("#page tbody tr")) <= 10, 30, "the result of the search")
-        dashboard.click("Disconnect", row=name_of(kicked))
-        picture("dashboard-clients")
+        dashboard.press("/")
+        dashboard.type(name_of(kicked))
+        dashboard.press("Enter")
+        dashboard.click(name_of(kicked), row="online")
+        dashboard.click("Disconnect")
+        dashboard.wait_for("Disconnect", "dialog")
         dashboard.click("Disconnect")
         assert devices[kicked].recv(1) == b""
 

@@ -1,5 +1,7 @@
 """The dashboard's pages for administrators."""
 
+import json
+
 from harness.browser import BrowserTestCase
 from harness.dashboard import CONTRAST, Dashboard
 from harness.mqtt import wire
@@ -45,11 +47,43 @@ class ManagementTests(BrowserTestCase, TestWithUsers):
         dashboard.press("Enter")
         self.assertEqual([packet.kind for packet in device.read_to_end()], [wire.DISCONNECT])
 
-        page.run("const plain = fetch; fetch = (url, init) => url.includes('/v1/sessions') ? Promise.resolve(Response.json({ items: [], missing: ['shard 1'] })) : plain(url, init)")
-        dashboard.click("Sessions")
+        page.run("const plain = fetch; fetch = (url, init) => url.includes('/v1/devices') ? Promise.resolve(Response.json({ items: [], total: {}, missing: ['shard 1'] })) : plain(url, init)")
+        dashboard.click("Devices")
         dashboard.wait_for("This list is incomplete. No answer from shard 1.")
         self.assertEqual(set(page.evaluate('performance.getEntriesByType("resource").map((each) => new URL(each.name).origin)')), {node.url})
         dashboard.sign_out()
+        self.assertEqual(page.console, [])
+
+    def test_device(self):
+        """An administrator searches for a device, sees its terms and its session on one page, and revokes it there"""
+        node = self.start("user ann admin\nusers publish status/{user}, subscribe commands/{user}\n")
+        created = node.request("POST", "/v1/devices", json.dumps({"names": ["a-pump-11", "pump-11", "pump-111"]}), basic("ann"))[2]
+        secret = json.loads(created)["items"][1]["secret"]
+        until(lambda: node.get("/v1/access", basic("pump-11", secret))[0] == 200)
+        device = wire.Client(node.mqtt, "p", user="pump-11", password=secret, keep_alive=600, clean=False, session_expiry=3600, will=("status/pump-11", b"gone", 1, True))
+        self.addCleanup(device.close)
+        device.subscribe(("commands/pump-11", 1))
+
+        page = self.browser.open(node.url + "/")
+        dashboard = Dashboard(page)
+        dashboard.sign_in("ann", "secret")
+        dashboard.wait_for("1 online · 2 offline", "#highlights")
+        self.assertEqual(dashboard.texts("#publish, #follow"), [])
+        dashboard.click("Devices")
+        dashboard.type("pump-11")
+        dashboard.wait_for("online", "#page tbody tr:first-child")
+        dashboard.click("pump-11")
+        facts = dashboard.wait_for("MQTT 5.0", ".facts")
+        self.assertEqual([words for words in ("online", "10m", "kept for 1h", "status/pump-11", "retained", "gone") if words not in facts], [])
+        dashboard.wait_for("commands/pump-11", "#page tr")
+        dashboard.click("Revoke")
+        dashboard.wait_for("Revoke access", "dialog")
+        dashboard.click("Revoke")
+        dashboard.wait_for("access-revoked", ".facts")
+        dashboard.wait_for("Undo the revocation", ".title")
+        self.assertEqual(page.run(CONTRAST % "healthy"), [])
+        dashboard.click("Playground")
+        dashboard.wait_for("Publish", "#publish")
         self.assertEqual(page.console, [])
 
     def test_every_page(self):
@@ -64,7 +98,7 @@ class ManagementTests(BrowserTestCase, TestWithUsers):
             page.until("document.querySelector('dialog').open")
             page.run(f"const form = document.querySelector('dialog form'); for (const [name, value] of Object.entries({values})) form.elements[name].value = value; form.requestSubmit()")
 
-        for tab in dashboard.texts("nav a")[1:]:
+        for tab in dashboard.texts("nav a")[1:-1]:
             dashboard.click(tab)
             dashboard.wait_for(tab, "#page h1")
             page.until("document.querySelector('#page section').ariaBusy === 'false'")

@@ -14,7 +14,7 @@ class PageTests(BrowserTestCase):
     def test_first_page(self):
         """The page publishes, subscribes, and shows the cluster and the state of the connection"""
         with Node() as node:
-            page = self.browser.open(node.url + "/")
+            page = self.browser.open(node.url + "/#/playground")
             page.run('document.querySelector("#follow button").click()')
             page.until('document.querySelector("#state").dataset.state === "connected"')
             page.run('document.querySelector("#publish button").click()')
@@ -62,7 +62,7 @@ class PageTests(BrowserTestCase):
     def test_error_messages(self):
         """The page shows the server's error message"""
         with Node() as node:
-            page = self.browser.open(node.url + "/")
+            page = self.browser.open(node.url + "/#/playground")
             page.run('document.querySelector("[name=topic]").value = "orders/+"; document.querySelector("#publish button").click()')
             page.until('document.querySelector("#published").textContent.includes("wildcards")')
             page.run('document.querySelector("[name=filter]").value = "a/#/b"; document.querySelector("#follow button").click()')
@@ -74,11 +74,12 @@ class PageTests(BrowserTestCase):
             for size in ((375, 700), (1280, 800)):
                 for scheme in ("light", "dark"):
                     with self.subTest(size=size, scheme=scheme):
-                        page = self.browser.open(node.url + "/", size=size)
+                        page = self.browser.open(node.url + "/#/playground", size=size)
                         page.call("Emulation.setEmulatedMedia", features=[{"name": "prefers-color-scheme", "value": scheme}])
                         node.publish("a/rather/long/topic/" + "x" * 200, json.dumps({"a": "word" * 100}))
                         page.run('document.querySelector("#follow button").click()')
                         page.until('document.querySelectorAll("#list li").length > 0')
+                        Dashboard(page).wait_for("a/rather/long", "#list")
                         self.assertLessEqual(page.evaluate("document.documentElement.scrollWidth"), size[0])
                         loaded = page.evaluate('performance.getEntriesByType("resource").map((each) => new URL(each.name).origin)')
                         self.assertEqual(set(loaded), {node.url})

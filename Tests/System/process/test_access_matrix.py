@@ -228,10 +228,10 @@ TABLE = [
     ("show a client", REQUESTS, "admin", request("GET", "/v1/clients/none", allowed=404)),
     ("disconnect a client", REQUESTS, "admin", request("DELETE", "/v1/clients/none", allowed=404)),
     ("disconnect a user", REQUESTS, "admin", request("DELETE", "/v1/clients?user=nobody-at-all")),
-    ("list sessions", REQUESTS, "admin", request("GET", "/v1/sessions")),
-    ("show a session", REQUESTS, "admin", request("GET", "/v1/sessions/none", allowed=404)),
+    ("list devices", REQUESTS, "admin", request("GET", "/v1/devices?limit=1")),
+    ("show a device", REQUESTS, "admin", request("GET", "/v1/devices/no-such-device", allowed=404)),
     *((operation, (*EVENTS, WEBSOCKET, *MQTT), None, ONLY_HTTP) for operation in (
-        "list clients", "show a client", "disconnect a client", "disconnect a user", "list sessions", "show a session")),
+        "list clients", "show a client", "disconnect a client", "disconnect a user", "list devices", "show a device")),
     ("list webhooks", REQUESTS, "admin", request("GET", "/v1/webhooks")),
     ("create a webhook", REQUESTS, "admin", request("POST", "/v1/webhooks/{name}", allowed=400)),
     ("change a webhook", REQUESTS, "admin", request("PUT", "/v1/webhooks/{name}", allowed=400)),

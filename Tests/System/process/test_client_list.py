@@ -143,11 +143,9 @@ class ClientListTests(unittest.TestCase):
             if name != "meter-0":
                 meter.send(wire.disconnect())
         publisher = self.device("cat", "meter-without-session")
-        until(lambda: sorted(session["clientId"] for session in self.listed("/v1/sessions?search=meter-&connected=false")) == names[1:])
-        self.assertEqual([session["clientId"] for session in self.listed("/v1/sessions?search=user:cat&connected=true")], names[:1])
+        until(lambda: [device["name"] for device in self.listed("/v1/devices?search=meter-&state=offline")] == names[1:])
         for topic in ("to/meter-1", "to/all", "elsewhere"):
             publisher.publish(topic, b"12345", qos=1)
-        session = self.call("GET", "/v1/sessions/meter-1?owner=user:cat")
+        session, = self.call("GET", "/v1/devices/meter-1")["sessions"]
         self.assertEqual((sorted(session["filters"]), session["waiting"]), (["to/+", "to/meter-1"], {"messages": 2, "bytes": 10, "more": False}))
-        self.assertGreater(session["expiresAt"], session["disconnectedAt"])
-        self.call("GET", "/v1/sessions/meter-1?owner=user:ann", 404)
+        self.call("GET", "/v1/devices/meter-1?owner=user:ann", 404)

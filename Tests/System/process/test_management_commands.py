@@ -47,16 +47,17 @@ class ManagementTests(TestWithUsers):
         self.assertRegex(self.tidings("clients", "--search", "sens", "--topic", "a/b"), r"^CLIENT +USER .*\nsensor\\u202e +ann +127\.0\.0\.1:\d+ +mqtt .* ago .* a/#\n$")
         self.assertEqual(self.tidings("clients", "--of", "bob"), "no clients found\n")
         [client] = self.items("clients", "--transport", "mqtt")
-        self.assertRegex(self.tidings("clients", "show", client["id"]), r"\nuser +ann\n")
+        for name in (client["id"], client["clientId"], "ann"):
+            self.assertRegex(self.tidings("clients", "show", name), r"\nuser +ann\n")
         self.tidings("disconnect", code=2)
-        self.assertEqual(self.tidings("disconnect", client["clientId"], "--of", "ann"), "1 client disconnected\n")
+        self.assertEqual(self.tidings("disconnect", "ann"), "1 client disconnected\n")
         self.assertEqual(device.packet().kind, wire.DISCONNECT)
-        until(lambda: "user:ann" in self.tidings("sessions", "--absent"))
+        until(lambda: "ann" in self.tidings("devices", "--state", "offline", "--sort", "oldest"))
+        self.assertRegex(self.tidings("devices"), r"^NAME +STATE +LAST SEEN .*\nsensor\\u202e +offline .* ago +ann +mqtt 5\.0 .* ends in .*\n$")
         self.tidings("pub", "a/b", "waits")
-        session = [client["clientId"], "--owner", "user:ann"]
-        self.assertEqual(self.items("sessions", "show", *session)[0]["waiting"]["messages"], 1)
-        self.tidings("sessions", "delete", *session)
-        self.assertIn("does not exist", self.tidings("sessions", "delete", *session, code=1))
+        self.assertEqual(self.items("devices", "show", client["clientId"])[0]["sessions"][0]["waiting"]["messages"], 1)
+        self.assertEqual(self.tidings("devices", "delete-session", client["clientId"]), "1 session deleted\n")
+        self.assertIn("has this name", self.tidings("devices", "delete-session", client["clientId"], code=1))
 
     def test_refusals(self):
         """A refusal is listed and traced, and an interrupted trace is deleted"""
@@ -74,7 +75,7 @@ class ManagementTests(TestWithUsers):
         """A device gets a secret, grants and a new secret, and is revoked"""
         secrets = dict(line.split() for line in self.tidings("devices", "add", *(f"d{number}" for number in range(1001)), "--grants", "publish x").splitlines())
         self.assertEqual(sorted(secrets), [device["name"] for device in self.items("devices")])
-        self.assertRegex(on_terminal("devices", "--search", "d10", "-n", "2", **self.variables)[1], r"\nd10 .*publish x\nd100 .*\nthere may be more than these 2")
+        self.assertRegex(on_terminal("devices", "--search", "d10", "-n", "2", **self.variables)[1], r"\nd10 +never-seen\nd100 .*\nthere may be more than these 2")
 
         def publish(secret):
             words = [BINARY, "pub", "y", "1", "--user", "d7"]

@@ -109,7 +109,7 @@ def test_devices(access):
         first = call(node, "GET", "/v1/devices?search=d05&limit=6")
         rest = call(node, "GET", f"/v1/devices?search=d05&after={first['next']}")
         assert ([item["name"] for item in first["items"] + rest["items"]], "next" in rest) == ([f"d05{digit}" for digit in range(10)], False)
-        assert set(rest["items"][0]) == {"name", "grants", "created"}
+        assert set(rest["items"][0]) == {"name", "state", "user", "owner", "grants", "created"}
 
         device = wire.Client(port, "d", user="d001", password=passwords["d001"])
         assert [device.publish(f"devices/{name}", b"1", 1) for name in ("d001", "d002")] == [0, 0x87]
