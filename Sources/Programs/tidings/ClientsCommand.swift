@@ -21,7 +21,10 @@ enum ClientsCommand {
     ]
     return Command(
       "clients", "list the connected clients", about: "List the clients that are connected to the cluster.",
-      actions: [Action("list", options: Listing.options + options, run: listClients), Action("show", "NAME|ID", run: showClient)],
+      actions: [
+        Action("list", options: Listing.options + options, run: listClients),
+        Action("show", "NAME|ID", options: [DevicesCommand.owner], run: showClient),
+      ],
       examples: ["tidings clients --search sensor-7", "tidings clients --of ann --behind"])
   }
 

@@ -9,7 +9,7 @@ import Terminal
 enum DevicesCommand {
   /// The most devices that a node creates in one request.
   private static let batchSize = 1000
-  private static let owner = OptionDescription("owner", "OWNER", "if several use the client identifier, for example user:ann")
+  static let owner = OptionDescription("owner", "OWNER", "if several use the client identifier, for example user:ann")
 
   static var command: Command {
     let grants = OptionDescription("grants", "GRANTS", "what the devices may do, as in a rule")
