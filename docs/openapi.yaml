@@ -465,7 +465,7 @@ paths:
       parameters:
         - {name: topic, in: query, required: true, description: "One topic, without wildcards.", schema: {$ref: "#/components/schemas/Topic"}, example: orders/42}
         - {name: limit, in: query, description: Maximum number of messages. Higher values than 1000 count as 1000., schema: {type: integer, minimum: 1, default: 1000}, example: 2}
-        - {name: before, in: query, description: Only messages before this cursor., schema: {$ref: "#/components/schemas/Cursor"}}
+        - {name: before, in: query, description: Only messages before this position of an event., schema: {$ref: "#/components/schemas/Position"}}
       responses:
         "200":
           description: "Messages. To get older ones, repeat the request with the returned `before`. It is missing if there are no older messages."
@@ -477,12 +477,14 @@ paths:
                 additionalProperties: false
                 properties:
                   events: {type: array, items: {$ref: "#/components/schemas/Event"}}
-                  before: {$ref: "#/components/schemas/Cursor"}
-              example: {events: [{topic: steps, position: "3.2", time: "2026-11-21T16:00:00.000Z", data: "2"}], before: v1~0123456789ab~3.2}
+                  cursor: {$ref: "#/components/schemas/Cursor"}
+                  before: {$ref: "#/components/schemas/Position"}
+              example: {events: [{topic: steps, position: "3.2", time: "2026-11-21T16:00:00.000Z", data: "2"}], cursor: v1~0123456789ab~3.2, before: "3.2"}
         "400": {$ref: "#/components/responses/Malformed"}
         "401": {$ref: "#/components/responses/Unauthorized"}
         "403": {$ref: "#/components/responses/Forbidden"}
         "408": {$ref: "#/components/responses/TooSlow"}
+        "410": {$ref: "#/components/responses/Gone"}
         "414": {$ref: "#/components/responses/TargetTooLong"}
         "417": {$ref: "#/components/responses/NoSuchExpectation"}
         "429": {$ref: "#/components/responses/TooMany"}

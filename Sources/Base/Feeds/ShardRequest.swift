@@ -140,6 +140,11 @@ public struct ReadRequest: Sendable {
   }
 }
 
+extension ShardError {
+  /// Retention or a deletion has removed the message at `HistoryRequest.before`, and all older ones. No feature has this tag.
+  public static let positionGone = feature(FeatureTag(0), code: 2)
+}
+
 /// Requests the messages of one topic, newest first.
 public struct HistoryRequest: Sendable {
   /// A reply ends with the record that reaches this size.

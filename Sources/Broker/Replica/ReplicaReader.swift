@@ -149,6 +149,9 @@ final class ReplicaReader {
       maximumBytes: HistoryRequest.pageBytes)
     let head = request.topic.bytes.withUnsafeBytes { store.state.topics.newest($0) }
     chain.after = request.topic.bytes.withUnsafeBytes { store.state.visibility.start(of: $0) }
+    if let before = request.before, before > .zero, before < store.log.first || before <= chain.after {
+      return answer(requester, history: .failure(.positionGone), into: &output)
+    }
     if head > .zero, limit > 0 {
       if let before = request.before { chain.before = before }
       if chain.before <= head, chain.before >= store.log.first, !store.state.visibility.isIncomplete(chain.before) {

@@ -67,7 +67,7 @@ export function useHistory(client, topic, { pageSize = 50 } = {}) {
         oldest = page[0]?.position ?? before;
         update(({ events }) => ({ events: [...page, ...events], hasOlder: found.length > count, loadError: undefined }));
       } catch (loadError) {
-        update({ hasOlder: true, loadError });
+        update({ hasOlder: loadError.name !== "PositionGoneError", loadError });
       } finally {
         update({ isLoading: false });
       }

@@ -250,5 +250,7 @@ export class AuthenticationError extends Refused { name: "AuthenticationError"; 
 export class ForbiddenError extends Refused { name: "ForbiddenError"; }
 /** A topic, filter, cursor or option is not valid, or exceeds a limit. */
 export class InvalidRequestError extends Refused { name: "InvalidRequestError"; }
+/** The event at `before` and all older ones have been removed. */
+export class PositionGoneError extends Refused { name: "PositionGoneError"; }
 /** The topic accepts no more messages. */
 export class TopicClosedError extends Refused { name: "TopicClosedError"; }

@@ -81,6 +81,8 @@ extension Problem {
       self.init(.forbidden, "You have used your share of this shard, or the shard has no room for more. Delete what you no longer need.")
     case .writeLimit:
       self.init(.tooManyRequests, "You have used up your limit 'writes'. Nothing was changed. Try again later, or ask for a higher limit.")
+    case .positionGone:
+      self.init(.gone, "The message at this position and all older ones have been removed. Omit before to start at the newest message.")
     case .feature:
       self.init(.conflict, "The shard has refused the request.")
     }

@@ -24,7 +24,7 @@ public struct ReadParameters {
   var wantsWholeEvents = false
   var retained = false
   var wantsNewest = false
-  var before: Cursor?
+  var before: Position?
   public var presence = PresenceOptions()
 
   /// A duration counts back from the time of the request, which is only known at the end.
@@ -131,7 +131,9 @@ public struct ReadParameters {
       guard value == "true" || value == "false" else { return Problem(.badRequest, "newest must be 'true' or 'false'.") }
       wantsNewest = value == "true"
     case "before":
-      do throws(CursorError) { before = try Cursor(parsing: value) } catch { return Problem(.badRequest, "before: \(error.description).") }
+      do throws(CursorError) { before = try Position(parsing: value[...]) } catch {
+        return Problem(.badRequest, "before must be the position of a message, such as 3.17, but it is '\(value.prefix(64))'.")
+      }
     case "enter": return presence.addTopicToEnter(value)
     case "presence": return presence.addTopicToWatch(value)
     case "member": return presence.setMemberID(value)

@@ -128,32 +128,34 @@ final class TopicReads {
       !filter.hasWildcard
     else { throw Problem(.badRequest, "History requires exactly one topic=TOPIC without wildcards.") }
     let shard = edge.shard(of: filter.bytes)
-    if let before = parameters.before, before.cluster != edge.settings.cluster {
-      throw Problem(.badRequest, "before is a cursor of another cluster. Omit it to start at the newest message.")
+    if let before = parameters.before, before.shard != shard {
+      throw Problem(.badRequest, "\(before) is not the position of a message on this topic. Omit before to start at the newest message.")
     }
     let limit = min(parameters.limit, RequestLimits.history)
     let respond = request.onSuccess { [encoder] (reply: ShardReply) throws(Problem) in
       guard case .history(let reply) = reply else { throw Problem(.unknownOutcome) }
       let records = try reply.result.mapError { Problem($0) }.get()
       var events = ByteBuffer(capacity: 4096)
-      var before: Offset?
+      var newest, before: Offset?
       var rendered = 0
       for record in records where events.count < RequestLimits.bytesPerResponse {
         rendered += 1
         record.withUnsafeBytes { bytes in
           let view = RecordView(trusting: bytes.baseAddress.unsafelyUnwrapped)
           encoder.appendMessage(view, shard, at: edge.time(of: view, shard), isCurrent: false, into: &events)
+          newest = newest ?? view.offset
           before = view.previous > .zero ? view.offset : nil
         }
       }
       let isFull = rendered < records.count || rendered == limit || records.reduce(0) { $0 + $1.count } >= HistoryRequest.pageBytes
       let body = Bytes.object { json in
         events.withUnsafeBytes { json.member(events: $0) }
-        if let before, isFull { json.member("before", text: edge.renderer.text(of: [Position(shard, before)])) }
+        if let newest { json.member("cursor", text: edge.renderer.text(of: [Position(shard, newest)])) }
+        if let before, isFull { json.member("before", Position(shard, before).description) }
       }
       request.respond(.ok, body) { $0.appendBehindField(if: reply.isBehind) }
     }
-    let history = HistoryRequest(topic: Topic(trusting: filter.bytes), before: parameters.before.map { $0[shard] }, limit: limit)
+    let history = HistoryRequest(topic: Topic(trusting: filter.bytes), before: parameters.before?.offset, limit: limit)
     request.client.ask(shard, .history(history), checksGrants: true, then: respond)
   }
 }

@@ -10,6 +10,7 @@ import threading
 from harness import javascript
 from harness.access import create_token
 from harness.browser import BrowserTestCase
+from harness.cluster import Cluster
 from harness.documents import ADDRESS, PYTHON_CLIENT, blocks
 from harness.node import ROOT, Node, free_port, until
 
@@ -186,13 +187,17 @@ class ReactTests(BrowserTestCase):
                 self.assertEqual(page.console, [])
 
     def test_history(self):
-        """JavaScript: a page scrolls back through 500 messages while new ones arrive, and keeps its connection"""
+        """JavaScript: on a cluster, a page scrolls back through 500 messages while new ones arrive, and keeps its connection"""
+        (self.project / "cluster-rules").write_text("anyone status\n")
+        options = ("--jwt-secret-file", f"{self.project}/secret", "--access", f"{self.project}/cluster-rules", "--origins", self.site)
+        first, second = self.enterContext(Cluster(options=options)).edges
         page = self.browser.open(f"{self.site}/hooks/ann")
         batch = json.dumps([{"topic": "scroll", "data": number} for number in range(500)])
-        self.node.request("POST", "/v1/publish", batch, {"Authorization": f"Bearer {self.everything}"})
+        self.assertEqual(json.loads(second.request("POST", "/v1/publish", batch, {"Authorization": f"Bearer {self.everything}"})[2])["failed"], 0)
         page.run(f"""
           window.states = [];
-          window.client = connect("{self.node.url}", {{ token: "{self.everything}", onStatus: ({{ state }}) => states.push(state) }});
+          window.other = connect("{second.url}", {{ token: "{self.everything}" }});
+          window.client = connect("{first.url}", {{ token: "{self.everything}", onStatus: ({{ state }}) => states.push(state) }});
           window.enter = () => usePresence(client, "scroll/people", {{ enter: true }});
           show({{ enter }});
         """)
@@ -200,7 +205,7 @@ class ReactTests(BrowserTestCase):
         page.run('states.length = 0; show({ enter, chat: () => useHistory(client, "scroll") })')
         page.until("seen.chat.events.length === 50 && seen.chat.hasOlder && !seen.chat.isLoading")
         for step in range(1, 10):
-            page.run(f"await Promise.all([client.publish('scroll', {499 + step}), seen.chat.loadOlder(), seen.chat.loadOlder()])")
+            page.run(f"await Promise.all([other.publish('scroll', {499 + step}), seen.chat.loadOlder(), seen.chat.loadOlder()])")
             page.until(f"seen.chat.events.length === {50 + 51 * step} && seen.chat.hasOlder === {json.dumps(step < 9)}")
         self.assertEqual(page.evaluate("seen.chat.events.map(({ data }) => data)"), list(range(509)))
         page.run("show({ enter })")

@@ -10,6 +10,7 @@ import re
 import subprocess
 import threading
 import time
+import urllib.parse
 
 from harness import javascript
 from harness.access import create_token
@@ -56,6 +57,24 @@ class ClientTests(clients_cluster.LibrariesTestCase):
             self.assertCountEqual(current.texts(1_200), numbers(1_200))
             client.publish(library.topic, "live")
             self.assertEqual(current.texts(1), ["live"])
+        self.each(check)
+
+    def test_history(self):
+        """Pages of history follow each other without a hole or a repeat, and a position that is gone is a typed error"""
+        def check(library):
+            topic = f"{library.topic}/a b&é"
+            texts = [f'{number}"],}}' for number in range(12)]
+            self.store([*({"topic": topic, "data": text} for text in texts), {"topic": topic, "close": True}])
+            client = library.connect(library.url)
+            pages = [client.history(topic, 5)]
+            while pages[-1]:
+                pages.append(client.history(topic, 5, before=pages[-1][0]["position"]))
+            self.assertEqual([[item["text"] for item in page] for page in pages], [texts[7:], texts[2:7], texts[:2], []])
+            if cursor := pages[1][-1].get("cursor"):
+                self.assertEqual(client.subscribe(topic, cursor=cursor).texts(1), [texts[7]])
+            self.fails("InvalidRequestError", "position", lambda: client.history(topic, 5, before="nonsense"))
+            self.assertEqual(self.second.request("DELETE", f"/v1/streams/{urllib.parse.quote(topic)}")[0], 204)
+            self.fails("PositionGoneError", "Omit before", lambda: client.history(topic, 5, before=pages[0][0]["position"]))
         self.each(check)
 
     def test_newest(self):

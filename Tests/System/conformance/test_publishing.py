@@ -269,8 +269,11 @@ class Publishing(NodeTest):
                 before = page.get("before")
                 if not before:
                     break
-                self.assertRegex(before, CURSOR)
+                self.assertEqual(before, page["events"][-1]["position"])
             self.assertEqual(found, [str(index) for index in reversed(range(25))])
+        cursor = self.history("paged", limit=1)["cursor"]
+        self.publish("paged", "next")
+        self.assertEqual([event["data"] for event in self.fetch("GET", f"/v1/events?topic=paged&cursor={cursor}").json()["events"]], ["next"])
         self.assertEqual(self.history("never/published"), {"events": []})
         for query in ("", "topic=a&topic=b", "topic=a/%23", "topic=+", "topic=a&limit=0", "topic=a&limit=x", "topic=a&limit=-1", "topic=a&before=nonsense", "topic=a&before=v1~0123456789ab~0.5", "topic=a&nonsense=1", "topic=%FF"):
             with self.subTest(query):

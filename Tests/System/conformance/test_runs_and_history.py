@@ -180,7 +180,7 @@ class HistoryTests(LibraryTest):
         """A position that cannot belong to the topic is refused"""
         shard = int(self.client.publish("wrong", "").position.split(".")[0])
         for before in ("nonsense", f"{shard + 1}.1"):
-            with self.assertRaisesRegex(tidings.InvalidRequestError, "not the position"):
+            with self.assertRaisesRegex(tidings.InvalidRequestError, "the position of a message"):
                 self.client.history("wrong", before=before)
             self.assertEqual(self.js.evaluate(f"client.history('wrong', {{ before: '{before}' }}).catch((error) => error.name)"), "InvalidRequestError")
 

@@ -118,6 +118,9 @@ class Client:
         """Publishes `text`, `json` or `hex`. Returns whether it was a duplicate."""
         return self.library.call("publish", client=self.name, topic=topic, text=text, **options)["duplicate"]
 
+    def history(self, topic, count, **before):
+        return self.library.call("history", client=self.name, topic=topic, count=count, **before)
+
     def subscribe(self, *filters, **start):
         """Starts with the earliest message by default, because a loop in JavaScript subscribes only when it takes its first event."""
         name = f"subscription-{next(self.library.numbers)}"

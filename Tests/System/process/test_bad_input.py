@@ -72,7 +72,7 @@ class BadInputTests(unittest.TestCase):
                 self.assert_refused(400, "cursor", "GET", path + "&wait=1")
                 self.assert_refused(400, "cursor", "GET", path, headers={"Accept": "text/event-stream"})
                 self.assert_refused(400, "", "GET", "/v1/events?topic=a", headers={"Accept": "text/event-stream", "Last-Event-ID": cursor})
-                self.assert_refused(400, "cursor", "GET", f"/v1/history?topic=a&before={urllib.parse.quote(cursor)}")
+                self.assert_refused(400, "position", "GET", f"/v1/history?topic=a&before={urllib.parse.quote(cursor)}")
             self.assert_refused(400, "cursor", "POST", "/v1/events", json.dumps({"topics": ["a"], "cursor": cursor}), {"Content-Type": "application/json"})
             with self.subTest(f"WebSocket {cursor[:40]}"):
                 socket = WebSocket(self.node.port)

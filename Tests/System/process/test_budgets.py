@@ -215,13 +215,14 @@ class NumberTests(BudgetTestCase):
     def test_extremes(self):
         """The largest and smallest numbers get an answer wherever a client can send a number"""
         self.start()
-        cluster = self.node.publish("n/a", "1")["cursor"].split("~")[1]
+        _, cluster, position = self.node.publish("n/a", "1")["cursor"].split("~")
+        shard = position.split(".")[0]
         numbers = [0, -1, 2**31, 2**32, 10**10, 2**63 - 1, -2**63, 2**64 - 1, 2**64, "1e308"]
         for number in numbers:
             cursor = f"v1~{cluster}" + "".join(f"~{shard}.{number}" for shard in (*range(16), 65535))
             starts = [f"cursor={cursor}", f"last={number}", f"limit={number}", f"since=earliest&wait={number}", *(f"since={number}{unit}" for unit in ("ms", "d"))]
             paths = [f"/v1/events?topic=n/%23&{start}" for start in starts] + [
-                f"/v1/history?topic=n/a&before={cursor}", f"/v1/history?topic=n/a&limit={number}", f"/v1/presence?topic=n/a&limit={number}",
+                f"/v1/history?topic=n/a&before={shard}.{number}", f"/v1/history?topic=n/a&limit={number}", f"/v1/presence?topic=n/a&limit={number}",
                 "/v1/events?topic=n/a&since=9999-12-31T23:59:60-23:59", "/v1/events?topic=n/a&since=0000-01-01T00:00:00%2B23:59"]
             for path in paths:
                 self.assertLess(self.node.get(path)[0], 500, path)

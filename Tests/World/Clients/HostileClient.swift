@@ -35,7 +35,7 @@ struct HostileClient {
     case 1: return ("GET", "/v1/events?consumer=\(consumer)&topic=\(topic())&limit=\(number())&wait=\(number())&ack=explicit", [], "")
     case 2: return ("POST", "/v1/consumers/\(consumer)/ack", [], "{\"cursor\":\"\(cursor(cluster))\",\"reset\":\(pick(["true", "false"]))}")
     case 3: return ("GET", "/v1/events?topic=\(topic())&" + pick(["cursor=\(cursor(cluster))", "since=\(number())s", "last=\(number())"]), [], "")
-    case 4: return ("GET", "/v1/history?topic=\(topic())&limit=\(number())&before=\(cursor(cluster))", [], "")
+    case 4: return ("GET", "/v1/history?topic=\(topic())&limit=\(number())&before=\(random.below(4)).\(number())", [], "")
     case 5:
       let header = pick([
         "Tidings-TTL: \(number())ms", "If-Match: \(number())", "Idempotency-Key: \(text())", "Tidings-Event: \(text())", "Tidings-Close: true",

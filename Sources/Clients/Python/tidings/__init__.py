@@ -3,7 +3,8 @@
 from ._blocking import Client, Subscription
 from ._client import AsyncClient
 from ._errors import (
-    AddressError, AuthenticationError, ConflictError, ForbiddenError, InvalidRequestError, TidingsError, TopicClosedError, UnavailableError,
+    AddressError, AuthenticationError, ConflictError, ForbiddenError, InvalidRequestError, PositionGoneError, TidingsError, TopicClosedError,
+    UnavailableError,
 )
 from ._messages import Gap, Message
 from ._publishing import Published
@@ -14,6 +15,6 @@ from ._tokens import create_token
 
 __all__ = [
     "AddressError", "AsyncClient", "AsyncSubscription", "AuthenticationError", "Client", "ConflictError", "ForbiddenError", "Gap",
-    "InvalidRequestError", "Message", "Piece", "Published", "Relayed", "Run", "RunError", "Subscription", "TidingsError", "TopicClosedError",
-    "UnavailableError", "create_token",
+    "InvalidRequestError", "Message", "Piece", "PositionGoneError", "Published", "Relayed", "Run", "RunError", "Subscription", "TidingsError",
+    "TopicClosedError", "UnavailableError", "create_token",
 ]

@@ -100,9 +100,9 @@ class AsyncClient:
     async def history(self, topic: str, *, before: str | None = None, limit: int = 50) -> list[Message]:
         """Returns the newest `limit` messages of a topic, or those before the message at the position `before`, oldest first.
 
-        There are fewer only at the beginning of what is stored.
+        There are fewer only at the beginning of what is stored. If that message has been removed, it raises `PositionGoneError`.
         """
-        return await read_history(self._poller, topic, before, limit)
+        return await read_history(self._transport, topic, before, limit)
 
     async def relay(self, topic: str, source: AsyncIterable[object], *, ttl: float | None = None, lease: float = LEASE) -> Relayed:
         """Publishes what `source` yields, while it does, and then closes the topic and the source.

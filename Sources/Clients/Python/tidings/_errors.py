@@ -34,6 +34,10 @@ class InvalidRequestError(TidingsError):
     """A topic, filter, cursor or option is not valid, or the message is too large."""
 
 
+class PositionGoneError(TidingsError):
+    """The message at `before` and all older ones have been removed."""
+
+
 class TopicClosedError(TidingsError):
     """The topic accepts no more messages."""
 

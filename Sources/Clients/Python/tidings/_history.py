@@ -1,34 +1,27 @@
 """Reads the messages of one topic backwards."""
 
-import re
 import urllib.parse
 from typing import Any
 
 import httpx
 
-from ._errors import InvalidRequestError
 from ._messages import CLOSED, Message, decode_message, parse_cursor
-from ._polling import Poller
+from ._transport import Transport
 
 
-async def read_history(poller: Poller, topic: str, before: str | None, limit: int) -> list[Message]:
-    # The node takes a cursor, which is a position with the ID of its cluster.
-    cluster, offsets = parse_cursor((await poller.request([topic], {})).cursor)
-    if before is not None and not (re.fullmatch(r"[0-9]+\.[0-9]+", before) and int(before.split(".")[0]) in offsets):
-        raise InvalidRequestError(f"'{before}' is not the position of a message on '{topic}'. Pass message.position as before.")
-    cursor = before and f"v1~{cluster}~{before}"
+async def read_history(transport: Transport, topic: str, before: str | None, limit: int) -> list[Message]:
     messages: list[Message] = []
+    # A response can end before the limit: it has a maximum size, and the end of a topic counts as a message.
     while len(messages) < limit:
-        query = urllib.parse.urlencode({"topic": topic, "limit": limit, **({"before": cursor} if cursor else {})}, quote_via=urllib.parse.quote)
-        events, cursor = await poller.transport.request("GET", f"/v1/history?{query}", _decode)
-        messages += [decode_message(event, f"v1~{cluster}~{event['position']}") for event in events if event.get("type") != CLOSED]
-        # A page can be short although more follows: the end of a topic counts for its limit, and one that is too large has no cursor.
-        if not cursor and not events:
+        parameters = {"topic": topic, "limit": limit - len(messages), **({} if before is None else {"before": before})}
+        page, before = await transport.request("GET", f"/v1/history?{urllib.parse.urlencode(parameters, quote_via=urllib.parse.quote)}", _decode)
+        messages += page
+        if before is None:
             break
-        cursor = cursor or f"v1~{cluster}~{events[-1]['position']}"
-    return messages[:limit][::-1]
+    return messages[::-1]
 
 
-def _decode(response: httpx.Response) -> tuple[list[Any], str | None]:
-    page = response.json()
-    return page["events"], page.get("before")
+def _decode(response: httpx.Response) -> tuple[list[Message], str | None]:
+    page: dict[str, Any] = response.json()
+    cluster = parse_cursor(page["cursor"])[0] if page["events"] else ""
+    return [decode_message(event, f"v1~{cluster}~{event['position']}") for event in page["events"] if event.get("type") != CLOSED], page.get("before")

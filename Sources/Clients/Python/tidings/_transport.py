@@ -12,7 +12,8 @@ from typing import Any, TypeVar
 import httpx
 
 from ._errors import (
-    AddressError, AuthenticationError, ConflictError, ForbiddenError, InvalidRequestError, TidingsError, TopicClosedError, UnavailableError,
+    AddressError, AuthenticationError, ConflictError, ForbiddenError, InvalidRequestError, PositionGoneError, TidingsError, TopicClosedError,
+    UnavailableError,
 )
 from ._tokens import Token, TokenCache, as_list
 
@@ -255,6 +256,8 @@ def refusal(url: str, path: str, status: int, problem: Mapping[str, Any], retry_
         error = ForbiddenError(f"{detail} Check the topic, the token and the node's access rules.")
     elif status == 409 and path.startswith(("/v1/topics/", "/v1/publish")):
         error = TopicClosedError(detail)
+    elif status == 410 and problem:
+        error = PositionGoneError(detail)
     elif status in (409, 412):
         error = ConflictError(detail)
     elif status == 413 or (problem and (status != 404 or path.startswith("/v1/consumers/"))):

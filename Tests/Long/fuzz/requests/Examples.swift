@@ -8,7 +8,7 @@ let examples = [
   http 0 PUT /v1/topics/b|If-Match: "0"|Content-Type: application/json||{"n":1}
   http 0 POST /v1/topics/a|Tidings-Split: lines||<3,0:x$L>
   http 0 GET /v1/topics/b
-  http 0 GET /v1/history?topic=a&limit=2&before=v1~$C~0.3~1.3
+  http 0 GET /v1/history?topic=a&limit=2&before=0.3
   http 0 DELETE /v1/topics/b
   http 0 POST /v1/topics/a|Tidings-Close: true
   """#,

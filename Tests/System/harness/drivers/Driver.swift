@@ -11,7 +11,7 @@ enum Driver {
   struct Command: Decodable {
     let id: Int
     let op: String
-    let name, client, tokenUrl, topic, text, hex, type, key, since, cursor, consumer, responseTopic, correlation: String?
+    let name, client, tokenUrl, topic, text, hex, type, key, since, cursor, consumer, before, responseTopic, correlation: String?
     let properties: [String: [String]]?
     let urls, filters: [String]?
     let json: [String: [Int?]]?
@@ -73,6 +73,9 @@ enum Driver {
         newestItems[name] = item
       }
       return items
+    case "history":
+      let messages = try await clients[command.client!]!.history(command.topic!, before: command.before, limit: command.count!)
+      return try messages.map { try describe(.message($0)).merging(["position": $0.position]) { first, _ in first } }
     case "acknowledge": try await subscriptions[name]!.acknowledge(newestItems[name]!)
     case "release": subscriptions[name] = nil
     case "cancel":

@@ -48,6 +48,11 @@ const commands = {
     subscriptions[name] = { items, events };
   },
 
+  async history({ client, topic, count, before }) {
+    const events = await clients[client].history(topic, { before, limit: count, signal: control.signal });
+    return events.map((event) => ({ ...describe(event), position: event.position }));
+  },
+
   async take({ name, count }) {
     const { items, events } = subscriptions[name];
     while (items.length < count) {

@@ -53,6 +53,10 @@ async def take(name, count):
     return items
 
 
+async def history(client, topic, count, before=None):
+    return [describe(message) | {"position": message.position} for message in await clients[client].history(topic, before=before, limit=count)]
+
+
 async def run(id, op, **arguments):
     try:
         reply = {"value": await globals()[op](**arguments)}

@@ -46,6 +46,8 @@ import Testing
     #expect(earliest.gap == nil)
     #expect(Seen.all(earliest.pieces) == Seen.all(page.pieces))
     #expect(try harness.history("busy", limit: 1000).count == Seen.all(earliest.pieces).count)
+    #expect(try harness.history("busy", before: first.value).isEmpty)
+    #expect(throws: ShardError.positionGone) { try harness.history("busy", before: first.value - 1) }
   }
 
   @Test("A subscriber that has missed nothing receives no gap notice")

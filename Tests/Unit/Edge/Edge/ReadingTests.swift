@@ -340,7 +340,7 @@ struct ReadingTests {
     #expect(harness.edge.fanout[audience.format].arena.allocatedBytes <= 2 * RenderArena.chunkSize)
   }
 
-  @Test("History is returned newest first, and continues before a cursor")
+  @Test("History is returned newest first, and continues before a position")
   func history() throws {
     let harness = try EdgeHarness()
     for number in 0..<5 { harness.publish("a", "\(number)") }

@@ -41,7 +41,7 @@ public struct Message: Sendable {
   /// Whether this is a current value at the start of the subscription.
   public let isRetained: Bool
   /// Subscribe with this cursor to continue after this message. Current values have none, because they have no order.
-  public let cursor: String?
+  public internal(set) var cursor: String?
   /// Trace context, CloudEvents attributes, user properties of MQTT. A name has several values if the publisher has repeated it.
   public let properties: [String: [String]]
   /// Where the publisher expects an answer.
@@ -118,8 +118,8 @@ extension Message {
     return nil
   }
 
-  /// Returns the rest of an object up to the end of its first field.
-  private static func firstValue(of json: Data) -> Data {
+  /// Returns the rest of an object or an array up to the end of its first field or element.
+  static func firstValue(of json: Data) -> Data {
     var depth = 0
     var isInString = false
     var isEscaped = false
@@ -129,7 +129,7 @@ extension Message {
       case "\\": isEscaped = true
       case "\"": isInString.toggle()
       case _ where isInString: break
-      case "," where depth == 0, "}" where depth == 0: return false
+      case "," where depth == 0, "}" where depth == 0, "]" where depth == 0: return false
       case "{", "[": depth += 1
       case "}", "]": depth -= 1
       default: break

@@ -49,6 +49,22 @@ public struct TidingsClient: Sendable {
     try await Subscription(filters, start: start, consumer: consumer, newest: newest, transport: transport)
   }
 
+  /// Returns the newest `limit` messages of a topic, or those before the message at the position `before`, oldest first. There are fewer only
+  /// at the beginning of what is stored. If that message has been removed, the error is `positionGone`.
+  public func history(_ topic: String, before: String? = nil, limit: Int = 50) async throws -> [Message] {
+    var messages: [Message] = []
+    var before = before
+    // A response can end before the limit: it has a maximum size, and the end of a topic counts as a message.
+    while messages.count < limit {
+      let query = HistoryPage.query(topic: topic, before: before, limit: limit - messages.count)
+      let page = try await transport.send(Transport.Request(path: "v1/history", body: nil, query: query)) { try HistoryPage($0) }
+      messages += page.messages
+      before = page.before
+      if before == nil { break }
+    }
+    return messages.reversed()
+  }
+
   /// Publishes a value as JSON, and returns when it is on disk. All attempts use one idempotency key, so the message is stored once.
   @discardableResult
   public func publish(_ topic: String, json value: some Encodable, encoder: JSONEncoder = JSONEncoder(), options: PublishOptions = PublishOptions())

@@ -13,6 +13,8 @@ public struct TidingsError: LocalizedError, CustomStringConvertible, Sendable {
     case forbidden
     /// A topic, filter, cursor or option is not valid, or the message is too large.
     case invalidRequest
+    /// The message at `before` and all older ones have been removed.
+    case positionGone
     /// The topic accepts no more messages.
     case topicClosed
     /// The topic has changed since `ifMatch`, or the consumer exists with other topics.
@@ -53,6 +55,7 @@ public struct TidingsError: LocalizedError, CustomStringConvertible, Sendable {
     case 401: self.init(.authentication, "\(detail) Check the client's token.")
     case 403: self.init(.forbidden, "\(detail) Check the topic, the token and the node's access rules.")
     case 409: self.init(conflict, detail)
+    case 410 where problem != nil: self.init(.positionGone, detail)
     case 412: self.init(.conflict, detail)
     case 413: self.init(.invalidRequest, "\(detail) Send a smaller message.")
     case _ where problem != nil: self.init(.invalidRequest, detail)

@@ -18,7 +18,10 @@ actor Transport {
   /// A request that is safe to repeat.
   struct Request {
     let path: String
-    let body: Data
+    /// Without a body, the method is GET.
+    let body: Data?
+    /// It is percent-encoded.
+    var query: String?
     var isStream = false
     var retriesForever = false
   }
@@ -88,7 +91,7 @@ actor Transport {
         // Once a node has answered, this is more likely a proxy that has no node at the moment.
         if wrongAddresses.count == nodes.count, !hasReachedNode { throw failure }
       case .unavailable: break
-      case .invalidRequest, .topicClosed, .conflict: throw failure
+      case .invalidRequest, .positionGone, .topicClosed, .conflict: throw failure
       }
 
       hasRenewed = false
@@ -127,8 +130,9 @@ actor Transport {
   }
 
   private func attempt(_ request: Request, at node: URL, token: String?) async throws -> Reply {
-    var http = URLRequest(url: node.appendingPathComponent(request.path))
-    http.httpMethod = "POST"
+    let path = node.appendingPathComponent(request.path)
+    var http = URLRequest(url: request.query.flatMap { URL(string: "\(path.absoluteString)?\($0)") } ?? path)
+    http.httpMethod = request.body == nil ? "GET" : "POST"
     http.httpBody = request.body
     http.timeoutInterval = request.isStream ? Transport.streamTimeout : Transport.requestTimeout
     http.setValue("application/json", forHTTPHeaderField: "Content-Type")
