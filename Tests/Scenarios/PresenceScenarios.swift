@@ -1,11 +1,12 @@
 import Core
 import Testing
+import WebSocket
 
 @testable import World
 
 @Suite("Presence while nodes fail")
 struct PresenceScenarios {
-  @Test("The members of a killed edge leave within ten seconds, and those that are connected elsewhere never do")
+  @Test("The members of a killed edge leave after ten seconds, and those that are connected elsewhere never do")
   func membersOfKilledEdge() {
     scenario { cluster in
       let (lost, other) = (cluster.edges[0], cluster.edges[1])
@@ -14,7 +15,7 @@ struct PresenceScenarios {
       cluster.kill(lost)
       try cluster.wait(.seconds(1))
       try cluster.enter("back", at: other)
-      try cluster.retry(until: "a member leaves", within: .seconds(9)) { try !watcher.presence().left.isEmpty }
+      try cluster.retry(until: "a member leaves", within: .seconds(10)) { try !watcher.presence().left.isEmpty }
       for node in cluster.running { #expect(try cluster.completeList(at: node) == ["back", "both", "stays"]) }
       try cluster.wait(.seconds(10))
       #expect(try watcher.presence().left == ["lost"])
@@ -42,6 +43,24 @@ struct PresenceScenarios {
       cluster.pause(node, for: .seconds(12))
       try cluster.wait(.seconds(20))
       #expect(try watcher.presence().left == [])
+    }
+  }
+
+  @Test("Nobody sees a member leave whose node restarts, or whose stream is renewed", arguments: [true, false])
+  func membersOfRestartedNode(isStandalone: Bool) {
+    scenario(with: { if isStandalone { $0.makeStandalone() } }) { cluster in
+      let node = isStandalone ? cluster.machines[0] : cluster.edges[0]
+      try cluster.enter("ann", at: node)
+      _ = ScriptedEventSource("topic=h/nothing&enter=r/0&member=bob", at: [node], cluster)
+      try cluster.retry(until: "both are present") { try cluster.completeList(at: node) == ["ann", "bob"] }
+      let watcher = try cluster.watch(at: node, until: ["ann", "bob"])
+      cluster.kill(node)
+      cluster.start(node)
+      try cluster.wait(.seconds(6))
+      try cluster.enter("ann", at: node)
+      try cluster.wait(.seconds(65))
+      let presence = try watcher.presence()
+      #expect(presence.members == ["ann", "bob"] && presence.left == [])
     }
   }
 
@@ -86,7 +105,11 @@ extension ScriptedEventSource {
   /// What the events have said so far.
   fileprivate func presence() throws -> (members: Set<String>, joined: [String], left: [String]) {
     try events.filter { $0.type == "tidings.presence" }.reduce(([], [], [])) { before, event in
-      if event.data.contains("\"members\"") { return (Set(try ids("members", in: event.data)), before.joined, before.left) }
+      if event.data.contains("\"members\"") {
+        let listed = Set(try ids("members", in: event.data))
+        if event.data.contains("\"partial\":true") { return (before.members.union(listed), before.joined, before.left) }
+        return (listed, before.joined, before.left + before.members.subtracting(listed).sorted())
+      }
       let (joined, left) = (try ids("joined", in: event.data), try ids("left", in: event.data))
       return (before.members.union(joined).subtracting(left), before.joined + joined, before.left + left)
     }
@@ -98,7 +121,15 @@ extension SimulatedCluster {
     let member = ScriptedConnection(to: node, self)
     try member.call(WebSocketInput.upgrade(to: "/v1/ws", protocol: "tidings.v1"), until: "welcome")
     for room in rooms { try member.call(WebSocketInput.frame(#"{"op":"presence","topic":"\#(room)","member":{"id":"\#(name)"}}"#), until: "entered") }
+    sendPongs(through: member)
     return member
+  }
+
+  /// A pong needs no ping, so the client need not decode frames.
+  private func sendPongs(through member: ScriptedConnection) {
+    guard member.isOpen else { return }
+    member.send(WebSocketInput.frame(Bytes(), .pong))
+    after(.seconds(5)) { self.sendPongs(through: member) }
   }
 
   fileprivate func watch(_ room: String = "r/0", at node: SimulatedMachine, until members: Set<String>) throws -> ScriptedEventSource {

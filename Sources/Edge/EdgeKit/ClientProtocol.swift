@@ -62,6 +62,8 @@ public struct ClientStatus {
   /// For a client without subscriptions that gets messages in another way. Administrators see it as its subscription.
   public var filter: Filter?
   public var terms: ClientTerms?
+  /// When the client has last shown that it is there. It stays zero for a client that cannot send.
+  public var lastInput = Instant.zero
 
   public init(isIdle: Bool = false, heldBytes: Int = 0, mayContinue: Bool = true, name: Bytes = Bytes()) {
     (self.isIdle, self.heldBytes, self.mayContinue, self.name) = (isIdle, heldBytes, mayContinue, name)
@@ -103,6 +105,10 @@ public enum ClientEvent {
   case timer
   /// A feature tells the client something that is not a message of a topic.
   case notice(Notice)
+  /// Others rely on the client being there. The protocol asks it for a sign of life, if it can; see `ClientStatus.lastInput`.
+  case probe
+  /// There was no sign of life for a heartbeat after `probe`. The protocol ends the connection or the request.
+  case silent
 
   /// The answer to the client's credentials, if `signIn` could not give it immediately.
   case signedIn(SignInResult)

@@ -35,11 +35,10 @@ public final class PresenceFeature: ShardFeature {
     switch event {
     case .leads: table.begin(shard.term, at: shard.listeningTime)
     case .steppedDown: table.end()
-    case .edgeLost(let edge): table.edgeDisconnected(edge, at: shard.listeningTime)
     case .tick:
       table.tick(at: shard.listeningTime)
       push(changes: true, shard)
-    case .applied, .turnEnded, .maintenance: break
+    case .edgeLost, .applied, .turnEnded, .maintenance: break
     }
   }
 

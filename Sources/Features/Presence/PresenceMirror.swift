@@ -18,6 +18,8 @@ public struct PresenceMirror {
     var stateNumber: UInt32 = 0
     /// Whether a full state has been received.
     var hasFullState = false
+    /// Whether all full states so far have come from a table that had not settled, so that members may be missing.
+    var isPartial = true
     var isReceivingFullState = false
   }
 
@@ -25,7 +27,7 @@ public struct PresenceMirror {
   public struct Update: Sendable {
     public var topic: Topic
     public var count: Int
-    /// Whether this is the first full state of the topic. Clients then receive the whole list instead of changes.
+    /// Whether this is the first full state of the topic, or the first that is not partial. Clients then receive the whole list instead of changes.
     public var isFullState = false
     public var joined: [PresenceMember] = []
     public var left: [Bytes] = []
@@ -43,9 +45,9 @@ public struct PresenceMirror {
   public mutating func unwatch(_ topic: Topic) { lists[topic] = nil }
 
   /// Returns the first members of a topic and the total number, or nil if the full state has not been received yet.
-  public func state(of topic: Topic, atMost limit: Int) -> (members: [PresenceMember], count: Int)? {
+  public func state(of topic: Topic, atMost limit: Int) -> (members: [PresenceMember], count: Int, isPartial: Bool)? {
     guard let list = lists[topic], list.hasFullState else { return nil }
-    return (list.members.prefix(limit).map(\.member), list.members.count)
+    return (list.members.prefix(limit).map(\.member), list.members.count, list.isPartial)
   }
 
   /// Applies a push of the leader and returns what to report to clients.
@@ -83,7 +85,9 @@ public struct PresenceMirror {
         for missing in lists[change.topic]!.members where missing.stateNumber != stateNumber { update.left.append(missing.member.id) }
         if !update.left.isEmpty { lists[change.topic]!.members.removeAll { $0.stateNumber != stateNumber } }
       }
-      if !lists[change.topic]!.hasFullState {
+      let completesPartialList = lists[change.topic]!.isPartial && !change.isPartial
+      if completesPartialList { lists[change.topic]!.isPartial = false }
+      if completesPartialList || !lists[change.topic]!.hasFullState {
         lists[change.topic]!.hasFullState = true
         return Update(topic: change.topic, count: lists[change.topic]!.members.count, isFullState: true)
       }

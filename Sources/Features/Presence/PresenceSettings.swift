@@ -3,12 +3,10 @@ public import Feeds
 
 /// The timeouts and limits of the presence of a shard.
 public struct PresenceSettings: Sendable {
-  /// The time that a new leader waits for all edges to report their members.
+  /// The time that the first leader of a shard waits for all edges to report their members. Later leaders wait for `PresenceLimits.grace`.
   public var settlingTime = TimeSpan.seconds(5)
-  /// How long the members of a disconnected edge stay, because most clients reconnect through another edge.
-  public var gracePeriod = TimeSpan.seconds(5)
-  /// An edge without a heartbeat for this long counts as disconnected.
-  public var heartbeatTimeout = TimeSpan.seconds(10)
+  /// The members of an edge without a heartbeat for this long leave. Until then, its clients can reconnect through another edge.
+  public var heartbeatTimeout = PresenceLimits.grace
 
   public var topicMembers = PresenceLimits.topicMembers
   public var shardMembers = PresenceLimits.shardMembers

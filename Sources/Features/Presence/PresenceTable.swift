@@ -16,8 +16,8 @@ public import Feeds
 ///   edges send everything again.
 /// - Each announcement is applied once and in order: each source numbers its announcements. If one is missing, the
 ///   receipt requests a full sync.
-/// - A member is present while at least one source reports it. The members of a disconnected source stay for a grace
-///   period; if the source reconnects within it, no change is reported.
+/// - A member is present while at least one source reports it. The members of a silent source stay for a grace
+///   period; if the source or its clients return within it, no change is reported.
 /// - Until the table has settled, it reports no member as left: a missing member may not have been announced yet.
 ///
 /// It runs on the reactor of the shard's replica.
@@ -27,8 +27,6 @@ public struct PresenceTable {
     var edge: EdgeReactorID
     var sequence: UInt64
     var lastHeartbeat: Instant
-    /// When the members of a disconnected source are removed; nil while it is connected.
-    var expiresAt: Instant?
     var syncNumber: UInt32 = 0
     var memberCount = 0
     /// How many of the members the current full sync has confirmed.
@@ -72,8 +70,9 @@ public struct PresenceTable {
   public mutating func begin(_ number: UInt64, at now: Instant) {
     self = PresenceTable(shard: shard, settings: settings)
     self.number = number
-    settlesAt = now + settings.settlingTime
-    isSettled = settings.settlingTime == .zero
+    // The node of an earlier leader may have had members, whose clients are reconnecting. That includes a standalone node that has restarted.
+    settlesAt = now + (number > 1 ? PresenceLimits.grace : settings.settlingTime)
+    isSettled = settlesAt == now
   }
 
   /// Clears the table when the replica stops leading.
@@ -90,7 +89,6 @@ public struct PresenceTable {
     }
     sources[sourceIndex]!.edge = edge
     sources[sourceIndex]!.lastHeartbeat = now
-    sources[sourceIndex]!.expiresAt = nil
     let last = sources[sourceIndex]!.sequence
     if sequence == last { return sources[sourceIndex]!.lastReceipt }
     // A delayed, older announcement. No edge waits for its receipt.
@@ -165,7 +163,8 @@ public struct PresenceTable {
     let topic = findOrAddTopic(entry.topic)
     let memberIndex = topics[topic]!.insertionIndex(of: id)
     let syncNumber = sources[source]!.syncNumber
-    let report = PresenceTopic.Report(source: source, connections: entry.member.connections, data: entry.member.data, syncNumber: syncNumber)
+    let report = PresenceTopic.Report(
+      source: source, connections: entry.member.connections, data: entry.member.data, since: entry.member.since, syncNumber: syncNumber)
     topics[topic]!.members.insert(
       PresenceTopic.Member(id: id, data: entry.member.data, since: entry.member.since, reports: [report], owner: entry.owner), at: memberIndex)
     sources[source]!.memberCount += 1
@@ -180,15 +179,16 @@ public struct PresenceTable {
     var hasNewData = true
     if let index = topics[topic]!.members[memberIndex].reports.firstIndex(where: { $0.source == source }) {
       let before = topics[topic]!.members[memberIndex].reports[index]
-      // A repeated report must not overwrite newer data from another edge.
-      hasNewData = before.data != member.data
+      // A repeated report must not overwrite newer data from another edge. A client that has entered again has the newest.
+      hasNewData = before.data != member.data || before.since != member.since
       if before.syncNumber != syncNumber { sources[source]!.confirmedCount += 1 }
       topics[topic]!.members[memberIndex].reports[index].connections = member.connections
       topics[topic]!.members[memberIndex].reports[index].data = member.data
+      topics[topic]!.members[memberIndex].reports[index].since = member.since
       topics[topic]!.members[memberIndex].reports[index].syncNumber = syncNumber
     } else {
       topics[topic]!.members[memberIndex].reports.append(
-        PresenceTopic.Report(source: source, connections: member.connections, data: member.data, syncNumber: syncNumber))
+        PresenceTopic.Report(source: source, connections: member.connections, data: member.data, since: member.since, syncNumber: syncNumber))
       sources[source]!.memberCount += 1
       sources[source]!.confirmedCount += 1
     }
@@ -274,21 +274,14 @@ public struct PresenceTable {
     topics.remove(at: topic)
   }
 
-  // MARK: Connections and time
-
-  /// Handles the end of the link to an edge. Its members stay for the grace period, because the edge may reconnect.
-  public mutating func edgeDisconnected(_ edge: EdgeReactorID, at now: Instant) {
-    for sourceIndex in sources.indices where sources[sourceIndex]?.edge == edge && sources[sourceIndex]?.expiresAt == nil {
-      sources[sourceIndex]!.expiresAt = now + settings.gracePeriod
-    }
-  }
+  // MARK: Time
 
   /// Handles timeouts. Call it every 50 to 100 ms.
   public mutating func tick(at now: Instant) {
     guard number > 0 else { return }
     for sourceIndex in sources.indices {
       guard let source = sources[sourceIndex] else { continue }
-      if now - source.lastHeartbeat >= settings.heartbeatTimeout || source.expiresAt.map({ now >= $0 }) ?? false { removeSource(sourceIndex) }
+      if now - source.lastHeartbeat >= settings.heartbeatTimeout { removeSource(sourceIndex) }
     }
     if !isSettled, now >= settlesAt {
       isSettled = true

@@ -25,6 +25,7 @@ struct PresenceTopic {
     let source: Int
     var connections: Int
     var data: Bytes
+    var since: WallTime
     /// The last full sync of the source that contained the member.
     var syncNumber: UInt32
   }

@@ -35,7 +35,7 @@ final class Polls {
 
   fileprivate func finish(_ poll: PendingPoll, _ result: Result<PollResult, ShardError>) {
     let request = poll.request
-    presence.pause(request.client)
+    presence.clientEnded(request.client)
     switch result {
     case .failure(let error): request.respond(Problem(error))
     case .success(let result): acknowledge(result, poll.cursor, request) { Self.respond(with: result, waits: poll.waits, request) }
@@ -113,7 +113,7 @@ private final class PendingPoll: RequestProtocol {
 
   func handle(_ event: ClientEvent, _ client: Client) {
     switch event {
-    case .drain, .accessEnded: client.finishPoll()
+    case .drain, .accessEnded, .silent: client.finishPoll()
     default: handleWhileWaiting(event, client)
     }
   }

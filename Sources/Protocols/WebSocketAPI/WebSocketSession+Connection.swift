@@ -31,6 +31,10 @@ extension WebSocketSession: ClientProtocol {
     case .started: connectionStarted(client)
     case .timer: timerFired(client)
     case .notice(let notice): send(notice, client)
+    case .probe: sendPing(client)
+    case .silent:
+      client.noteDisconnect(.keepAliveTimeout)
+      client.closeWebSocket(.policyViolation, "no answer to a ping")
     case .signedIn(let result): signedIn(result, client)
     case .accessExpires(let time): send(.expires(at: time), client)
     case .accessEnded(let end): accessEnded(end, client)
@@ -79,7 +83,12 @@ extension WebSocketSession: ClientProtocol {
     isSigningIn || isWaitingForResults || client.output.pendingBytes > RequestLimits.queuedResponseBytes
   }
 
-  func status(of client: Client) -> ClientStatus { ClientStatus(heldBytes: pending.deferredBytes) }
+  func status(of client: Client) -> ClientStatus {
+    var status = ClientStatus(heldBytes: pending.deferredBytes)
+    // While the node lets the input wait for its own reasons, silence means nothing.
+    status.lastInput = isSigningIn || isWaitingForResults || client.isWaitingForTurn ? edge.now : lastInput
+    return status
+  }
 
   private func echo(_ message: WebSocketMessage, _ client: Client) {
     if isCompressed {
@@ -98,12 +107,11 @@ extension WebSocketSession: ClientProtocol {
       sendError(client, OperationError(code: "unauthorized", detail: "Sign in with 'auth' right after connecting.", refusal: .credentials))
       return client.closeWebSocket(.policyViolation, "not signed in")
     }
-    if client.output.isEmpty, edge.now - lastInput >= edge.settings.heartbeat {
-      WebSocketEncoder.append(header: .ping, payloadCount: 0, into: &client.output.own)
-      client.scheduleWrite()
-    }
+    if client.output.isEmpty, edge.now - lastInput >= edge.settings.heartbeat { sendPing(client) }
     client.setTimer(after: edge.settings.heartbeat)
   }
+
+  private func sendPing(_ client: Client) { client.write { WebSocketEncoder.append(header: .ping, payloadCount: 0, into: &$0) } }
 
   func drain(_ client: Client) {
     if !isEcho { send("drain", client) { $0.member("reconnectAfter", edge.reconnectMilliseconds()) } }

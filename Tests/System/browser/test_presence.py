@@ -1,7 +1,15 @@
 """Presence in a browser, with tidings.js."""
 
+import json
+import pathlib
+import secrets
+import tempfile
+
+from harness.access import create_token
 from harness.browser import BrowserTestCase
+from harness.cluster import Cluster
 from harness.node import Node, until
+from harness.proxy import Proxy
 from harness.websocket import WebSocket
 
 EMPTY_PAGE = "/healthz"
@@ -23,7 +31,7 @@ class PresenceTests(BrowserTestCase):
         return [each["id"] for each in self.members(node)]
 
     def test_every_transport(self):
-        """With every transport, a page is listed as a member, receives joins and leaves, and is listed again after the node was killed"""
+        """With every transport, a page is listed as a member, and receives joins and leaves"""
         for transport in ["websocket", "sse", "longpoll"]:
             with self.subTest(transport), Node() as node:
                 page = self.browser.open(node.url + EMPTY_PAGE)
@@ -37,15 +45,9 @@ class PresenceTests(BrowserTestCase):
                 page.run('client.describe({ on: "again" })')
                 # The client opens a new stream for this.
                 until(lambda: {"id": "page", "data": {"on": "again"}} in self.members(node), what="the member's new data")
-                other.close()
+                other.send({"op": "presence", "topic": "room/1", "leave": True})
                 page.until('!room.members.has("other") && room.count === 1')
-                node.kill()
-                node.start()
-                page.until('client.status.state === "connected"')
-                until(lambda: self.ids(node) == ["page"], 30, "the page to be listed again")
-                page.until('room.members.has("page") && room.count === 1')
-                page.run("room.leave()")
-                until(lambda: self.ids(node) == [], 20, "the page to leave")
+                other.close()
                 page.run("room.close()")
                 page.until('client.status.state === "closed"')
 
@@ -57,7 +59,7 @@ class PresenceTests(BrowserTestCase):
             # Only a subscription that has started can miss something.
             page.until('room.members.has("page") && client.status.state === "connected" && news.cursor !== null')
             page.run('dispatchEvent(new PageTransitionEvent("pagehide", { persisted: true }))')
-            until(lambda: self.ids(node) == [], what="the page to leave")
+            until(lambda: self.ids(node) == [], 30, "the page to leave")
             node.publish("news/1", "missed")
             page.run('dispatchEvent(new PageTransitionEvent("pageshow", { persisted: true }))')
             page.until('got.includes("missed")')
@@ -66,3 +68,76 @@ class PresenceTests(BrowserTestCase):
             page.run('dispatchEvent(new PageTransitionEvent("pagehide", { persisted: false }))')
             node.publish("news/1", "after")
             page.until('got.includes("after")')
+
+
+TRANSPORTS = ["longpoll", "sse", "websocket"]
+
+# One client for each name in `users`, which are `{name: [transport, token]}`. `left` lists each leave that any of them has seen.
+ENTER = """
+  const { connect } = await import("/tidings.js");
+  Object.assign(window, { left: [] });
+  window.rooms = Object.entries(%s).map(([id, [transport, token]]) => {
+    const client = connect(location.href, { transports: [transport], token, member: { id } });
+    return client.presence("%s", (_, change) => left.push(...change.left.map(({ id }) => id)), { enter: true });
+  });
+"""
+
+
+class TruePresenceTests(BrowserTestCase):
+    """On a cluster with access control. Its heartbeat is 2 s, so a silent client leaves after 14 s instead of a minute."""
+
+    @classmethod
+    def setUpClass(cls):
+        super().setUpClass()
+        folder = pathlib.Path(cls.enterClassContext(tempfile.TemporaryDirectory()))
+        cls.secret = secrets.token_hex(32)
+        (folder / "secret").write_text(cls.secret)
+        (folder / "rules").write_text("anyone status\nusers subscribe rooms/#\n")
+        cls.cluster = cls.enterClassContext(Cluster(options=("--jwt-secret-file", f"{folder}/secret", "--access", f"{folder}/rules")))
+
+    def enter(self, page, topic, users):
+        """`users` has the transport of each."""
+        page.run(ENTER % (json.dumps({name: [transport, create_token(self.secret.encode(), name, 600)] for name, transport in users.items()}), topic))
+
+    def open(self, node, topic, users):
+        page = self.browser.open(node.url + EMPTY_PAGE)
+        self.enter(page, topic, users)
+        return page
+
+    def test_reloads_and_silence(self):
+        """Nobody sees twenty reloads, on any transport. A tab behind a proxy whose network is cut without a word leaves, and the others stay"""
+        first, second = self.cluster.edges
+        proxy = self.enterContext(Proxy(first))
+        stays = {f"stays-{transport}": transport for transport in TRANSPORTS}
+        goes = {f"goes-{transport}": transport for transport in TRANSPORTS}
+        watcher = self.open(second, "rooms/1", {"watcher": "websocket", "sse-watcher": "sse"})
+        self.open(proxy, "rooms/1", goes)
+        page = self.open(first, "rooms/1", stays)
+        watcher.until("rooms.every(({ count }) => count === 8)", 30)
+        for number in range(20):
+            page.navigate(f"{self.cluster.edges[number % 2].url}{EMPTY_PAGE}")
+            page.until("!window.rooms")
+            self.enter(page, "rooms/1", stays)
+            page.until("rooms.every(({ client }) => client.status.state === 'connected')", 30)
+        proxy.is_silent = True
+        # That takes longer than the grace period of the last reload, and than several renewals of a stream.
+        watcher.until("rooms.every(({ count }) => count === 5)", 60)
+        self.assertEqual(sorted(watcher.evaluate("left")), sorted([*goes] * 2))
+        self.assertEqual(watcher.evaluate("[...rooms[0].members.keys()].sort()"), sorted([*stays, "watcher", "sse-watcher"]))
+        self.assertEqual(watcher.console, [])
+
+    def test_restart(self):
+        """No tab sees a leave when a standalone node restarts, although it is back before another one. A member that does not return leaves"""
+        with Node() as node:
+            gone = WebSocket(node.port)
+            gone.send({"op": "presence", "topic": "rooms/2", "member": {"id": "gone"}})
+            late = self.open(node, "rooms/2", {"late": "websocket"})
+            page = self.open(node, "rooms/2", {transport: transport for transport in TRANSPORTS})
+            page.until("rooms.every(({ count }) => count === 5)", 30)
+            late.run("dispatchEvent(new PageTransitionEvent('pagehide', { persisted: true }))")
+            node.kill()
+            node.start()
+            until(lambda: node.json("/v1/presence?topic=rooms/2")["count"] > 0, what="the first member to return")
+            late.run("dispatchEvent(new PageTransitionEvent('pageshow', { persisted: true }))")
+            page.until("rooms.every(({ count }) => count === 4)", 60)
+            self.assertEqual(page.evaluate("left"), ["gone"] * 3)

@@ -108,6 +108,16 @@ class JoiningTests(unittest.TestCase):
         self.assertFalse(self.js.evaluate("heard.some(({ data }) => data === 'unwanted')"))
         self.assert_sockets(2)
 
+    def test_last(self):
+        """JavaScript: the WebSocket stays if the last subscription or room is closed, and the next one is opened in the same task"""
+        self.js.run("room.close(); globalThis.one = follow('one', 'last/1')")
+        self.js.until("one.cursor && heard.some(({ op }) => op === 'left')")
+        self.js.run("one.unsubscribe(); globalThis.two = follow('two', 'last/2', { last: 1 })")
+        self.js.until("two.cursor")
+        self.publish("last/2", [1])
+        self.expect("two", [1])
+        self.assert_sockets(1)
+
     def test_many(self):
         """JavaScript: 600 subscriptions that are opened and closed at once do not make the node close the WebSocket"""
         self.js.run("globalThis.all = Array.from({ length: 600 }, (_, number) => follow(`room${number}`, `many/${number}`))")

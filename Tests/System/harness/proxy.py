@@ -11,6 +11,7 @@ class Proxy:
 
     `refuses_upgrade`: responds to WebSocket handshakes with 403. `ignores_upgrade`: never responds to them. `buffers_streams`: holds back
     responses that stream. `cuts_after`: closes every connection after this many seconds, at any point.
+    While `is_silent` is set, the client's network is gone: the connections to the node stay open, and all bytes are lost.
     """
 
     def __init__(self, node, refuses_upgrade=False, ignores_upgrade=False, buffers_streams=False, cuts_after=None):
@@ -19,6 +20,7 @@ class Proxy:
         self.ignores_upgrade = ignores_upgrade
         self.buffers_streams = buffers_streams
         self.cuts_after = cuts_after
+        self.is_silent = False
         self.refused = self.cut = self.connections = 0
         self.listener = socket.create_server(("127.0.0.1", 0))
         self.port = self.listener.getsockname()[1]
@@ -62,6 +64,8 @@ class Proxy:
                 data = key.fileobj.recv(65536)
                 if not data:
                     return
+                if self.is_silent:
+                    continue
                 if key.fileobj is client:
                     head = data.lower()
                     if b"upgrade: websocket" in head:

@@ -19,6 +19,7 @@ class PresenceSubscriber:
         self.count = None
         self.left = []
         self.states = 0
+        self.is_partial = False
         self.is_closed = False
         self.thread = threading.Thread(target=self.run, daemon=True)
         self.thread.start()
@@ -36,6 +37,7 @@ class PresenceSubscriber:
     def apply(self, message):
         if "members" in message:
             self.states += 1
+            self.is_partial = "partial" in message
             self.members = {member["id"] for member in message["members"]}
         else:
             self.left += [member["id"] for member in message["left"]]
@@ -76,22 +78,21 @@ class NodeTests(unittest.TestCase):
             self.assertEqual(node.json("/v1/presence?topic=room/1&count=true"), {"topic": "room/1", "count": 2})
             self.assertEqual(node.json("/v1/presence?topic=room/%2B&count=true")["count"], 3)
             until(lambda: subscriber.members == {"ann", "bob"} and subscriber.count == 2, what="events for both members")
-            ann.close()
-            until(lambda: subscriber.members == {"bob"}, what="an event for the leave")
             bob.send_operation(op="presence", topic="room/1", leave=True)
             bob.wait_for_operation("left")
-            until(lambda: ids(node, "room/1") == [], what="an empty list")
+            until(lambda: subscriber.members == {"ann"} and ids(node, "room/1") == ["ann"], what="an event for the leave")
+            ann.close()
             subscriber.close()
 
     def test_restart(self):
-        """A restarted node has an empty list, and clients that reconnect are listed again"""
+        """A restarted node says that its list is partial, and clients that reconnect are listed again"""
         with Node() as node:
             socket = Socket(node.port)
             socket.send_operation(op="presence", topic="room", member={"id": "ann"})
             socket.wait_for_operation("entered")
             node.kill()
             node.start()
-            self.assertEqual(node.json("/v1/presence?topic=room"), {"topic": "room", "count": 0, "members": []})
+            self.assertEqual(node.json("/v1/presence?topic=room"), {"topic": "room", "count": 0, "members": [], "partial": True})
             socket = Socket(node.port)
             socket.send_operation(op="presence", topic="room", member={"id": "ann"})
             socket.wait_for_operation("entered")
@@ -118,7 +119,7 @@ class NodeTests(unittest.TestCase):
             self.assertEqual(found, [f"member-{number:03}" for number in range(100)])
             for socket in sockets:
                 socket.close()
-            until(lambda: node.json("/v1/presence?topic=hall/%2B&count=true")["count"] == 0, what="the members to leave")
+            until(lambda: node.json("/v1/presence?topic=hall/%2B&count=true")["count"] == 0, 30, "the members to leave")
             metrics = node.get("/metrics")[2].decode()
             self.assertNotRegex(metrics, r"tidings_presence_members\{[^}]*\} [1-9]")
 
@@ -126,7 +127,10 @@ class NodeTests(unittest.TestCase):
 class ClusterTests(unittest.TestCase):
     def test_any_node(self):
         """Members at different nodes are in one list, which every node returns and reports"""
-        with Cluster() as cluster:
+        cluster = Cluster()
+        for node in cluster.nodes:
+            node.heartbeat = ()  # These sockets answer pings only while the test reads them.
+        with cluster:
             edges, broker = cluster.edges, cluster.brokers[0]
             subscribers = [PresenceSubscriber(node, "room/1") for node in cluster.nodes]
             sockets = []
@@ -136,13 +140,13 @@ class ClusterTests(unittest.TestCase):
                 socket.wait_for_operation("entered")
                 sockets.append(socket)
             for node in cluster.nodes:
-                response = until(lambda: self.complete_list(node, "room/1"), what="a complete list")
+                response = until(lambda: self.complete_list(node, "room/1"), 30, "a complete list")
                 self.assertEqual([(each["id"], each["data"], each["connections"]) for each in response["members"]],
                                  [("ann", "ann", 2), ("bob", "bob", 1), ("cid", "cid", 1)])
-            until(lambda: all(each.members == {"ann", "bob", "cid"} for each in subscribers), what="events for all members at every node")
-            sockets[0].close()
-            sockets[1].close()
-            until(lambda: all(each.members == {"ann", "cid"} for each in subscribers), what="an event for the leave at every node")
+            until(lambda: all(each.members == {"ann", "bob", "cid"} and not each.is_partial for each in subscribers), 30, "all members at every node")
+            for socket in sockets[:2]:
+                socket.send_operation(op="presence", topic="room/1", leave=True)
+            until(lambda: all(each.members == {"ann", "cid"} for each in subscribers), 30, "an event for the leave at every node")
             for each in subscribers:
                 self.assertEqual(each.left, ["bob"])
                 each.close()

@@ -25,6 +25,9 @@ final class ConnectionPresence {
 
   var memberships: [Membership] = []
   var watches: [Watch] = []
+  /// When the node next checks that the client is still there, and when it last asked for a sign of life.
+  var nextCheck: Instant?
+  var probedAt: Instant?
 }
 
 /// The presence of all clients on one reactor: what to report to each shard, what the shards reported, and who receives
@@ -47,9 +50,14 @@ final class PresenceRegistry {
     let connection: SlotKey
   }
 
+  private struct Deadline: Comparable {
+    let time: Instant
+    let key: PresenceMemberKey
+
+    static func < (a: Deadline, b: Deadline) -> Bool { a.time < b.time }
+  }
+
   static let timerInterval = TimeSpan.milliseconds(100)
-  /// How long a member stays after a poll, or after a draining node has disconnected its client.
-  static let linger = TimeSpan.seconds(10)
 
   private let source: UInt64
   /// By shard; nil if no client is present on its topics or watches them.
@@ -60,12 +68,11 @@ final class PresenceRegistry {
   /// A watched topic counts towards the quota of its first watcher.
   private var firstWatchers: [Topic: Owner] = [:]
   private(set) var holders: [PresenceMemberKey: [SlotKey]] = [:]
-  /// How many disconnected connections of a member are still counted. `lingeringUntil` has their deadlines, oldest
-  /// first.
-  private var lingering: [PresenceMemberKey: Int] = [:]
-  private var lingeringUntil: [(until: Instant, key: PresenceMemberKey)] = []
-  /// How many entries of `lingeringUntil` are obsolete, because the member entered again.
-  private var reentered: [PresenceMemberKey: Int] = [:]
+  /// The members for which one connection that has ended still counts, and until when.
+  private var lingering: [PresenceMemberKey: Instant] = [:]
+  /// When to look at `lingering`. A member is in it only once, however often its clients come and go.
+  private var deadlines = PriorityQueue<Deadline>()
+  private var membersWithDeadline: Set<PresenceMemberKey> = []
   /// Shards that may need a request.
   private var shardsToUpdate: [Int] = []
   /// Connections that must receive a full list.
@@ -80,7 +87,7 @@ final class PresenceRegistry {
   }
 
   var hasRequests: Bool { !shardsToUpdate.isEmpty }
-  var isActive: Bool { !lingeringUntil.isEmpty || !connectionsToUpdate.isEmpty || shardStates.contains { $0?.announcer.isActive == true } }
+  var isActive: Bool { !deadlines.isEmpty || !connectionsToUpdate.isEmpty || shardStates.contains { $0?.announcer.isActive == true } }
 
   private func shard(of topic: Topic) -> Int { shardMap.shard(of: topic.bytes).index }
 
@@ -107,25 +114,18 @@ final class PresenceRegistry {
 
   func enter(_ key: PresenceMemberKey, data: Bytes, _ connection: SlotKey, at time: WallTime, owner: Owner = .implicit) {
     holders[key, default: []].append(connection)
-    if let count = lingering[key] {
-      // The member enters again before it was reported as left.
-      lingering[key] = count > 1 ? count - 1 : nil
-      reentered[key, default: 0] += 1
-      update(key.topic) { $0.announcer.change(key.topic, key.id, data: data) }
-    } else {
-      update(key.topic) { $0.announcer.enter(key.topic, key.id, data: data, since: time, owner: owner) }
-    }
+    // The new connection replaces the one that has ended. The leader gets both changes as one.
+    endLingering(of: key)
+    update(key.topic) { $0.announcer.enter(key.topic, key.id, data: data, since: time, owner: owner) }
   }
 
   /// Removes a connection of a member. With `until`, the member stays present until then.
   func leave(_ key: PresenceMemberKey, _ connection: SlotKey, until: Instant?) {
     removeHolder(key, connection)
-    if let until {
-      lingering[key, default: 0] += 1
-      lingeringUntil.append((until, key))
-    } else {
-      update(key.topic) { $0.announcer.leave(key.topic, key.id) }
-    }
+    guard let until else { return update(key.topic) { $0.announcer.leave(key.topic, key.id) } }
+    endLingering(of: key)
+    lingering[key] = until
+    if membersWithDeadline.insert(key).inserted { deadlines.add(Deadline(time: until, key: key)) }
   }
 
   private func removeHolder(_ key: PresenceMemberKey, _ connection: SlotKey) {
@@ -136,21 +136,24 @@ final class PresenceRegistry {
 
   /// Removes a member that the leader rejected, and returns its connections.
   func reject(_ key: PresenceMemberKey) -> [SlotKey] {
-    if let count = lingering.removeValue(forKey: key) { reentered[key, default: 0] += count }
+    lingering[key] = nil
     return holders.removeValue(forKey: key) ?? []
   }
 
+  private func endLingering(of key: PresenceMemberKey) {
+    if lingering.removeValue(forKey: key) != nil { update(key.topic) { $0.announcer.leave(key.topic, key.id) } }
+  }
+
   private func endLingering(at now: Instant) {
-    let over = lingeringUntil.prefix { $0.until <= now }
-    for (_, key) in over {
-      if let taken = reentered[key] {
-        reentered[key] = taken > 1 ? taken - 1 : nil
-      } else if let count = lingering[key] {
-        lingering[key] = count > 1 ? count - 1 : nil
-        update(key.topic) { $0.announcer.leave(key.topic, key.id) }
+    while let first = deadlines.first, first.time <= now {
+      deadlines.removeFirst()
+      if let until = lingering[first.key], until > now {
+        deadlines.add(Deadline(time: until, key: first.key))
+      } else {
+        membersWithDeadline.remove(first.key)
+        endLingering(of: first.key)
       }
     }
-    lingeringUntil.removeFirst(over.count)
   }
 
   // MARK: Watchers

@@ -27,6 +27,8 @@ public final class PresenceService: ClientAttachment {
   let registry: PresenceRegistry
   /// Most clients are not in it.
   private var clients: [SlotKey: ConnectionPresence] = [:]
+  /// The connections that have entered a topic, by `ConnectionPresence.nextCheck`.
+  private var checks = Queue<(time: Instant, client: SlotKey)>()
   fileprivate var timer: TimerKey!
   private var isTimerScheduled = false
 
@@ -117,6 +119,7 @@ public final class PresenceService: ClientAttachment {
       presence.memberships.append(membership)
       registry.enter(key, data: data, client.key, at: edge.wallTime, owner: client.owner)
     }
+    if presence.nextCheck == nil { scheduleCheck(of: presence, client) }
     confirmMember(key)
     scheduleTimer()
   }
@@ -131,28 +134,48 @@ public final class PresenceService: ClientAttachment {
     return true
   }
 
-  /// A poll has received its response. Its member stays present until the next request.
-  public func pause(_ client: Client) {
-    guard let presence = clients[client.key] else { return }
-    for membership in presence.memberships {
-      registry.leave(PresenceMemberKey(topic: membership.topic, id: membership.id), client.key, until: edge.now + PresenceRegistry.linger)
-    }
-    presence.memberships.removeAll()
-    clientEnded(client)
-    scheduleTimer()
-  }
-
-  /// The connection has closed: it leaves all topics.
+  /// The connection has closed, or a poll has received its response. Its members stay for a while, because the client usually returns: after a
+  /// reload, with its next request, or through another node.
   public func clientEnded(_ client: Client) {
     guard let presence = clients[client.key] else { return }
+    let forbidden = Set(forbiddenTopics(of: client))
     clients[client.key] = nil
-    // A client that must reconnect to another node stays present until then.
-    let until = edge.isDraining ? edge.now + PresenceRegistry.linger : nil
+    var until = edge.now + PresenceLimits.grace
+    // If this is the only edge, its clients cannot return before it has finished draining and has restarted. They get as long as a silent client.
+    if edge.isDraining { until = until + edge.settings.heartbeat + edge.settings.heartbeat }
     for membership in presence.memberships {
-      registry.leave(PresenceMemberKey(topic: membership.topic, id: membership.id), client.key, until: until)
+      let key = PresenceMemberKey(topic: membership.topic, id: membership.id)
+      registry.leave(key, client.key, until: forbidden.contains(membership.topic) ? nil : until)
     }
     for watch in presence.watches { registry.unwatch(watch.topic, client.key) }
     scheduleTimer()
+  }
+
+  // MARK: Clients that have gone silently
+
+  private func scheduleCheck(of presence: ConnectionPresence, _ client: Client) {
+    let time = edge.now + edge.settings.heartbeat
+    presence.nextCheck = time
+    checks.append((time, client.key))
+  }
+
+  /// TCP needs minutes to notice that a client has gone, and behind a proxy it never does. So each check asks for a sign of life, and the next one
+  /// ends the connection if there was none. A client that cannot send shows that it is there by connecting again.
+  private func runDueChecks() {
+    while let (time, key) = checks.first, time <= edge.now {
+      checks.removeFirst()
+      guard let presence = clients[key], presence.nextCheck == time, let client = edge.client(key) else { continue }
+      presence.nextCheck = nil
+      let probedAt = presence.probedAt.take()
+      guard !presence.memberships.isEmpty else { continue }
+      if let probedAt, client.session.status(of: client).lastInput < probedAt {
+        client.session.handle(.silent, client)
+      } else {
+        presence.probedAt = edge.now
+        scheduleCheck(of: presence, client)
+        client.session.handle(.probe, client)
+      }
+    }
   }
 
   // MARK: Watching
@@ -242,7 +265,13 @@ public final class PresenceService: ClientAttachment {
   private func sendPresenceUpdate(_ update: PresenceMirror.Update) {
     guard let watchers = registry.watchers[update.topic] else { return }
     if update.isFullState {
-      for slot in watchers { if let client = edge.client(slot) { sendPresenceList(update.topic, client) } }
+      for slot in watchers {
+        guard let client = edge.client(slot), let presence = clients[slot],
+          let index = presence.watches.firstIndex(where: { $0.topic == update.topic })
+        else { continue }
+        presence.watches[index].needsFullList = true
+        sendPresenceList(update.topic, client)
+      }
       return
     }
     let told = Notice("presence") { json in
@@ -281,6 +310,7 @@ public final class PresenceService: ClientAttachment {
       json.member("count", state.count)
       json.member("members", state.members)
       if state.count > state.members.count { json.member("truncated", true) }
+      if state.isPartial { json.member("partial", true) }
     }
     client.session.handle(.notice(notice), client)
   }
@@ -288,13 +318,14 @@ public final class PresenceService: ClientAttachment {
   // MARK: Time
 
   private func scheduleTimer() {
-    guard !isTimerScheduled, registry.isActive else { return }
+    guard !isTimerScheduled, registry.isActive || !checks.isEmpty else { return }
     isTimerScheduled = true
     edge.schedule(timer, after: PresenceRegistry.timerInterval)
   }
 
   fileprivate func timerFired() {
     isTimerScheduled = false
+    runDueChecks()
     registry.tick(at: edge.now)
     let pendingConnections = registry.connectionsToUpdate
     registry.connectionsToUpdate.removeAll()

@@ -98,6 +98,7 @@ export class AddressError extends Refused { name = "AddressError"; }
 export class AuthenticationError extends Refused { name = "AuthenticationError"; }
 export class ForbiddenError extends Refused { name = "ForbiddenError"; }
 export class InvalidRequestError extends Refused { name = "InvalidRequestError"; }
+export class PositionGoneError extends Refused { name = "PositionGoneError"; }
 export class TopicClosedError extends Refused { name = "TopicClosedError"; }
 
 /**
@@ -286,6 +287,7 @@ class Room {
   members = new Map();
   count = 0;
   wire = null; // the ID of the latest request on the WebSocket
+  #isPartial = false;
 
   constructor(client, topic, handler, options) {
     Object.assign(this, { client, topic, handler, options, isEntered: options.enter ?? false });
@@ -308,15 +310,17 @@ class Room {
   }
 
   /** Applies a full list, or changes: members in `joined` are new or have new data. */
-  take({ count, members, joined = [], left = [] }) {
-    if (members) {
+  take({ count, members, partial, truncated, joined = members, left = [] }) {
+    // While a node or a leader is new, the list is partial: those who are missing may still be reconnecting. A complete list follows.
+    if (members && !partial) {
       const ids = new Set(members.map(({ id }) => id));
-      left = [...this.members.values()].filter(({ id }) => !ids.has(id));
-      joined = members.filter((member) => JSON.stringify(this.members.get(member.id)?.data) !== JSON.stringify(member.data) || !this.members.has(member.id));
+      left = [...this.members.values()].filter(({ id }) => !ids.has(id) && !(truncated && id > members.at(-1).id));
     }
+    joined = joined.filter(({ id, data }) => !this.members.has(id) || JSON.stringify(this.members.get(id).data) !== JSON.stringify(data));
     for (const { id } of left) this.members.delete(id);
     for (const member of joined) this.members.set(member.id, member);
-    this.count = count;
+    if (members) this.#isPartial = partial;
+    this.count = this.#isPartial ? Math.max(count, this.members.size) : count;
     try {
       this.handler?.(this, { joined, left });
     } catch (error) {
@@ -560,25 +564,19 @@ class Client {
 
   /**
    * Returns the newest `limit` events of a topic, or those before the event at the position `before`, oldest first.
-   * There are fewer only at the beginning of what is stored.
+   * There are fewer only at the beginning of what is stored. If that event has been removed, it throws `PositionGoneError`.
    */
   async history(topic, { before, limit = 50, signal } = {}) {
-    const get = (path, parameters, field) => this.#retry((each) => this.#get(path, { topic, ...parameters }, field, each), signal);
-    // The node takes a cursor, which is a position with the ID of its cluster.
-    const { cluster, places } = new Cursor((await get("v1/events", {}, "cursor")).cursor);
-    if (before !== undefined && !(/^\d+\.\d+$/.test(before) && places.has(parsePosition(before)[0]))) {
-      throw new InvalidRequestError({ detail: `'${before}' is not the position of a message on '${topic}'. Pass event.position as 'before'.` });
-    }
-    let cursor = before && `v1~${cluster}~${before}`;
     const found = [];
+    // A response can end before the limit: it has a maximum size, and the end of a topic counts as a message.
     while (found.length < limit) {
-      const page = await get("v1/history", { limit, ...(cursor && { before: cursor }) }, "events");
+      const parameters = { topic, limit: limit - found.length, ...(before !== undefined && { before }) };
+      const page = await this.#retry((each) => this.#get("v1/history", parameters, "events", each), signal);
       found.push(...page.events.filter(({ type }) => type !== CLOSED).map(readable));
-      // A page can be short although more follows: the end of a topic counts for its limit, and one that is too large has no cursor.
-      if (!page.before && page.events.length === 0) break;
-      cursor = page.before ?? `v1~${cluster}~${page.events.at(-1).position}`;
+      if (!page.before) break;
+      before = page.before;
     }
-    return found.slice(0, limit).reverse();
+    return found.reverse();
   }
 
   /** Returns the JSON of a response that has this field. With `isBehind`, its shard has no leader, and may lack the newest messages. */
@@ -634,15 +632,18 @@ class Client {
   }
 
   forget(subscription) {
-    if (this.remove(subscription) && (!this.#socket || this.#isIdle)) this.#replace();
+    if (!this.remove(subscription)) return;
+    if (this.#socket) this.finish();
+    else this.#replace();
   }
 
-  /** A subscription has ended. Without any, the client needs no connection. */
+  /** A subscription or a room has ended. Without any, the client needs no connection, unless the same task opens the next one. */
   finish() {
-    if (this.#isIdle) this.#replace();
+    queueMicrotask(() => this.#isIdle && this.#replace());
   }
 
   close() {
+    for (const room of this.rooms.values()) this.#leaveOnSocket(room);
     for (const each of [...this.subscriptions, ...this.rooms.values()]) each.detach();
     this.subscriptions.clear();
     this.rooms.clear();
@@ -683,9 +684,15 @@ class Client {
     if (this.rooms.get(room.topic) !== room) return;
     this.rooms.delete(room.topic);
     room.detach();
-    if (!this.#socket || this.#isIdle) return this.#replace();
-    if (room.isOnSocket) this.#send({ op: "presence", topic: room.topic, leave: true });
+    if (!this.#socket) return this.#replace();
+    this.#leaveOnSocket(room);
     this.#send({ op: "presence", topic: room.topic, events: false });
+    this.finish();
+  }
+
+  /** Without this, the node would wait for the member to return. */
+  #leaveOnSocket({ topic, isOnSocket }) {
+    if (this.#socket && isOnSocket) this.#send({ op: "presence", topic, leave: true });
   }
 
   #enterOnSocket(room, id = this.#name("r")) {
@@ -739,8 +746,7 @@ class Client {
   async askRooms(stream) {
     await Promise.all([...this.rooms.values()].map(async (room) => {
       const state = await this.#askRoom(room, stream);
-      // A new leader may not know all members yet, so members that are missing have not necessarily left.
-      if (!state.partial && this.rooms.get(room.topic) === room) room.take(state);
+      if (this.rooms.get(room.topic) === room) room.take(state);
     }));
   }
 
@@ -762,7 +768,9 @@ class Client {
         if (!error || this.#isIdle) continue;
       }
       this.#failures = stream.opened ? 0 : this.#failures + 1;
-      const wait = stream.delay ?? error?.delay ?? backoff(this.#failures);
+      // Others see a member leave that is away for 10 s, so its delays grow more slowly.
+      const isMember = [...this.rooms.values()].some((room) => room.isEntered);
+      const wait = stream.delay ?? error?.delay ?? backoff(isMember ? this.#failures / 4 : this.#failures);
       let timer;
       await new Promise((resolve) => {
         this.#wake = resolve;
@@ -780,9 +788,11 @@ class Client {
   /** Subscribes over the first transport that works, until the connection ends. Returns the reason if it is known. */
   async #follow() {
     let error;
-    const from = Date.now() < this.#lesser.until ? this.#lesser.index : 0;
+    const began = Date.now();
+    const from = began < this.#lesser.until ? this.#lesser.index : 0;
     for (const [index, transport] of this.transports.entries()) {
-      if (index < from) continue;
+      // After one better transport has hung, the one that has worked follows. A longer absence would end the client's presence.
+      if (index < from || (index < this.#lesser.index && Date.now() - began >= OPENING / 2)) continue;
       const stream = (this.#stream = new Stream(index, transport));
       this.#tell({ state: "connecting", transport, retryIn: undefined, error });
       error = undefined;
@@ -1473,18 +1483,23 @@ const TRANSPORT = {
 
   async sse(client, stream) {
     await client.begin(stream);
-    const [filters, question] = client.streamQuestion(client.union(), true);
-    // EventSource receives only event types that are known in advance, and does not return the body of an error.
-    const response = await client.request(filters, { ...question, format: "json" }, "text/event-stream", stream);
-    if (response.status === 204) return client.union().started.forEach((subscription) => subscription.endAll());
-    for await (const { event, data, id, retry } of serverSentEvents(response.body, stream.signal, () => client.opened(stream))) {
-      if (stream.signal.aborted) return;
-      if (retry) stream.delay = retry;
-      if (event === "tidings.gap") client.skip(JSON.parse(data));
-      else if (event === "tidings.presence") client.takePresence(JSON.parse(data));
-      else if (event === "tidings.revoked" || event === "tidings.auth-expires") client.receive({ ...JSON.parse(data), op: event.split(".")[1] }, stream);
-      else if (data) client.deliver(JSON.parse(data));
-      if (id) client.reached(id);
+    // The node ends the response of a member regularly. The next request shows that the client is still there.
+    for (let continues = true; continues; ) {
+      continues = false;
+      const [filters, question] = client.streamQuestion(client.union(), true);
+      // EventSource receives only event types that are known in advance, and does not return the body of an error.
+      const response = await client.request(filters, { ...question, format: "json" }, "text/event-stream", stream);
+      if (response.status === 204) return client.union().started.forEach((subscription) => subscription.endAll());
+      for await (const { event, data, id, retry } of serverSentEvents(response.body, stream.signal, () => client.opened(stream))) {
+        if (stream.signal.aborted) return;
+        if (retry) stream.delay = retry;
+        if (event === "tidings.gap") client.skip(JSON.parse(data));
+        else if (event === "tidings.reconnect") continues = true;
+        else if (event === "tidings.presence") client.takePresence(JSON.parse(data));
+        else if (event === "tidings.revoked" || event === "tidings.auth-expires") client.receive({ ...JSON.parse(data), op: event.split(".")[1] }, stream);
+        else if (data) client.deliver(JSON.parse(data));
+        if (id) client.reached(id);
+      }
     }
   },
 
@@ -1509,14 +1524,14 @@ const TRANSPORT = {
 /** Decodes the events of a response body. `heard` is called for all received data, including comments. */
 async function* serverSentEvents(body, signal, heard) {
   const reader = body.getReader();
-  onAbort(signal, () => reader.cancel().catch(() => {}));
+  const detach = onAbort(signal, () => reader.cancel().catch(() => {}));
   const decoder = new TextDecoder();
   let rest = "";
   let event = {};
   for (;;) {
     const { value, done } = await reader.read();
     signal.throwIfAborted();
-    if (done) return;
+    if (done) return detach();
     heard();
     const lines = (rest + decoder.decode(value, { stream: true })).split("\n");
     rest = lines.pop();
@@ -1693,7 +1708,7 @@ function refusal(problem) {
   const status = problem.status ?? STATUS[problem.code] ?? 400;
   const isFinal = status >= 400 && status < 500 && ![408, 425, 429].includes(status);
   const isClosed = problem.code === "topic-closed" || status === 409;
-  const Kind = isClosed ? TopicClosedError : { 401: AuthenticationError, 403: ForbiddenError }[status] ?? InvalidRequestError;
+  const Kind = isClosed ? TopicClosedError : { 401: AuthenticationError, 403: ForbiddenError, 410: PositionGoneError }[status] ?? InvalidRequestError;
   const error = isFinal ? new Kind(problem) : new UnavailableError(problem.detail || problem.title || `status ${status}`);
   return Object.assign(error, { outcome: problem.outcome });
 }

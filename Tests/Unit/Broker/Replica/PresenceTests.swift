@@ -43,7 +43,7 @@ import Testing
       #expect(throws: ShardError.notLeader(leader.node)) { try harness.ask(query, at: other)?.get() }
       #expect(throws: ShardError.notLeader(leader.node)) { try harness.ask(whole(1, ["ann"]), at: other)?.get() }
     }
-    harness.run(milliseconds: 5000)
+    harness.run(milliseconds: 10_000)
     #expect(try self.list(harness.ask(query, at: leader)).isPartial == false)
   }
 
@@ -75,9 +75,10 @@ import Testing
     #expect(pushes(leader, to: EdgeReactorID(2)).map { $0.joined.map(\.id.text) } == [["ann", "bob"]])
     leader.replies = []
     leader.replica!.removeEdge(EdgeReactorID(1))
-    harness.run(milliseconds: 4800)
+    harness.run(milliseconds: 9500)
     #expect(pushes(leader, to: EdgeReactorID(2)).isEmpty)
-    harness.run(milliseconds: 400)
+    _ = harness.ask(.announce(PresenceAnnouncement(source: 2, sequence: 2)), from: EdgeReactorID(2), at: leader)
+    harness.run(milliseconds: 800)
     #expect(pushes(leader, to: EdgeReactorID(2)).map { $0.left.map(\.text) } == [["ann"]])
     #expect(pushes(leader, to: EdgeReactorID(1)).isEmpty)
     #expect(try list(harness.ask(query, at: leader)).topics[0].members.map(\.id.text) == ["bob"])

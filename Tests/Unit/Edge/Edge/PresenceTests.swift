@@ -1,7 +1,9 @@
 import Core
+import EdgeKit
 import Feeds
 import HTTP
 import Testing
+import WebSocket
 
 @testable import Edge
 @testable import Presence
@@ -48,11 +50,11 @@ struct PresenceTests {
       withoutTimestamps(try query(harness, "topic=room/1&limit=1&after=ann").body)
         == #"{"topic":"room/1","count":2,"members":[{"id":"bob","since":"…","connections":1}]}"#)
     ann.close()
-    harness.settle()
+    harness.advance(by: .seconds(11))
     #expect(try query(harness, "topic=room/%2B&count=true").body == #"{"count":2,"topics":[{"topic":"room/1","count":2}]}"#)
     again.close()
     bob.close()
-    harness.settle()
+    harness.advance(by: .seconds(11))
     #expect(try query(harness, "topic=room/1").body == #"{"topic":"room/1","count":0,"members":[]}"#)
     harness.advance(by: .seconds(3))
     #expect(!harness.presence.registry.isActive)
@@ -94,7 +96,7 @@ struct PresenceTests {
     #expect(receivedMessages(bob).count == count)
   }
 
-  @Test("A WebSocket that closes leaves all topics that it entered")
+  @Test("A WebSocket that closes leaves all topics that it entered, after the grace period")
   func closedSocketLeaves() throws {
     let harness = try EdgeHarness()
     let ann = try socket(harness)
@@ -103,7 +105,9 @@ struct PresenceTests {
     harness.advance(by: .milliseconds(200))
     #expect(try query(harness, "topic=a&topic=b&count=true").body.hasPrefix(#"{"count":2"#))
     ann.close()
-    harness.advance(by: .milliseconds(200))
+    harness.advance(by: .seconds(9))
+    #expect(try query(harness, "topic=a&topic=b&count=true").body.hasPrefix(#"{"count":2"#))
+    harness.advance(by: .seconds(2))
     #expect(try query(harness, "topic=a&topic=b&count=true").body == #"{"count":0,"topics":[]}"#)
     #expect(
       bob.events().filter { $0.type == "tidings.presence" }.map { withoutTimestamps($0.data) } == [
@@ -156,11 +160,65 @@ struct PresenceTests {
     #expect(try query(harness, "topic=r&count=true").body.contains("\"count\":1"))
     harness.advance(by: .seconds(2))
     #expect(try query(harness, "topic=r&count=true").body.contains("\"count\":0"))
-    // A client that disconnects while it waits leaves immediately.
-    let last = try harness.connect(sending: poll)
-    #expect(try query(harness, "topic=r&count=true").body.contains("\"count\":1"))
-    last.close()
-    #expect(try query(harness, "topic=r&count=true").body.contains("\"count\":0"))
+  }
+
+  @Test("A member whose client returns in time is never reported as left, and leaves at once if it says so")
+  func reloads() throws {
+    let harness = try EdgeHarness()
+    let watcher = try stream(harness, "presence=r")
+    harness.advance(by: .seconds(1))
+    for _ in 0..<20 {
+      let page = try stream(harness, "enter=r&member=ann")
+      harness.advance(by: .seconds(1))
+      page.close()
+      harness.advance(by: .seconds(9))
+    }
+    let last = try socket(harness)
+    last.sendFrame(#"{"op":"presence","topic":"r","member":{"id":"ann"}}"#)
+    harness.advance(by: .seconds(2))
+    #expect(watcher.events().count == 2)
+    last.sendFrame(#"{"op":"presence","topic":"r","leave":true}"#)
+    harness.advance(by: .milliseconds(300))
+    #expect(watcher.events().last?.data == #"{"topic":"r","count":0,"joined":[],"left":[{"id":"ann"}]}"#)
+  }
+
+  @Test("By default, a client that has gone silently leaves after a minute", arguments: ["websocket", "sse", "ndjson", "longpoll"])
+  func silentClient(transport: String) throws {
+    let harness = try EdgeHarness { $0.edge.heartbeat = EdgeSettings.defaultHeartbeat }
+    let accept = ["sse": eventStream, "ndjson": "Accept: application/x-ndjson", "longpoll": "Accept: application/json"][transport]
+    let client = try accept.map { try stream(harness, "enter=r&member=ann&wait=60", accept: $0) } ?? socket(harness)
+    if accept == nil { client.sendFrame(#"{"op":"presence","topic":"r","member":{"id":"ann"}}"#) }
+    harness.settle()
+    harness.advance(by: .seconds(59))
+    #expect(harness.shard(of: "r").presence.memberCount == 1)
+    harness.advance(by: .seconds(2))
+    #expect(harness.shard(of: "r").presence.memberCount == 0)
+    switch transport {
+    case "websocket": #expect(client.messages().last == "close 1008")
+    case "sse": #expect(client.events().last?.type == "tidings.reconnect")
+    case "ndjson": #expect(client.lines.contains { $0.hasPrefix(#"{"reconnect":"#) })
+    default: #expect(client.responses().first?.status == 204)
+    }
+  }
+
+  @Test("A member's WebSocket gets pings although it is busy, and stays while it answers. Other clients need not answer")
+  func answeringClient() throws {
+    let harness = try EdgeHarness()
+    let other = try socket(harness)
+    let ann = try socket(harness)
+    ann.sendFrame(#"{"op":"subscribe","id":"s","topics":["t"]}"#)
+    ann.sendFrame(#"{"op":"presence","topic":"r","member":{"id":"ann"}}"#)
+    other.sendFrame(#"{"op":"presence","topic":"r","events":true}"#)
+    var answered = 0
+    for _ in 0..<20 {
+      harness.publish("t", "busy")
+      harness.advance(by: .seconds(5))
+      let pings = ann.messages().count { $0 == "ping" }
+      if pings > answered { ann.sendFrame("", .pong) }
+      answered = pings
+    }
+    #expect(answered == 6 && !ann.hasEnded && !other.hasEnded)
+    #expect(harness.shard(of: "r").presence.memberCount == 1)
   }
 
   @Test("A rejected member is notified in the format of its transport, and does not enter later")
@@ -318,7 +376,7 @@ struct PresenceTests {
     harness.settle()
     #expect(harness.shard(of: "r").presence.memberCount == 1)
     harness.edge.drain(over: .zero)
-    harness.advance(by: .seconds(9))
+    harness.advance(by: .seconds(39))
     #expect(harness.shard(of: "r").presence.memberCount == 1)
     harness.advance(by: .seconds(3))
     #expect(harness.shard(of: "r").presence.memberCount == 0)

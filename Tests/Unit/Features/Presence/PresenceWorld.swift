@@ -47,15 +47,11 @@ struct PresenceWorld {
   }
 
   mutating func breakLink(_ edge: Int) {
-    table.edgeDisconnected(edges[edge].address, at: now)
     edges[edge].address = EdgeReactorID(nextAddress)
     nextAddress += 1
   }
 
-  mutating func kill(_ edge: Int) {
-    table.edgeDisconnected(edges[edge].address, at: now)
-    edges[edge].isDown = true
-  }
+  mutating func kill(_ edge: Int) { edges[edge].isDown = true }
 
   mutating func watch(_ edge: Int, _ topic: Topic) {
     edges[edge].clientLists[topic] = []

@@ -65,24 +65,36 @@ import Testing
     world.enter(1, room, "both")
     world.run(6000)
     world.kill(0)
-    world.run(4900)
+    world.run(8500)
     #expect(world.reportedAsLeft(2).isEmpty)
-    world.run(300)
+    world.run(1700)
     #expect(world.reportedAsLeft(2) == ["ann"])
     #expect(world.memberIDs(room) == ["bob", "both"])
   }
 
-  @Test("The members of an edge that stops sending heartbeats leave after 10 s")
-  func silentEdge() {
+  @Test("A member that enters again at an edge has the newest data, although that edge has reported the same data before")
+  func dataAfterReturn() {
     var world = PresenceWorld(edges: 2)
-    world.watch(1, room)
-    world.enter(0, room, "ann")
     world.run(6000)
-    world.edges[0].isDown = true
-    world.run(8500)
-    #expect(world.reportedAsLeft(1).isEmpty)
-    world.run(1700)
-    #expect(world.reportedAsLeft(1) == ["ann"])
+    world.watch(1, room)
+    for (edge, data) in [(0, "1"), (1, "2"), (0, "1")] {
+      world.leave(edge, room, "ann")
+      world.enter(edge, room, "ann", data: data)
+      world.run(300)
+      #expect(world.edges[1].mirror.state(of: room, atMost: 1)?.members.map(\.data.text) == [data])
+    }
+  }
+
+  @Test("A client that begins to watch while the leader settles gets a partial list, and later the complete one")
+  func partialList() {
+    var world = PresenceWorld(edges: 1)
+    world.changeLeader()
+    world.watch(0, room)
+    world.run(9000)
+    #expect(world.edges[0].mirror.state(of: room, atMost: 1)?.isPartial == true)
+    world.run(1200)
+    #expect(world.edges[0].mirror.state(of: room, atMost: 1)?.isPartial == false)
+    #expect(world.edges[0].updates.map(\.isFullState) == [true, true])
   }
 
   @Test("A member that reconnects through another edge within the grace period is never reported as left")
@@ -134,7 +146,7 @@ import Testing
     #expect(!world.table.isSettled)
     // A member that leaves while the table is settling is reported afterwards.
     world.leave(1, room, "cid")
-    world.run(3500)
+    world.run(8500)
     #expect(world.edges[2].updates.count == updateCount)
     world.run(600)
     #expect(world.table.isSettled)
