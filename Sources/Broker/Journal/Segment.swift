@@ -2,15 +2,15 @@ internal import Core
 
 /// The size of entries, by their use. Memberships and the small entries that stand for erased ones are neither kind.
 struct EntrySizes: Equatable, Sendable {
-  /// What was published, including the renewals of leases. Only this counts for retention.
+  /// What was published. Only this counts for retention.
   var messages = 0
-  /// Entries that nobody needs once a snapshot contains their result, such as the changes of sessions.
+  /// Entries that nobody needs once a snapshot contains their result, such as the changes of sessions, and the renewals of leases and streams.
   var bookkeeping = 0
 
   @inline(__always) mutating func add(_ entry: RecordView) {
     switch entry.kind {
-    case .record: messages += entry.length
-    case .command, .noOp: bookkeeping += entry.length
+    case .record where !entry.isSilent: messages += entry.length
+    case .record, .command, .noOp: bookkeeping += entry.length
     case .membership, .erased, nil: break
     }
   }
