@@ -20,7 +20,7 @@ struct LeaseTable {
   @inline(__always) mutating func apply(_ record: RecordView, _ topics: inout TopicHeads) {
     if record.flags.contains(.close) {
       // The leader closes the topic of a producer that has gone, and must not pay for it.
-      remove(record.topic, &topics)?.withUnsafeBytes { topics.insertTopic(of: record, creator: $0) }
+      remove(record.topic, &topics)?.withUnsafeBytes { _ = topics.insertTopic(of: record, creator: $0) }
     } else if let lease = MessageProperties.lease(in: record) {
       let payer = record.isSilent && topics.newest(record.topic) == .zero ? Bytes(copying: record.owner) : nil
       set(record.topic, Entry(lease: lease, renewed: record.time, payer: payer), &topics)

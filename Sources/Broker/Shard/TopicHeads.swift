@@ -168,16 +168,10 @@ public struct TopicHeads {
     table[at: index].add(parts, at: record.time)
   }
 
-  /// Creates the topic of a record that is applied next, for another owner than that of the record.
-  mutating func insertTopic(of record: RecordView, creator: UnsafeRawBufferPointer) {
+  /// Returns the index of the topic of a record that is applied next. A new topic belongs to `creator`, or else to the owner of the record.
+  @inline(__always) mutating func insertTopic(of record: RecordView, creator: UnsafeRawBufferPointer? = nil) -> Int {
     let (index, isNew) = table.insert(record.topic, default: Head(newest: .zero, time: record.time, count: 0, bytes: 0))
-    if isNew { register(record.topic, at: index, creator: creator) }
-  }
-
-  /// Returns the index of the topic, which may exist already.
-  @inline(__always) private mutating func insertTopic(of record: RecordView) -> Int {
-    let (index, isNew) = table.insert(record.topic, default: Head(newest: .zero, time: record.time, count: 0, bytes: 0))
-    if isNew { register(record.topic, at: index, creator: record.owner) }
+    if isNew { register(record.topic, at: index, creator: creator ?? record.owner) }
     return index
   }
 
