@@ -15,8 +15,8 @@ public struct BrokerSettings: Sendable {
   /// The share of each shard in this broker's memory.
   public var memory = ShardMemory.largest
   public var features: [any ShardFeature.Type] = []
-  /// See `ReadAllowance`. This is about two milliseconds.
-  package var readStepsPerTurn = 1 << 16
+  /// See `ReadAllowance`. This is one to three milliseconds.
+  package var readStepsPerTurn = 1 << 14
   public var durability = Durability.fsync
   package var groupLog = GroupLogSettings()
   public var journal = JournalSettings()
