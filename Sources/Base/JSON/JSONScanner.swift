@@ -130,7 +130,7 @@ enum JSONScanner {
   }
 
   /// Returns the end of a run of digits. Throws if there is no digit.
-  private static func skipDigits(_ bytes: RawSpan, from start: Int) throws(JSONError) -> Int {
+  @inline(__always) private static func skipDigits(_ bytes: RawSpan, from start: Int) throws(JSONError) -> Int {
     var at = start
     while at < bytes.byteCount, bytes.byte(at: at).isDigit { at &+= 1 }
     guard at > start else { throw JSONError(.expectedDigit, in: bytes, at: at) }

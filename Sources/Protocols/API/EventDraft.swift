@@ -11,7 +11,9 @@ public struct EventDraft {
   var type = ""
   var contentType = ""
   var key = ""
-  public var payload = Bytes()
+  public var payload = Bytes() { didSet { isValidated = false } }
+  /// Whether the payload was read as JSON already.
+  private var isValidated = false
   var isJSON = false
   var retain = false
   var isStored = true
@@ -105,6 +107,7 @@ public struct EventDraft {
           } else {
             event.payload = Bytes(copying: input.extracting(member.value))
             event.isJSON = true
+            event.isValidated = true
           }
         case "data_base64":
           guard !hasData else { return .failure(Problem(.badRequest, "An event can have 'data' or 'data_base64', but not both.")) }
@@ -147,7 +150,7 @@ public struct EventDraft {
   /// Returns why the client may not publish the event, or nil.
   public func publish(by client: Client, as number: UInt32, isAdmitted: Bool = false) -> Problem? {
     NewMessage.with(topic: Bytes(topic), type: Bytes(type), contentType: Bytes(contentType), key: Bytes(key), payload: payload) { message in
-      message.draft.flags = clearsValue ? [.clear, .text] : RecordFlags(payload: payload.bytes, isJSON: isJSON).union(retain ? .retain : [])
+      message.draft.flags = clearsValue ? [.clear, .text] : payloadFlags.union(retain ? .retain : [])
       if !isStored { message.draft.flags.insert(.unstored) }
       let hasMessage = retain || clearsValue || payload.count > 0 || !type.isEmpty
       if closesTopic { message.draft.close(hasMessage: hasMessage) }
@@ -159,6 +162,8 @@ public struct EventDraft {
       return client.publish(&message, with: properties)
     }
   }
+
+  private var payloadFlags: RecordFlags { isValidated && isJSON ? [.text, .json] : RecordFlags(payload: payload.bytes, isJSON: isJSON) }
 
   private var hasJSONContentType: Bool {
     let value = Bytes(contentType)

@@ -13,12 +13,13 @@ extension WebSocketSession {
   func handleOperation(_ message: WebSocketMessage, _ client: Client) {
     if message.kind == .binary { return handleBinaryPublish(message.bytes, client) }
     let text = message.bytes.bytes
-    if let error = JSONValidator.validate(text) {
-      return sendError(client, OperationError(code: "bad-json", detail: "The message is not JSON: \(error.description)."))
-    }
     do throws(JSONError) {
       try handleOperation(text, client)
     } catch {
+      // All members are read before anything happens, so only a message that fails needs this pass.
+      if let error = JSONValidator.validate(text) {
+        return sendError(client, OperationError(code: "bad-json", detail: "The message is not JSON: \(error.description)."))
+      }
       sendError(client, OperationError(code: "bad-message", detail: "A message must be a JSON object with 'op': \(error.description)."))
     }
   }
