@@ -29,7 +29,7 @@ public struct ClientDescription: Hashable, Sendable {
   /// Longer names are cut off.
   public static let nameBytes = 128
 
-  public let name: String
+  public fileprivate(set) var name: String
   public let user: String
   public fileprivate(set) var address: RemoteAddress
   public let transport: String
@@ -139,9 +139,13 @@ extension ClientCommands {
     let edge = context
     guard edge.refusals.admits(reason, of: key, at: edge.now) else { return }
     // What a client sends before it has signed in can be its password in the wrong place, and nothing tells a password from other text.
-    let mayQuotePassword = reason == .invalid && edge.isAccessEnforced && !access.identity.isSignedIn
-    let shown = mayQuotePassword ? Refusal.hidingQuotes(in: detail) : detail
-    edge.record(Refusal(reason, shown, topic: topic, client: ClientDescription(self, name: name, user: user)))
+    let mayHavePassword = edge.isAccessEnforced && !access.identity.isSignedIn
+    let shown = mayHavePassword && reason == .invalid ? Refusal.hidingQuotes(in: detail) : detail
+    var refusal = Refusal(reason, shown, topic: topic, client: ClientDescription(self, name: name, user: user))
+    // A trace selects its client by the name.
+    edge.observer?.refused(refusal)
+    if mayHavePassword, connectedAt == nil, refusal.client.name != refusal.client.user { refusal.client.name = "" }
+    edge.refusals.add(refusal, at: edge.wallTime)
   }
 
   /// Records the problem, unless that has happened already.

@@ -8,10 +8,12 @@ extension MQTTService {
   private static let reportInterval = TimeSpan.seconds(10)
 
   func reportRefusedConnect(of identifier: Bytes, _ reason: MQTTReasonCode, _ text: Bytes?) {
+    // The client has not signed in, so its identifier can be its password in the wrong place.
+    let name = edge.isAccessEnforced ? "…" : identifier.text
     edge.node.warn(
       "mqtt-connect-refused",
-      "MQTT client '\(identifier.text)' cannot connect, and MQTT before 5.0 cannot report the reason to it. \(text?.text ?? "")",
-      ["client": .text(identifier.text), "reason": .text(reason.text)])
+      "MQTT client '\(name)' cannot connect, and MQTT before 5.0 cannot report the reason to it. \(text?.text ?? "")",
+      ["client": .text(name), "reason": .text(reason.text)])
   }
 
   func reportDropped(of session: MQTTSession, _ reason: MQTTReasonCode, _ text: Bytes?) {

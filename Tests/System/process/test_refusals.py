@@ -60,11 +60,11 @@ class RefusalTests(unittest.TestCase):
         foreign.load_cert_chain(self.folder / "foreign" / "stranger-7.pem", self.folder / "foreign" / "stranger-7-key.pem")
         self.send_through_proxy("192.0.2.1", foreign, wire.connect("a"))
         self.send_through_proxy("192.0.2.2", ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT), wire.connect("b"))
-        self.send_through_proxy("192.0.2.3", trusting, wire.connect("lamp", user="ann", password="guess"))
+        self.send_through_proxy("192.0.2.3", trusting, wire.connect("ann", user="ann", password="guess"))
         first, second, third = (self.refusal(f"search=192.0.2.{number}") for number in (1, 2, 3))
         self.assertEqual([(each["reason"], each["node"]) for each in (first, second)], [("tls", self.edge.name)] * 2)
         self.assertRegex(first["detail"], "certificate is not valid.*'stranger-7'")
-        self.assertEqual([third[name] for name in ("reason", "client", "user", "address")], ["credentials", "lamp", "ann", "192.0.2.3:51234"])
+        self.assertEqual([third[name] for name in ("reason", "client", "user", "address")], ["credentials", "ann", "ann", "192.0.2.3:51234"])
         self.assertIn("password is wrong", third["detail"])
         self.assertEqual(self.edge.metric('tidings_refusals_total{reason="tls"}'), 2)
         until(lambda: any("A client was refused" in line and "reason=tls" in line for line in self.edge.log().splitlines()), 5, "a line in the log")
@@ -79,13 +79,16 @@ class RefusalTests(unittest.TestCase):
         self.assertEqual([item[name] for name in ("client", "topic", "count")], ["till", "orders/7", 2])
 
     def test_password_in_the_wrong_place(self):
-        """Invalid input is quoted only if its client has signed in, and an unknown name never"""
+        """Invalid input is quoted only if its client has signed in, and an unknown name never. Nor is the identifier of a refused client"""
+        for fields in ({}, {"user": "ann", "password": "lamp"}, {"version": wire.V311, "will": ("a/#", b"x")}):
+            with self.assertRaises(ConnectionError):
+                wire.Client(self.mqtt, "hunter2", **fields)
         self.edge.get("/v1/access", basic("hunter2", "ann"))
         self.edge.get("/v1/events?hunter2")
         self.edge.get("/v1/access?hunter2")
         self.edge.get("/v1/access?misspelled", basic("ann"))
         self.refusal("search=misspelled")
-        self.assertNotIn("hunter2", str(self.broker.json("/v1/refusals", basic("root"))))
+        self.assertNotIn("hunter2", str(self.broker.json("/v1/refusals", basic("root"))) + self.edge.log())
 
     def test_deletion_is_recorded(self):
         """`tidings delete` of an administrator leaves an event for each topic"""
