@@ -363,7 +363,6 @@ struct NodeSizes {
       settings.inputTime = .zero
       settings.unansweredBytes = 16 << 10
       settings.waitingPageBytes = 0
-      settings.fanout.readerTime = .zero
       settings.fanout.appendsPerTurn = -1
       settings.fanout.burstPerSubscriber = 2
     }

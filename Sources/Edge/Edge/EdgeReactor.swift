@@ -48,8 +48,6 @@ public final class EdgeReactor: EdgeState {
   /// Connections to write to at the end of this turn.
   var connectionsToWrite: [Connection] = []
   var turns: InputTurns
-  /// Connections to read again in the next turn.
-  var connectionsToRead: [SlotKey] = []
   /// Connections whose sockets are full, or were full a second ago.
   var blockedConnections: [SlotKey] = []
   /// While draining: when to disconnect each client.
@@ -252,7 +250,7 @@ public final class EdgeReactor: EdgeState {
   /// Writes the output of this turn. Responses go first, so that publishers can continue while subscribers are served.
   public func flushOutput() {
     flushWrites()
-    if !fanout.audiencesToAnswer.isEmpty { polls.answerWaiters() }
+    if !fanout.audiencesToAnswer.isEmpty { measured(polls.answerWaiters) }
     flushAudiences()
     if !fanout.audiencesToRecheck.isEmpty { reading.recheckAudiences() }
     flushWrites()
@@ -261,16 +259,9 @@ public final class EdgeReactor: EdgeState {
       flushWrites()
     }
     if registry.carriedOutput.flush() { flushWrites() }
-    reading.bytesThisTurn = 0
-    reading.timeThisTurn = .zero
     memory.disconnectOverdrawn()
-    if !connectionsToRead.isEmpty {
-      let again = connectionsToRead
-      connectionsToRead.removeAll(keepingCapacity: true)
-      for key in again { if let connection = connections[key], !connection.isClosed { read(connection) } }
-    }
     serveWaitingInput()
-    let hasInput = !connectionsToRead.isEmpty || turns.waitingCount > 0
+    let hasInput = turns.waitingCount > 0
     let hasOutput = !connectionsToWrite.isEmpty || registry.carriedOutput.isDue
     if hasInput || hasOutput || hasRequests || hasLateRequests { host.requestImmediateTurn() }
     if publishing.hasMessages { requestTurnForPublishes() }

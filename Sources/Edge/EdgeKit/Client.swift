@@ -75,6 +75,8 @@ public protocol ConnectionCommands: ClientState {
   func resumeInput(evenIfEmpty: Bool)
   /// Within `receive`: whether it should return now, because others must have their turn. It then gets the rest of its input later.
   func yieldTurn() -> Bool
+  /// Runs work that counts like input: now, or in the next turn of the client's user, unless the connection ends before.
+  func runInTurn(_ work: @escaping () -> Void)
   /// Whether the edge lets its input wait, so that its silence means nothing.
   var isWaitingForTurn: Bool { get }
   /// The input that `receive` has not consumed.

@@ -18,8 +18,9 @@ public struct FanoutLimits: Sendable {
   /// audience gets at most `burstPerSubscriber` for each of its subscribers. Those then read the rest, and take turns at it.
   public var appendsPerTurn = 50_000
   public var burstPerSubscriber = 32
-  /// The time in one turn for subscribers that are served individually. The others wait for the turn of their user.
-  public var readerTime = TimeSpan.milliseconds(10)
+  /// Bytes of unstored messages that an event loop keeps for the subscribers that read the rest of a burst. A subscriber that is further behind
+  /// misses some.
+  public var recentUnstoredBytes = 16 << 20
 
   /// The minimum interval at which an idle SSE stream receives its cursor again. Some clients report each one as an
   /// event without data. If the cursor were never sent, it could expire although the subscriber has not missed

@@ -20,6 +20,9 @@ public struct MessageQueue {
       record.withUnsafeBytes { body(RecordView(trusting: $0.baseAddress.unsafelyUnwrapped)) }
     }
 
+    /// What it takes in a queue.
+    public var memory: Int { record.count + MessageQueue.overhead }
+
     fileprivate var topic: Bytes { record.slice(RecordLayout.headerSize..<RecordLayout.headerSize + withRecord(\.topic.count)) }
   }
 
@@ -51,7 +54,7 @@ public struct MessageQueue {
     }
     slots.append(message)
     count += 1
-    byteCount += message.record.count + Self.overhead
+    byteCount += message.memory
     if slots.count > 2 * count + 16 { keep { _ in true } }
   }
 
@@ -67,7 +70,7 @@ public struct MessageQueue {
     guard let message = slots[index].take() else { return nil }
     if message.isReplaceable { byTopic[message.topic] = nil }
     count -= 1
-    byteCount -= message.record.count + Self.overhead
+    byteCount -= message.memory
     while !slots.isEmpty, slots[0] == nil {
       slots.removeFirst()
       start += 1

@@ -111,7 +111,7 @@ extension HTTPSession: ClientProtocol {
 
   /// Whether the connection is between two requests.
   func isIdle(_ client: Client) -> Bool {
-    pendingResponses.isEmpty && client.output.isEmpty && !decoder.isInsideMessage(pending: client.undecodedBytes)
+    pendingResponses.isEmpty && deferredRequest == nil && client.output.isEmpty && !decoder.isInsideMessage(pending: client.undecodedBytes)
   }
 
   // MARK: Timeouts

@@ -262,15 +262,23 @@ extension HTTPSession {
       if inputHasEnded, pendingResponses.isEmpty { client.closesWhenSent = true }
       return
     }
-    if let deferred = deferredRequest {
-      guard pendingResponses.isEmpty else { return }
-      deferredRequest = nil
-      isPaused = false
-      dispatch(deferred.options, body: deferred.body, client)
-      guard client.session === self else { return }
-    } else if pendingResponses.count <= Self.maximumPipelined / 2 {
-      isPaused = false
+    if deferredRequest != nil {
+      // The results of one batch can end the wait of thousands of requests.
+      if pendingResponses.isEmpty { client.runInTurn { self.dispatchDeferred(client) } }
+      return
     }
+    if pendingResponses.count <= Self.maximumPipelined / 2 { isPaused = false }
+    closeIfAnswered(client)
+  }
+
+  private func dispatchDeferred(_ client: Client) {
+    guard pendingResponses.isEmpty, let deferred = deferredRequest.take() else { return }
+    isPaused = false
+    dispatch(deferred.options, body: deferred.body, client)
+    if client.session === self { closeIfAnswered(client) }
+  }
+
+  private func closeIfAnswered(_ client: Client) {
     // Input that is already buffered is decoded after the responses have been written.
     if inputHasEnded, pendingResponses.isEmpty, client.undecodedBytes == 0 { client.closesWhenSent = true }
   }

@@ -94,8 +94,9 @@ extension MQTTSession {
     channel.isConnected && sendNotice(notice.object, to: Bytes("$tidings/\(notice.name)"), client)
   }
 
-  /// How much input is processed at once. No message is refused for the limit `messages`: after each part, the next ones may have to wait.
-  func inputPart(of client: Client, _ count: Int) -> Int { client.access.limits.messages == nil ? count : min(count, 1024) }
+  /// How much input is processed at once. After each part, the next ones may have to wait: for their turn, because a few bytes of SUBSCRIBE are much
+  /// work, or for the limit `messages`, for which no message is refused.
+  func inputPart(of client: Client) -> Int { client.access.limits.messages == nil ? 4096 : 1024 }
 
   /// How many seconds the last messages of a client that has gone can wait.
   private static let longestLingering = 10

@@ -143,15 +143,15 @@ extension MQTTSession {
   /// Passes input to the channel until it stops accepting more. Returns the number of consumed bytes.
   func processInput(_ bytes: RawSpan, _ client: Client) -> Int {
     var offset = 0
+    var part = inputPart(of: client)
     while offset < bytes.byteCount, !self.channel.isPaused, !client.isThrottled, !self.channel.isClosed {
       let rest = bytes.extracting(offset..<bytes.byteCount)
-      var taken = processPart(rest.extracting(0..<inputPart(of: client, rest.byteCount)), client)
-      guard client.isMQTT else { return bytes.byteCount }
-      // A packet can be larger than the part.
-      if taken == 0 { taken = processPart(rest, client) }
+      let taken = processPart(rest.extracting(0..<min(part, rest.byteCount)), client)
       guard client.isMQTT else { return bytes.byteCount }
       offset += taken
-      if taken == 0 { break }
+      if taken == 0 ? part >= rest.byteCount : offset < bytes.byteCount && client.yieldTurn() { break }
+      // A packet can be larger than the part.
+      part = taken == 0 ? 2 * part : inputPart(of: client)
     }
     if self.channel.hasWaitingActions { scheduleMQTTTimer(client) }
     return offset

@@ -11,7 +11,7 @@ extension MQTTSession {
     var offset = 0
     guard processUnframedInput(client) else { return bytes.count }
     // Input that the channel has not accepted yet pauses everything after it.
-    while !isInputPaused(client) {
+    while !isInputPaused(client), !client.isWaitingForTurn {
       switch framing!.receiver.next(bytes, &offset, inflater: mqtt.http.inflater) {
       case .needMore:
         return offset
@@ -39,15 +39,13 @@ extension MQTTSession {
 
   /// Returns false if the connection no longer uses MQTT.
   func processUnframedInput(_ client: Client) -> Bool {
-    while !framing!.input.isEmpty, !self.channel.isPaused, !client.isThrottled {
-      var input = ByteBuffer()
-      swap(&input, &framing!.input)
-      let taken = withChannel(client) { channel, output in channel.receive(input.bytes, at: edge.now, into: &output) }
-      guard client.isMQTT else { return false }
-      input.removeFirst(taken)
-      swap(&input, &framing!.input)
-      if taken == 0 { break }
-    }
+    guard !framing!.input.isEmpty else { return true }
+    var input = ByteBuffer()
+    swap(&input, &framing!.input)
+    let taken = processInput(input.bytes, client)
+    guard client.isMQTT else { return false }
+    input.removeFirst(taken)
+    swap(&input, &framing!.input)
     return true
   }
 }

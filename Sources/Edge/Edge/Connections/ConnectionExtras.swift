@@ -18,8 +18,8 @@ final class ConnectionExtras {
   fileprivate var progress: Progress?
   /// Requests to the shards that wait for their replies, oldest first.
   var questions = Queue<Question>()
-  /// Answers that wait for the turn of the client's user.
-  var waitingAnswers: [(reply: ShardReply, then: (ShardReply) -> Void)] = []
+  /// Work that waits for the turn of the client's user, and the memory that it holds.
+  var waitingWork: [(bytes: Int, work: () -> Void)] = []
   @OnDemand fileprivate var storedCursor: StoredCursor?
   fileprivate var waitingPoll: Reader?
   fileprivate var ownAudience: Audience?
@@ -28,7 +28,7 @@ final class ConnectionExtras {
 
   fileprivate var isUnused: Bool {
     input.isEmpty && progress == nil && questions.isEmpty && storedCursor == nil && waitingPoll == nil && ownAudience == nil
-      && unstoredBacklog == nil && disconnectReason == nil && !isWaitingForTurn && waitingAnswers.isEmpty
+      && unstoredBacklog == nil && disconnectReason == nil && !isWaitingForTurn && waitingWork.isEmpty
   }
 }
 

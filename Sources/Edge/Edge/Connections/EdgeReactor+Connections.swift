@@ -210,7 +210,7 @@ extension EdgeReactor {
     if connection.extras != nil {
       connection.changeExtras { extras in
         extras.questions = Queue()
-        extras.waitingAnswers = []
+        extras.waitingWork = []
       }
     }
     connection.speak(closing)

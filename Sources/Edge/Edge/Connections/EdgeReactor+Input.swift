@@ -38,11 +38,7 @@ extension EdgeReactor {
       guard turns.admits(connection) else { return turns.add(connection) }
       receiveRest(on: connection)
     }
-    if connection.mayReadMore, !connection.isClosed, !connection.isInputPaused {
-      connection.mayReadMore = false
-      connectionsToRead.append(connection.key)
-      host.requestImmediateTurn()
-    }
+    if connection.mayReadMore, !connection.isClosed, !connection.isInputPaused { turns.add(connection) }
   }
 
   /// Passes the input that has arrived before, even if there is none.
@@ -63,19 +59,22 @@ extension EdgeReactor {
 
   private func takeTurn(_ connection: Connection) {
     var events = SocketEvents()
-    let answers = connection.extras?.waitingAnswers ?? []
+    let waiting = connection.extras?.waitingWork ?? []
     connection.changeExtras { extras in
       extras.isWaitingForTurn = false
-      extras.waitingAnswers = []
+      extras.waitingWork = []
       swap(&events, &extras.eventsAfterInput)
     }
     measured {
-      for (reply, then) in answers where !connection.isClosed && !(connection.session is ClosingProtocol) { then(reply) }
-      if !answers.isEmpty { memory.recount(connection) }
+      for (_, work) in waiting where !connection.isClosed && !(connection.session is ClosingProtocol) { work() }
+      if !waiting.isEmpty { memory.recount(connection) }
       if connection.isReaderScheduled { reading.advanceReader(of: connection) }
     }
     var mayContinue: Bool { !connection.isClosed && !connection.isInputPaused && !connection.isWaitingForTurn }
-    if connection.undecodedBytes > 0, mayContinue { receiveRest(on: connection) }
+    // A protocol can have yielded within input that it keeps itself. If it has paused since then, `resumeReading` must give it another turn.
+    let keepsInput = connection.session.unfinishedBytes > 0
+    if connection.undecodedBytes > 0 || keepsInput, mayContinue { receiveRest(on: connection) }
+    if keepsInput, connection.isInputPaused { connection.mayReadMore = true }
     if connection.mayReadMore, mayContinue { measured { readSocket(of: connection) } }
     handleEnd(of: connection, events)
   }
@@ -121,8 +120,8 @@ extension EdgeReactor {
         return
       }
     }
-    connectionsToRead.append(connection.key)
-    host.requestImmediateTurn()
+    connection.mayReadMore = true
+    turns.add(connection)
   }
 
   private func receive(_ bytes: UnsafeMutableRawBufferPointer, on connection: Connection) {

@@ -43,17 +43,19 @@ extension Connection {
     var question: Question?
     changeExtras { question = $0.questions.remove(at: index) }
     guard let then = question?.then else { return false }
-    if edge.turns.admits(self) {
-      edge.measured { then(reply) }
-    } else {
-      changeExtras { $0.waitingAnswers.append((reply, then)) }
-      edge.turns.add(self)
-      edge.memory.count(self)
-    }
+    if edge.turns.admits(self) { edge.measured { then(reply) } } else { postpone(holding: reply.recordBytes) { then(reply) } }
     return true
   }
 
-  var waitingAnswerBytes: Int { extras?.waitingAnswers.reduce(0) { $0 + $1.reply.recordBytes } ?? 0 }
+  func runInTurn(_ work: @escaping () -> Void) { if edge.turns.admits(self) { edge.measured(work) } else { postpone(holding: 0, work) } }
+
+  private func postpone(holding bytes: Int, _ work: @escaping () -> Void) {
+    changeExtras { $0.waitingWork.append((bytes, work)) }
+    edge.turns.add(self)
+    edge.memory.count(self)
+  }
+
+  var waitingWorkBytes: Int { extras?.waitingWork.reduce(0) { $0 + $1.bytes } ?? 0 }
 }
 
 extension ShardReply {

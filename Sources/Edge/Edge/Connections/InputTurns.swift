@@ -2,7 +2,7 @@ internal import Core
 internal import EdgeKit
 internal import Feeds
 
-/// Limits the time that the input of clients takes in one turn, and shares it between those who pay for it.
+/// Limits the time that clients take in one turn, for their input, the answers to it, and their readers, and shares it between those who pay for it.
 ///
 /// The time is measured, so it includes work that nobody has thought of. When it is used up, connections wait in the line of their payer: their
 /// user, or their machine if they have not signed in. Payers take turns, so more connections do not get a payer more time.

@@ -159,9 +159,11 @@ final class MemoryBudgets: EdgeService {
       + excess(output, over: isCarried ? Self.streamOutputAllowance : Self.outputAllowance)
     let (charge, total) = charge(.output, bytes, holding: input + output, to: connection)
     outputCharges[connection.key] = charge
-    guard total > budget else { return }
-    if !overdrawn.contains(where: { $0 === charge.user }) { overdrawn.append(charge.user) }
+    if total > budget, !isOverdrawn(connection) { overdrawn.append(charge.user) }
   }
+
+  /// Whether the client's user has exceeded its budget for input and output in this turn.
+  func isOverdrawn(_ connection: Connection) -> Bool { overdrawn.contains { $0 === connection.access.meter } }
 
   /// Call this when what the node holds for a client may have shrunk.
   @inline(__always) func recount(_ connection: Connection) {
@@ -177,19 +179,22 @@ final class MemoryBudgets: EdgeService {
       // One connection remains, so that one response can be larger than the budget. Freeing more than necessary makes the search rare.
       let isOneResponse = charges.last.map { $0.value.bytes <= max(budget, Self.largestResponse) } ?? false
       for (key, _) in isOneResponse ? charges.dropLast() : charges.suffix(1) where change(.output, of: user, by: 0) > budget / 8 * 7 {
-        guard let connection = connections[key] else { continue }
-        counters.writeTimeouts += 1
-        connection.noteDisconnect(.memoryLimit)
-        edge.close(connection, discardsOutput: true)
+        if let connection = connections[key] { disconnect(connection) }
       }
     }
+  }
+
+  func disconnect(_ connection: Connection) {
+    counters.writeTimeouts += 1
+    connection.noteDisconnect(.memoryLimit)
+    edge.close(connection, discardsOutput: true)
   }
 }
 
 extension Connection {
   /// The memory that the node holds for this client alone until the client accepts more.
   fileprivate var heldBytes: Int {
-    output.ownBytes + status.heldBytes + waitingBytes + waitingAnswerBytes
+    output.ownBytes + status.heldBytes + waitingBytes + waitingWorkBytes
       + (reader.map { $0.heldBytes + ($0.poll?.collected?.events.count ?? 0) } ?? 0)
   }
 }

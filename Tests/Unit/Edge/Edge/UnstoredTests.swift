@@ -93,6 +93,58 @@ struct UnstoredTests {
     #expect(dropped > 50 && numbers.count + dropped == 201)
   }
 
+  /// Each message is too much for its turn, and each subscriber has one turn at a time.
+  private func overloaded(shards: Int = 2, recentBytes: Int = 16 << 20) throws -> EdgeHarness {
+    try EdgeHarness(shards: shards) {
+      $0.inputTime = .zero
+      $0.fanout.appendsPerTurn = -1
+      $0.fanout.burstPerSubscriber = 2
+      $0.fanout.recentUnstoredBytes = recentBytes
+      $0.reading.window = 16 << 10
+    }
+  }
+
+  @Test("The subscribers of a burst that is too large read the rest in their turns, in the order of each topic", arguments: [false, true])
+  func burst(overWebSocket: Bool) throws {
+    let harness = try overloaded()
+    let client = try subscribe(harness, overWebSocket: overWebSocket, newest: false)
+    let mqtt = try RawMQTTClient(harness)
+    _ = mqtt.subscribe([(harness.topic(in: 0), 0b100)])
+    for number in 0..<600 { harness.publish(harness.topic(in: number % 2), "\(number) ", stored: number % 7 == 6, settling: false) }
+    harness.settle()
+    #expect(harness.edge.fanout.renderings < 10)
+    harness.publish(harness.topic(in: 0), "600 ", stored: false)
+    let numbers = words(client).compactMap { Int($0) }
+    for shard in 0..<2 { #expect(numbers.filter { $0 % 2 == shard } == Array(stride(from: shard, through: 600, by: 2))) }
+    #expect(harness.edge.counters.unstoredDropped == 0)
+    #expect(harness.edge.connections.keys.allSatisfy { harness.edge.connections[$0]!.unstoredBacklog == nil })
+  }
+
+  @Test("A poll that has an unstored message is not spared the limit for bursts, and loses nothing")
+  func burstForPoll() throws {
+    let harness = try overloaded(shards: 1)
+    let poll = try harness.connect(sending: request("/v1/events?topic=a&wait=30&limit=1000"))
+    for number in 0..<300 { harness.publish("a", "\(number) ", stored: number > 0, settling: false) }
+    harness.settle()
+    #expect(harness.edge.fanout.renderings < 10 && words(poll) == (0..<300).map { "\($0)" })
+  }
+
+  @Test("A subscriber that cannot read does not lose its part of a burst to the messages of others", arguments: [false, true])
+  func burstForStalled(newest: Bool) throws {
+    let harness = try overloaded(shards: 1, recentBytes: 200_000)
+    let slow = try subscribe(harness, overWebSocket: false, newest: newest)
+    _ = try harness.connect(sending: request("/v1/events?topic=other/1", eventStream))
+    slow.isStalled = true
+    for round in 0..<2 {
+      for number in 0..<100 { harness.publish("t\(round * 100 + number)", "\(round * 100 + number) \(Self.padding)", stored: false, settling: false) }
+      harness.settle()
+    }
+    for _ in 0..<1000 { harness.publish("other/1", Self.padding, stored: false) }
+    slow.isStalled = false
+    harness.settle()
+    #expect(words(slow) == (0..<200).map { "\($0)" })
+  }
+
   @Test("With 'newest', a subscriber that was behind ends with the last message of each topic, stored or not", arguments: [false, true])
   func newest(overWebSocket: Bool) throws {
     let harness = try EdgeHarness(shards: 1) { ($0.fanout.recentCacheBytes, $0.reading.pageBytes) = (8 << 10, 8 << 10) }

@@ -49,7 +49,7 @@ final class Fanout {
   private var spareAppends = Int.max
   var cutOffAudiences: [Audience] = []
   /// By index, the audiences that need nothing more from this burst. Looking at an audience costs fifty times more than looking here.
-  private var isFinished: [Bool] = []
+  private var isFinished = (withStored: [Bool](), withUnstored: [Bool]())
   /// The appends of a message with this many audiences cost no more than the message itself.
   private static let fewAudiences = 8
   /// Whether messages were deleted that the edge may have kept.
@@ -213,9 +213,8 @@ final class Fanout {
     recordNumber += 1
     let before = feeds[shard.index].upTo
     feeds[shard.index].advance(to: record.offset)
-    if matched.count > Self.fewAudiences { spareAppends -= matched.count }
-    let isOverloaded = spareAppends < 0
-    if isOverloaded { removeFinishedMatches() }
+    let isOverloaded = spend(appends: matched.count > Self.fewAudiences ? matched.count : 0)
+    if isOverloaded { removeMatches(that: &isFinished.withStored) }
     for index in matched {
       guard let audience = audiences[Int(index)], audience.lastRecord != recordNumber else { continue }
       audience.lastRecord = recordNumber
@@ -224,7 +223,7 @@ final class Fanout {
       if audience.members.isEmpty, !audience.hasWaiters {
         // What the last member has left behind would be a stream with a hole, from which the next member could not get its cursor.
         if !audience.stream.isEmpty { audience.stream.trim(to: audience.stream.end, arena: &self[audience.format].arena) }
-        if isOverloaded { isFinished[Int(index)] = true }
+        if isOverloaded { isFinished.withStored[Int(index)] = true }
         continue
       }
       let (rendered, shards) = (self[audience.format], audience.shards)
@@ -249,31 +248,43 @@ final class Fanout {
 
   func endBurst() {
     spareAppends = .max
-    if !isFinished.isEmpty { isFinished.clear() }
+    if !isFinished.withStored.isEmpty { isFinished.withStored.clear() }
+    if !isFinished.withUnstored.isEmpty { isFinished.withUnstored.clear() }
   }
 
-  @inline(never) private func removeFinishedMatches() {
+  /// Counts work of this burst. Returns whether the burst has had more than `FanoutLimits.appendsPerTurn`.
+  @inline(__always) func spend(appends: Int) -> Bool {
+    spareAppends -= appends
+    return spareAppends < 0
+  }
+
+  @inline(never) private func removeMatches(that isFinished: inout [Bool]) {
     isFinished += repeatElement(false, count: audiences.count - isFinished.count)
     matched.removeAll { [isFinished] in isFinished[Int($0)] }
   }
 
   @inline(never) private func cutOffAfterBurst(_ audience: Audience) {
-    // A poll can get unstored messages only from the stream.
-    if audience.hasWaiters, audience.stream.hasUnstored { return }
     let subscribers = audience.members.count + audience.waiters.count
     if audience.stream.markCount >= limits.burstPerSubscriber * subscribers { cutOffAudiences.append(audience) }
   }
 
   /// Renders an unstored message, and adds the matching audiences that have readers to `withReaders`.
+  ///
+  /// When the burst is too large, it adds an audience for the last time. The caller must then let its readers find the rest themselves.
   func deliver(unstored record: RecordView, _ shard: ShardID, withReaders: inout [Audience]) {
     matched.clear()
     trie.match(record.topic, into: &matched)
     recordNumber += 1
+    let isOverloaded = spend(appends: matched.count > Self.fewAudiences ? matched.count : 0)
+    if isOverloaded { removeMatches(that: &isFinished.withUnstored) }
     for index in matched {
       guard let audience = audiences[Int(index)], audience.lastRecord != recordNumber else { continue }
       audience.lastRecord = recordNumber
       if audience.hasReaders { withReaders.append(audience) }
-      if audience.members.isEmpty, !audience.hasWaiters { continue }
+      if audience.members.isEmpty, !audience.hasWaiters {
+        if isOverloaded { isFinished.withUnstored[Int(index)] = true }
+        continue
+      }
       let (rendered, shards) = (self[audience.format], audience.shards)
       if audience.stream.isEmpty { audience.stream.begin(shards: shards.count, arena: &rendered.arena) { feeds[shards[$0].index].upTo } }
       rendered.append(unstored: record, shard, number: recordNumber, to: audience)
@@ -281,6 +292,7 @@ final class Fanout {
       // `lastSent` remains, because only heartbeats then keep the cursors of the members fresh.
       noteAppended(record, to: audience, rendered)
       markDirty(audience)
+      if isOverloaded { cutOffAfterBurst(audience) }
     }
   }
 

@@ -36,6 +36,8 @@ extension Connection {
   /// The reader has caught up. Returns false if the client accepts no more, or no longer has this reader.
   func deliverWaiting(_ reader: Reader) -> Bool {
     guard release(reader, \.first) else { return false }
+    // A cursor that stayed would find the messages again that the client now gets at once.
+    if unstoredBacklog != nil { unstoredBacklog = nil }
     sendNewest(reader)
     return true
   }
@@ -44,15 +46,57 @@ extension Connection {
 
   /// Delivers the messages that `next` finds in the backlog. Returns false if the client accepts no more, or no longer has this reader.
   private func release(_ reader: Reader, _ next: (UnstoredBacklog) -> MessageQueue.Message?) -> Bool {
+    var steps = 0
     while self.reader === reader, let backlog = unstoredBacklog, let message = next(backlog) {
+      if backlog.cursor != nil, isFull || yieldsReader(after: &steps) { return false }
       // The subscriptions may have changed since it arrived.
       if message.withRecord({ reader.interest(in: $0.topic, onlyAnnounced: reader.hasSubscriptions) }) != .nothing {
         guard wantsNewest ? collect(message, reader) : message.withRecord({ deliver(unstored: $0, message.shard, reader) }) else { return false }
       }
-      backlog.removeFirst(of: message.shard)
+      backlog.remove(message)
       if backlog.isEmpty { unstoredBacklog = nil }
     }
     return self.reader === reader
+  }
+
+  /// Counts one message. Returns true if the time is used up, and the reader continues in a later turn.
+  private func yieldsReader(after steps: inout Int) -> Bool {
+    steps += 1
+    guard steps > Self.leastSteps, edge.turns.isUsedUp else { return false }
+    edge.reading.scheduleReader(of: self)
+    return true
+  }
+
+  private static let leastSteps = 32
+
+  /// Adds a message to the backlog, unless the client is too far behind.
+  func keep(unstored record: RecordView, _ reader: Reader, as message: (_ isReplaceable: Bool) -> MessageQueue.Message) {
+    let isReplaceable = wantsNewest && reader.interest(in: record.topic) == .newest
+    if !isReplaceable, let backlog = unstoredBacklog, backlog.plainBytes > edge.settings.fanout.readerBuffer { dropUnstored() }
+    guard isReplaceable || !dropsUnstored else { return edge.counters.unstoredDropped += 1 }
+    if unstoredBacklog == nil { unstoredBacklog = UnstoredBacklog() }
+    unstoredBacklog?.append(message(isReplaceable))
+  }
+
+  /// A client that cannot read moves its own messages into its backlog. Otherwise it would lose them to the traffic of others.
+  func leaveRecentUnstoredIfStuck() {
+    // Output that is not blocked leaves in this turn, and then the reader continues.
+    guard let reader, let backlog = unstoredBacklog, let cursor = backlog.cursor, cursor.recent.isFilling, !isReaderScheduled, isBlocked || !isFull
+    else { return }
+    defer { countMemory() }
+    var steps = 0
+    while let message = cursor.first {
+      if yieldsReader(after: &steps) { return }
+      message.withRecord { record in
+        guard reader.interest(in: record.topic) != .nothing else { return }
+        keep(unstored: record, reader) {
+          MessageQueue.Message(message.record, message.shard, offset: message.offset, number: message.number, isReplaceable: $0)
+        }
+      }
+      cursor.pass(message)
+    }
+    backlog.cursor = nil
+    if backlog.isEmpty { unstoredBacklog = nil }
   }
 
   /// Returns false if the protocol accepts no more now.

@@ -11,6 +11,8 @@ final class Poll {
   fileprivate var deadline: Instant?
   /// Nil until it is needed, and while the poll waits. Those that wait usually get a result that they share.
   private(set) var collected: PollResult?
+  /// The beginning of the result, until the turn of the poll's user.
+  fileprivate var excerpt: StreamExcerpt?
   fileprivate let then: (Result<PollResult, ShardError>) -> Void
 
   init(_ request: PollRequest, at now: Instant, then: @escaping (Result<PollResult, ShardError>) -> Void) {
@@ -26,6 +28,8 @@ final class Poll {
     return result
   }
 
+  func collectExcerpt() { excerpt.take()?.append(to: result) }
+
   /// Call this when the result has no message and no gap.
   fileprivate func dropEmptyResult() { if collected?.isBehind == false { collected = nil } }
 
@@ -36,6 +40,32 @@ final class Poll {
       gap.skipped = earlier.skipped.flatMap { first in gap.skipped.map { first &+ $0 } }
     }
     result.gap = gap
+  }
+}
+
+/// The end of an audience's stream, which stays in memory when the stream has moved on.
+private final class StreamExcerpt {
+  let position: UInt64
+  let messages: Int
+  let unstoredMessages: Int
+  private let rendered: RenderedMessages
+  private var pieces: [RenderArena.Piece] = []
+
+  init(_ stream: AudienceStream, from position: UInt64, _ rendered: RenderedMessages) {
+    self.position = position
+    self.rendered = rendered
+    messages = stream.messages(from: position)
+    unstoredMessages = stream.unstoredMessages(from: position)
+    stream.forEachPiece(in: position..<stream.end) { pieces.append($0) }
+    for piece in pieces { rendered.arena.retain(piece.chunk) }
+  }
+
+  deinit { for piece in pieces { rendered.arena.release(piece.chunk) } }
+
+  func append(to result: PollResult) {
+    for piece in pieces { result.events.append(UnsafeRawBufferPointer(start: piece.start, count: piece.count)) }
+    result.count += messages
+    rendered.transport.deliveries += messages
   }
 }
 
@@ -101,8 +131,12 @@ final class PollService: EdgeService {
     // If a message has arrived in this turn, the result at the end of the turn contains it.
     guard connection.waitingPoll?.audience?.hasMessages(for: connection.key) == false, let reader = stopWaiting(connection), let poll = reader.poll
     else { return }
-    for (index, shard) in reader.shards.enumerated() { reader.cursors[0].shardCursors[index].offset = fanout.feeds[shard.index].upTo }
+    moveToFeeds(reader)
     finish(poll, reader, connection)
+  }
+
+  private func moveToFeeds(_ reader: Reader) {
+    for (index, shard) in reader.shards.enumerated() { reader.cursors[0].shardCursors[index].offset = fanout.feeds[shard.index].upTo }
   }
 
   /// Completes all polls that have new messages. Those that have waited for the same ones get the same result.
@@ -110,10 +144,13 @@ final class PollService: EdgeService {
     while let index = fanout.audiencesToAnswer.popLast() {
       guard let audience = fanout.audiences[index] else { continue }
       audience.hasResponsesDue = false
-      let (end, transport) = (audience.stream.end, fanout[audience.format].transport)
-      let due = audience.waiters.filter { $0.position < end }
-      audience.waiters.removeAll { $0.position < end }
-      edge.reading.requestVisit(of: audience)
+      // Each audience needs a copy of its stream. If that is much for each of its polls, they can as well wait for the turns of their users.
+      if audience.stream.byteCount > audience.waiters.count * SharedBody.minimumBytes, edge.turns.isUsedUp {
+        readForWaiters(of: audience)
+        continue
+      }
+      let transport = fanout[audience.format].transport
+      let due = removeDueWaiters(of: audience)
       if let oldest = audience.stream.oldestUnsent { transport.latency.record(from: oldest, to: host.wallTime, times: due.count) }
       var shared: (position: UInt64, result: PollResult)?
       for waiter in due {
@@ -134,14 +171,33 @@ final class PollService: EdgeService {
     }
   }
 
-  /// The polls read their messages themselves, instead of getting them from the stream.
+  private func removeDueWaiters(of audience: Audience) -> [(connection: SlotKey, position: UInt64)] {
+    let end = audience.stream.end
+    let due = audience.waiters.filter { $0.position < end }
+    audience.waiters.removeAll { $0.position < end }
+    edge.reading.requestVisit(of: audience)
+    return due
+  }
+
+  /// The polls that have new messages get readers, which complete them in the turns of their users.
   func readForWaiters(of audience: Audience) {
     guard audience.hasWaiters else { return }
-    for waiter in exchange(&audience.waiters, with: []) {
-      guard let connection = connections[waiter.connection], let reader = exchange(&connection.waitingPoll, with: nil) else { continue }
+    var shared: StreamExcerpt?
+    for waiter in removeDueWaiters(of: audience) {
+      guard let connection = connections[waiter.connection], let reader = exchange(&connection.waitingPoll, with: nil), let poll = reader.poll
+      else { continue }
       resume(reader, of: connection, in: audience)
+      // No reader could find unstored messages again.
+      guard audience.stream.hasUnstored else { continue }
+      if shared?.position != waiter.position { shared = StreamExcerpt(audience.stream, from: waiter.position, fanout[audience.format]) }
+      guard let shared, shared.unstoredMessages > 0 else { continue }
+      if shared.messages <= poll.limit || connection.wantsNewest {
+        poll.excerpt = shared
+        moveToFeeds(reader)
+      } else {
+        counters.unstoredDropped += shared.unstoredMessages
+      }
     }
-    edge.reading.requestVisit(of: audience)
   }
 
   /// The reader takes as many messages as it may from the recent pushes, and does not wait again.

@@ -49,26 +49,29 @@ extension ReadingService {
   /// Delivers the messages that shards have pushed, in the order in which they were published.
   func deliverPushes(in order: PushSequencer.Order) {
     if hasUnstored { return deliverWithUnstored(in: order) }
+    guard !pushes.isEmpty else { return }
+    fanout.beginBurst()
     deliverStored(in: order) { _, _ in }
+    fanout.endBurst()
   }
 
   @inline(never) private func deliverWithUnstored(in order: PushSequencer.Order) {
     for key in readersToAdvance { if let connection = connections[key] { findAudienceIfWanted(of: connection) } }
     let unstored = unstored
-    deliverStored(in: order) { shard, record in unstored.deliver(before: record.offset, of: shard) }
+    fanout.beginBurst()
+    if !pushes.isEmpty { deliverStored(in: order) { shard, record in unstored.deliver(before: record.offset, of: shard) } }
     hasUnstored = unstored.deliverAll { pushes.holdsMessages(of: $0) }
+    fanout.endBurst()
+    unstored.trimRecent()
   }
 
   @inline(__always) private func deliverStored(in order: PushSequencer.Order, beforeEach: (ShardID, RecordView) -> Void) {
-    guard !pushes.isEmpty else { return }
     let (fanout, now, wallTime) = (fanout, now, host.wallTime)
-    fanout.beginBurst()
     let delivered = pushes.deliver(at: now, in: fanout.hasSubscribersOfSeveralShards ? order : .byShard) { shard, record in
       beforeEach(shard, record)
       fanout.deliver(record, shard, now: now, wallTime: wallTime)
       if !fanout.cutOffAudiences.isEmpty { detachCutOffSubscribers() }
     }
-    fanout.endBurst()
     if fanout.hasDeletions {
       fanout.hasDeletions = false
       sharedReads.removePages()
@@ -84,10 +87,15 @@ extension ReadingService {
   }
 
   /// They are not slow, so they keep receiving unstored messages.
-  @inline(never) private func detachCutOffSubscribers() {
+  @inline(never) func detachCutOffSubscribers() {
     while let audience = fanout.cutOffAudiences.popLast() {
       for key in audience.members.map(\.connection) {
         guard let connection = connections[key] else { continue }
+        // Each member gets a copy of the unstored messages, so the budget cannot wait for the end of the turn.
+        if audience.stream.hasUnstored, edge.memory.isOverdrawn(connection) {
+          edge.memory.disconnect(connection)
+          continue
+        }
         keepUnstored(connection)
         readIndividually(connection)
         findAudienceIfWanted(of: connection)

@@ -5,9 +5,6 @@ internal import Reading
 
 /// Sends the reads of readers to the shards, and returns the pages.
 extension ReadingService {
-  /// Further pages wait with the old ones. Each is copied for its client, and the budgets are only enforced between turns.
-  private static let bytesPerTurn = 8 << 20
-
   func send(_ read: LogReader.Read, for connection: Connection) -> UInt32 {
     let number = edge.requestNumbers.next()
     let ticket = edge.ticket(number, of: connection)
@@ -48,17 +45,13 @@ extension ReadingService {
 
   private func deliverOrQueue(_ reply: ReadReply, isShared: Bool) {
     guard case .success(let page) = reply.result, !page.pieces.isEmpty else { return deliverReadReply(reply) }
-    bytesThisTurn += page.byteCount
-    let isTurnFull = bytesThisTurn > Self.bytesPerTurn || timeThisTurn > settings.fanout.readerTime
-    guard page.upTo >= page.committed, !isTurnFull else {
+    guard page.upTo >= page.committed, !edge.turns.isUsedUp else {
       let ownBytes = isShared ? 0 : page.byteCount
       oldPages.append((reply, ownBytes))
       oldPageBytes += ownBytes
       return
     }
-    let began = host.readClock()
-    deliverReadReply(reply)
-    timeThisTurn.nanoseconds += (host.readClock() - began).nanoseconds
+    edge.measured { deliverReadReply(reply) }
   }
 
   /// Delivers as much of `oldPages` as this turn allows.

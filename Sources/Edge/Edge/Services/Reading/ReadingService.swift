@@ -29,10 +29,6 @@ final class ReadingService: EdgeService {
     }
   }
   var catchUpBudget: CatchUpBudget
-  /// The bytes of the pages that have arrived in this turn.
-  var bytesThisTurn = 0
-  /// What readers and their pages have taken; see `FanoutLimits.readerTime`.
-  var timeThisTurn = TimeSpan.zero
   /// The weight of the filters of all audiences, and what it was after the abandoned ones were last removed.
   var audienceWeight = 0
   var usedAudienceWeight = 0
@@ -77,32 +73,34 @@ extension ReadingService {
   }
 
   func advanceReaders() {
-    var index = 0
     // The readers of an audience are scheduled once per turn, however many messages have arrived.
     while let audience = fanout.audiencesToWake.popLast() {
       audience.isWakeScheduled = false
       readersToAdvance.append(contentsOf: audience.readers)
       if audience.parkedOffsets != nil { unpark(audience) }
     }
-    var began = readersToAdvance.isEmpty ? now : host.readClock()
-    var hasTime = timeThisTurn <= settings.fanout.readerTime
+    if !readersToAdvance.isEmpty { edge.measured(advanceScheduledReaders) }
+    if audienceWeight > 2 * usedAudienceWeight + Self.lingeringWeight { removeAbandonedAudiences() }
+  }
+
+  private func advanceScheduledReaders() {
+    var hasTime = true
+    var index = 0
     while index < readersToAdvance.count {
       if let connection = connections[readersToAdvance[index]] {
+        hasTime = hasTime && !edge.turns.isUsedUp
         if hasTime { advanceReader(of: connection) } else { postponeReader(of: connection) }
       }
       index += 1
-      guard hasTime else { continue }
-      let ended = host.readClock()
-      timeThisTurn.nanoseconds += (ended - exchange(&began, with: ended)).nanoseconds
-      hasTime = timeThisTurn < settings.fanout.readerTime
     }
     readersToAdvance.clear()
-    if audienceWeight > 2 * usedAudienceWeight + Self.lingeringWeight { removeAbandonedAudiences() }
   }
 
   func advanceReader(of connection: Connection) {
     connection.isReaderScheduled = false
-    if let reader = connection.reader, !connection.isClosed { advance(reader, of: connection) }
+    guard let reader = connection.reader, !connection.isClosed else { return }
+    advance(reader, of: connection)
+    if connection.unstoredBacklog != nil { connection.leaveRecentUnstoredIfStuck() }
   }
 
   /// Outside of its audience, a reader would miss unstored messages. If the budget does not allow one, it is told when it advances.
@@ -134,6 +132,7 @@ extension ReadingService {
     if let format = reader.wantedFormat, !findAudience(format, for: reader, connection) {
       return reader.poll == nil ? connection.report(.overBudget) : fail(reader, .overloaded, connection)
     }
+    reader.poll?.collectExcerpt()
     // Nothing is read for a connection with a full socket. The reader keeps its cursor and continues when the socket
     // drains.
     guard !reader.isWaitingForPages, !reader.isParked, !connection.isBlocked, !connection.isFull else { return }

@@ -8,15 +8,22 @@ internal import Reading
 /// ```
 ///   push ─▶ after the earlier stored messages ─┬─▶ members, long-polls: the stream of their audience
 ///                                              ├─▶ parked readers: at once
-///                                              └─▶ other readers: their UnstoredBacklog
+///                                              ├─▶ other readers: their UnstoredBacklog
+///                                              └─▶ the rest of a burst that is too large: RecentUnstored
 /// ```
 final class UnstoredService: EdgeService {
+  /// What a message for one reader costs, in appends to a stream. The reader gets a copy, so the size matters too.
+  private static let appendsPerOffer = 4
+  private static let bytesPerAppend = 256
+
   unowned(unsafe) let edge: EdgeReactor
   /// The pushes of each shard that were not delivered yet, and the shards that may have some.
   private var pushes: [Queue<FeedPush>]
   private var waitingShards: [ShardID] = []
   private var withReaders: [Audience] = []
   private var lastNumber: UInt64 = 0
+  /// It exists for as long as a client has a cursor into it.
+  private weak var recent: RecentUnstored?
 
   init(_ edge: EdgeReactor) {
     self.edge = edge
@@ -54,21 +61,32 @@ final class UnstoredService: EdgeService {
   }
 
   private func deliver(_ record: RecordView, _ shard: ShardID) {
-    fanout.deliver(unstored: record, shard, withReaders: &withReaders)
-    guard !withReaders.isEmpty else { return }
     lastNumber += 1
+    fanout.deliver(unstored: record, shard, withReaders: &withReaders)
     // All backlogs share one copy.
     var copy: Bytes?
     while let audience = withReaders.popLast() {
       for key in audience.parkedReaders { offer(record, shard, &copy, to: key, isFromParkedList: true) }
       for key in audience.readers { offer(record, shard, &copy, to: key, isFromParkedList: false) }
     }
+    recent?.append(message(record, shard, &copy, isReplaceable: false))
+    // These have the message from their streams, so they must not become readers earlier.
+    if !fanout.cutOffAudiences.isEmpty { edge.reading.detachCutOffSubscribers() }
+  }
+
+  private func message(_ record: RecordView, _ shard: ShardID, _ copy: inout Bytes?, isReplaceable: Bool) -> MessageQueue.Message {
+    let bytes = copy ?? Bytes(copying: record.encoded)
+    copy = bytes
+    return MessageQueue.Message(bytes, shard, offset: fanout.feeds[shard.index].upTo, number: lastNumber, isReplaceable: isReplaceable)
   }
 
   /// A reader can be in both lists of its audience.
   private func offer(_ record: RecordView, _ shard: ShardID, _ copy: inout Bytes?, to key: SlotKey, isFromParkedList: Bool) {
+    let isOverloaded = fanout.spend(appends: Self.appendsPerOffer + record.length / Self.bytesPerAppend)
     guard let connection = connections[key], let reader = connection.reader, reader.isInParkedList == isFromParkedList, reader.receivesUnstored
     else { return }
+    guard connection.unstoredBacklog?.cursor == nil else { return }
+    if isOverloaded { return leaveRest(to: connection, reader) }
     if reader.isParked {
       // Much output in one turn does not show that the client is behind. Only its socket does.
       let hasRoom = !connection.isFull || (!connection.isBlocked && edge.sendQueued(connection))
@@ -78,17 +96,44 @@ final class UnstoredService: EdgeService {
       edge.reading.unpark(reader)
       edge.reading.scheduleReader(of: connection)
     }
-    let isReplaceable = connection.wantsNewest && reader.interest(in: record.topic) == .newest
-    if !isReplaceable, let backlog = connection.unstoredBacklog, backlog.plainBytes > settings.fanout.readerBuffer {
-      connection.dropUnstored()
-    }
-    guard isReplaceable || !connection.dropsUnstored else { return counters.unstoredDropped += 1 }
-    let bytes = copy ?? Bytes(copying: record.encoded)
-    copy = bytes
-    if connection.unstoredBacklog == nil { connection.unstoredBacklog = UnstoredBacklog() }
-    connection.unstoredBacklog?.append(
-      MessageQueue.Message(bytes, shard, offset: fanout.feeds[shard.index].upTo, number: lastNumber, isReplaceable: isReplaceable))
+    connection.keep(unstored: record, reader) { message(record, shard, &copy, isReplaceable: $0) }
     connection.countMemory()
+  }
+
+  /// The reader finds this message and the later ones itself, in the turns of its user.
+  private func leaveRest(to connection: Connection, _ reader: Reader) {
+    let recent = recent ?? RecentUnstored(from: lastNumber)
+    self.recent = recent
+    recent.readers.append((connection.key, lastNumber))
+    if connection.unstoredBacklog == nil { connection.unstoredBacklog = UnstoredBacklog() }
+    connection.unstoredBacklog?.cursor = RecentUnstored.Cursor(in: recent, from: lastNumber)
+    edge.reading.unpark(reader)
+    edge.reading.scheduleReader(of: connection)
+  }
+
+  /// Frees the messages that all cursors have passed, and those beyond the limit. Call it after each burst.
+  func trimRecent() {
+    guard let recent else { return }
+    recent.trim(toBytes: settings.fanout.recentUnstoredBytes)
+    var least = lastNumber + 1
+    var readers: [(connection: SlotKey, start: UInt64)] = []
+    for each in recent.readers {
+      guard let connection = connections[each.connection], let cursor = connection.unstoredBacklog?.cursor, cursor.start == each.start
+      else { continue }
+      if cursor.skipTrimmed() {
+        // Nobody knows any more how many of them were for this client.
+        counters.unstoredDropped += 1
+        // Such a client relies on the last message of each topic for as long as it is connected.
+        if connection.wantsNewest { edge.memory.disconnect(connection) }
+      }
+      least = min(least, cursor.next)
+      readers.append(each)
+    }
+    recent.readers = readers
+    recent.trim(before: least)
+    recent.isFilling = recent.byteCount > settings.fanout.recentUnstoredBytes / 4
+    guard recent.isFilling else { return }
+    for each in readers { if let connection = connections[each.connection] { edge.reading.scheduleReader(of: connection) } }
   }
 }
 
@@ -100,8 +145,10 @@ final class UnstoredBacklog {
   private var queues: [ShardID: MessageQueue] = [:]
   /// The size of the records that are not replaceable.
   private(set) var plainBytes = 0
+  /// Where the messages continue after those in the queues.
+  var cursor: RecentUnstored.Cursor?
 
-  var isEmpty: Bool { queues.isEmpty }
+  var isEmpty: Bool { queues.isEmpty && cursor?.first == nil }
   var byteCount: Int { queues.values.reduce(0) { $0 + $1.byteCount } }
 
   func append(_ message: MessageQueue.Message) {
@@ -110,13 +157,17 @@ final class UnstoredBacklog {
   }
 
   /// The oldest message of all.
-  var first: MessageQueue.Message? { queues.values.compactMap(\.first).min { $0.number < $1.number } }
+  var first: MessageQueue.Message? { queues.values.compactMap(\.first).min { $0.number < $1.number } ?? cursor?.first }
 
   /// The oldest message of a shard, if it precedes the stored message at this offset.
-  func first(before offset: Offset, of shard: ShardID) -> MessageQueue.Message? { queues[shard]?.first.flatMap { $0.offset < offset ? $0 : nil } }
+  func first(before offset: Offset, of shard: ShardID) -> MessageQueue.Message? {
+    (queues[shard]?.first ?? cursor?.first(of: shard)).flatMap { $0.offset < offset ? $0 : nil }
+  }
 
-  func removeFirst(of shard: ShardID) {
-    guard let message = queues[shard]?.popFirst() else { return }
+  /// The message must be the oldest of its shard.
+  func remove(_ oldest: MessageQueue.Message) {
+    let shard = oldest.shard
+    guard let message = queues[shard]?.popFirst() else { return cursor?.pass(oldest) ?? () }
     if queues[shard]?.count == 0 { queues[shard] = nil }
     if !message.isReplaceable { plainBytes -= message.record.count }
   }

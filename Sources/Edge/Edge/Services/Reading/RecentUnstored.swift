@@ -1,0 +1,78 @@
+internal import Core
+internal import Reading
+
+/// All unstored messages of an event loop since a burst became too large for one turn.
+///
+/// A burst costs the product of its messages and their subscribers. The subscribers of stored messages read the rest from the log, each in the turns
+/// of its user. This takes the place of the log for unstored ones: a message is kept once, and a subscriber is only a cursor.
+final class RecentUnstored {
+  /// Their numbers are consecutive.
+  private var messages = Queue<MessageQueue.Message>()
+  private var firstNumber: UInt64
+  private(set) var byteCount = 0
+  /// The clients that have got a cursor, and its start.
+  var readers: [(connection: SlotKey, start: UInt64)] = []
+  /// Whether clients that cannot read should copy their messages, before these are trimmed.
+  var isFilling = false
+
+  init(from number: UInt64) { firstNumber = number }
+
+  private var endNumber: UInt64 { firstNumber + UInt64(messages.count) }
+
+  func append(_ message: MessageQueue.Message) {
+    messages.append(message)
+    byteCount += message.memory
+  }
+
+  func trim(before number: UInt64) { while firstNumber < number, !messages.isEmpty { removeFirst() } }
+  func trim(toBytes limit: Int) { while byteCount > limit, messages.count > 1 { removeFirst() } }
+
+  private func removeFirst() {
+    byteCount -= messages.removeFirst().memory
+    firstNumber += 1
+  }
+
+  private subscript(number: UInt64) -> MessageQueue.Message? { number < endNumber ? messages[Int(number - firstNumber)] : nil }
+
+  /// The messages that one client has not looked at. Its reader can be further in one shard than in another.
+  final class Cursor {
+    let recent: RecentUnstored
+    let start: UInt64
+    /// It has passed all messages before this one.
+    private(set) var next: UInt64
+    /// The same for single shards. For lookups only.
+    private var nextOfShard: [ShardID: UInt64] = [:]
+
+    init(in recent: RecentUnstored, from number: UInt64) {
+      self.recent = recent
+      start = number
+      next = number
+    }
+
+    var first: MessageQueue.Message? {
+      while let message = recent[next] {
+        if next >= nextOfShard[message.shard, default: 0] { return message }
+        next += 1
+      }
+      return nil
+    }
+
+    func first(of shard: ShardID) -> MessageQueue.Message? {
+      var number = max(next, nextOfShard[shard, default: 0])
+      while let message = recent[number], message.shard != shard { number += 1 }
+      nextOfShard[shard] = number
+      return recent[number]
+    }
+
+    /// The message must be the first of its shard.
+    func pass(_ message: MessageQueue.Message) {
+      if message.number == next { next += 1 } else { nextOfShard[message.shard] = message.number + 1 }
+    }
+
+    /// Call this after `trim(toBytes:)`. Returns whether it may have lost messages.
+    func skipTrimmed() -> Bool {
+      defer { next = max(next, recent.firstNumber) }
+      return next < recent.firstNumber
+    }
+  }
+}
