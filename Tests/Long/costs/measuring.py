@@ -2,6 +2,7 @@
 
 import contextlib
 import dataclasses
+import functools
 import itertools
 import json
 import os
@@ -9,17 +10,18 @@ import pathlib
 import select
 import shutil
 import socket
+import subprocess
 import time
 
 from harness.access import create_token
-from harness.node import Node, free_port
+from harness.node import BINARY, Node, free_port
 from harness.websocket import WebSocket
 from protocols import DEEP, LARGE, PROTOCOLS, STREAM
 from sequences import encode
 
 SECRET = b"0123456789abcdef" * 2
 RULES = "user root publish #\nuser ann publish #, subscribe #\nusers publish data/#, subscribe data/#\n"
-OPTIONS = ("--reactors", "1", "--shards", "4", "--memory", "256MiB", "--redis-prefix", "none")
+OPTIONS = ("--reactors", "1", "--shards", "4", "--redis-prefix", "none")
 TOPICS = 40_000
 
 # A sequence is cut off after this much processor time of the node, and after this much real time.
@@ -35,6 +37,13 @@ IDLE_PROBES = 5
 IDLE_SECONDS = 0.001
 
 
+@functools.cache
+def memory_options():
+    """Old programs, on which the fuzzer must find the faults that they had, know only the memory of a user."""
+    usage = subprocess.run([BINARY, "serve", "--help"], capture_output=True, text=True, check=True).stdout
+    return ("--memory", "256MiB") if "--memory " in usage else ("--user-memory", "16MiB")
+
+
 def token(user):
     return create_token(SECRET, user, 86_400)
 
@@ -46,6 +55,7 @@ class Cost:
     written: int = 0  # To files.
     sent: int = 0  # Without compression, because a compressed message is stored at its full size on purpose.
     failure: str = ""
+    role: str = ""
 
 
 class Target(Node):
@@ -57,7 +67,7 @@ class Target(Node):
         rules.write_text(RULES + "anyone subscribe data/#\n" * is_public)
         (folder / "secret").write_bytes(SECRET)
         listeners = [word for name, port in self.ports.items() for word in (f"--{name}", f"127.0.0.1:{port}")]
-        super().__init__(*OPTIONS, *listeners, "--access", str(rules), "--jwt-secret-file", str(folder / "secret"), *options)
+        super().__init__(*OPTIONS, *memory_options(), *listeners, "--access", str(rules), "--jwt-secret-file", str(folder / "secret"), *options)
         self.ports["http"] = self.port
         if (folder / "state").exists():
             shutil.copytree(folder / "state", self.data, dirs_exist_ok=True)
@@ -168,6 +178,7 @@ class Run:
 
     def play(self, sequence, new):
         protocol = PROTOCOLS[sequence["protocol"]]
+        self.cost.role = sequence["role"]
         scripts = encode(sequence, token("eve") if sequence["role"] == "user" else None, new)
         # This resets the highest resident memory.
         pathlib.Path(f"/proc/{self.node.process.pid}/clear_refs").write_text("5")

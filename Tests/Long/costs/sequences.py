@@ -10,7 +10,7 @@ import copy
 import dataclasses
 import json
 
-from protocols import NUMBER, PROTOCOLS, OneOf
+from protocols import NUMBER, PROTOCOLS, TOPIC, OneOf
 
 # A stranger has no grant. A reader has not signed in either, but its node lets anyone subscribe.
 ROLES = ("stranger", "reader", "user", "user")
@@ -152,6 +152,55 @@ class Subject:
 
     def __str__(self):
         return f"{self.role}, {self.protocol} ({', '.join(sorted(self.operations))})"
+
+
+# -- Extremes
+
+
+def ordinary(template):
+    """Returns the first choice of everything in a template."""
+    if isinstance(template, OneOf):
+        return ordinary(template[0])
+    if isinstance(template, dict):
+        return {key: ordinary(each) for key, each in template.items()}
+    return [ordinary(each) for each in template] if isinstance(template, list) else template
+
+
+def changed(request, condition, change):
+    """Returns a copy in which the first value that meets the condition is changed, or None."""
+    request = copy.deepcopy(request)
+    for container, key in places(request):
+        if condition(key, container[key]):
+            container[key] = change(container[key])
+            return request
+    return None
+
+
+def extremes():
+    """Yields each request in the shapes that need several changes at once. No single one of them costs more, so climbing would not find them."""
+    def sequence(role, requests, connections=1, unfinished=False):
+        first = [ordinary({"op": protocol.first, **protocol.templates[protocol.first][0]})] if protocol.first else []
+        return {
+            "role": role, "protocol": name, "pace": "burst" if unfinished else "wait", "compress": False, "unfinished": unfinished,
+            "connections": {"repeat": connections, "of": first + requests}}
+
+    def is_filters(key, _):
+        return key in ("filters", "topics")
+
+    for name in ("http", "websocket", "mqtt5"):
+        protocol = PROTOCOLS[name]
+        for operation, (required, optional) in protocol.templates.items():
+            request = ordinary({"op": operation, **required, **{key: optional[key] for key in optional.keys() & {"retain"}}})
+            large = changed(request, lambda key, _: key in CONTENTS, lambda _: {"repeat": REQUEST_BYTES - 1000, "text": "", "pad": "x"})
+            if large:
+                # Large, never finished, and on many connections.
+                yield sequence("stranger", [large], connections=250, unfinished=True)
+            if spread := large and changed(large, lambda _, value: value == TOPIC[0], lambda topic: topic + "/{i}"):
+                # Large, and on many topics.
+                yield sequence("user", [{"repeat": 25, "of": spread}], connections=10)
+            if long := changed(request, is_filters, lambda _: [{"repeat": 1000, "of": {"repeat": 200, "text": "data/{i}/", "pad": "x"}}]):
+                # Large once, and then small very often.
+                yield sequence("reader", [long, {"repeat": 200, "of": changed(request, is_filters, lambda _: [TOPIC[0]])}])
 
 
 # -- Changing
