@@ -359,6 +359,8 @@ paths:
         - {name: format, in: query, description: "SSE only. `json`: `data` has the whole event; `raw`: only the payload.", schema: {enum: [raw, json], default: raw}}
         - {name: enter, in: query, description: Enter this topic as a member; can be repeated. For streams and long-polls., schema: {type: array, maxItems: 256, items: {$ref: "#/components/schemas/Topic"}}}
         - {name: member, in: query, description: The member's name. By default that of the signed-in user., schema: {$ref: "#/components/schemas/MemberName"}}
+        - {name: grant, in: query, description: "The grant for one topic. Can be repeated. All routes also take them in the header `Tidings-Grant`.", schema: {type: string}}
+        - {name: grants, in: query, description: The same as `grant`., schema: {type: string}}
         - {name: memberData, in: query, description: Data about the member that other clients can see., content: {application/json: {schema: true}}}
         - {name: presence, in: query, description: Report the members of this topic and their changes; can be repeated. For streams., schema: {type: array, maxItems: 256, items: {$ref: "#/components/schemas/Topic"}}}
         - {name: access_token, in: query, description: Ignored in this version., schema: {type: string}}
@@ -1062,7 +1064,7 @@ paths:
     post:
       operationId: revoke
       tags: [operate]
-      summary: Revoke a user or a token on all nodes
+      summary: Revoke a user, a token, or the grants of a user for a topic, on all nodes
       description: "Requires either `user` or `token`."
       requestBody:
         required: true
@@ -1074,7 +1076,8 @@ paths:
               properties:
                 user: {type: string, minLength: 1, maxLength: 1024}
                 token: {type: string, minLength: 1, maxLength: 1024, description: "The claim `jti` of the token."}
-                before: {type: string, description: "A time, or `now`. Revokes only the user's tokens, certificates and secrets that were issued earlier."}
+                topic: {type: string, minLength: 1, maxLength: 1024, description: "Revokes only the user's grants for this topic, or with `/#` also for those below. `before` is then `now` by default."}
+                before: {type: string, description: "A time, or `now`. Revokes only the user's tokens, grants, certificates and secrets that were issued earlier."}
                 reason: {type: string, maxLength: 256}
             example: {user: bob, reason: has left}
       responses:
@@ -1103,6 +1106,7 @@ paths:
       parameters:
         - {name: user, in: query, schema: {type: string, minLength: 1, maxLength: 1024}, example: bob}
         - {name: token, in: query, schema: {type: string, minLength: 1, maxLength: 1024}}
+        - {name: topic, in: query, schema: {type: string, minLength: 1, maxLength: 1024}}
       responses:
         "200":
           description: Whether there was one.
@@ -2271,6 +2275,7 @@ components:
       properties:
         user: {type: string}
         token: {type: string}
+        topic: {type: string}
         before: {type: string, format: date-time}
         reason: {type: string}
         by: {type: string, description: The administrator.}
@@ -2497,6 +2502,8 @@ components:
         enter: {$ref: "#/components/schemas/OneOrMoreTopics"}
         member: {$ref: "#/components/schemas/MemberName"}
         memberData: true
+        grant: {type: string}
+        grants: {type: array, maxItems: 1024, items: {type: string}}
         presence: {$ref: "#/components/schemas/OneOrMoreTopics"}
     Draft:
       type: object

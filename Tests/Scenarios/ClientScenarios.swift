@@ -289,6 +289,13 @@ struct ClientScenarios {
     }
   }
 
+  @Test("A user who is taken out of a room loses it on all nodes, and keeps the others")
+  func rooms() {
+    _ = scenario(with: { $0.hasAccessRules = true }) { cluster in
+      try cluster.wait(until: "connections lose a room") { cluster.report.roomsLost >= 3 }
+    }
+  }
+
   @Test("A user who loses a grant receives nothing newer, also over HTTP/2")
   func revocation() {
     let report = scenario(with: { ($0.hasAccessRules, $0.http2Percent) = (true, 100) }) { cluster in

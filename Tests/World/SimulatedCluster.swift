@@ -45,6 +45,7 @@ public final class SimulatedCluster {
   var streamReaders: [SimulatedStreamReader] = []
   private(set) var ticker: SimulatedTicker?
   private(set) var outcasts: SimulatedOutcasts?
+  private(set) var lodgers: SimulatedLodgers?
   let receiver: SimulatedReceiver?
   var nextMessage: UInt32 = 1
   /// Whether random faults and the operator's procedures may begin.
@@ -164,6 +165,8 @@ public final class SimulatedCluster {
       outcasts = SimulatedOutcasts(seed: plan.seed)
       soon { SimulatedGuest().performNextAction(self) }
       soon { self.outcasts?.performNextAction(self) }
+      lodgers = SimulatedLodgers(seed: plan.seed)
+      soon { self.lodgers?.performNextAction(self) }
     }
     if plan.hasHostileClient { soon { HostileClient(random: SeededGenerator(seed: self.clientRandom.next())).performNextAction(self) } }
     if plan.workers > 0, plan.hasHTTPWorker { soon { SimulatedWorker(index: self.clients.count).poll(self) } }

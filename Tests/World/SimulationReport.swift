@@ -39,6 +39,8 @@ public struct SimulationReport: Sendable {
   public var guestDeliveries = 0
   /// Users, tokens and devices that an administrator has revoked by a request.
   public var outcasts = 0
+  /// How often a connection was told that it has lost a room.
+  public var roomsLost = 0
   public var workerDeliveries = 0
   public var webhookDeliveries = 0
   /// Those that arrived before an earlier message of another topic in their shard.
@@ -64,7 +66,7 @@ public struct SimulationReport: Sendable {
       \.interruptedStarts, \.acknowledged, \.deliveries, \.gaps, \.mqttAcknowledged, \.mqttDeliveries, \.wills, \.streamsCreated, \.streamsClosed,
       \.streamsDeleted, \.streamsExpired, \.streamReads, \.erasedBytes, \.damageFound, \.repaired, \.restarts, \.replacements, \.removals,
       \.restores, \.stoppedShards, \.forks, \.revocations, \.outcasts, \.guestDeliveries, \.hostileRequests, \.http2Connections, \.redisAcknowledged,
-      \.redisDeliveries, \.workerDeliveries, \.webhookDeliveries, \.webhookOvertakings, \.unstoredDeliveries,
+      \.redisDeliveries, \.workerDeliveries, \.webhookDeliveries, \.webhookOvertakings, \.unstoredDeliveries, \.roomsLost,
     ]
     for counter in counters { self[keyPath: counter] += other[keyPath: counter] }
   }

@@ -10,6 +10,8 @@ export type Transport = "websocket" | "sse" | "longpoll";
 export interface ClientOptions {
   /** A token, or a function that returns one. The client calls it again before the token expires, and after a refusal. */
   token?: string | (() => string | null | Promise<string | null>);
+  /** Returns the user's grant for one topic, or null if it gets or needs none. The client calls it when it first uses a topic, and again like `token`. */
+  grant?(topic: string): string | null | Promise<string | null>;
   /** The transports to try, in order. */
   transports?: readonly Transport[];
   /** The name and data with which this client enters topics. Without `id`, it has the name of its user. */

@@ -47,8 +47,9 @@ public struct AccessControl: Sendable {
 
   public var policy: AccessPolicy
   let passwords: PasswordFile
-  private let tokens: TokenVerifier?
-  private let isWaitingForKeys: Bool
+  let tokens: TokenVerifier?
+  /// Whether some keys for tokens are not there yet.
+  public let isWaitingForKeys: Bool
   /// Whether the operator's application knows who some clients are.
   public let asksApplication: Bool
 
@@ -122,7 +123,12 @@ public struct AccessControl: Sendable {
       return isWaitingForKeys ? .notReady : .refused(SignInRefusal("This node does not accept tokens. Sign in with a name and a password."))
     }
     do throws(TokenError) {
-      return accept(try tokens.identity(from: token, at: now), unlessRevoked: "The token was revoked.")
+      let identity = try tokens.identity(from: token, at: now)
+      // A new token would be refused as well, so the application must learn what is wrong with it.
+      guard identity.issuedAt == nil, policy.revocation(of: identity)?.dependsOnAge == true else {
+        return accept(identity, unlessRevoked: "The token was revoked.")
+      }
+      return accept(identity, unlessRevoked: "The token was revoked. It has no claim 'iat', so it counts as older than the revocation.")
     } catch {
       if isWaitingForKeys { return .notReady }
       return asksApplication ? .check(.application(.token(token))) : .refused(SignInRefusal("The token is refused: \(error).", user: error.user))

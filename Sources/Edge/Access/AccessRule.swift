@@ -45,6 +45,13 @@ public struct Revocation: Hashable, Sendable {
   public let text: String
   let target: Target
 
+  var dependsOnAge: Bool {
+    switch target {
+    case .token, .user(_, nil): false
+    case .user, .tokens: true
+    }
+  }
+
   func applies(to identity: Identity) -> Bool {
     switch target {
     case .token(let id): identity.tokenID?.hasSameBytes(as: id) ?? false
@@ -62,7 +69,12 @@ extension String {
 
 extension Identity {
   /// Whether the token or certificate is older. A token that does not say when it was issued could be.
-  fileprivate func wasIssued(before time: WallTime) -> Bool { issuedAt.map { $0 < time } ?? isFromToken }
+  func wasIssued(before time: WallTime) -> Bool {
+    guard let issuedAt else { return isFromToken }
+    // Most tokens name only the second. They may be from its end, and a revocation must not hit what was made after it.
+    let isWholeSecond = issuedAt.milliseconds % 1000 == 0
+    return issuedAt.milliseconds < time.milliseconds - (isWholeSecond ? 999 : 0)
+  }
 }
 
 /// A mistake in the access file or in the password file.

@@ -45,7 +45,8 @@ public struct SortedRows<Row: NamedRow>: Sendable {
   /// The rows whose names follow this one.
   public func rows(after name: Bytes) -> some Sequence<Row> {
     let (part, index, exists) = place(of: name)
-    return parts[part...].joined().dropFirst(exists ? index + 1 : index)
+    let rest = parts.isEmpty ? [] : parts[part].dropFirst(exists ? index + 1 : index)
+    return (part..<parts.count).lazy.flatMap { [parts] in $0 == part ? rest : parts[$0][...] }
   }
 
   /// Returns a function from a position in `0 ..< count` to its row.

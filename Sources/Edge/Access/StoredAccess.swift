@@ -30,21 +30,21 @@ public struct StoredAccess: Sendable {
   }
 }
 
-/// A user or a token that an administrator has revoked.
+/// A user, a token, or the `TopicGrant`s of a user for one topic, which an administrator has revoked.
 public struct StoredRevocation: NamedRow, Coded {
   public enum Kind: String, Sendable, CaseIterable {
-    case user, token
+    case user, token, topic
   }
 
   /// Of the name of a user, and of the identifier of a token.
   public static let maximumSubjectLength = 1024
-  public static let maximumNameLength = "token:".utf8.count + maximumSubjectLength
+  public static let maximumNameLength = "topic:".utf8.count + maximumSubjectLength + 1 + Topic.maximumLength
   public static let maximumReasonLength = 256
   public static let blanks = [StoredRevocation(name: Bytes("user:"), issuedBefore: nil, reason: Bytes(), author: Bytes(), time: .blank)]
 
-  /// `user:NAME` or `token:ID`.
+  /// `user:NAME`, `token:ID` or `topic:USER#TOPIC`.
   public let name: Bytes
-  /// Only for a user: its newer tokens, certificates and secrets, and its password, remain valid.
+  /// The user's newer tokens, grants, certificates and secrets, and its password, remain valid. A topic always has this time, and a token never.
   public let issuedBefore: WallTime?
   public let reason: Bytes
   /// The administrator; empty if it has no `publicName`.
@@ -57,11 +57,23 @@ public struct StoredRevocation: NamedRow, Coded {
 
   public static func name(_ kind: Kind, _ subject: String) -> Bytes { Bytes("\(kind.rawValue):\(subject)") }
 
-  public var kind: Kind { name.withUnsafeBytes { $0.starts(with: "user:".utf8) } ? .user : .token }
-  public var subject: String { name.slice(kind.rawValue.utf8.count + 1..<name.count).text }
+  /// The topic can end with `/#`. It contains no other `#`, so the one before that ends the name of the user.
+  public static func name(ofTopic topic: Bytes, user: String) -> Bytes { Bytes(joining: [Bytes("topic:\(user)#"), topic]) }
 
-  /// The same as a line of the access file.
-  public var rule: Revocation {
+  public var kind: Kind { name.withUnsafeBytes { $0.starts(with: "user:".utf8) ? .user : $0.starts(with: "topic:".utf8) ? .topic : .token } }
+  /// The name of the user, or the identifier of the token.
+  public var subject: String { name.slice(kind.rawValue.utf8.count + 1..<(topicMark ?? name.count)).text }
+  public var topic: Bytes? { topicMark.map { name.slice($0 + 1..<name.count) } }
+  private var topicMark: Int? { kind == .topic ? name.withUnsafeBytes { $0.dropLast().lastIndex(of: UInt8(ascii: "#")) } : nil }
+
+  /// Whether all grants to which it applies have expired, also for a node whose clock is a day behind.
+  public func isObsolete(at now: WallTime) -> Bool {
+    guard kind == .topic, let issuedBefore else { return false }
+    return issuedBefore.milliseconds < now.milliseconds - 2 * Int64(TopicGrant.longestLife.milliseconds)
+  }
+
+  /// The same as a line of the access file. Only for a user or a token.
+  var rule: Revocation {
     let text = "revoke \(kind.rawValue) \(subject)" + (issuedBefore.map { " before \($0.timestamp)" } ?? "")
     return Revocation(line: nil, text: text, target: kind == .user ? .user(subject, issuedBefore: issuedBefore) : .token(subject))
   }
@@ -69,7 +81,7 @@ public struct StoredRevocation: NamedRow, Coded {
   public func coded(by c: Coder) -> Self {
     let name = c.text(name, atMost: Self.maximumNameLength)
     let hasKind = Kind.allCases.contains { kind in name.withUnsafeBytes { $0.starts(with: "\(kind.rawValue):".utf8) } }
-    c.require(hasKind, .invalid("a revocation names neither a user nor a token"))
+    c.require(hasKind, .invalid("a revocation names no user, token or topic"))
     return Self(
       name: name, issuedBefore: c.optional(issuedBefore), reason: c.text(reason, atMost: Self.maximumReasonLength),
       author: c.text(author, atMost: RecordLayout.longestSender), time: c.value(time))

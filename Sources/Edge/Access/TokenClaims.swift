@@ -20,7 +20,13 @@ enum TokenClaims {
     return user
   }
 
-  fileprivate static func time(_ claims: JSONValue, _ name: String) throws(TokenError) -> WallTime? {
+  static func isAhead(_ time: WallTime, of now: WallTime) -> Bool { time.milliseconds > now.milliseconds + Int64(clockTolerance.milliseconds) }
+
+  static func checkStart(of claims: JSONValue, at now: WallTime) throws(TokenError) {
+    if let start = try time(claims, "nbf"), isAhead(start, of: now) { throw TokenError("the token is not valid before \(start.timestamp)") }
+  }
+
+  static func time(_ claims: JSONValue, _ name: String) throws(TokenError) -> WallTime? {
     guard let value = claims[name] else { return nil }
     // A limit that cannot be read must not count as no limit.
     guard let seconds = value.double, abs(seconds) < 1e12 else { throw TokenError("'\(name)' is not a time") }
@@ -35,9 +41,7 @@ extension Identity {
     issuedAt = try TokenClaims.time(claims, "iat")
     expiresAt = try TokenClaims.time(claims, "exp")
     if let expiresAt, expiresAt <= now { throw TokenError("the token expired at \(expiresAt.timestamp)") }
-    if let start = try TokenClaims.time(claims, "nbf"), start.milliseconds > now.milliseconds + Int64(TokenClaims.clockTolerance.milliseconds) {
-      throw TokenError("the token is not valid before \(start.timestamp)")
-    }
+    try TokenClaims.checkStart(of: claims, at: now)
     for member in claims.object?.members ?? [] {
       let texts = TokenClaims.texts(member.value)
       if !texts.isEmpty { self.claims[Bytes(member.name)] = texts }
@@ -57,6 +61,7 @@ private enum TokenGrants {
     var grants: [Grant] = []
     if let own = claims["tidings"] {
       guard let members = own.object?.members else { throw TokenError("'tidings' is not an object") }
+      guard own["topic"] == nil else { throw TokenError("it is the grant for a topic, with which nobody can sign in") }
       for member in members {
         if member.name == "writes" {
           guard let limit = member.value.string.flatMap(UserLimit.init(writes:)) else {

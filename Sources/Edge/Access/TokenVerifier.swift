@@ -19,6 +19,18 @@ public struct TokenVerifier: Sendable {
   }
 
   public func identity(from token: Bytes, at now: WallTime) throws(TokenError) -> Identity {
+    let verified = try verify(token)
+    var identity: Identity
+    do throws(TokenError) { identity = try Identity(claims: verified.claims, at: now) } catch { throw try error.naming(userOf: verified.claims) }
+    identity.isFromToken = true
+    // Without the signature: a client can derive a second valid one from an ECDSA signature.
+    if identity.user == nil { identity.tokenDigest = Identity.digest(of: verified.signed) }
+    identity.key = verified.key
+    return identity
+  }
+
+  /// Checks the signature, the issuer and the audience. `key` is the fingerprint of the key that has signed.
+  func verify(_ token: Bytes) throws(TokenError) -> (claims: JSONValue, signed: [UInt8], key: Bytes) {
     guard token.count <= TokenVerifier.maximumBytes else { throw TokenError("the token is larger than \(TokenVerifier.maximumBytes) bytes") }
     let text = token.text
     let parts = text.split(separator: ".", omittingEmptySubsequences: false)
@@ -38,23 +50,13 @@ public struct TokenVerifier: Sendable {
       throw TokenError("the signature of the token is not valid")
     }
     guard let claims = TokenVerifier.object(parts[1]) else { throw TokenError("the token has no claims") }
-    var identity: Identity
-    do throws(TokenError) {
-      if let issuer, claims["iss"]?.string?.hasSameBytes(as: issuer) != true { throw TokenError("the token is from another issuer") }
-      if let audience, !TokenClaims.texts(claims["aud"]).contains(where: { $0.hasSameBytes(as: audience) }) {
-        throw TokenError("the token is for another audience")
-      }
-      identity = try Identity(claims: claims, at: now)
-    } catch {
-      var error = error
-      error.user = try TokenClaims.user(claims["sub"])
-      throw error
+    if let issuer, claims["iss"]?.string?.hasSameBytes(as: issuer) != true {
+      throw try TokenError("the token is from another issuer").naming(userOf: claims)
     }
-    identity.isFromToken = true
-    // Without the signature: a client can derive a second valid one from an ECDSA signature.
-    if identity.user == nil { identity.tokenDigest = Identity.digest(of: signed) }
-    identity.key = key.fingerprint
-    return identity
+    if let audience, !TokenClaims.texts(claims["aud"]).contains(where: { $0.hasSameBytes(as: audience) }) {
+      throw try TokenError("the token is for another audience").naming(userOf: claims)
+    }
+    return (claims, signed, key.fingerprint)
   }
 
   /// Whether the text has the form of a token, valid or not. No password has that form by chance.
@@ -72,6 +74,14 @@ public struct TokenVerifier: Sendable {
       let value = try JSONValue(parsing: bytes.span.bytes)
       return value.object == nil ? nil : value
     } catch { return nil }
+  }
+}
+
+extension TokenError {
+  fileprivate func naming(userOf claims: JSONValue) throws(TokenError) -> TokenError {
+    var error = self
+    error.user = try TokenClaims.user(claims["sub"])
+    return error
   }
 }
 

@@ -115,6 +115,13 @@ public protocol AccessCommands: ClientState {
   func renew(with result: SignInResult) -> String?
   /// Ends what the client may no longer receive. Call it when a client with subscriptions has been told about its new access.
   func enforceAccess()
+  /// Verifies the proof of a `TopicGrant`. The client holds the grant until it expires or is revoked, or the client becomes another user.
+  /// Another grant for the same topic replaces it. Without access control, the result is nil.
+  func present(grant token: Bytes) -> Result<TopicGrant?, Problem>
+  /// Whether a `TopicGrant` of the client allows this. `allows` asks the rules and the token too.
+  func holdsGrant(_ action: Permissions.Action, _ topic: UnsafeRawBufferPointer) -> Bool
+  /// For a protocol in which each request brings its own grants.
+  func dropGrants()
   /// Whether `signIn` would immediately give the same result for the same credentials.
   var isAccessCurrent: Bool { get }
 
@@ -178,9 +185,27 @@ extension ClientCommands {
   public func resumeInput() { resumeInput(evenIfEmpty: false) }
   public func accessProblem(_ detail: String) -> Problem { accessProblem(detail, topic: Bytes()) }
 
-  public func allows(_ action: Permissions.Action, _ text: UnsafeRawBufferPointer) -> Bool { access.permissions.allows(action, text) }
+  public func allows(_ action: Permissions.Action, _ text: UnsafeRawBufferPointer) -> Bool {
+    access.permissions.allows(action, text) || holdsGrant(action, text)
+  }
   public func allows(_ action: Permissions.Action, _ text: Bytes) -> Bool { text.withUnsafeBytes { allows(action, $0) } }
   public var isAdministrator: Bool { access.permissions.allows(.admin) }
+
+  /// Presents the grants of one request. Returns the first problem; the other grants count nevertheless.
+  public func present(grants tokens: [Bytes]) -> Problem? {
+    guard tokens.count <= RequestLimits.filters else { return Problem(.badRequest, "A request can have at most \(RequestLimits.filters) grants.") }
+    var first: Problem?
+    for token in tokens {
+      if case .failure(let problem) = present(grant: token), first == nil { first = problem }
+    }
+    return first
+  }
+
+  /// The same for a header or a property, in which commas separate the grants.
+  public func present(grantList list: Bytes) -> Problem? {
+    let tokens = list.array.split(maxSplits: RequestLimits.filters) { $0 == UInt8(ascii: ",") || $0 == UInt8(ascii: " ") }
+    return present(grants: tokens.map { Bytes(Array($0)) })
+  }
 
   /// Whether the client may do nothing but sign in.
   @inline(__always) public var isStranger: Bool { context.isAccessEnforced && !access.identity.isSignedIn && access.permissions == .nothing }

@@ -13,6 +13,8 @@ public final class ClientAccess {
   /// The version of the rules when they were determined.
   package var rulesVersion = 0
   package private(set) var isOver = false
+  /// Whether the credentials are not valid at the moment. Grants for topics then allow nothing either.
+  package private(set) var isWithdrawn = false
   /// The user of an identity never changes.
   public private(set) lazy var owner = Owner(identity: identity)
   public let publicName: Bytes?
@@ -54,11 +56,15 @@ public final class ClientAccess {
   /// Applies the current rules.
   package func update(_ identity: Identity, by policy: AccessPolicy) {
     self.identity = identity
+    isWithdrawn = false
     permissions = policy.permissions(of: identity)
     limits = policy.limits(of: identity)
   }
 
-  package func withdraw() { permissions = .nothing }
+  package func withdraw() {
+    permissions = .nothing
+    isWithdrawn = true
+  }
 
   /// The application or an administrator has taken the access back. Changed rules do not return it.
   package func end() {

@@ -67,7 +67,7 @@ public struct EdgeSettings: Sendable {
 public enum RequestLimits {
   /// The weight of all filters of one connection, beyond `Filter.leastWeight` for each. It also keeps a read with all of them within one frame.
   public static var filterBytes: Int { 16 << 20 }
-  /// Filters of one request.
+  /// Filters of one request, and also its grants.
   public static var filters: Int { 1024 }
   /// Parameters of one request, including its filters and repeated ones.
   public static var parameters: Int { 4096 }

@@ -19,7 +19,7 @@ public enum RevocationChange: Coded {
 
 extension StoredRevocation: ListedRow {
   public static let feature = FeatureTag(20)
-  public static let gauge = FeatureGauge("tidings_shard_revocations", "Revoked users and tokens. Shard 0 stores all of them.")
+  public static let gauge = FeatureGauge("tidings_shard_revocations", "Revoked users, tokens and topics. Shard 0 stores all of them.")
   public static let isRestriction = true
 
   public static func isUrgent(_ change: RevocationChange) -> Bool { true }
@@ -29,9 +29,23 @@ extension StoredRevocation: ListedRow {
     case .add(let new):
       // A second revocation of a user never returns what the first one has taken.
       if let old = table.rows[new.name], old.reach >= new.reach { return .success(.changed(old)) }
+      removeObsolete(from: &table, at: time)
       return table.store(new)
     case .remove(let name): return table.remove(named: name)
     }
+  }
+
+  /// How many rows each new revocation examines.
+  private static let rowsPerCleanup = 16
+
+  /// Taking a user out of a room is routine, and would fill the list. Each new row looks at another part, so obsolete ones stay a small share.
+  private static func removeObsolete(from table: inout ListTable<Self>, at time: WallTime) {
+    let count = table.rows.count
+    guard count > 0 else { return }
+    var random = SeededGenerator(seed: table.version.number)
+    let start = random.below(count)
+    let examined = (start..<start + min(count, rowsPerCleanup)).map { $0 % count }.map(table.rows.byPosition())
+    for row in examined where row.isObsolete(at: time) { _ = table.remove(named: row.name) }
   }
 
   private var reach: Int64 { issuedBefore?.milliseconds ?? .max }

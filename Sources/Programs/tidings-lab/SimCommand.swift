@@ -139,7 +139,8 @@ enum SimCommand {
       "webhooks          \(report.webhookDeliveries) posts, all checked; \(report.webhookOvertakings) overtook another topic",
       "forks             \(report.forks) of streams with pipelining producers, all checked",
       "unstored          \(report.unstoredDeliveries) messages delivered, all checked",
-      "access            \(report.revocations) revocations; \(report.guestDeliveries) messages to that user, all checked; \(report.outcasts) outcasts",
+      "access            \(report.revocations) revocations; \(report.guestDeliveries) messages to that user, all checked; "
+        + "\(report.outcasts) outcasts; \(report.roomsLost) rooms lost",
       "other clients     \(report.http2Connections) connections with HTTP/2, \(report.hostileRequests) hostile requests",
       "operator          restarted \(report.restarts) brokers, replaced \(report.replacements), removed and added \(report.removals); "
         + "restored \(report.restores) backups",

@@ -10,14 +10,15 @@ enum CredentialsCommand {
 
   static var revoke: Command {
     let before = OptionDescription("before", "TIME", "revoke only what was issued before this time, or before 'now'")
+    let topic = OptionDescription("topic", "TOPIC", "revoke only the grants that the user has for this topic; with /#, also for those below")
     return Command(
       "revoke", "revoke a user or a token on all nodes", about: "Revoke a user or a token on all nodes, and disconnect its clients.",
       actions: [
         Action("list", options: Listing.options) { arguments, _ in
-          let columns = ["user", "token", "before", "time", "by", "reason"].map { Listing.Column($0) }
+          let columns = ["user", "token", "topic", "before", "time", "by", "reason"].map { Listing.Column($0) }
           return try Listing(path: "/v1/revocations", noun: "revocations", columns: columns).print(arguments)
         },
-        Action("user", "NAME", options: [before, reason]) { try add("user", $1[0], $0) },
+        Action("user", "NAME", options: [topic, before, reason]) { try add("user", $1[0], $0) },
         Action("token", "ID", options: [reason]) { try add("token", $1[0], $0) },
         Action("undo", "user|token NAME") { arguments, words in
           guard ["user", "token"].contains(words[0]) else { throw UsageError("unknown kind '\(words[0])'", hint: "write 'user' or 'token'") }
@@ -25,16 +26,18 @@ enum CredentialsCommand {
           guard try response.document()["removed"]?.integer != 0 else { throw NotFoundError("the \(words[0]) '\(words[1])' is not revoked") }
           return Output.done("the \(words[0]) '\(words[1])' is no longer revoked", arguments, json: response.body)
         },
-      ], examples: ["tidings revoke user bob --reason 'has left'", "tidings revoke user ann --before now", "tidings revoke undo user bob"])
+      ], examples: ["tidings revoke user bob --reason 'has left'", "tidings revoke user ann --topic rooms/7", "tidings revoke undo user bob"])
   }
 
   private static func add(_ kind: StaticString, _ name: String, _ arguments: Arguments) throws -> Int32 {
     let body = Bytes.object {
       $0.member(kind, name)
-      $0.members("before", "reason", from: arguments)
+      $0.members("topic", "before", "reason", from: arguments)
     }
     let response = try NodeConnection.client(arguments).send(.post, "/v1/revocations", json: body)
-    let extent = try response.document()["before"]?.string.map { ", for credentials from before \($0)" } ?? ""
+    let stored = try response.document()
+    let revoked = stored["topic"]?.string.map { "its grants for '\($0)'" } ?? "credentials"
+    let extent = stored["before"]?.string.map { ", for \(revoked) from before \($0)" } ?? ""
     return Output.done("the \(kind) '\(name)' is revoked\(extent)", arguments, json: response.body)
   }
 }

@@ -43,6 +43,7 @@ final class Events {
     try request.parameters { parameters.apply($0, $1) }
     let body = request.body
     if method == .post || method == .query, let problem = parameters.parseBody(body.bytes) { throw problem }
+    if let problem = client.present(grants: parameters.grants) { throw problem }
     let worker = try parameters.workerOptions()
     if let problem = parameters.resolveStart(lastEventID: request.field(.lastEventID), now: request.edge.wallTime) { throw problem }
     // No consumer is created for a request that is refused.

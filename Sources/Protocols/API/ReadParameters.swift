@@ -15,6 +15,8 @@ public struct ReadParameters {
     "enter, member and presence are supported only at /v1/events. On a WebSocket, send {\"op\":\"presence\"}; to list members, GET /v1/presence."
 
   public var filters: [Filter] = []
+  /// The proofs of grants for single topics.
+  public private(set) var grants: [Bytes] = []
   private(set) var weight = 0
   var start = ReadQuery.Start.latest
   public var consumer: String?
@@ -134,6 +136,7 @@ public struct ReadParameters {
       do throws(CursorError) { before = try Position(parsing: value[...]) } catch {
         return Problem(.badRequest, "before must be the position of a message, such as 3.17, but it is '\(value.prefix(64))'.")
       }
+    case "grant", "grants": grants.append(Bytes(value))
     case "enter": return presence.addTopicToEnter(value)
     case "presence": return presence.addTopicToWatch(value)
     case "member": return presence.setMemberID(value)
@@ -199,7 +202,7 @@ public struct ReadParameters {
           if let problem = presence.setMemberData(body.extracting(member.value)) { return problem }
           continue
         }
-        if member.kind == .array, name == "topic" || name == "topics" || name == "enter" || name == "presence" {
+        if member.kind == .array, name == "topic" || name == "topics" || name == "grants" || name == "enter" || name == "presence" {
           var elements = JSONArrayReader(body, in: member.value)
           while let element = try elements.next() {
             guard element.kind == .string else { return Problem(.badRequest, "'\(name)' must be an array of strings.") }

@@ -123,6 +123,7 @@ final class TopicReads {
     let edge = request.edge
     var parameters = ReadParameters()
     try request.parameters { parameters.apply($0, $1) }
+    if let problem = request.client.present(grants: parameters.grants) { throw problem }
     guard parameters.presence.isEmpty else { throw Problem(.badRequest, ReadParameters.presenceElsewhere) }
     guard parameters.filters.count == 1, let filter = parameters.filters.first,
       !filter.hasWildcard

@@ -5,30 +5,38 @@ internal import HTTPServer
 internal import JSON
 internal import ManagedAccess
 
-/// `/v1/revocations`: administrators revoke users and tokens on all nodes.
+/// `/v1/revocations`: administrators revoke users, tokens and the grants for topics on all nodes.
 enum RevocationRoutes {
   private typealias List = AccessLists<StoredRevocation>
 
   static func list(_ request: Request) throws(Problem) { try List.list(request, write) }
 
   static func add(_ request: Request) throws(Problem) {
-    let body = try List.body(of: request, fields: ["user", "token", "before", "reason"])
+    let body = try List.body(of: request, fields: ["user", "token", "topic", "before", "reason"])
     var named: [(String, String)] = []
-    for field in ["user", "token"] {
-      if let text = try body.text(field, atMost: StoredRevocation.maximumSubjectLength) { named.append((field, text)) }
+    for kind in StoredRevocation.Kind.allCases {
+      if let text = try body.text(kind.rawValue, atMost: StoredRevocation.maximumSubjectLength) { named.append((kind.rawValue, text)) }
     }
     let (access, now) = (request.client.access, request.edge.wallTime)
-    let before = body["before"]?.string.flatMap { $0 == "now" ? now : WallTime(timestamp: $0) }
+    let isNow = body["before"]?.string == "now" || (body["before"] == nil && body["topic"] != nil)
+    let before = isNow ? NextSecond.after(now) : body["before"]?.string.flatMap { WallTime(timestamp: $0) }
     let revocation = StoredRevocation(
       name: try name(among: named), issuedBefore: before, reason: Bytes(try body.text("reason", atMost: StoredRevocation.maximumReasonLength) ?? ""),
       author: access.publicName ?? Bytes(), time: now)
-    guard body["before"] == nil || (before != nil && revocation.kind == .user) else {
+    guard body["before"] == nil || (before != nil && revocation.kind != .token) else {
       throw Problem(.badRequest, "'before' needs a 'user', and must be 'now' or a time such as 2026-01-31T12:00:00Z.")
     }
     guard before != nil || access.identity.user.map({ StoredRevocation.name(.user, $0) }) != revocation.name else {
       throw Problem(.conflict, "You cannot revoke your own user, because you could not undo it. Use 'before', or sign in as another administrator.")
     }
-    try List.change(.add(revocation), revocation.rule.text, request) { stored in request.respond(json: { write(stored ?? revocation, &$0) }) }
+    guard isNow else { return try store(revocation, request) }
+    NextSecond(request) { () throws(Problem) in try store(revocation, request) }.wait()
+  }
+
+  private static func store(_ revocation: StoredRevocation, _ request: Request) throws(Problem) {
+    let subject = revocation.topic.map { "the grants for \($0.text) of user" } ?? revocation.kind.rawValue
+    let command = "revoke \(subject) \(revocation.subject)" + (revocation.issuedBefore.map { " before \($0.timestamp)" } ?? "")
+    try List.change(.add(revocation), command, request) { stored in request.respond(json: { write(stored ?? revocation, &$0) }) }
   }
 
   static func remove(_ request: Request) throws(Problem) {
@@ -41,10 +49,19 @@ enum RevocationRoutes {
     try List.remove(.remove(name), "undo the revocation of \(name.text)", request)
   }
 
-  private static func name(among named: [(kind: String, subject: String)]) throws(Problem) -> Bytes {
+  private static func name(among fields: [(kind: String, subject: String)]) throws(Problem) -> Bytes {
     let limit = StoredRevocation.maximumSubjectLength
+    let named = fields.filter { $0.kind != "topic" }
+    let topics = fields.filter { $0.kind == "topic" }
     guard named.count == 1, let kind = StoredRevocation.Kind(rawValue: named[0].kind), (1...limit).contains(named[0].subject.utf8.count) else {
       throw Problem(.badRequest, "Give either 'user', the name of a user, or 'token', the claim 'jti' of a token. It can have 1 to \(limit) bytes.")
+    }
+    if let topic = topics.first.map({ Bytes($0.subject) }) {
+      let root = topic.array.suffix(2).elementsEqual("/#".utf8) ? topic.slice(0..<topic.count - 2) : topic
+      guard kind == .user, topics.count == 1, topic.count <= Topic.maximumLength, root.withUnsafeBytes(Topic.validationError) == nil else {
+        throw Problem(.badRequest, "'topic' needs a 'user', and must be a topic such as rooms/7, or one with all below it, such as rooms/7/#.")
+      }
+      return StoredRevocation.name(ofTopic: topic, user: named[0].subject)
     }
     // It would revoke nothing, and all administrators could read it in the list.
     guard kind == .user || !TokenVerifier.isToken(Bytes(named[0].subject)) else {
@@ -54,10 +71,48 @@ enum RevocationRoutes {
   }
 
   private static func write(_ revocation: StoredRevocation, _ json: inout JSONBuilder) {
-    if revocation.kind == .user { json.member("user", revocation.subject) } else { json.member("token", revocation.subject) }
+    if revocation.kind == .token { json.member("token", revocation.subject) } else { json.member("user", revocation.subject) }
+    if let topic = revocation.topic { json.member("topic", text: topic) }
     if let before = revocation.issuedBefore { json.member("before", before) }
     if !revocation.reason.isEmpty { json.member("reason", text: revocation.reason) }
     if !revocation.author.isEmpty { json.member("by", text: revocation.author) }
     json.member("time", revocation.time)
+  }
+}
+
+/// Delays a revocation until the next second begins.
+///
+/// Most tokens name only the second in which they were made. If the revocation took effect within a second, it would either miss the older tokens
+/// of that second, or hit the one that a client fetches when it is disconnected.
+private final class NextSecond: RequestProtocol {
+  let request: Request
+  let profile: ClientProfile
+  private let start: WallTime
+  private let then: () throws(Problem) -> Void
+
+  static func after(_ time: WallTime) -> WallTime { WallTime(milliseconds: (time.milliseconds / 1000 + 1) * 1000) }
+
+  init(_ request: Request, then: @escaping () throws(Problem) -> Void) {
+    self.request = request
+    self.then = then
+    profile = request.client.session.profile
+    start = Self.after(request.edge.wallTime)
+  }
+
+  private var remainingMilliseconds: Int { Int(clamping: start.milliseconds - request.edge.wallTime.milliseconds) }
+
+  func wait() {
+    request.client.speak(self)
+    request.client.setTimer(after: .milliseconds(remainingMilliseconds))
+  }
+
+  func handle(_ event: ClientEvent, _ client: Client) {
+    switch event {
+    // A clock that was set back further must not delay the revocation.
+    case .timer where (1...1000).contains(remainingMilliseconds): client.setTimer(after: .milliseconds(remainingMilliseconds))
+    case .timer: do throws(Problem) { try then() } catch { request.respond(error) }
+    case .drain: break
+    default: handleWhileWaiting(event, client)
+    }
   }
 }

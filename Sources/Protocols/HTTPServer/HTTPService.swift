@@ -60,7 +60,7 @@ public final class HTTPService {
   public var allowedHeaders = [
     "Authorization", "Content-Type", "Accept", "Cache-Control", "Datastar-Request", "Idempotency-Key", "If-Match", "If-None-Match", "Last-Event-ID",
     "Tidings-Ack",
-    "Tidings-Close", "Tidings-Event", "Tidings-Lease", "Tidings-Split", "Tidings-Stored", "Tidings-TTL",
+    "Tidings-Close", "Tidings-Event", "Tidings-Grant", "Tidings-Lease", "Tidings-Split", "Tidings-Stored", "Tidings-TTL",
   ]
   /// For all protocols over WebSocket.
   public let inflater = Inflater()

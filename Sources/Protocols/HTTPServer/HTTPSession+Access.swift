@@ -10,6 +10,8 @@ extension HTTPSession {
   /// Finds out who has sent the request whose head has just arrived.
   func signIn(_ client: Client) {
     signInProblem = nil
+    // An earlier request that waits for its shard is checked again afterwards.
+    if pendingResponses.isEmpty { client.dropGrants() }
     guard edge.isAccessEnforced, !route.traits.contains(.isPublic) else { return }
     switch credentials(client) {
     case .success(let sent):
@@ -31,13 +33,19 @@ extension HTTPSession {
   private func use(_ result: SignInResult, _ client: Client) {
     switch result {
     case .accepted(let access):
-      if let reason = client.use(access) { signInProblem = Problem(.tooManyRequests, reason).asRecorded }
+      signInProblem = client.use(access).map { Problem(.tooManyRequests, $0).asRecorded } ?? presentGrants(client)
     // Browsers keep sending a cookie that is no longer valid. What everybody may read must remain available.
     case .refused where head.first(.authorization) == nil && head.first(.cookie) != nil: client.use(nil)
     case .refused(let reason): signInProblem = Problem(.unauthorized, reason).asRecorded
     case .unavailable(let reason): signInProblem = Problem(.unavailable, reason).asRecorded
     }
     if signInProblem != nil { client.use(nil) }
+  }
+
+  private func presentGrants(_ client: Client) -> Problem? {
+    let span = headSpan
+    guard let field = head.fields.first(named: "tidings-grant", in: span) else { return nil }
+    return client.present(grantList: Bytes(copying: span.extracting(field)))
   }
 
   /// The password was checked. The request continues where it was interrupted.

@@ -175,4 +175,12 @@ extension MQTTProperties {
     }
     return nil
   }
+
+  /// The values of all user properties with this name.
+  public func userProperties(named name: StaticString) -> [Bytes] {
+    list.compactMap { property in
+      guard case .pair(let key, let value) = property.value, key == Bytes(name.description) else { return nil }
+      return value
+    }
+  }
 }

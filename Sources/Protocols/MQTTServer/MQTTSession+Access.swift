@@ -11,6 +11,8 @@ internal import SharedSubscriptions
 extension MQTTSession {
   /// Clients without the packet AUTH publish a new token to this topic. It is not stored.
   static var tokenTopic: StaticString { "$tidings/auth" }
+  /// Clients publish the grants for single topics to this one. It is not stored either.
+  static var grantTopic: StaticString { "$tidings/grant" }
 
   /// Continues with the connection if the client may connect. A client that sends neither a password nor a certificate signs in as nobody.
   func signIn(_ connect: MQTTConnect, _ client: Client) {
@@ -33,6 +35,17 @@ extension MQTTSession {
     if let password = connect.password { return .password(user: connect.userName?.text ?? "", password: password) }
     // The request that opened a WebSocket has used the certificate already, if its page may do that.
     return framing == nil ? client.socketCredentials : nil
+  }
+
+  /// Presents the grants in the user properties of CONNECT or SUBSCRIBE. One that is refused costs only the subscription to its topic.
+  func presentGrants(in properties: MQTTProperties, _ client: Client) -> Problem? {
+    let lists = properties.userProperties(named: "tidings-grant")
+    return lists.isEmpty ? nil : client.present(grantList: Bytes(joining: lists.flatMap { [$0, Bytes(",")] }))
+  }
+
+  func presentGrants(published request: MQTTPublishRequest, _ client: Client) {
+    guard let problem = client.present(grantList: request.payload) else { return completePublish(request.ticket, .accepted, client) }
+    completePublish(request.ticket, .refused(problem.kind == .tooManyRequests ? .quotaExceeded : .notAuthorized, problem.detail), client)
   }
 
   /// Replaces the client's token.
@@ -90,7 +103,7 @@ extension MQTTSession {
     if client.access.identity.isFromToken { send(.expires(at: time), client) }
   }
 
-  @discardableResult private func send(_ notice: Notice, _ client: Client) -> Bool {
+  @discardableResult func send(_ notice: Notice, _ client: Client) -> Bool {
     channel.isConnected && sendNotice(notice.object, to: Bytes("$tidings/\(notice.name)"), client)
   }
 

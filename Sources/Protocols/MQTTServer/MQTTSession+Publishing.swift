@@ -111,6 +111,7 @@ extension MQTTSession {
     mqtt.traffic.payloadBytesReceived += request.payloadCount
     if request.isPlain, persistence?.mayHold(request.qos) != true, publishPlain(request, client, edge) { return }
     if request.topic.isEqual(to: Self.tokenTopic) { return renew(request.payload, .publish(request.ticket), client) }
+    if request.topic.isEqual(to: Self.grantTopic) { return presentGrants(published: request, client) }
     // A packet can have 200,000 of them, so they are counted before they are read.
     let isTooMany = request.userPropertyCount > MessageProperties.maximumCount
     let facts = MQTTRecordFields(isTooMany ? [] : request.userProperties)

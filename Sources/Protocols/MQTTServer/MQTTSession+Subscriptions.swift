@@ -47,6 +47,7 @@ extension MQTTSession: Subscriber {
       let codes = request.subscriptions.map { _ in MQTTReasonCode.quotaExceeded }
       return withChannel(client) { $0.subscribed(request.ticket, codes, problem.detail, at: edge.now, into: &$1) }
     }
+    let grantProblem = presentGrants(in: request.properties, client)
     var codes: [MQTTReasonCode] = []
     let set = client.subscriptions
     var accepted = set.makeRequest()
@@ -87,7 +88,7 @@ extension MQTTSession: Subscriber {
     guard !accepted.isEmpty || !groups.isEmpty else {
       confirm(request.subscriptions.map(\.filter))
       if sysFilters != nil { mqtt.sessions.subscriptionsChanged(self, client) }
-      return withChannel(client) { $0.subscribed(request.ticket, codes, at: edge.now, into: &$1) }
+      return withChannel(client) { $0.subscribed(request.ticket, codes, grantProblem?.detail, at: edge.now, into: &$1) }
     }
     let name = nextSubscribeName()
     var waiting = MQTTSession.PendingSubscribe(name: name, ticket: request.ticket, codes: codes)

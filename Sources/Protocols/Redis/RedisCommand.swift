@@ -1,7 +1,7 @@
 /// The commands that Tidings knows.
 enum RedisCommand: String {
   case publish, spublish, subscribe, psubscribe, ssubscribe, unsubscribe, punsubscribe, sunsubscribe, pubsub
-  case hello, auth, ping, echo, quit, reset, select, client, info, config, cluster
+  case hello, auth, grant, ping, echo, quit, reset, select, client, info, config, cluster
 
   @inline(__always) init?(_ request: RedisRequest) {
     let name = request[0]
@@ -19,7 +19,7 @@ enum RedisCommand: String {
   var arguments: ClosedRange<Int> {
     switch self {
     case .publish, .spublish: 2...2
-    case .echo, .select: 1...1
+    case .echo, .select, .grant: 1...1
     case .reset: 0...0
     case .subscribe, .psubscribe, .ssubscribe, .pubsub, .auth, .client, .config, .cluster: 1...Int.max
     case .unsubscribe, .punsubscribe, .sunsubscribe, .hello, .ping, .quit, .info: 0...Int.max
@@ -31,7 +31,7 @@ enum RedisCommand: String {
   var isAllowedBeforeSignIn: Bool { self == .hello || self == .auth || self == .quit || self == .reset }
 
   /// In RESP2, a subscriber could not tell other replies from messages.
-  var isAllowedWhileSubscribed: Bool { change != nil || self == .ping || self == .quit || self == .reset }
+  var isAllowedWhileSubscribed: Bool { change != nil || self == .grant || self == .ping || self == .quit || self == .reset }
 
   /// What the command does with subscriptions.
   var change: (kind: SubscriptionKind, isAdding: Bool)? {

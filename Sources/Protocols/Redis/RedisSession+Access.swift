@@ -16,10 +16,12 @@ struct RedisSignIn {
   var hasStarted = false
   /// Its credentials are being checked.
   var request: Request?
+  /// Whether the client has sent GRANT. It then knows that it can lose a single channel.
+  var usesGrants = false
   var deadline = Instant.zero
 }
 
-/// AUTH, HELLO and certificates.
+/// AUTH, HELLO, GRANT and certificates.
 extension RedisSession {
   func expectSignIn(_ client: Client) {
     signIn = RedisSignIn(deadline: redis.edge.now + RequestLimits.signInTime)
@@ -60,6 +62,15 @@ extension RedisSession {
   func auth(_ request: RedisRequest, _ client: Client) throws(RedisError) {
     guard request.count <= 3 else { throw .syntax }
     check(credentials(request, user: request.count == 3 ? 1 : nil, password: request.count - 1), for: .auth, client)
+  }
+
+  /// GRANT is no command of Redis. It presents the grant for the topic of one channel.
+  func grant(_ request: RedisRequest, _ client: Client) throws(RedisError) {
+    if case .failure(let problem) = client.present(grant: Bytes(copying: request[1])) {
+      throw RedisError(code: problem.kind == .forbidden ? "NOPERM" : "ERR", problem.detail)
+    }
+    signIn.usesGrants = true
+    reply(client) { $0.append("+OK\r\n") }
   }
 
   func hello(_ request: RedisRequest, _ client: Client) throws(RedisError) {

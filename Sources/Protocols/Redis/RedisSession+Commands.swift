@@ -14,6 +14,7 @@ extension RedisSession {
     case .reset: return reset(client)
     case .hello: try hello(request, client)
     case .auth: try auth(request, client)
+    case .grant: try grant(request, client)
     case .client: try runClientCommand(request, client)
     case .ping: try ping(request, client)
     case .echo: reply(client) { $0.append(string: request[1]) }

@@ -189,6 +189,8 @@ extension RedisSession: Subscriber {
       continueLater(after: Self.readRetryDelay, client)
     case .failed(let error): end(with: RedisError(Problem(error)), client)
     case .gap: end(with: RedisError("Messages that you have not received no longer exist. Subscribe again."), client)
+    case .revoked(let filters) where signIn.usesGrants && subscriptions.change == nil && !hasPattern(among: filters):
+      for filter in filters { endChannel(Topic(trusting: filter.bytes), client) }
     case .revoked:
       client.noteDisconnect(.accessRevoked)
       end(with: RedisError(code: "NOPERM", AccessEnd.revoked.explanation), client)
@@ -196,6 +198,27 @@ extension RedisSession: Subscriber {
       client.noteDisconnect(.memoryLimit)
       end(with: RedisError("The subscriptions of your connections have used up --user-memory."), client)
     default: client.handleByDefault(event)
+    }
+  }
+
+  private func hasPattern(among filters: [Filter]) -> Bool {
+    let lost = Set(filters)
+    return subscriptions.patterns.contains { lost.contains($0.filter) }
+  }
+
+  /// Tells the client as if it had unsubscribed. Redis does the same when the slot of a shard channel moves.
+  private func endChannel(_ topic: Topic, _ client: Client) {
+    let subscription = CountedSubscription.channel(topic)
+    guard subscriptions.contains(subscription) else { return }
+    let isSharded = topic.bytes.withUnsafeBytes { ChannelName.isSharded($0) }
+    subscriptions.remove(subscription)
+    redis.counts.remove(subscription)
+    let count = subscriptions.count(with: isSharded ? .shardChannel : .channel)
+    client.write { output in
+      output.appendPush(of: 3, version)
+      output.append(string: isSharded ? "sunsubscribe" : "unsubscribe")
+      redis.prefix.name(of: subscription).withUnsafeBytes { output.append(string: $0) }
+      output.append(integer: count)
     }
   }
 

@@ -8,12 +8,33 @@ internal import WebSocket
 
 /// Signing in with `{"op":"auth","token":"…"}`, at any time. So a client can replace a token that expires without a new connection.
 extension WebSocketSession {
-  func signIn(_ text: RawSpan, _ reference: Bytes?, _ client: Client) throws(JSONError) {
+  private func token(in text: RawSpan) throws(JSONError) -> String? {
     var token: String?
     var members = JSONObjectReader(text)
     while let member = try members.next() {
       if member.kind == .string, JSONText.member(member, in: text, isNamed: "token") { token = try JSONText.string(text, member.value) }
     }
+    return token
+  }
+
+  /// `{"op":"grant","token":"…"}` adds or renews the grant for one topic. It counts for the operations that follow.
+  func presentGrant(_ text: RawSpan, _ id: Bytes?, _ reference: Bytes?, _ client: Client) throws(JSONError) {
+    guard let token = try token(in: text) else {
+      return sendError(client, OperationError(code: "bad-message", detail: "'grant' requires a 'token'."), id: id, reference: reference)
+    }
+    switch client.present(grant: Bytes(token)) {
+    case .failure(let problem): sendError(client, OperationError(ofGrant: problem), id: id, reference: reference)
+    case .success(let grant):
+      send("granted", id: id, reference: reference, client) { json in
+        guard let grant else { return }
+        json.member("topic", text: grant.topic)
+        json.member("expires", grant.expiresAt)
+      }
+    }
+  }
+
+  func signIn(_ text: RawSpan, _ reference: Bytes?, _ client: Client) throws(JSONError) {
+    let token = try token(in: text)
     guard edge.isAccessEnforced else { return confirmSignIn(reference, client) }
     guard let token else {
       return sendError(client, OperationError(code: "bad-message", detail: "'auth' requires a 'token'."), reference: reference)
@@ -56,5 +77,12 @@ extension WebSocketSession {
     if end == .disconnected { return client.closeWebSocket(.policyViolation, "an administrator has ended this connection") }
     sendError(client, OperationError(code: "unauthorized", detail: end.explanation, refusal: nil))
     client.closeWebSocket(.policyViolation, "access has ended")
+  }
+}
+
+extension OperationError {
+  init(ofGrant problem: Problem) {
+    self.init(problem, fallback: problem.kind == .unavailable ? "unavailable" : "too-many")
+    if problem.kind == .forbidden || problem.kind == .unauthorized { code = "grant-refused" }
   }
 }

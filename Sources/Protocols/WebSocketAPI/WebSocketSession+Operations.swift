@@ -55,13 +55,15 @@ extension WebSocketSession {
     case "ack": try handleAcknowledge(text, id, reference, client)
     case "ping": send("pong", reference: reference, client)
     case "auth": try signIn(text, reference, client)
+    case "grant": try presentGrant(text, id, reference, client)
     case "presence":
       try handlePresence(text, id, reference, client)
     case let name?:
       sendError(
         client,
         OperationError(
-          code: "unknown-op", detail: "Unknown operation '\(name.prefix(64))'. Use subscribe, unsubscribe, publish, ack, presence, auth, ping."),
+          code: "unknown-op", detail: "Unknown operation '\(name.prefix(64))'. Use subscribe, unsubscribe, publish, ack, presence, auth, grant, ping."
+        ),
         id: id, reference: reference)
     case nil:
       sendError(client, OperationError(code: "bad-message", detail: "The message has no 'op'."), id: id, reference: reference)

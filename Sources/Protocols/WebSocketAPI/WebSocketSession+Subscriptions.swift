@@ -41,6 +41,7 @@ extension WebSocketSession: Subscriber {
     }
     if !parameters.presence.isEmpty { return refuse(Problem(.badRequest, ReadParameters.presenceElsewhere)) }
     guard let id, !id.isEmpty else { return refuse(Problem(.badRequest, "A subscription requires an 'id', which the client chooses.")) }
+    if let problem = client.present(grants: parameters.grants) { return sendError(client, OperationError(ofGrant: problem), id: id) }
     guard worker(id) == nil else { return send(.nameInUse, id, client) }
     do throws(Problem) {
       if let options = try parameters.workerOptions() {

@@ -6,6 +6,7 @@ import runpy
 import secrets
 import sys
 import threading
+import urllib.parse
 
 from harness import javascript
 from harness.access import create_token
@@ -59,17 +60,20 @@ class ReactTests(BrowserTestCase):
             "esbuild", "chat.tsx", "hooks.jsx", "--bundle", "--jsx=automatic", "--outdir=.", "--preserve-symlinks",
             '--define:process.env.NODE_ENV="development"', cwd=project)
         sys.path.insert(0, str(PYTHON_CLIENT))
-        token_for = runpy.run_path(str(project / "tokens.py"))["token_for"]
+        tokens = runpy.run_path(str(project / "tokens.py"))
 
         class Application(http.server.BaseHTTPRequestHandler):
             """/SCRIPT/USER is the page of a user. Pages of one browser share their cookies, so the referrer says who wants a token."""
 
             def do_GET(self):
                 kind, body = "text/plain", ""
-                match self.path.split("/")[1:]:
+                path, _, topic = self.path.partition("?topic=")
+                user = self.headers.get("Referer", "").rpartition("/")[2]
+                match path.split("/")[1:]:
                     case ["token"]:
-                        user = self.headers["Referer"].rpartition("/")[2]
-                        body = token_for(cls.secret, user, cls.rooms[user])
+                        body = tokens["token_for"](cls.secret, user)
+                    case ["grant"]:
+                        body = tokens["grant_for"](cls.secret, user, cls.rooms[user], urllib.parse.unquote(topic))
                     case ["chat.js" | "hooks.js" as name]:
                         kind, body = "text/javascript", (project / name).read_text()
                     case [script, _]:
@@ -121,8 +125,9 @@ class ReactTests(BrowserTestCase):
         ann.until(f'{LINES} === "ann: hello|bob: hi"')
 
         forged = bob.run(f"""
-          const headers = {{ Authorization: `Bearer ${{await (await fetch("/token")).text()}}` }};
-          return (await fetch("{self.node.url}/v1/events?topic=rooms/lobby/chat&enter=rooms/lobby/people&member=ann&wait=1", {{ headers }})).status;
+          const ask = async (path) => (await fetch(path)).text();
+          const headers = {{ Authorization: `Bearer ${{await ask("/token")}}`, "Tidings-Grant": await ask("/grant?topic=rooms/lobby/people") }};
+          return (await fetch("{self.node.url}/v1/events?topic=rooms/lobby/people&enter=rooms/lobby/people&member=ann&wait=1", {{ headers }})).status;
         """)
         self.assertEqual(forged, 403)
 

@@ -5,6 +5,7 @@ All libraries run each case at the same time, so that they live through the same
 
 import collections
 import itertools
+import json
 import pathlib
 import re
 import subprocess
@@ -13,7 +14,7 @@ import time
 import urllib.parse
 
 from harness import javascript
-from harness.access import create_token
+from harness.access import create_grant, create_token
 from harness.node import BINARY, Node, free_port, until
 from harness import clients_cluster
 from harness.clients import PATIENCE, website
@@ -265,6 +266,47 @@ class ClientTests(clients_cluster.LibrariesTestCase):
         self.each(start)
         set_rules("")
         self.each(lambda library: self.fails("ForbiddenError", "lost", lambda: library.subscription.take(1)))
+
+    def test_grants(self):
+        """A client asks for the grant of each room, outlives a grant that expires, and loses only the room that is taken from it"""
+        def check(library):
+            def issue(path):
+                topic = path[1:]
+                asked.append(topic)
+                if topic not in rooms:
+                    return 200, {}, ""
+                lifetime = 3 if topic == short and asked.count(short) == 1 else 600
+                return 200, {}, create_grant(clients_cluster.SECRET.encode(), rooms[topic], topic, lifetime, publish=True)
+
+            def exchange(topic, text):
+                client.publish(topic, text)
+                self.assertEqual(subscriptions[topic].texts(1), [text])
+
+            user, asked = library.name, []
+            kept, short, lost, foreign, closed = (f"rooms/{user}/{name}" for name in ("kept", "short", "lost", "foreign", "closed"))
+            rooms = {kept: user, short: user, lost: user, foreign: "somebody"}
+            tokens = self.enterContext(website(lambda _: (200, {}, token(user=user))))
+            client = library.connect(library.url, token_url=tokens.url, grant_url=self.enterContext(website(issue)).url)
+            subscriptions = {topic: client.subscribe(topic) for topic in (kept, short, lost, library.topic)}
+            for topic in subscriptions:
+                exchange(topic, "first")
+            expiry = time.time() + 3
+            self.fails("ForbiddenError", "another user", lambda: client.subscribe(foreign).take(1))
+            self.fails("ForbiddenError", closed, lambda: client.subscribe(closed).take(1))
+
+            del rooms[lost]
+            waiting = library.send("take", name=subscriptions.pop(lost).name, count=1)
+            status, _, body = self.second.request("POST", "/v1/revocations", json.dumps({"user": user, "topic": lost}), admin, timeout=PATIENCE)
+            self.assertEqual(status, 200, body)
+            self.fails("ForbiddenError", lost, lambda: waiting.result(PATIENCE))
+            self.fails("ForbiddenError", "publish", lambda: client.publish(lost, "late"))
+            until(lambda: time.time() > expiry + 1, PATIENCE, "the end of the first grant")
+            for topic in subscriptions:
+                exchange(topic, "second")
+            self.assertEqual(asked.count(kept), 1)
+
+        admin = {"Authorization": f"Bearer {token(user='root')}"}
+        self.each(check)
 
     def test_closed_topic(self):
         """A subscription ends after the last message of all its topics, also if it starts later, and a closed topic refuses messages"""

@@ -41,6 +41,11 @@ def create_token(secret, user, lifetime, **claims):
     return (text + b"." + encode(hmac.digest(secret, text, hashlib.sha256))).decode()
 
 
+def create_grant(secret, user, topic, lifetime=600, **more):
+    """Signs the grant for one topic. Like most tokens, it names only the second in which it was issued."""
+    return create_token(secret, user, lifetime, iat=int(time.time()), tidings={"topic": topic, **more})
+
+
 class HTTPExchange:
     """A request on a connection of its own, whose response can be endless."""
 

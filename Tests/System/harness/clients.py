@@ -104,9 +104,9 @@ class Library:
     def call(self, op, **arguments):
         return self.send(op, **arguments).result(PATIENCE)
 
-    def connect(self, *urls, token_url=None, retry_for=PATIENCE):
+    def connect(self, *urls, token_url=None, grant_url=None, retry_for=PATIENCE):
         name = f"client-{next(self.numbers)}"
-        self.call("connect", name=name, urls=urls, retryFor=retry_for, tokenUrl=token_url)
+        self.call("connect", name=name, urls=urls, retryFor=retry_for, tokenUrl=token_url, grantUrl=grant_url)
         return Client(self, name)
 
 

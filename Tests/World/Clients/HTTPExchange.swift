@@ -52,7 +52,7 @@ struct HTTPExchange: ~Copyable {
   static func request(_ method: String, _ target: String, _ headers: [String] = [], body: String = "", as user: String? = nil) -> Bytes {
     var text = "\(method) \(target) HTTP/1.1\r\nHost: localhost\r\n"
     if !headers.contains(where: { $0.hasPrefix("Authorization:") }) {
-      text += "Authorization: Bearer \(user.map(SimulatedUsers.token) ?? SimulatedUsers.applicationToken)\r\n"
+      text += "Authorization: Bearer \(user.map(SimulatedUsers.token(of:)) ?? SimulatedUsers.applicationToken)\r\n"
     }
     for header in headers { text += header + "\r\n" }
     if !body.isEmpty { text += "Content-Length: \(body.utf8.count)\r\n" }

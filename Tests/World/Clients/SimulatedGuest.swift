@@ -7,9 +7,11 @@ enum SimulatedUsers {
   static let application = "application"
   static let applicationToken = token(of: application)
 
-  static func token(of user: String) -> String {
+  static func token(of user: String) -> String { token(claims: "{\"sub\":\"\(user)\",\"jti\":\"of-\(user)\",\"exp\":4000000000}") }
+
+  static func token(claims: String) -> String {
     do throws(TokenError) {
-      return try TokenSigner(secret: Bytes(secret)).sign(claims: Bytes("{\"sub\":\"\(user)\",\"jti\":\"of-\(user)\",\"exp\":4000000000}"))!
+      return try TokenSigner(secret: Bytes(secret)).sign(claims: Bytes(claims))!
     } catch { preconditionFailure("\(error)") }
   }
 

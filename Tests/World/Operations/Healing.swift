@@ -30,6 +30,7 @@ extension SimulatedCluster {
     try checkLags()
     try ticker?.checkLastMessages(self)
     try outcasts?.checkAllAreOut(self)
+    try lodgers?.checkAllAreOut(self)
     if plan.managesClients { try checkClientList() }
     if plan.managesClients { try checkRefusalsAndTrace() }
     try checkNothingIsLost()
@@ -146,6 +147,7 @@ extension SimulatedCluster {
     try require(stopped.isEmpty ? 200 : 503, "GET", "/readyz/cluster")
     try checkSubscriberCounts()
     try outcasts?.checkAllAreOut(self)
+    try lodgers?.checkAllAreOut(self)
     guard !plan.hasShortRetention else { return }
     if stopped.isEmpty { try checkCurrentValues() }
     // All subscribers read everything again from the beginning, over a reliable network.

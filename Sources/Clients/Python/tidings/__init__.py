@@ -11,10 +11,10 @@ from ._publishing import Published
 from ._relay import Relayed
 from ._runs import Piece, Run, RunError
 from ._subscription import AsyncSubscription
-from ._tokens import create_token
+from ._tokens import create_grant, create_token
 
 __all__ = [
     "AddressError", "AsyncClient", "AsyncSubscription", "AuthenticationError", "Client", "ConflictError", "ForbiddenError", "Gap",
     "InvalidRequestError", "Message", "Piece", "PositionGoneError", "Published", "Relayed", "Run", "RunError", "Subscription", "TidingsError",
-    "TopicClosedError", "UnavailableError", "create_token",
+    "TopicClosedError", "UnavailableError", "create_grant", "create_token",
 ]

@@ -85,9 +85,9 @@ class Client:
 
     def __init__(
         self, urls: str | Sequence[str], *, token: str | Callable[[], str] | None = None, auth: tuple[str, str] | None = None,
-        tls: ssl.SSLContext | None = None, timeout: float = 10, retry_for: float = 60,
+        tls: ssl.SSLContext | None = None, timeout: float = 10, retry_for: float = 60, grant: Callable[[str], str | None] | None = None,
     ) -> None:
-        self._create = functools.partial(AsyncClient, urls, token=token, auth=auth, tls=tls, timeout=timeout, retry_for=retry_for)
+        self._create = functools.partial(AsyncClient, urls, token=token, auth=auth, tls=tls, timeout=timeout, retry_for=retry_for, grant=grant)
         self._clients = {os.getpid(): self._create()}
 
     @property

@@ -16,7 +16,7 @@ from ._publishing import Properties, Published, Publisher
 from ._relay import LEASE, Relay, Relayed, encode
 from ._runs import START_WITHIN, Run, read_run
 from ._subscription import AsyncSubscription
-from ._tokens import Token, as_list
+from ._tokens import Grant, Token, as_list
 from ._transport import Transport
 
 
@@ -25,14 +25,15 @@ class AsyncClient:
 
     `urls` are the addresses of nodes of one cluster. `token` is a token, or a function that returns one; `auth` is a user name and a
     password. `tls` verifies the nodes. A node that does not answer within `timeout` seconds counts as failed. A request is retried for
-    `retry_for` seconds, but a subscription that has started is retried without a limit.
+    `retry_for` seconds, but a subscription that has started is retried without a limit. `grant(topic)` returns the user's grant for one
+    topic, or `None`; the client calls it when it first uses the topic, and again like `token`.
     """
 
     def __init__(
         self, urls: str | Sequence[str], *, token: Token | None = None, auth: tuple[str, str] | None = None,
-        tls: ssl.SSLContext | None = None, timeout: float = 10, retry_for: float = 60,
+        tls: ssl.SSLContext | None = None, timeout: float = 10, retry_for: float = 60, grant: Grant | None = None,
     ) -> None:
-        self._transport = Transport(urls, token, auth, tls, timeout, retry_for)
+        self._transport = Transport(urls, token, auth, tls, timeout, retry_for, grant)
         self._publisher = Publisher(self._transport)
         self._poller = Poller(self._transport)
         self._relays: set[Relay] = set()

@@ -27,7 +27,7 @@ class AuthenticationError(TidingsError):
 
 
 class ForbiddenError(TidingsError):
-    """Neither the token nor a rule allows the request."""
+    """Neither the token, a grant nor a rule allows the request."""
 
 
 class InvalidRequestError(TidingsError):

@@ -14,7 +14,8 @@ async def read_history(transport: Transport, topic: str, before: str | None, lim
     # A response can end before the limit: it has a maximum size, and the end of a topic counts as a message.
     while len(messages) < limit:
         parameters = {"topic": topic, "limit": limit - len(messages), **({} if before is None else {"before": before})}
-        page, before = await transport.request("GET", f"/v1/history?{urllib.parse.urlencode(parameters, quote_via=urllib.parse.quote)}", _decode)
+        query = urllib.parse.urlencode(parameters, quote_via=urllib.parse.quote)
+        page, before = await transport.request("GET", f"/v1/history?{query}", _decode, topics=[topic])
         messages += page
         if before is None:
             break

@@ -6,7 +6,6 @@ refusal or the end of a topic. So only the plain case is shared, and nobody wait
 
 import asyncio
 import collections
-import json
 import math
 from typing import Any
 
@@ -45,8 +44,7 @@ class Poller:
         self._polls: list[SharedPoll] = []
 
     async def request(self, filters: list[str], parameters: dict[str, object], forever: bool = False) -> Page:
-        body = json.dumps({"topics": filters, **parameters}).encode()
-        return await self.transport.request("POST", "/v1/events", decode_page, body=body, forever=forever)
+        return await self.transport.request("POST", "/v1/events", decode_page, body={"topics": filters, **parameters}, topics=filters, forever=forever)
 
     def join(self, inbox: Inbox) -> None:
         cluster, offsets = parse_cursor(inbox.end)
@@ -181,9 +179,10 @@ class SharedPoll:
         """Returns `None` if new members have interrupted the request."""
         transport = self._poller.transport
         query = {"topics": list(self._by_filter), "cursor": format_cursor(self.cluster, self._offsets), "newest": self._newest, "wait": wait}
-        # The members must not wait behind subscriptions that are only starting.
+        # The members must not wait behind subscriptions that are only starting. After a refusal, each of them finds out alone whether it needs new grants.
         request = transport.spawn(transport.request(
-            "POST", "/v1/events", decode_page, body=json.dumps(query).encode(), wait=wait, forever=True, takes_turns=False))
+            "POST", "/v1/events", decode_page, body=query, topics=list(self._by_filter), replaces_grants=len(self._members) == 1, wait=wait,
+            forever=True, takes_turns=False))
         self._interruption = asyncio.get_running_loop().create_future()
         try:
             either: list[asyncio.Future[Any]] = [request, self._interruption]

@@ -13,7 +13,7 @@ from typing import Any
 import httpx
 
 from ._errors import InvalidRequestError, TidingsError
-from ._transport import Transport, refusal
+from ._transport import Credentials, Transport, refusal
 
 MAX_BATCH = 262_144  # bytes in one request, until a node or a proxy refuses that as too large
 STALL = 0.1  # seconds after which a request no longer holds up the next one, because its node or one of its shards may hang
@@ -65,7 +65,7 @@ class _Route:
     """Messages with the same route can share a request."""
 
     url: str
-    token: str | None
+    credentials: Credentials
     can_wait: bool
     """A response waits for its slowest shard. Retries and renewals keep coming for a shard that is down, so they stay apart from new messages."""
 
@@ -97,16 +97,16 @@ class Publisher:
             line = json.dumps(event, ensure_ascii=False, separators=(",", ":")).encode() + b"\n"
         can_wait = "lease" in fields and "type" not in fields and not payload
 
-        async def attempt(url: str, token: str | None) -> Published:
+        async def attempt(url: str, credentials: Credentials) -> Published:
             nonlocal can_wait
-            route = _Route(url, token, can_wait)
+            route = _Route(url, credentials, can_wait)
             can_wait = True
             while line and len(line) <= self._max_batch:
                 if published := await self._enqueue(route, line):
                     return published
             return await self._send_alone(route, topic, payload, fields, properties)
 
-        return await self._transport.retry(attempt)
+        return await self._transport.retry(attempt, [topic])
 
     async def _send_alone(self, route: _Route, topic: str, payload: bytes, fields: dict[str, str | bool], properties: Properties) -> Published:
         """Without base64 and the fields around it, a payload can be as large as the node allows."""
@@ -114,7 +114,7 @@ class Publisher:
         # httpx would resolve the levels `.` and `..`, and publish to another topic.
         levels = [level.replace(".", "%2E") if level in (".", "..") else urllib.parse.quote(level) for level in topic.split("/")]
         return await self._transport.send(
-            route.url, route.token, "PUT" if "retain" in fields else "POST", "/v1/topics/" + "/".join(levels),
+            route.url, route.credentials, "PUT" if "retain" in fields else "POST", "/v1/topics/" + "/".join(levels),
             lambda response: _published(response.json()), body=payload, headers=headers | properties.headers())
 
     def _enqueue(self, route: _Route, line: bytes) -> asyncio.Future[Published | None]:
@@ -147,7 +147,7 @@ class Publisher:
         body = b"".join(waiting.line for waiting in batch)
         try:
             outcomes = await self._transport.send(
-                route.url, route.token, "POST", BATCH_PATH, decode, body=body, headers={"Content-Type": "application/x-ndjson"})
+                route.url, route.credentials, "POST", BATCH_PATH, decode, body=body, headers={"Content-Type": "application/x-ndjson"})
         except Exception as error:
             if isinstance(error, TidingsError) and error.status == 413:
                 self._max_batch = min(self._max_batch, len(body) // 2)

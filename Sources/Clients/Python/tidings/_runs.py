@@ -100,4 +100,4 @@ async def _may_be_stored(transport: Transport, topic: str) -> bool:
         return bool(response.json()["events"]) or "Tidings-Behind" in response.headers
 
     query = urllib.parse.urlencode({"topic": topic, "limit": 1}, quote_via=urllib.parse.quote)
-    return await transport.request("GET", f"/v1/history?{query}", decode, forever=True)
+    return await transport.request("GET", f"/v1/history?{query}", decode, topics=[topic], forever=True)

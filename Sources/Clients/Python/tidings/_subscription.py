@@ -4,7 +4,6 @@ A subscription causes requests only while the application waits for its next ite
 """
 
 import asyncio
-import json
 import time
 import urllib.parse
 import weakref
@@ -49,8 +48,8 @@ class AsyncSubscription:
         if self._consumer is None:
             raise ValueError("Only a consumer can acknowledge. Subscribe with consumer=NAME.")
         path = f"/v1/consumers/{urllib.parse.quote(self._consumer)}/ack"
-        body = json.dumps({"cursor": item.cursor}).encode()
-        await self._poller.transport.request("POST", path, lambda response: str(response.json()["cursor"]), body=body)
+        await self._poller.transport.request(
+            "POST", path, lambda response: str(response.json()["cursor"]), body={"cursor": item.cursor}, topics=self._inbox.filters)
 
     async def _start(self, start: dict[str, object]) -> None:
         # Only the first request names the consumer. The node would answer the others from the last acknowledgement again.

@@ -2,6 +2,8 @@
 
 import asyncio
 import contextlib
+import dataclasses
+import json
 import logging
 import random
 import ssl
@@ -15,7 +17,7 @@ from ._errors import (
     AddressError, AuthenticationError, ConflictError, ForbiddenError, InvalidRequestError, PositionGoneError, TidingsError, TopicClosedError,
     UnavailableError,
 )
-from ._tokens import Token, TokenCache, as_list
+from ._tokens import Grant, GrantCaches, Token, TokenCache, as_list
 
 FIRST_BACKOFF = 0.25  # seconds; the limit of the random delay doubles each time that all nodes have failed
 LONGEST_BACKOFF = 10
@@ -28,12 +30,20 @@ T = TypeVar("T")
 log = logging.getLogger("tidings")
 
 
+@dataclasses.dataclass(frozen=True, slots=True)
+class Credentials:
+    """What one attempt signs in with, and the grants for its topics."""
+
+    token: str | None
+    grants: tuple[str, ...]
+
+
 class Transport:
     """The connections to the nodes. Requests go to one node until it fails, and then to the next."""
 
     def __init__(
         self, urls: str | Sequence[str], token: Token | None, auth: tuple[str, str] | None, tls: ssl.SSLContext | None,
-        timeout: float, retry_for: float,
+        timeout: float, retry_for: float, grant: Grant | None,
     ) -> None:
         self._urls = [_checked_url(url) for url in as_list(urls)]
         if not self._urls:
@@ -43,6 +53,7 @@ class Transport:
         if not 0 <= retry_for <= LONGEST_RETRY:
             raise ValueError(f"retry_for must be 0 to {LONGEST_RETRY} seconds. A later retry could store a message twice.")
         self._token = TokenCache(token) if callable(token) else token
+        self._grants = GrantCaches(grant)
         self._timeout = timeout
         self._retry_for = retry_for
         # With a limit here, requests that hang would block all others.
@@ -77,14 +88,19 @@ class Transport:
         return task
 
     async def request(
-        self, method: str, path: str, decode: Callable[[httpx.Response], T], *, body: bytes = b"",
-        wait: float = 0, forever: bool = False, takes_turns: bool = True,
+        self, method: str, path: str, decode: Callable[[httpx.Response], T], *, body: Mapping[str, object] | None = None,
+        topics: Sequence[str] = (), replaces_grants: bool = True, wait: float = 0, forever: bool = False, takes_turns: bool = True,
     ) -> T:
         """Returns the decoded response. The request must be safe to repeat. `wait` is the time that the node may hold it."""
-        async def attempt(url: str, token: str | None) -> T:
-            return await self.send(url, token, method, path, decode, body=body, headers=JSON_HEADERS, wait=wait)
+        async def attempt(url: str, credentials: Credentials) -> T:
+            document = body
+            if body and path == "/v1/events" and credentials.grants:  # A header has no room for many.
+                document = {**body, "grants": credentials.grants}
+                credentials = Credentials(credentials.token, ())
+            encoded = b"" if document is None else json.dumps(document).encode()
+            return await self.send(url, credentials, method, path, decode, body=encoded, headers=JSON_HEADERS, wait=wait)
 
-        return await self.retry(attempt, forever=forever, takes_turns=takes_turns)
+        return await self.retry(attempt, topics, replaces_grants=replaces_grants, forever=forever, takes_turns=takes_turns)
 
     @contextlib.asynccontextmanager
     async def _turn(self) -> AsyncIterator[None]:
@@ -100,8 +116,12 @@ class Transport:
         finally:
             release()
 
-    async def retry(self, attempt: Callable[[str, str | None], Coroutine[Any, Any, T]], *, forever: bool = False, takes_turns: bool = False) -> T:
-        """Calls `attempt` with the address of a node and the token, until it succeeds."""
+    async def retry(
+        self, attempt: Callable[[str, Credentials], Coroutine[Any, Any, T]], topics: Sequence[str], *, replaces_grants: bool = True,
+        forever: bool = False, takes_turns: bool = False,
+    ) -> T:
+        """Calls `attempt` with the address of a node and the credentials, until it succeeds. After a refusal, it tries once with new ones."""
+        caches = self._grants.of(topics)
         deadline = time.monotonic() + self._retry_for
         failures = 0
         wrong_addresses: set[int] = set()
@@ -109,15 +129,23 @@ class Transport:
         try:
             while True:
                 token = None
+                grants: list[str] = []
+                index = self._current
                 try:
+                    for cache in caches:
+                        grant = cache.current
+                        grants.append(await self._run(self._get_token(cache, "grant")) if grant is None else grant)
                     async with self._turn() if takes_turns else contextlib.nullcontext():
                         index = self._current  # Only now, because an earlier turn may have found that a node hangs.
-                        token = await self._run(self._get_token(self._token)) if isinstance(self._token, TokenCache) else self._token
-                        return await self._run(attempt(self._urls[index], token))
+                        token = await self._run(self._get_token(self._token, "token")) if isinstance(self._token, TokenCache) else self._token
+                        return await self._run(attempt(self._urls[index], Credentials(token, tuple(filter(None, grants)))))
                 except (AuthenticationError, ForbiddenError):
-                    if has_renewed or not isinstance(self._token, TokenCache):
+                    if has_renewed or not (isinstance(self._token, TokenCache) or (caches and replaces_grants)):
                         raise
-                    self._token.discard(token)
+                    if isinstance(self._token, TokenCache):
+                        self._token.discard(token)
+                    for cache, grant in zip(caches if replaces_grants else [], grants):
+                        cache.discard(grant)
                     has_renewed = True
                     continue
                 except (UnavailableError, AddressError) as error:
@@ -171,19 +199,21 @@ class Transport:
         if not task.cancelled():
             task.exception()  # Otherwise asyncio logs the error of a step whose caller was cancelled.
 
-    async def _get_token(self, cache: TokenCache) -> str:
+    async def _get_token(self, cache: TokenCache, name: str) -> str:
         try:
             return await asyncio.wait_for(cache.get(), self._timeout)
         except (OSError, httpx.HTTPError) as error:
-            raise UnavailableError(f"The token function has failed: {error!r}.") from error
+            raise UnavailableError(f"The {name} function has failed: {error!r}.") from error
 
     async def send(
-        self, url: str, token: str | None, method: str, path: str, decode: Callable[[httpx.Response], T], *, body: bytes,
+        self, url: str, credentials: Credentials, method: str, path: str, decode: Callable[[httpx.Response], T], *, body: bytes,
         headers: Mapping[str, str], wait: float = 0,
     ) -> T:
         """Makes one attempt."""
         fields = {name.encode(): value.encode() for name, value in headers.items()}
-        if token is not None:
+        if credentials.grants:
+            fields[b"Tidings-Grant"] = ",".join(grant.strip() for grant in credentials.grants).encode()
+        if (token := credentials.token) is not None:
             if not token.strip().isprintable():
                 raise AuthenticationError("The token contains a line break or another character that a header cannot have. Check it.")
             fields[b"Authorization"] = b"Bearer " + token.strip().encode()

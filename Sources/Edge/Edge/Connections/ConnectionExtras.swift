@@ -21,6 +21,7 @@ final class ConnectionExtras {
   /// Work that waits for the turn of the client's user, and the memory that it holds.
   var waitingWork: [(bytes: Int, work: () -> Void)] = []
   @OnDemand fileprivate var storedCursor: StoredCursor?
+  fileprivate var grants: HeldGrants?
   fileprivate var waitingPoll: Reader?
   fileprivate var ownAudience: Audience?
   fileprivate var unstoredBacklog: UnstoredBacklog?
@@ -28,7 +29,7 @@ final class ConnectionExtras {
 
   fileprivate var isUnused: Bool {
     input.isEmpty && progress == nil && questions.isEmpty && storedCursor == nil && waitingPoll == nil && ownAudience == nil
-      && unstoredBacklog == nil && disconnectReason == nil && !isWaitingForTurn && waitingWork.isEmpty
+      && unstoredBacklog == nil && disconnectReason == nil && !isWaitingForTurn && waitingWork.isEmpty && grants == nil
   }
 }
 
@@ -53,6 +54,12 @@ extension Connection {
   var storedCursor: StoredCursor? {
     get { extras?.storedCursor }
     set { changeExtras { $0.storedCursor = newValue } }
+  }
+
+  /// Nil if the client holds no grant for a topic.
+  var grants: HeldGrants? {
+    get { extras?.grants }
+    set { changeExtras { $0.grants = newValue } }
   }
 
   /// The reader of a poll that waits for its first message.

@@ -45,6 +45,7 @@ final class MemoryBudgets: EdgeService {
   unowned(unsafe) let edge: EdgeReactor
   /// By the index of the audience. The user who creates an audience pays for it, and others join for free.
   private var filterCharges: [Int: Charge] = [:]
+  private var grantCharges: [SlotKey: Charge] = [:]
   private var outputCharges: [SlotKey: Charge] = [:]
   private var lastNumber = 0
   /// The users whose output has exceeded their budget in this turn.
@@ -129,6 +130,21 @@ final class MemoryBudgets: EdgeService {
   func isCharged(_ audience: Audience) -> Bool { (filterCharges[audience.index]?.bytes ?? 0) > 0 }
 
   func release(_ audience: Audience) { release(.filters, filterCharges.removeValue(forKey: audience.index)) }
+
+  // MARK: Grants
+
+  /// Whether the budget for the user's filters covers that the grants of the connection grow to this weight.
+  func covers(grants weight: Int, of connection: Connection) -> Bool {
+    let more = excess(ofFilters: weight, connection) - (grantCharges[connection.key]?.bytes ?? 0)
+    return more <= 0 || change(.filters, of: connection.access.meter, by: 0) + more <= budget
+  }
+
+  /// Replaces the earlier charge for the grants of the connection.
+  func charge(grants weight: Int, to connection: Connection) {
+    release(.filters, grantCharges.removeValue(forKey: connection.key))
+    guard weight > Self.smallestAllowance else { return }
+    grantCharges[connection.key] = charge(.filters, excess(ofFilters: weight, connection), holding: weight, to: connection).charge
+  }
 
   // MARK: Input and output
 

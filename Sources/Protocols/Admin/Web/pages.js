@@ -460,14 +460,14 @@ const revoke = (user = "", then = () => address("revocations")) => ask("Revoke a
   },
 });
 
-const undo = ({ user, token }) => ask(`Undo the revocation of ${user ?? token}?`, "Credentials that have not expired work again.", {
-  verb: "Undo", run: () => request("DELETE", "/v1/revocations", { user, token }), done: "The revocation is undone.",
+const undo = ({ user, token, topic }) => ask(`Undo the revocation of ${user ?? token}${topic ? ` for ${topic}` : ""}?`, "Credentials that have not expired work again.", {
+  verb: "Undo", run: () => request("DELETE", "/v1/revocations", { user, token, topic }), done: "The revocation is undone.",
 });
 
 const REVOCATIONS = {
-  path: "/v1/revocations", key: ({ user, token }) => [user, token], empty: "Nothing is revoked.",
+  path: "/v1/revocations", key: ({ user, token, topic }) => [user, token, topic], empty: "Nothing is revoked.",
   columns: [
-    ["Revoked", ({ user, token, before }) => [user ? found(user) : element("span", "", token), badge(user ? "user" : "token"), before && small("credentials from before ", clock(before))]],
+    ["Revoked", ({ user, token, topic, before }) => [user ? found(user) : element("span", "", token), badge(user ? "user" : "token"), before && small(topic ? `grants for ${topic} from before ` : "credentials from before ", clock(before))]],
     ["Reason", ({ reason }) => reason, "long"],
     ["By", ({ by }) => by],
     ["When", ({ time }) => when(time), "short"],

@@ -26,8 +26,14 @@ const RETRYING = 60_000; // ms for which a publish or a request for history is r
 const RENEWING = 30_000; // ms before its expiry at which a token is replaced
 const BUFFERING = 1_000; // events that wait for a slow `for await` loop, or for the older messages of their subscription
 const CHANGING = 100; // unanswered requests to subscribe or unsubscribe; the node closes a WebSocket on which 256 wait
+const MOST_FILTERS = 1_024; // of one request
+const GRANTING = 16; // calls of the function `grant` that run at the same time
+const ADMITTING = 250; // ms for which a subscription that has its grants waits for others, so that they start together
+const LONGEST_GRANT = 86_400; // s that a node accepts a grant
+const UNUSED_GRANTS = 1_000; // that the client keeps for topics that it has only read or published to
+const FEW = 8; // grants that fit into a header; suspects that are examined one by one
 // The HTTP status for WebSocket error codes. All others count as 400.
-const STATUS = { unauthorized: 401, forbidden: 403, overloaded: 429, "too-many-connections": 429, "disk-full": 507, "memory-full": 507, "user-full": 507, unavailable: 503 };
+const STATUS = { unauthorized: 401, forbidden: 403, "grant-refused": 403, overloaded: 429, "too-many-connections": 429, "disk-full": 507, "memory-full": 507, "user-full": 507, unavailable: 503 };
 const CLOSED = "tidings.closed"; // the type of the notice that no message follows on a topic
 const LEASE = 20_000; // ms after which the node ends the topic of a relay that has disappeared
 const RELAYING = 1_000; // pieces that a relay reads before the earlier ones are stored
@@ -361,11 +367,88 @@ class Token {
     const { source } = this;
     const token = typeof source === "function" ? await abortable(source(), AbortSignal.timeout(OPENING)) : source;
     this.current = String(token ?? "").trim();
-    const left = expiry(this.current) - Date.now();
+    const left = claimsOf(this.current).exp * 1000 - Date.now();
     // If the expiry is unknown or this clock is wrong, the node's refusal causes the renewal.
     this.#renewAt = left > 0 ? Date.now() + Math.max(left / 2, left - RENEWING) : Infinity;
     this.onChange();
     return this.current;
+  }
+}
+
+/** The grants for single topics, which `source(topic)` gets from the application. It returns nothing for a topic without one. */
+class Grants {
+  changes = 0;
+  #known = new Map(); // by topic, `{token, staleAt, dueAt}`; the token is empty if there is no grant
+  #loading = new Map(); // promises by topic
+  #lanes = Array(GRANTING).fill(Promise.resolve());
+  #calls = 0;
+  #room = UNUSED_GRANTS;
+
+  constructor(source, topicsInUse) {
+    Object.assign(this, { source, topicsInUse });
+  }
+
+  token(topic) {
+    return this.#known.get(topic)?.token;
+  }
+
+  tokens(topics) {
+    return [...new Set(topics)].map((topic) => this.token(topic)).filter(Boolean);
+  }
+
+  /** When the first of these grants must be renewed. */
+  dueAt(topics) {
+    return topics.reduce((first, topic) => Math.min(first, this.#known.get(topic)?.dueAt ?? Infinity), Infinity);
+  }
+
+  /** The topics about which the application must be asked. A filter with wildcards has no grant. */
+  missing(filters, limit = "dueAt") {
+    return this.source ? filters.filter((filter) => !/[+#]/.test(filter) && !(Date.now() < this.#known.get(filter)?.[limit])) : [];
+  }
+
+  /** Asks about these topics, and returns whether a grant has changed. Requests for the same topic share one call. */
+  async load(topics) {
+    const [before, errors] = [this.changes, []];
+    await Promise.all(topics.map((topic) => {
+      if (!this.#loading.has(topic)) {
+        const lane = this.#calls++ % GRANTING;
+        // If the application is down, it would take minutes to learn that for each topic.
+        const call = this.#lanes[lane].then(() => (errors.length < GRANTING ? this.#ask(topic) : Promise.reject(errors[0])));
+        this.#loading.set(topic, call.finally(() => this.#loading.delete(topic)));
+        this.#lanes[lane] = call.catch(() => {});
+      }
+      return this.#loading.get(topic).catch((error) => errors.push(error));
+    }));
+    const [cause] = errors;
+    if (errors.length === 0) return this.changes !== before;
+    throw Object.assign(new UnavailableError(`The function 'grant' has failed: ${cause?.message ?? cause}`, { cause }), { outcome: "refused" });
+  }
+
+  /** Asks again after a refusal. */
+  async replace(filters) {
+    const topics = this.missing(filters, "never");
+    const before = topics.map((topic) => this.token(topic));
+    await this.load(topics);
+    return topics.some((topic, index) => this.token(topic) !== before[index]);
+  }
+
+  async #ask(topic) {
+    const { source } = this;
+    const token = String((await abortable(source(topic), AbortSignal.timeout(OPENING))) ?? "").trim();
+    if (!/^[\w.-]*$/.test(token)) throw new TypeError("it must return a token, or null");
+    // The clock of this device may be wrong, so only the length of the grant's life counts.
+    const { iat, exp } = claimsOf(token);
+    const life = token ? 1000 * Math.max(1, Math.min(LONGEST_GRANT, exp - iat || LONGEST_GRANT)) : Infinity;
+    if (this.#known.size >= this.#room) this.#forgetUnused();
+    if (token !== (this.token(topic) ?? "")) this.changes += 1;
+    this.#known.set(topic, { token, staleAt: Date.now() + life * 0.5, dueAt: Date.now() + life * 0.75 });
+  }
+
+  #forgetUnused() {
+    const used = new Set(this.topicsInUse());
+    // The newest ones may be for requests that are about to be sent.
+    for (const topic of [...this.#known.keys()].filter((each) => !used.has(each)).slice(0, -UNUSED_GRANTS / 2)) this.#known.delete(topic);
+    this.#room = this.#known.size + UNUSED_GRANTS / 2;
   }
 }
 
@@ -375,6 +458,7 @@ class Stream {
   delay = null; // ms to wait before reconnecting, if the server has sent a delay
   replaced = false; // closed by the client in order to open a different stream
   suspects = null; // the subscriptions of a refused request, if these are not all
+  renewalAt = Infinity; // of the grants
   #abort = new AbortController();
   #timers = [];
   #quiet = 0; // checks since the last received data
@@ -417,7 +501,8 @@ class Stream {
  * error})` reports the state: connecting, connected, waiting or closed. `onError(error, subscription)` reports requests
  * that the server rejects. `member: {id, data}` is the member that this client enters topics as; without `id`, it has
  * the name of its user. `token` is the token to sign in with, or a function that returns one; it is called again before
- * the token expires and after a refusal. `retryFor` is the time in ms for which a publish is repeated. With `newest`,
+ * the token expires and after a refusal. `grant(topic)` returns the user's grant for one topic, or null; it is called
+ * when the client first uses the topic, and again like `token`. `retryFor` is the time in ms for which a publish is repeated. With `newest`,
  * the client gets only the newest message of each topic while it is behind; its subscriptions share one stream, so this
  * applies to all of them. `WebSocket` replaces the global class of that name.
  */
@@ -434,6 +519,10 @@ class Client {
   #isAway = false; // the page is in the back/forward cache
   #lesser = { index: 0, until: 0, settling: SETTLING.first };
   #token;
+  #grants;
+  #waiting = new Map(); // new subscriptions, and whether they have their grants
+  #admission = null; // the timer after which those that have them start
+  #socketGrants = new Map(); // what was sent on the WebSocket, by topic, as `{token, id, error}`
   #wires = new Map(); // the subscriptions of the WebSocket by ID, as `{filters, successor}`
   #changes = []; // requests to subscribe or unsubscribe that wait for their turn
   #unanswered = new Set(); // the IDs of those that were sent
@@ -448,6 +537,7 @@ class Client {
     this.WebSocket = options.WebSocket ?? globalThis.WebSocket;
     this.transports = options.transports ?? TRANSPORTS.filter((name) => name !== "websocket" || this.WebSocket);
     this.#token = new Token(options.token, () => this.#sendToken());
+    this.#grants = new Grants(options.grant, () => [...this.#topics, ...[...this.#waiting.keys()].flatMap(({ filters }) => filters)]);
   }
 
   /** Listens only while the client runs, so that an unused client holds no resources. */
@@ -478,9 +568,8 @@ class Client {
   subscribe(filters, handler, options = {}) {
     const subscription = new Subscription(this, [filters].flat(), handler, options);
     if (options.signal?.aborted) return subscription;
-    this.subscriptions.add(subscription);
     subscription.detach = onAbort(options.signal, () => subscription.unsubscribe());
-    this.#scheduleChanges();
+    this.#admit(subscription);
     return subscription;
   }
 
@@ -583,7 +672,7 @@ class Client {
   async #get(path, parameters, field, signal) {
     const url = new URL(path, this.base);
     url.search = Object.entries(parameters).map(([name, value]) => `${name}=${encodeURIComponent(value)}`).join("&");
-    const response = await this.#fetch(url, { signal, cache: "no-store" });
+    const response = await this.#fetch(url, { signal, cache: "no-store" }, [parameters.topic]);
     return { ...(await this.#read(response, field)), isBehind: response.headers.has("Tidings-Behind") };
   }
 
@@ -627,6 +716,7 @@ class Client {
   /** Returns whether the subscription was active. */
   remove(subscription) {
     subscription.detach?.();
+    if (this.#waiting.delete(subscription)) this.finish();
     if (this.#socket) this.#scheduleChanges();
     return this.subscriptions.delete(subscription);
   }
@@ -639,12 +729,13 @@ class Client {
 
   /** A subscription or a room has ended. Without any, the client needs no connection, unless the same task opens the next one. */
   finish() {
-    queueMicrotask(() => this.#isIdle && this.#replace());
+    queueMicrotask(() => this.#isIdle && this.#waiting.size === 0 && this.#replace());
   }
 
   close() {
     for (const room of this.rooms.values()) this.#leaveOnSocket(room);
-    for (const each of [...this.subscriptions, ...this.rooms.values()]) each.detach();
+    for (const each of [...this.subscriptions, ...this.#waiting.keys(), ...this.rooms.values()]) each.detach();
+    this.#waiting.clear();
     this.subscriptions.clear();
     this.rooms.clear();
     this.#replace();
@@ -697,6 +788,11 @@ class Client {
 
   #enterOnSocket(room, id = this.#name("r")) {
     room.wire = id;
+    if (this.#grants.missing([room.topic]).length > 0) {
+      const isWanted = () => this.#socket && this.rooms.get(room.topic) === room && room.wire === id;
+      return void this.#awaitGrants([room.topic], isWanted).then(() => isWanted() && this.#enterOnSocket(room, id));
+    }
+    this.#sendGrants([room.topic]);
     const { topic, isEntered, isOnSocket } = room;
     room.isOnSocket = isEntered;
     const entering = isEntered ? { member: this.options.member ?? {} } : isOnSocket ? { leave: true } : {};
@@ -761,6 +857,9 @@ class Client {
     const running = new AbortController();
     this.#watchPage(running.signal);
     while (!this.#isIdle) {
+      // A grant that cannot be renewed may still be valid. If not, its refusal reports the failure.
+      if (this.options.grant) await this.#grants.load(this.#grants.missing(this.#topics)).catch(() => {});
+      if (this.#isIdle) break;
       let { stream, error } = await this.#follow();
       if (stream.replaced) continue;
       if (error instanceof Refused) {
@@ -814,6 +913,7 @@ class Client {
     stream.hear();
     if (stream.opened) return;
     stream.opened = this.#hasReachedNode = true;
+    this.#planRenewal(this.#topics);
     this.#tell({ state: "connected", transport: stream.transport, error: undefined, ...facts });
     if (stream.index === 0) {
       this.#lesser = { index: 0, until: 0, settling: SETTLING.first };
@@ -859,7 +959,7 @@ class Client {
 
   /** The filters and the lowest cursor of all subscriptions that have started. */
   union() {
-    const started = [...this.subscriptions].filter((subscription) => subscription.received);
+    const started = [...this.subscriptions].filter((subscription) => subscription.received && !subscription.joining);
     return {
       started,
       filters: [...new Set(started.flatMap((subscription) => subscription.filters))],
@@ -952,22 +1052,28 @@ class Client {
     // URLSearchParams would encode a space as '+', which is a wildcard in filters.
     url.search = pairs.map(([name, value]) => `${name}=${encodeURIComponent(value)}`).join("&");
     const init = { headers, signal: stream.signal, cache: "no-store" };
-    if (url.href.length > LONGEST_URL) {
+    const topics = [...filters, ...(question.presence ?? []), ...(question.enter ?? [])];
+    if (url.href.length > LONGEST_URL || (this.options.grant && topics.length > FEW)) {
       url.search = "";
-      Object.assign(init, { method: "POST", body: JSON.stringify({ topics: filters, ...question }) });
+      Object.assign(init, { method: "POST", json: { topics: filters, ...question } });
       headers["Content-Type"] = "application/json";
     }
-    return this.#fetch(url, init);
+    // If a stream is refused, `#refuseSome` finds out which of its many grants must be replaced.
+    return this.#fetch(url, init, topics, !stream.keepsGrants && (!stream.transport || topics.length <= FEW));
   }
 
   // -- Signing in
 
-  /** Returns a successful response. After a refusal it tries once more with a new token, which may allow more. */
-  async #fetch(url, init) {
+  /** Returns a successful response. After a refusal it tries once more with a new token and new grants, which may allow more. */
+  async #fetch(url, { json, ...init }, topics = [], replacesGrants = true) {
     const send = async (token) => {
+      const grants = this.#grants.tokens(topics);
+      const headers = { ...init.headers, ...(token && { Authorization: `Bearer ${token}` }) };
+      if (!json && grants.length > 0) headers["Tidings-Grant"] = grants.join(",");
+      const body = json ? JSON.stringify({ ...json, ...(grants.length > 0 && { grants }) }) : init.body;
       // The error of `fetch` would show the token.
       if (/[^ -~]/.test(token)) throw new AuthenticationError({ detail: "The token contains a line break or another character that a header cannot have." });
-      return exchange(url, { ...init, headers: { ...init.headers, ...(token && { Authorization: `Bearer ${token}` }) } }).catch((error) => {
+      return exchange(url, { ...init, headers, body }).catch((error) => {
         // All routes that this module uses exist on every node.
         if ([404, 405].includes(error.problem?.status)) throw this.#wrongAddress(NOT_A_NODE, error.problem.status);
         // Only Node.js says why TLS has failed.
@@ -975,13 +1081,17 @@ class Client {
         throw error;
       });
     };
+    const missing = this.#grants.missing(topics);
+    // As with the token, the old grants may still be valid while the application does not answer.
+    if (missing.length > 0) await abortable(this.#grants.load(missing).catch((error) => missing.every((topic) => this.#grants.token(topic)) || Promise.reject(error)), init.signal);
     const token = await abortable(this.#token.get(), init.signal);
     try {
       return await send(token);
     } catch (error) {
       if (!isAboutAccess(error)) throw error;
       const renewed = await abortable(this.#token.replace(token), init.signal);
-      if (renewed === token) throw error;
+      const hasNewGrants = replacesGrants && (await abortable(this.#grants.replace(topics), init.signal));
+      if (renewed === token && !hasNewGrants) throw error;
       return send(renewed);
     }
   }
@@ -1001,12 +1111,109 @@ class Client {
     else this.#replace();
   }
 
+  // -- Grants
+
+  /** The topics and filters that the stream needs. */
+  get #topics() {
+    return [...[...this.subscriptions].flatMap(({ filters }) => filters), ...this.rooms.keys()];
+  }
+
+  /** Starts a subscription when it has its grants. Until then it is no part of the stream, which therefore need not wait for it. */
+  async #admit(subscription) {
+    if (this.#grants.missing(subscription.filters).length === 0) {
+      this.subscriptions.add(subscription);
+      return this.#scheduleChanges();
+    }
+    this.#waiting.set(subscription, false);
+    await this.#awaitGrants(subscription.filters, () => this.#waiting.has(subscription));
+    if (!this.#waiting.has(subscription)) return;
+    this.#waiting.set(subscription, true);
+    if (this.#socket || [...this.#waiting.values()].every(Boolean)) this.#startAdmitted();
+    else this.#admission ??= setTimeout(() => this.#startAdmitted(), ADMITTING);
+  }
+
+  #startAdmitted() {
+    clearTimeout(this.#admission);
+    this.#admission = null;
+    for (const [subscription, isReady] of this.#waiting) if (isReady && this.#waiting.delete(subscription)) this.subscriptions.add(subscription);
+    this.#scheduleChanges();
+  }
+
+  /** Asks the application until it has answered, or nobody needs the answer. The status has the error meanwhile. */
+  async #awaitGrants(filters, isWanted) {
+    for (let attempt = 0; isWanted(); attempt += 1) {
+      try {
+        return await this.#grants.load(this.#grants.missing(filters));
+      } catch (error) {
+        this.#tell({ error });
+        await pause(backoff(attempt));
+      }
+    }
+  }
+
+  /** Gives the WebSocket the grants that it does not have. The node applies them before the operations that follow. */
+  #sendGrants(topics) {
+    for (const topic of topics) {
+      const token = this.#grants.token(topic);
+      if (!token || this.#socketGrants.get(topic)?.token === token) continue;
+      const id = this.#name("g");
+      this.#socketGrants.set(topic, { token, id });
+      this.#send({ op: "grant", id, token });
+    }
+    this.#planRenewal(topics);
+  }
+
+  #planRenewal(topics) {
+    const [stream, at] = [this.#stream, this.#grants.dueAt(topics)];
+    if (at >= stream.renewalAt || stream.signal.aborted) return;
+    stream.renewalAt = at;
+    stream.after(Math.max(BACKOFF.first, at - Date.now()), () => stream.renewalAt === at && this.#renewGrants(stream));
+  }
+
+  /** Also renews the grants that are due a little later, because an event stream needs a new request for them. */
+  async #renewGrants(stream) {
+    const before = this.#grants.changes;
+    await this.#grants.load(this.#grants.missing(this.#topics, "staleAt")).catch((error) => (this.#tell({ error }), pause(backoff(3), stream.signal)));
+    if (stream.signal.aborted) return;
+    stream.renewalAt = Infinity;
+    if (this.#socket) this.#sendGrants(this.#topics);
+    else if (stream.transport === "sse" && this.#grants.changes !== before) this.#replace();
+    else this.#planRenewal(this.#topics);
+  }
+
+  /** The node has ended these topics. Their subscriptions and rooms ask for them again, which ends those that are still refused. */
+  #revoked({ topics }, stream) {
+    const lost = new Set(topics);
+    const affected = [...this.subscriptions].filter(({ filters }) => filters.some((filter) => lost.has(filter)));
+    // In the middle of a change, it is unknown what the node has ended.
+    const isChanging = affected.some(({ received, joining, wire }) => !received || joining || this.#wires.get(wire)?.successor);
+    if (!this.#socket || isChanging) return this.#replace();
+    for (const topic of lost) this.#socketGrants.delete(topic);
+    for (const [id, wire] of this.#wires) {
+      wire.filters = wire.filters.filter((filter) => !lost.has(filter));
+      if (wire.filters.length === 0 && !this.#unanswered.has(`subscribe ${id}`)) this.#wires.delete(id);
+    }
+    for (const subscription of affected) {
+      subscription.wire = null;
+      this.#join(subscription, stream);
+    }
+    for (const room of this.rooms.values()) {
+      if (!lost.has(room.topic)) continue;
+      room.isOnSocket = false;
+      this.#enterOnSocket(room);
+    }
+    this.#scheduleChanges();
+  }
+
   // -- WebSocket
 
   adopt(socket, token) {
     this.#socket = socket;
     this.#socketToken = token;
     this.#sendToken();
+    // One request has no room for more. The others catch up one by one.
+    let count = 0;
+    for (const each of this.subscriptions) if (each.received && (count += each.filters.length) > MOST_FILTERS) this.#join(each, this.#stream);
     const { started, filters, cursor } = this.union();
     if (started.length > 0) {
       // All existing subscriptions share one: a connection reads each shard once, and a second subscription would be
@@ -1026,8 +1233,9 @@ class Client {
     const needed = new Map([...this.#wires.keys()].map((id) => [id, new Set()]));
     for (const subscription of this.subscriptions) {
       if (subscription.wire) subscription.filters.forEach((filter) => needed.get(subscription.wire)?.add(filter));
+      else if (subscription.joining) continue;
       else if (subscription.beginsNow) subscription.wire = this.#openWire(subscription.filters);
-      else if (!subscription.joining) this.#join(subscription, this.#stream);
+      else this.#join(subscription, this.#stream);
     }
     const successors = new Set([...this.#wires.values()].map(({ successor }) => successor));
     for (const [id, filters] of needed) {
@@ -1072,6 +1280,7 @@ class Client {
   }
 
   #openWire(filters, start = {}, id = this.#name("s")) {
+    this.#sendGrants(filters);
     this.#wires.set(id, { filters, successor: null });
     this.#change({ op: "subscribe", id, topics: filters, ...start, ...this.#common });
     return id;
@@ -1125,6 +1334,7 @@ class Client {
     if (this.#socket !== socket) return;
     this.#socket = null;
     this.#wires.clear();
+    this.#socketGrants.clear();
     this.#changes = [];
     this.#unanswered.clear();
     for (const subscription of this.subscriptions) subscription.wire = subscription.joining = null;
@@ -1144,8 +1354,7 @@ class Client {
       case "drain": return void (stream.delay = message.reconnectAfter);
       // The application may issue tokens that expire within a minute. Each of them is announced at once.
       case "auth-expires": return stream.after(Math.min(RENEWING, (Date.parse(message.at) - Date.now()) / 2), () => this.#renew(message, stream));
-      // A subscription has one cursor for all its topics, so it cannot continue with some. The next connection refuses it.
-      case "revoked": return this.#replace();
+      case "revoked": return this.#revoked(message, stream);
       case "published": return this.#answered(message.ref)?.resolve(message);
       case "error": return message.ref ? this.#answered(message.ref)?.reject(refusal(message)) : this.#handleError(message, stream);
     }
@@ -1158,6 +1367,8 @@ class Client {
 
   #handleError(message, stream) {
     const error = refusal(message);
+    // The operation that needs the grant is refused next, but only this error says why.
+    if (message.id?.startsWith("g")) return void this.#socketGrants.forEach((sent) => sent.id === message.id && (sent.error = error));
     const senders = this.#senders(message.id);
     const [first] = senders;
     // The node has no room for both. A new connection needs only the successor.
@@ -1169,15 +1380,18 @@ class Client {
       stream.suspects = senders;
       stream.end(error);
     } else if (error instanceof ForbiddenError && !message.id.endsWith("-again")) this.#repeat(message.id, stream);
-    else this.#refuse(first, error);
+    else this.#refuse(first, (first.filters ?? [first.topic]).map((topic) => this.#socketGrants.get(topic)?.error).find((each) => each instanceof Refused) ?? error);
   }
 
-  /** Repeats a forbidden request once with a new token. The connection stays, so the client does not leave other rooms. */
+  /** Repeats a forbidden request once with a new token and new grants. The connection stays, so the client does not leave other rooms. */
   async #repeat(id, stream, attempt = 0) {
     try {
       // A token that is already on its way may be older than the permission.
       await this.#token.get();
       await this.#token.renew();
+      const topics = this.#senders(id).flatMap((each) => each.filters ?? each.topic);
+      await this.#grants.replace(topics);
+      for (const topic of topics) this.#socketGrants.delete(topic);
     } catch {
       if (!stream.signal.aborted) stream.after(backoff(attempt), () => this.#repeat(id, stream, attempt + 1));
       return;
@@ -1337,6 +1551,7 @@ class Client {
   }
 
   async #publishOnce(message, attempt, signal) {
+    if (this.#grants.missing([message.topic]).length > 0) await this.#grants.load([message.topic]);
     try {
       // It takes longer than a lease to notice that the node of a WebSocket hangs.
       const isRenewal = message.lease && !message.datacontenttype;
@@ -1344,7 +1559,7 @@ class Client {
       if (this.#socket && attempt === 0 && !isRenewal) return await this.#publishOnSocket(message);
     } catch (error) {
       // The request below renews the token if it is refused too.
-      if (!isAboutAccess(error) || typeof this.options.token !== "function") throw error;
+      if (!isAboutAccess(error) || (typeof this.options.token !== "function" && !this.options.grant)) throw error;
     }
     signal.throwIfAborted();
     return this.#publishByRequest(message, signal);
@@ -1354,17 +1569,21 @@ class Client {
     return new Promise((resolve, reject) => {
       const ref = this.#name("p");
       this.#published.set(ref, { resolve, reject });
+      this.#sendGrants([message.topic]);
       this.#send({ op: "publish", ref, ...message });
     });
   }
 
   async #publishByRequest(message, signal) {
     const init = { method: "POST", headers: { "Content-Type": "application/json" }, body: JSON.stringify([message]), signal };
-    const send = async () => (await this.#read(await this.#fetch(new URL("v1/publish", this.base), init), "results")).results[0];
+    const send = async () => (await this.#read(await this.#fetch(new URL("v1/publish", this.base), init, [message.topic]), "results")).results[0];
     const token = await this.#token.get();
     let result = await send();
     // The refusal of one message is part of a successful response.
-    if (result.error && isAboutAccess(refusal(result.error)) && (await this.#token.replace(token)) !== token) result = await send();
+    if (result.error && isAboutAccess(refusal(result.error))) {
+      const hasNewGrant = await this.#grants.replace([message.topic]);
+      if ((await this.#token.replace(token)) !== token || hasNewGrant) result = await send();
+    }
     if (result.error) throw refusal(result.error);
     return result;
   }
@@ -1412,20 +1631,37 @@ class Client {
     const suspects = stream.suspects ?? [...this.subscriptions, ...this.rooms.values()];
     // This stream only limits the time of the requests, and lets `close` end them.
     const probe = (this.#stream = new Stream());
-    // Each of these requests renews the token if it is refused.
-    const problems = await Promise.all(suspects.map((each) =>
-      (each instanceof Room ? this.#askRoom(each, probe) : this.ask(each.filters, { limit: 1 }, probe)).then(() => null, (problem) => problem)));
+    const grantChanges = this.#grants.changes;
+    const problems = await this.#examine(suspects, probe);
     probe.end("over");
     if (probe.replaced) return undefined;
     for (const [index, problem] of problems.entries()) if (problem instanceof Refused) this.#refuse(suspects[index], problem);
     if (problems.some((problem) => problem instanceof Refused)) return undefined;
     const temporary = problems.find((problem) => problem !== null);
     if (temporary) return this.#typed(temporary);
+    if (this.#grants.changes !== grantChanges) return undefined;
     // Each may be read alone. So a room cannot be entered, or they are too many together, or the new token allows more.
     const rooms = stream.transport === "websocket" ? [] : suspects.filter((each) => each.isEntered);
     const culprits = rooms.length > 0 || isAboutAccess(error) ? rooms : suspects;
     for (const each of culprits) this.#refuse(each, error);
     return culprits.length > 0 ? undefined : error;
+  }
+
+  /** Returns the problem of each subscription or room, or null. A request for one of them renews the token and its grants if it is refused. */
+  async #examine(suspects, { signal }, isWhole = true) {
+    const problemOf = (request) => request.then(() => null, (problem) => problem);
+    if (suspects.length <= FEW) {
+      return Promise.all(suspects.map((each) => problemOf(each instanceof Room ? this.#askRoom(each, { signal }) : this.ask(each.filters, { limit: 1 }, { signal }))));
+    }
+    // Usually one of many is to blame, and halving finds it with few requests.
+    const halves = [suspects.slice(0, suspects.length >> 1), suspects.slice(suspects.length >> 1)];
+    const topicsOf = (some) => some.flatMap((each) => each.filters ?? each.topic);
+    const problems = await Promise.all(halves.map((half) => problemOf(this.ask(topicsOf(half), { limit: 1 }, { signal, keepsGrants: true }))));
+    // If both are refused, probably all grants are, because the user has signed out everywhere.
+    const failure = isWhole && problems.every(isAboutAccess) && (await problemOf(abortable(this.#grants.replace(topicsOf(suspects)), signal)));
+    if (failure) return suspects.map(() => failure);
+    const results = halves.map((half, index) => (problems[index] instanceof Refused ? this.#examine(half, { signal }, false) : half.map(() => problems[index])));
+    return (await Promise.all(results)).flat();
   }
 
   /** Explains a failure of the network. Browsers do not say if the reason is the page's origin. */
@@ -1648,12 +1884,12 @@ function randomKey() {
   return Array.from(bytes, (byte) => byte.toString(16).padStart(2, "0")).join("");
 }
 
-/** Returns when a JWT expires, in ms since 1970, or NaN if the token does not say. */
-function expiry(token) {
+/** Returns the claims of a JWT. Any other token has none. */
+function claimsOf(token) {
   try {
-    return JSON.parse(atob(token.split(".")[1].replaceAll("-", "+").replaceAll("_", "/"))).exp * 1000;
+    return JSON.parse(atob(token.split(".")[1].replaceAll("-", "+").replaceAll("_", "/"))) ?? {};
   } catch {
-    return NaN;
+    return {};
   }
 }
 

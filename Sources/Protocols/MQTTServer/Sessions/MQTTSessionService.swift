@@ -121,6 +121,8 @@ extension MQTTSessionService {
       if session.channel.version != .v5 { mqtt.reportRefusedConnect(of: connect.clientIdentifier, reason, Bytes("Will message: \(text)")) }
       return rejectConnect(session, client, session.channel.version == .v5 ? reason : .notAuthorized, "Will message: \(text)")
     }
+    // Only now, because a grant ends with the connection, and so cannot allow a will. `resumeSession` names the topics that are lost.
+    _ = session.presentGrants(in: connect.properties, client)
     let isAssigned = connect.clientIdentifier.isEmpty
     let identifier = isAssigned ? Bytes("tidings-\(edge.randomNumber().hexadecimal)") : connect.clientIdentifier
     let stored = client.owner.qualify(identifier)
@@ -182,16 +184,21 @@ extension MQTTSessionService {
     let saved = state.subscriptions
     acceptance.session = state
     if !kept.isExact { persistence.possibleDuplicatesUntil = edge.wallTime }
+    var lost: [Bytes] = []
     for held in saved {
       let identifier = held.identifier == 0 ? nil : held.identifier
       if mqtt.groups.joinGroup(session, held.subscription, identifier, client) != nil { continue }
-      // The operator may have changed the rules since the client was connected.
-      guard let filter = mqtt.filter(held.subscription.filter), client.allows(.subscribe, filter.bytes) else { continue }
+      // The rules may have changed since the client was connected, or it has not brought a grant.
+      guard let filter = mqtt.filter(held.subscription.filter), client.allows(.subscribe, filter.bytes) else {
+        lost.append(held.subscription.filter)
+        continue
+      }
       mqtt.subscriptionCount += 1
       session.subscriptions[filter] = MQTTSession.Subscription(filter: filter, options: held.subscription, identifier: identifier)
     }
     session.confirm(saved.map(\.subscription.filter))
     acceptConnect(session, acceptance, client) {
+      if !lost.isEmpty { session.send(.revoked(lost), client) }
       for (shard, gap) in persistence.gaps(of: progress) { session.sendMQTTGap(gap, of: shard, client) }
       persistence.redeliveries += progress.backlog.map { MQTTRedelivery(token: $0, wasSent: false) }
       if client.isMQTT { client.subscriptions.restore(restoreCursors(session, progress, saved)) }

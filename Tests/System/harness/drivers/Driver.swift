@@ -11,7 +11,7 @@ enum Driver {
   struct Command: Decodable {
     let id: Int
     let op: String
-    let name, client, tokenUrl, topic, text, hex, type, key, since, cursor, consumer, before, responseTopic, correlation: String?
+    let name, client, tokenUrl, grantUrl, topic, text, hex, type, key, since, cursor, consumer, before, responseTopic, correlation: String?
     let properties: [String: [String]]?
     let urls, filters: [String]?
     let json: [String: [Int?]]?
@@ -58,7 +58,14 @@ enum Driver {
     case "connect":
       var token: (@Sendable () async throws -> String?)?
       if let url = command.tokenUrl { token = { String(decoding: try await URLSession.shared.data(from: URL(string: url)!).0, as: UTF8.self) } }
-      clients[name] = try TidingsClient(command.urls!, retryFor: .seconds(command.retryFor!), token: token)
+      var grant: (@Sendable (String) async throws -> String?)?
+      if let url = command.grantUrl {
+        grant = { topic in
+          let (data, _) = try await URLSession.shared.data(from: URL(string: "\(url)/\(topic)")!)
+          return data.isEmpty ? nil : String(decoding: data, as: UTF8.self)
+        }
+      }
+      clients[name] = try TidingsClient(command.urls!, retryFor: .seconds(command.retryFor!), token: token, grant: grant)
     case "publish":
       return ["duplicate": try await publish(command, clients[command.client!]!, to: command.topic!).isDuplicate]
     case "subscribe":

@@ -29,9 +29,10 @@ const commands = {
     control = new AbortController();
   },
 
-  connect({ name, urls: [url], retryFor, tokenUrl }) {
+  connect({ name, urls: [url], retryFor, tokenUrl, grantUrl }) {
     const token = tokenUrl && (async () => (await fetch(tokenUrl)).text());
-    clients[name] = connect(url, { transports: [process.argv[2]], WebSocket: Uncompressed, retryFor: retryFor * 1000, token });
+    const grant = grantUrl && (async (topic) => (await (await fetch(`${grantUrl}/${topic}`)).text()) || null);
+    clients[name] = connect(url, { transports: [process.argv[2]], WebSocket: Uncompressed, retryFor: retryFor * 1000, token, grant });
   },
 
   async publish({ client, topic, text, json, hex, type, key, retain, close, properties, responseTopic, correlation }) {

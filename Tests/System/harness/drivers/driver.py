@@ -13,11 +13,15 @@ clients, subscriptions = {}, {}
 TLS = ssl.create_default_context()  # Each client would take long to load its own.
 
 
-async def connect(name, urls, retryFor, tokenUrl=None):
+async def connect(name, urls, retryFor, tokenUrl=None, grantUrl=None):
     def token():
         with urllib.request.urlopen(tokenUrl) as response:
             return response.read().decode()
-    clients[name] = tidings.AsyncClient(urls, token=tokenUrl and token, retry_for=retryFor, tls=TLS)
+
+    def grant(topic):
+        with urllib.request.urlopen(f"{grantUrl}/{topic}") as response:
+            return response.read().decode() or None
+    clients[name] = tidings.AsyncClient(urls, token=tokenUrl and token, grant=grantUrl and grant, retry_for=retryFor, tls=TLS)
 
 
 async def reset():

@@ -84,6 +84,17 @@ struct AccessPolicyTests {
     #expect(policy.permissions(of: token("eve", "t3", issued: "2019-01-02T00:00:00Z")) == .nothing)
   }
 
+  @Test(
+    "A revocation within a second does not hit a token that names only that second, because it may be newer",
+    arguments: [(-1000, true), (0, false), (100, true), (600, false)] as [(Int64, Bool)])
+  func revocationWithinSecond(milliseconds: Int64, isRevoked: Bool) throws {
+    let policy = try policy("revoke user ann before 2026-01-01T00:00:00.500Z")
+    var identity = Identity(user: "ann")
+    identity.isFromToken = true
+    identity.issuedAt = WallTime(timestamp: "2026-01-01T00:00:00Z").map { WallTime(milliseconds: $0.milliseconds + milliseconds) }
+    #expect((policy.revocation(of: identity) != nil) == isRevoked)
+  }
+
   @Test("An explanation names the line, the token or the revocation")
   func explanations() throws {
     let policy = try policy("anyone subscribe news/#\nuser ann subscribe orders/#, status\nrevoke user bob")

@@ -78,6 +78,23 @@ struct ManagedAccessTests {
     #expect([ofNew, ofRestart, ofChange] == [.changed, .none, .restricted])
   }
 
+  @Test("Removals from rooms are forgotten when their grants have expired, and other revocations are not")
+  func obsoleteRemovals() throws {
+    var stored = Stored<StoredRevocation>()
+    try stored.apply(revoke("bob", before: 1))
+    let perDay = 200
+    for number in 0..<10 * perDay {
+      let seconds = Int64(number * 86_400 / perDay)
+      let name = StoredRevocation.name(ofTopic: Bytes("rooms/\(number)"), user: "a#n")
+      let row = StoredRevocation(name: name, issuedBefore: WallTime(milliseconds: seconds * 1000), reason: Bytes(), author: Bytes(), time: .blank)
+      try stored.apply(.add(row), at: seconds)
+    }
+    let rows = Array(stored.table.rows.rows(after: Bytes()))
+    let recent = (8 * perDay..<10 * perDay).map { Bytes("rooms/\($0)") }
+    #expect(rows.count < 3 * perDay && Set(rows.compactMap(\.topic)).isSuperset(of: recent))
+    #expect(Set(rows.map(\.subject)) == ["a#n", "bob"])
+  }
+
   @Test("A device signs in with its secret, and with its previous one until the grace period is over")
   func signingIn() throws {
     var (devices, revocations) = (Stored<Device>(), Stored<StoredRevocation>())

@@ -75,7 +75,7 @@ public actor Subscription: AsyncSequence {
       // The stream of a consumer does not say when the consumer exists. The answer to a poll does.
       var poll = query
       (poll.format, poll.limit) = (nil, 1)
-      try await transport.send(Transport.Request(path: "v1/events", body: JSONEncoder().encode(poll))) { reply in
+      try await transport.send(Transport.Request(path: "v1/events", body: JSONEncoder().encode(poll), topics: filters)) { reply in
         guard case .response(let response, _) = reply.first, response.mimeType == "application/json" else {
           throw TidingsError.notANode(reply.node)
         }
@@ -103,7 +103,8 @@ public actor Subscription: AsyncSequence {
     struct Consumer: Codable { let cursor: String }
     guard let consumer else { throw TidingsError(.invalidRequest, "Only a consumer can acknowledge. Subscribe with a consumer's name.") }
     guard let cursor = item.cursor else { return }
-    let request = Transport.Request(path: "v1/consumers/\(consumer)/ack", body: try JSONEncoder().encode(Consumer(cursor: cursor)))
+    let request = Transport.Request(
+      path: "v1/consumers/\(consumer)/ack", body: try JSONEncoder().encode(Consumer(cursor: cursor)), topics: query.topics)
     _ = try await transport.send(request) { try $0.decode(Consumer.self) }
   }
 
@@ -135,7 +136,8 @@ public actor Subscription: AsyncSequence {
     // Without a cursor or a consumer, the subscription has started when the node sends its first cursor. If the stream breaks before
     // that, the node sends all current values again, so none is returned until then.
     let awaitsCursor = query.cursor == nil && query.consumer == nil
-    let request = Transport.Request(path: "v1/events", body: try JSONEncoder().encode(query), isStream: true, retriesForever: retriesForever)
+    let request = Transport.Request(
+      path: "v1/events", body: try JSONEncoder().encode(query), topics: query.topics, isStream: true, retriesForever: retriesForever)
     (exchange, initialEvents) = try await transport.send(request) { reply -> (Exchange?, [ServerSentEvent]) in
       switch reply.first {
       case .response(let response, _):
@@ -171,7 +173,7 @@ public actor Subscription: AsyncSequence {
       gap.cursor = event.id ?? cursor
       return .gap(gap)
     case "tidings.revoked":
-      // The stream would continue without these topics, and its cursor would pass their messages. A new request is refused or renews the token.
+      // The stream would continue without these topics, and its cursor would pass their messages. A new request is refused or renews the token and the grants.
       (exchange, reconnectDelay) = (nil, .zero)
       return nil
     case "tidings.closed":

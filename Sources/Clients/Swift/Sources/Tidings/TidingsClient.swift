@@ -7,9 +7,9 @@ public struct TidingsClient: Sendable {
   /// Creates a client for the node at this address. See the initializer for several addresses.
   public init(
     _ address: String, retryFor: Duration = .seconds(60), token: (@Sendable () async throws -> String?)? = nil,
-    onRetry: @escaping @Sendable (TidingsError, Duration) -> Void = { _, _ in }
+    grant: (@Sendable (_ topic: String) async throws -> String?)? = nil, onRetry: @escaping @Sendable (TidingsError, Duration) -> Void = { _, _ in }
   ) throws {
-    try self.init([address], retryFor: retryFor, token: token, onRetry: onRetry)
+    try self.init([address], retryFor: retryFor, token: token, grant: grant, onRetry: onRetry)
   }
 
   /// Creates a client. It uses the first address until that fails, and then the next.
@@ -18,10 +18,11 @@ public struct TidingsClient: Sendable {
   ///   - addresses: The addresses of nodes of one cluster, such as `http://127.0.0.1:8080`.
   ///   - retryFor: How long a request is retried. A subscription that has started is retried without a limit.
   ///   - token: Returns the token to sign in with. It is called again before the token expires, and once after a refusal.
+  ///   - grant: Returns the user's grant for one topic, or nil. It is called when the client first uses the topic, and again like `token`.
   ///   - onRetry: Is told each failure that will be retried, and the delay.
   public init(
     _ addresses: [String], retryFor: Duration = .seconds(60), token: (@Sendable () async throws -> String?)? = nil,
-    onRetry: @escaping @Sendable (TidingsError, Duration) -> Void = { _, _ in }
+    grant: (@Sendable (_ topic: String) async throws -> String?)? = nil, onRetry: @escaping @Sendable (TidingsError, Duration) -> Void = { _, _ in }
   ) throws {
     let nodes = addresses.compactMap { URL(string: $0) }.filter {
       ["http", "https"].contains($0.scheme) && $0.host?.isEmpty == false && $0.user == nil && $0.query == nil && $0.fragment == nil
@@ -34,7 +35,7 @@ public struct TidingsClient: Sendable {
     guard (.zero...Transport.longestRetry).contains(retryFor) else {
       throw TidingsError(.invalidRequest, "retryFor must be at most \(Transport.longestRetry). A later retry could store a message twice.")
     }
-    transport = Transport(nodes: nodes, tokens: token.map { TokenCache($0) }, retryFor: retryFor, onRetry: onRetry)
+    transport = Transport(nodes: nodes, tokens: token.map { TokenCache($0) }, grant: grant, retryFor: retryFor, onRetry: onRetry)
   }
 
   /// Starts a subscription, and returns when it has started. A `consumer` that exists begins after its last acknowledgement.
@@ -119,7 +120,7 @@ public struct TidingsClient: Sendable {
       responseTopic: options.responseTopic, correlationBytes: options.correlationData)
     let body = try TidingsClient.encode(event).dropLast() + Data(",\"\(field)\":".utf8) + value + Data("}".utf8)
     do {
-      return try await transport.send(Transport.Request(path: "v1/publish", body: body)) { reply in
+      return try await transport.send(Transport.Request(path: "v1/publish", body: body, topics: [topic])) { reply in
         let result = try reply.decode(Answer.self).results.first
         if let problem = result?.error { throw TidingsError(status: problem.status, problem: problem, node: reply.node, conflict: .topicClosed) }
         if result?.stored == false { return Published(position: "", cursor: "", isDuplicate: false) }

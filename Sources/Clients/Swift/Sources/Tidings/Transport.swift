@@ -14,12 +14,16 @@ actor Transport {
   /// The seconds of silence after which a node counts as failed. A stream has a heartbeat every 25 s.
   static let requestTimeout: TimeInterval = 10
   static let streamTimeout: TimeInterval = 45
+  /// With this many grants, the client forgets them all, and asks again for those that it needs.
+  static let maximumGrants = 100_000
 
   /// A request that is safe to repeat.
   struct Request {
     let path: String
     /// Without a body, the method is GET.
     let body: Data?
+    /// The topics and filters whose grants it needs.
+    let topics: [String]
     /// It is percent-encoded.
     var query: String?
     var isStream = false
@@ -42,14 +46,21 @@ actor Transport {
 
   private let nodes: [URL]
   private let tokens: TokenCache?
+  private let grant: (@Sendable (String) async throws -> String?)?
+  /// By the bytes of the topic, because different topics can be equal as strings.
+  private var grants: [Data: TokenCache] = [:]
   private let retryFor: Duration
   private let onRetry: @Sendable (TidingsError, Duration) -> Void
   private var current = 0
   private var hasReachedNode = false
 
-  init(nodes: [URL], tokens: TokenCache?, retryFor: Duration, onRetry: @escaping @Sendable (TidingsError, Duration) -> Void) {
+  init(
+    nodes: [URL], tokens: TokenCache?, grant: (@Sendable (String) async throws -> String?)?, retryFor: Duration,
+    onRetry: @escaping @Sendable (TidingsError, Duration) -> Void
+  ) {
     self.nodes = nodes
     self.tokens = tokens
+    self.grant = grant
     self.retryFor = retryFor
     self.onRetry = onRetry
   }
@@ -61,15 +72,18 @@ actor Transport {
     var wrongAddresses: Set<Int> = []
     var outcome = TidingsError.Outcome.refused
     var hasRenewed = false
+    let caches = grantCaches(of: request.topics)
     while true {
       let index = current
       var token: String?
+      var proofs: [String?] = []
       var failure: TidingsError
       do {
-        token = try await currentToken()
-        let value = try await read(try await attempt(request, at: nodes[index], token: token))
+        for cache in caches { proofs.append(try await value(of: cache, named: "grant")) }
+        token = try await value(of: tokens, named: "token")
+        let result = try await read(try await attempt(request, at: nodes[index], token: token, grants: proofs.compactMap { $0 }))
         hasReachedNode = true
-        return value
+        return result
       } catch let error as TidingsError {
         failure = error
       } catch let error as URLError {
@@ -81,9 +95,10 @@ actor Transport {
 
       switch failure.kind {
       case .authentication, .forbidden:
-        // A new token may allow more.
-        guard let tokens, !hasRenewed else { throw failure }
-        await tokens.discard(token)
+        // A new token or grant may allow more.
+        guard tokens != nil || !caches.isEmpty, !hasRenewed else { throw failure }
+        await tokens?.discard(token)
+        for (cache, proof) in zip(caches, proofs) { await cache.discard(proof) }
         hasRenewed = true
         continue
       case .address:
@@ -121,15 +136,26 @@ actor Transport {
     return min(Transport.longestBackoff, Transport.firstBackoff * (1 << rounds)) * Double.random(in: 0...1)
   }
 
-  private func currentToken() async throws -> String? {
-    do {
-      return try await tokens?.get()
-    } catch let error as URLError {
-      throw TidingsError(.unavailable, "The token function has failed: \(error.localizedDescription).")
+  /// A filter with wildcards has no grant.
+  private func grantCaches(of filters: [String]) -> [TokenCache] {
+    guard let grant else { return [] }
+    if grants.count >= Transport.maximumGrants { grants = [:] }
+    return filters.filter { !$0.utf8.contains(UInt8(ascii: "+")) && !$0.utf8.contains(UInt8(ascii: "#")) }.map { topic in
+      let cache = grants[Data(topic.utf8)] ?? TokenCache { try await grant(topic) }
+      grants[Data(topic.utf8)] = cache
+      return cache
     }
   }
 
-  private func attempt(_ request: Request, at node: URL, token: String?) async throws -> Reply {
+  private func value(of cache: TokenCache?, named name: String) async throws -> String? {
+    do {
+      return try await cache?.get()
+    } catch let error as URLError {
+      throw TidingsError(.unavailable, "The \(name) function has failed: \(error.localizedDescription).")
+    }
+  }
+
+  private func attempt(_ request: Request, at node: URL, token: String?, grants: [String]) async throws -> Reply {
     let path = node.appendingPathComponent(request.path)
     var http = URLRequest(url: request.query.flatMap { URL(string: "\(path.absoluteString)?\($0)") } ?? path)
     http.httpMethod = request.body == nil ? "GET" : "POST"
@@ -142,6 +168,15 @@ actor Transport {
         throw TidingsError(.authentication, "The token contains a line break or another character that a header cannot have. Check it.")
       }
       http.setValue("Bearer \(token)", forHTTPHeaderField: "Authorization")
+    }
+    guard grants.allSatisfy({ $0.utf8.allSatisfy { (0x21...0x7E).contains($0) } }) else {
+      throw TidingsError(.forbidden, "The grant function has returned something that is not a token. Return nil for a topic without a grant.")
+    }
+    if !grants.isEmpty, request.path == "v1/events", let body = request.body {
+      // A header has no room for many.
+      http.httpBody = try body.dropLast() + Data(",\"grants\":".utf8) + JSONEncoder().encode(grants) + Data("}".utf8)
+    } else if !grants.isEmpty {
+      http.setValue(grants.joined(separator: ","), forHTTPHeaderField: "Tidings-Grant")
     }
     try Task.checkCancellation()
     let exchange = request.isStream ? try await Exchange.stream(http) : Exchange(http)

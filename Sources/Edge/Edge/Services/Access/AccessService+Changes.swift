@@ -27,6 +27,7 @@ extension AccessService {
   func applyChanges() {
     catchUp()
     let (new, old) = (rulesVersion, exchange(&sweptVersion, with: rulesVersion))
+    if new.ofFiles != old.ofFiles { sweepsForFiles = true }
     if new.newest != old.newest { checkAllClients() }
     // Each event loop gets the new rules, but the node has changed only once.
     if new.ofFiles != old.ofFiles, id == EdgeReactorID(0) { record(.rulesChanged, "The node uses changed rules, passwords or keys.") }
@@ -47,9 +48,13 @@ extension AccessService {
       guard let connection = connections[slot: slot], !connection.isClosed, !connection.traits.contains(.isOfNode) else { continue }
       if connection.access.identity.isSignedIn { applyRules(to: connection.access) } else { connection.setAccess(everybody) }
       let user = connection.access.identity.user
-      if enforce(on: connection) { revokedByRules.add(user) }
+      let hasLostGrants = connection.dropRevokedGrants(afterChangeOfFiles: sweepsForFiles)
+      // Removals from rooms are frequent. They must not cost a look at each subscription of all other users.
+      guard sweepsForFiles || hasLostGrants || connection.access.isWithdrawn || connection.access.identity.isDevice else { continue }
+      if enforce(on: connection, hasLostGrants: hasLostGrants) { revokedByRules.add(user) }
     }
     guard rulesSweep.isFinished else { return edge.schedule(maintenance: EdgeReactor.nextRulesStep, after: Sweep.pause) }
+    sweepsForFiles = false
     record(exchange(&revokedByRules, with: Revocations()))
   }
 
@@ -96,10 +101,14 @@ extension AccessService {
   }
 
   /// Ends what a connection may no longer receive. Returns whether there was anything.
-  @discardableResult func enforce(on connection: Connection) -> Bool {
+  ///
+  /// A client that has only lost grants stays connected even without a subscription, because it can still publish, be present, and get new grants.
+  @discardableResult func enforce(on connection: Connection, hasLostGrants: Bool = false) -> Bool {
     let mayContinue = !connection.access.isOver && connection.status.mayContinue
     if mayContinue, connection.usesOnlyAllowedTopics { return false }
-    let continues = mayContinue && (connection.subscriptionSet?.continueWithAllowedTopics() ?? connection.continueWithAllowedTopics())
+    let staysAlone = hasLostGrants && !connection.access.isWithdrawn
+    let continues =
+      mayContinue && (connection.subscriptionSet?.continueWithAllowedTopics(evenWithNone: staysAlone) ?? connection.continueWithAllowedTopics())
     if !continues { connection.endAccess(connection.access.isOver ? .withdrawn : .revoked) }
     return true
   }
@@ -122,6 +131,7 @@ extension AccessService {
 
   /// Warns the client or ends its access, and requests a visit for the time at which the next of these is due.
   func checkExpiry(of connection: Connection) {
+    if !connection.isClosed, connection.dropExpiredGrants() { enforce(on: connection, hasLostGrants: true) }
     guard isEnforced, let end = connection.access.identity.expiresAt else { return }
     guard end > host.wallTime else {
       // The client's will still needs the permission that it had.

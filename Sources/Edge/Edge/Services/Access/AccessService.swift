@@ -27,6 +27,8 @@ final class AccessService: EdgeService {
   var sweptVersion = (newest: 0, ofFiles: 0)
   /// The connections to which the last change was not applied yet.
   var rulesSweep = Sweep()
+  /// Whether the files have changed since the last complete sweep, and not only the stored lists.
+  var sweepsForFiles = false
   var rulesSweepEnd = Instant.zero
   /// By how many milliseconds the date was ahead of monotonic time when the visits were planned.
   var timeOffset: Int64 = 0

@@ -33,6 +33,7 @@ extension Connection {
   /// `AccessService.apply` counts the connection for its new user.
   func setAccess(_ new: ClientAccess) {
     let old = exchange(&access, with: new)
+    if grants != nil, !new.identity.isSameUser(as: old.identity) { dropGrants() }
     if old.digest != nil {
       old.meter.update { $0.disconnect() }
       old.connections.remove(key)

@@ -6,7 +6,9 @@ internal import Security
 
 extension Connection {
   func publish(_ message: inout NewMessage) -> Problem? {
-    if let grant = message.grant, Topic.isSystem(message.topic) || !access.permissions.allows(grant, message.topic) {
+    if let grant = message.grant,
+      Topic.isSystem(message.topic) || !(access.permissions.allows(grant, message.topic) || holdsGrant(grant, message.topic))
+    {
       edge.counters.publishErrors += 1
       return refusal(ofTopic: message.topic, for: grant)
     }

@@ -41,10 +41,10 @@ extension Subscriptions {
   var filters: [Filter] { cursors.flatMap(\.allFilters) + subscriber.otherFilters }
 
   /// Ends what the client may no longer receive, and tells it. Returns false if nothing remains, or if the rest cannot continue alone.
-  func continueWithAllowedTopics() -> Bool {
+  func continueWithAllowedTopics(evenWithNone: Bool) -> Bool {
     let all = filters.distinct
     let lost = all.filter { !connection.allows(.subscribe, $0.bytes) }
-    guard lost.count < all.count, cursors.canContinue(without: lost) else { return false }
+    guard evenWithNone || lost.count < all.count, cursors.canContinue(without: lost) else { return false }
     unsubscribe(from: lost)
     // The topics that remain of a subscription may all be closed.
     if let own = connection.ownAudience?.own, own.countsRepetitions { own.possiblyClosed = Set(own.all) }

@@ -1,0 +1,96 @@
+public import Core
+internal import JSON
+
+/// Allows one user to subscribe to one topic, in addition to what its rules and its token allow. Connections hold these, so a user can have more
+/// topics than a token has room for, and lose one of them alone.
+///
+/// The proof is a token with other claims. It is worth nothing without the user's own credentials, and nobody can sign in with it.
+///
+/// ```
+///   {"sub": "ann", "iat": 1800000000, "exp": 1800003600, "tidings": {"topic": "rooms/7", "publish": true}}
+/// ```
+public struct TopicGrant: Sendable {
+  /// No grant is valid for longer. So the cluster can forget that it has taken a topic from a user.
+  public static let longestLife = TimeSpan.seconds(24 * 3600)
+
+  public let topic: Bytes
+  public let mayPublish: Bool
+  public let issuedAt: WallTime
+  public let expiresAt: WallTime
+  /// Identifies the key with which the proof was signed.
+  let key: Bytes
+
+  /// What a revocation can name to take this grant: for `a/b`, these are `a/b`, `a/b/#` and `a/#`. A room often consists of several topics.
+  fileprivate var revocableFilters: [Bytes] {
+    let ends = (0...topic.count).filter { $0 == topic.count || topic[$0] == UInt8(ascii: "/") }
+    return [topic] + ends.map { Bytes(joining: [topic.slice(0..<$0), Bytes("/#")]) }
+  }
+}
+
+extension TopicGrant {
+  init(claims: JSONValue, key: Bytes, for user: String, at now: WallTime) throws(TokenError) {
+    guard let own = claims["tidings"], let members = own.object?.members, let name = own["topic"]?.string else {
+      throw TokenError("it has no claim 'tidings' with a 'topic'")
+    }
+    guard members.allSatisfy({ $0.name == "topic" || ($0.name == "publish" && $0.value.boolean != nil) }) else {
+      throw TokenError("'tidings' can only have 'topic', and 'publish' with true or false")
+    }
+    let topic: Topic
+    do throws(TopicError) { topic = try Topic(name) } catch { throw TokenError("'topic' is not one topic: \(error)") }
+    guard try TokenClaims.user(claims["sub"])?.hasSameBytes(as: user) == true else { throw TokenError("it is for another user") }
+    // A grant from the future would outlive the removal of its user.
+    guard let issuedAt = try TokenClaims.time(claims, "iat"), !TokenClaims.isAhead(issuedAt, of: now) else {
+      throw TokenError("'iat' must be the time at which it was issued")
+    }
+    let latestEnd = WallTime(milliseconds: issuedAt.milliseconds + Int64(Self.longestLife.milliseconds))
+    let expiresAt = min(try TokenClaims.time(claims, "exp") ?? latestEnd, latestEnd)
+    guard expiresAt > now else { throw TokenError("it expired at \(expiresAt.timestamp)") }
+    try TokenClaims.checkStart(of: claims, at: now)
+    self.init(topic: topic.bytes, mayPublish: own["publish"]?.boolean == true, issuedAt: issuedAt, expiresAt: expiresAt, key: key)
+  }
+}
+
+extension AccessControl {
+  /// Returns what the token grants to this user.
+  public func grant(from token: Bytes, for user: String, at now: WallTime) throws(TokenError) -> TopicGrant {
+    guard let tokens else { throw TokenError("this node has no keys for tokens") }
+    let verified = try tokens.verify(token)
+    let grant = try TopicGrant(claims: verified.claims, key: verified.key, for: user, at: now)
+    guard accepts(grant, of: user) else { throw TokenError("it was revoked") }
+    return grant
+  }
+
+  /// Whether the key of the grant is still in use, and no revocation applies to it.
+  public func accepts(_ grant: TopicGrant, of user: String) -> Bool {
+    var identity = Identity(user: user)
+    identity.isFromToken = true
+    identity.issuedAt = grant.issuedAt
+    identity.key = grant.key
+    guard accepts(identity), policy.revocation(of: identity) == nil else { return false }
+    guard let revocations = policy.stored.revocations, policy.stored.topicRevocations(of: user).contains(where: { _ in true }) else { return true }
+    return !grant.revocableFilters.contains {
+      revocations[StoredRevocation.name(ofTopic: $0, user: user)]?.issuedBefore.map(identity.wasIssued) == true
+    }
+  }
+}
+
+extension StoredAccess {
+  /// Changes with the revocations that can concern the grants of this user. It is nil if there are none, as for most users.
+  public func revocationDigest(of user: String) -> Int? {
+    var hasher: Hasher?
+    func add(_ row: StoredRevocation) {
+      if hasher == nil { hasher = Hasher() }
+      hasher?.combine(row.name)
+      hasher?.combine(row.issuedBefore)
+    }
+    if let row = revocations?[StoredRevocation.name(.user, user)] { add(row) }
+    for row in topicRevocations(of: user) { add(row) }
+    return hasher?.finalize()
+  }
+
+  /// It can also have those of a user whose name continues with `#`.
+  fileprivate func topicRevocations(of user: String) -> some Sequence<StoredRevocation> {
+    let start = StoredRevocation.name(ofTopic: Bytes(), user: user)
+    return (revocations ?? SortedRows()).rows(after: start).lazy.prefix { $0.name.count > start.count && $0.name.slice(0..<start.count) == start }
+  }
+}

@@ -1,0 +1,105 @@
+internal import Access
+internal import Core
+internal import EdgeKit
+internal import Security
+
+/// The `TopicGrant`s of one connection. They all belong to its present user.
+final class HeldGrants {
+  /// About the memory for a grant, without its topic.
+  private static let leastWeight = 256
+
+  fileprivate let user: String
+  fileprivate var byTopic: [Bytes: TopicGrant] = [:]
+  fileprivate var weight = 0
+  /// The `revocationDigest` against which all grants were checked.
+  fileprivate var checkedRevocations: Int?
+  /// No grant expires earlier.
+  fileprivate var earliestExpiry = WallTime(milliseconds: .max)
+
+  fileprivate init(of user: String) { self.user = user }
+
+  fileprivate static func weight(of topic: Bytes) -> Int { leastWeight + topic.count }
+
+  fileprivate func add(_ grant: TopicGrant) {
+    if byTopic.updateValue(grant, forKey: grant.topic) == nil { weight += Self.weight(of: grant.topic) }
+    checkedRevocations = nil
+    earliestExpiry = min(earliestExpiry, grant.expiresAt)
+  }
+
+  fileprivate func remove(_ topics: [Bytes]) {
+    for topic in topics where byTopic.removeValue(forKey: topic) != nil { weight -= Self.weight(of: topic) }
+    earliestExpiry = byTopic.values.lazy.map(\.expiresAt).min() ?? earliestExpiry
+  }
+}
+
+/// Grants for single topics. A protocol only passes on the proofs, and all its commands then honour them.
+extension Connection {
+  func present(grant token: Bytes) -> Result<TopicGrant?, Problem> {
+    guard let control = edge.access.control else { return .success(nil) }
+    guard let user = access.identity.user, !access.isWithdrawn else { return .failure(accessProblem("A grant counts only for its user.")) }
+    guard control.policy.stored.revocations != nil else { return .failure(Problem(.unavailable, AccessService.listsAreMissing)) }
+    let grant: TopicGrant
+    do throws(TokenError) { grant = try control.grant(from: token, for: user, at: edge.wallTime) } catch {
+      if control.isWaitingForKeys { return .failure(Problem(.unavailable, "The keys for grants are not available yet. Try again in a moment.")) }
+      return .failure(accessProblem("The grant is refused: \(error). Ask your application for a new one."))
+    }
+    return hold(grant, of: user).map { .failure($0) } ?? .success(grant)
+  }
+
+  /// Adds a grant, however it was proved. Returns why that is not possible.
+  private func hold(_ grant: TopicGrant, of user: String) -> Problem? {
+    let held = grants ?? HeldGrants(of: user)
+    if held.byTopic[grant.topic] == nil {
+      let limit = edge.settings.maximumFilters
+      guard held.byTopic.count < limit else { return recorded(Problem(.tooManyRequests, "A connection can hold at most \(limit) grants.")) }
+      guard edge.memory.covers(grants: held.weight + HeldGrants.weight(of: grant.topic), of: self) else {
+        return recorded(Problem(.tooManyRequests, "The grants and filters of your connections have used up --user-memory. Close some of them."))
+      }
+    }
+    if grant.expiresAt < held.earliestExpiry { requestVisit() }
+    held.add(grant)
+    grants = held
+    edge.memory.charge(grants: held.weight, to: self)
+    return nil
+  }
+
+  @inline(never) func holdsGrant(_ action: Permissions.Action, _ topic: UnsafeRawBufferPointer) -> Bool {
+    guard !access.isWithdrawn, let grant = grants?.byTopic[Bytes(copying: topic)] else { return false }
+    return action == .subscribe || (action == .publish && grant.mayPublish)
+  }
+
+  func dropGrants() {
+    guard grants != nil else { return }
+    grants = nil
+    edge.memory.charge(grants: 0, to: self)
+  }
+
+  /// Returns whether there were any. The revocations of other users cost no look at the grants.
+  func dropRevokedGrants(afterChangeOfFiles: Bool) -> Bool {
+    guard let held = grants, let control = edge.access.control else { return false }
+    let digest = control.policy.stored.revocationDigest(of: held.user)
+    guard afterChangeOfFiles || digest != held.checkedRevocations else { return false }
+    held.checkedRevocations = digest
+    let revoked = held.byTopic.values.filter { !control.accepts($0, of: held.user) }
+    drop(revoked, from: held)
+    return !revoked.isEmpty
+  }
+
+  /// Returns whether there were any, and requests a visit for the next one.
+  func dropExpiredGrants() -> Bool {
+    guard let held = grants else { return false }
+    let now = edge.wallTime
+    let count = held.byTopic.count
+    if held.earliestExpiry <= now { drop(held.byTopic.values.filter { $0.expiresAt <= now }, from: held) }
+    if !held.byTopic.isEmpty {
+      let remaining = min(held.earliestExpiry.milliseconds - now.milliseconds, Int64(TopicGrant.longestLife.milliseconds))
+      edge.visits.request(Int(key.index), at: edge.now + .milliseconds(Int(remaining)))
+    }
+    return held.byTopic.count < count
+  }
+
+  private func drop(_ lost: [TopicGrant], from held: HeldGrants) {
+    held.remove(lost.map(\.topic))
+    if held.byTopic.isEmpty { dropGrants() } else { edge.memory.charge(grants: held.weight, to: self) }
+  }
+}
