@@ -24,9 +24,9 @@ FILTER = OneOf([f"{DEEP}/+", f"{DEEP}/7", "data/#", LARGE, "data/{new}"])
 DATA = OneOf(["x", "x", [0], {"a": "x"}])
 START = {"last": 1, "retained": True, "since": "earliest", "newest": True, "consumer": "{new}", "ack": "explicit"}
 READ = START | {"wait": 30, "limit": 1000}
-MESSAGE = {"retain": True, "type": "t", "key": "k", "ttl": "1s", "close": True, "lease": "1s"}
+MESSAGE = {"retain": True, "type": "t", "key": "k", "ttl": "1s", "close": True, "lease": "1s", "stored": False}
 ACCEPT = {"Accept": OneOf(["text/event-stream", "application/x-ndjson"]), "Accept-Encoding": "gzip"}
-PUBLISH = {"Tidings-Event": "t", "Idempotency-Key": "k", "Tidings-TTL": "1s", "Tidings-Lease": "1s", "Tidings-Ack": "none"}
+PUBLISH = {"Tidings-Event": "t", "Idempotency-Key": "k", "Tidings-TTL": "1s", "Tidings-Lease": "1s", "Tidings-Ack": "none", "Tidings-Stored": "false"}
 
 # A template is (required fields, optional fields). In HTTP, capitalized fields are headers, and the others are parameters.
 HTTP = {

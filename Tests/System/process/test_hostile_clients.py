@@ -2,6 +2,7 @@
 
 import concurrent.futures
 import contextlib
+import http.client
 import itertools
 import json
 import pathlib
@@ -12,6 +13,7 @@ import tempfile
 import time
 import unittest
 
+from harness import frames
 from harness.access import create_token
 from harness.mqtt import wire
 from harness.node import Node, free_port, until
@@ -53,6 +55,21 @@ class HostileTestCase(unittest.TestCase):
         client = kind(self.node.port, *headers) if kind is DeflatingSocket else kind(self.node.port, headers=headers, timeout=120)
         self.addCleanup(client.socket.close)
         return client
+
+    def open_readers(self, count, parameters, kind):
+        """Each of these readers of eve/all has a further filter of its own."""
+        readers = [self.enterContext(socket.create_connection(("127.0.0.1", self.node.port), timeout=120)) for _ in range(count)]
+        for number, reader in enumerate(readers):
+            reader.sendall(
+                f"GET /v1/events?topic=eve/all&topic=eve/{number}{parameters} HTTP/1.1\r\nHost: localhost\r\nAccept: {kind}\r\n"
+                f"Authorization: {bearer('eve')['Authorization']}\r\n\r\n".encode())
+        return readers
+
+    def open_subscribers(self, count):
+        readers = self.open_readers(count, "", "application/x-ndjson")
+        for reader in readers:
+            reader.recv(4096)
+        return readers
 
     def assert_ann_is_served(self, attack):
         """Ann's messages arrive while the attack runs. Processor time of the node is measured, because other tests share the machine."""
@@ -188,13 +205,7 @@ class TimeTests(HostileTestCase):
     def test_many_audiences(self):
         """A large batch for many subscribers with different filters slows down only these, and they get all of it"""
         self.start()
-        readers = []
-        for number in range(200):
-            readers.append(self.enterContext(socket.create_connection(("127.0.0.1", self.node.port), timeout=120)))
-            readers[-1].sendall(
-                f"GET /v1/events?topic=eve/all&topic=eve/{number} HTTP/1.1\r\nHost: localhost\r\nAccept: application/x-ndjson\r\n"
-                f"Authorization: {bearer('eve')['Authorization']}\r\n\r\n".encode())
-            readers[-1].recv(4096)
+        readers = self.open_subscribers(200)
         batch = json.dumps([{"topic": "eve/all", "data": number} for number in range(10_000)])
 
         def attack():
@@ -207,8 +218,56 @@ class TimeTests(HostileTestCase):
         self.assertEqual(self.assert_ann_is_served(attack), list(range(10_000)) * 3)
         self.assertLess(self.node.peak_memory() - before, 80 * MiB)
 
+    def test_many_audiences_of_unstored_messages(self):
+        """The same holds for messages that no subscriber can read from the log"""
+        self.start()
+        lines = self.open_subscribers(400)[-1].makefile("rb")
+        batch = json.dumps([{"topic": "eve/all", "data": number, "stored": False} for number in range(10_000)])
+
+        def attack():
+            self.assertLess(self.node.request("POST", "/v1/publish", batch, json_headers("eve"), timeout=120)[0], 300)
+            return list(itertools.islice((int(found[1]) for line in lines if (found := re.search(rb'"data":(\d+)', line))), 10_000))
+
+        before = self.node.peak_memory()
+        self.assertEqual(self.assert_ann_is_served(attack), list(range(10_000)))
+        self.assertLess(self.node.peak_memory() - before, 80 * MiB)
+
+    def test_many_packets_in_one_message(self):
+        """One WebSocket message with hundreds of large MQTT packets takes turns, and each packet is answered"""
+        self.start()
+        client = frames.Socket(self.node.port, "/mqtt", protocol="mqtt", timeout=120)
+        self.addCleanup(client.socket.close)
+        client.socket.sendall(frames.frame(frames.BINARY, wire.connect("eve", user="eve", password=create_token(SECRET, "eve", 600))))
+        client.message()
+        filters = [(f"eve/{number}/#", 1) for number in range(300)]
+        message = frames.frame(frames.BINARY, b"".join(wire.subscribe(number, *filters) for number in range(1, 201)))
+
+        def attack():
+            client.socket.sendall(message)
+            received = b""
+            while wire.suback(200, *[1] * 300) not in received:
+                received += client.message()[1]
+
+        self.assert_ann_is_served(attack)
+
 
 class MemoryTests(HostileTestCase):
+    def test_large_message_for_many_polls(self):
+        """A large message is not copied for all waiting polls at once, stored or not"""
+        self.start()
+        for is_stored in (True, False):
+            polls = self.open_readers(200, "&wait=60", "application/json")
+            # Eve's input is handled in its order, and this poll begins to wait after the others.
+            self.node.get("/v1/events?topic=eve/none&wait=1", bearer("eve"), timeout=60)
+            before = self.node.peak_memory()
+            event = {"topic": "eve/all", "data": "x" * 900_000, "stored": is_stored}
+            self.assertLess(self.node.request("POST", "/v1/publish", json.dumps([event]), json_headers("eve"), timeout=60)[0], 300)
+            for poll in polls:
+                response = http.client.HTTPResponse(poll)
+                response.begin()
+                self.assertEqual([len(event["data"]) for event in json.load(response)["events"]], [900_000])
+            self.assertLess(self.node.peak_memory() - before, 80 * MiB)
+
     def test_unfinished_input(self):
         """Messages that never end take no more than the budget of their user, from strangers and from users"""
         self.start("--user-memory", "16MiB")
