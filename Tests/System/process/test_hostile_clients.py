@@ -246,7 +246,9 @@ class TimeTests(HostileTestCase):
             client.socket.sendall(message)
             received = b""
             while wire.suback(200, *[1] * 300) not in received:
-                received += client.message()[1]
+                opcode, data, *_ = client.message()
+                self.assertEqual(opcode, frames.BINARY, received[-200:])
+                received += data
 
         self.assert_ann_is_served(attack)
 
