@@ -40,7 +40,10 @@ extension MQTTSession: ClientProtocol {
   func handle(_ event: ClientEvent, _ client: Client) {
     switch event {
     case .started: connectionStarted(client)
-    case .outputSent: mqtt.groups.resumeSharedDelivery(self)
+    case .outputSent:
+      mqtt.groups.resumeSharedDelivery(self)
+      // The edge continues only with input that it has kept itself. A SUBACK can have ended the pause of the channel.
+      if framing?.input.isEmpty == false { client.runInTurn { if client.isMQTT { self.resumeChannel(client) } } }
     case .timer: timerFired(client)
     case .signedIn(let result): signedIn(result, client)
     case .accessExpires(let time): accessExpires(at: time, client)

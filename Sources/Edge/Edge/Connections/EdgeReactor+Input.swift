@@ -71,10 +71,8 @@ extension EdgeReactor {
       if connection.isReaderScheduled { reading.advanceReader(of: connection) }
     }
     var mayContinue: Bool { !connection.isClosed && !connection.isInputPaused && !connection.isWaitingForTurn }
-    // A protocol can have yielded within input that it keeps itself. If it has paused since then, `resumeReading` must give it another turn.
-    let keepsInput = connection.session.unfinishedBytes > 0
-    if connection.undecodedBytes > 0 || keepsInput, mayContinue { receiveRest(on: connection) }
-    if keepsInput, connection.isInputPaused { connection.mayReadMore = true }
+    // A protocol can have yielded within input that it keeps itself.
+    if mayContinue, connection.undecodedBytes > 0 || connection.session.unfinishedBytes > 0 { receiveRest(on: connection) }
     if connection.mayReadMore, mayContinue { measured { readSocket(of: connection) } }
     handleEnd(of: connection, events)
   }
