@@ -71,6 +71,26 @@ struct ServiceScenarios {
     }
   }
 
+  @Test("A replica that cannot be deleted for lack of file descriptors is deleted later")
+  func failedDeletion() {
+    scenario(with: {
+      $0.brokers = 4
+      $0.shards = 4
+      $0.replaceAfterSeconds = 5
+    }) { cluster in
+      try cluster.require(200, "GET", "/readyz/cluster")
+      let broker = cluster.brokers[3]
+      func folders() -> Int { broker.disk.folder(at: "\(SimulationPlan.dataPath)/shards")?.entries.count ?? -1 }
+      #expect(folders() == 3)
+      broker.disk.lacksDescriptors = true
+      try cluster.wait(until: "its replicas have moved") { (0..<4).allSatisfy { broker.process?.checker.status(of: $0) == nil } }
+      try cluster.wait(.seconds(1))
+      #expect(folders() == 3)
+      broker.disk.lacksDescriptors = false
+      try cluster.wait(until: "their files are gone") { folders() == 0 }
+    }
+  }
+
   @Test("A disk that hangs again and again costs fewer and fewer elections")
   func flappingDisk() {
     scenario(with: { ($0.shards, $0.publishers) = (3, 1) }) { cluster in

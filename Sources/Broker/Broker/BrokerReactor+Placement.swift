@@ -21,6 +21,7 @@ extension BrokerReactor {
     guard creationRetries[id]?.isDue(at: now) ?? true else { return }
     guard shardsWaitingForFiles.insert(id).inserted else { return }
     store.folders.perform { [postToSelf, store, settings, seed] in
+      guard !store.isStopping else { return }
       let result = Result { () throws(BrokerError) in
         var output = ReplicaOutput()
         let shard = try HostedShard(opening: id, isNewHere: true, in: store, settings, seed: seed, at: now, into: &output)
@@ -40,6 +41,7 @@ extension BrokerReactor {
       output = created.output
       register(created.shard)
       creationRetries[id] = nil
+      deletionRetries[id] = nil
       onReplicaChange(id, .created)
     case .failure(let error):
       // A later message of the leader causes another attempt.
@@ -75,7 +77,13 @@ extension BrokerReactor {
     changedShards.removeAll { $0 === shard }
     journalBatches.removeAll { $0.journal == id.index }
     shardsWaitingForFiles.insert(id)
-    let delete: @Sendable () -> Void = { [postToSelf, store] in
+    // The writes and reads in progress end first. A crash before the list is changed only brings the whole replica back.
+    journals.detach(id.index) { [store, delete = deletion(of: id)] in store.reader.perform { store.folders.perform(delete) } }
+    onReplicaChange(id, .deleted)
+  }
+
+  private func deletion(of id: ShardID) -> @Sendable () -> Void {
+    { [postToSelf, store] in
       do throws(DataDirectoryError) {
         try store.heldShards?.remove(id)
         try store.directory.remove(id)
@@ -84,9 +92,20 @@ extension BrokerReactor {
         postToSelf(.removed(id, error))
       }
     }
-    // The writes and reads in progress end first. A crash before the list is changed only brings the whole replica back.
-    journals.detach(id.index) { [store] in store.reader.perform { store.folders.perform(delete) } }
-    onReplicaChange(id, .deleted)
+  }
+
+  func finishDeleting(_ id: ShardID, _ problem: DataDirectoryError?, at now: Instant) {
+    shardsWaitingForFiles.remove(id)
+    guard let problem else { return deletionRetries[id] = nil }
+    deletionRetries[id, default: RetrySchedule(first: .seconds(1), longest: .seconds(60))].failed(at: now)
+    onReplicaChange(id, .failed("\(problem)"))
+  }
+
+  /// The replica is no longer reported, so no leader repeats its order.
+  func repeatFailedDeletions(at now: Instant) {
+    for id in deletionRetries.filter({ $0.value.isDue(at: now) }).keys.sorted() where shardsWaitingForFiles.insert(id).inserted {
+      store.folders.perform(deletion(of: id))
+    }
   }
 }
 

@@ -69,6 +69,8 @@ public final class BrokerReactor {
   var shardsWaitingForFiles: Set<ShardID> = []
   /// Replicas that could not be created.
   var creationRetries: [ShardID: RetrySchedule] = [:]
+  /// Replicas whose files could not be deleted.
+  var deletionRetries: [ShardID: RetrySchedule] = [:]
 
   /// Creates the reactor's shards.
   ///
@@ -141,9 +143,7 @@ public final class BrokerReactor {
       for shard in hosted { shard.replica.memory = memory }
     case .reachable(let isReachable): self.isReachable = isReachable
     case .created(let id, let result): finishCreating(id, result, at: now)
-    case .removed(let id, let problem):
-      shardsWaitingForFiles.remove(id)
-      if let problem { onReplicaChange(id, .failed("\(problem)")) }
+    case .removed(let id, let problem): finishDeleting(id, problem, at: now)
     case .edgesRemoved(let edges):
       for shard in hosted { for edge in edges { shard.replica.removeEdge(edge) } }
     case .written(let results): handle(results, at: now)
@@ -229,6 +229,7 @@ public final class BrokerReactor {
     trimTurn = (trimTurn + 1) % Self.ticksPerTrim
     let space = store.directory.reserve.space
     if trimTurn.isMultiple(of: 4) { reserveSpaceForSnapshots() }
+    if trimTurn == 0 { repeatFailedDeletions(at: now) }
     // The shards take turns, so that one with frequent snapshots cannot keep the others from theirs.
     let first = hosted.firstIndex { $0.id == lastSnapshot.shard }.map { $0 + 1 } ?? 0
     for index in first..<first + hosted.count {

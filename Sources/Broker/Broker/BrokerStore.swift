@@ -17,6 +17,7 @@ public final class BrokerStore: Sendable {
   public let probe: DiskProbe
   /// Nil on a standalone node, and before the node joins a cluster. Only in a cluster can shards be added and removed.
   private let heldShardsIfClustered = Mutex<HeldShards?>(nil)
+  private let stopping = Atomic(false)
 
   /// Starts the threads. `onGroupLogError` is called on any thread when journals have to continue without a group log, and
   /// `onShortage` while writes wait for file descriptors.
@@ -52,11 +53,15 @@ public final class BrokerStore: Sendable {
     return made
   }
 
+  /// From now on, replicas that wait to be created are not needed.
+  var isStopping: Bool { stopping.load(ordering: .relaxed) }
+
   public var durability: Durability { journals.durability }
 
   /// Completes the submitted work and ends the threads. Call this when all reactors are closed, or when that takes too
   /// long.
   public func stop() {
+    stopping.store(true, ordering: .relaxed)
     journals.stop()
     reader.stop()
     folders.stop()

@@ -73,6 +73,7 @@ extension DataDirectory {
 
   /// Deletes a shard's journal. It must not be open.
   public func remove(_ shard: ShardID) throws(DataDirectoryError) {
+    guard try shards().contains(shard) else { return }
     try Self.mappingDiskErrors(Self.path(of: shard, in: path)) { () throws(DiskError) in
       let directory = try root.directory(of: shard)
       for (name, _) in try directory.entries.list() { try directory.entries.remove(name) }
