@@ -6,25 +6,34 @@ public import JSON
 extension MessageProperties {
   /// The names of W3C Trace Context and Baggage. They are also the names of their HTTP headers.
   public static var traceNames: [StaticString] { ["traceparent", "tracestate", "baggage"] }
-  /// MQTT subscribers get the fields of a message under these names, and rely on them.
-  private static let reservedNames = Set(["event", "key", "close", "stored", "position", "sender"].map { Bytes("tidings-" + $0) })
+  /// MQTT subscribers get the fields of a message under these names, and rely on them. A grant is a secret of its client.
+  private static let reservedNames = Set(["event", "key", "close", "stored", "position", "sender", "grant"].map { Bytes("tidings-" + $0) })
 
   public static var tooMany: Problem { Problem(.badRequest, "A message can have at most \(maximumCount) properties. Put the rest into its data.") }
   public static var tooLarge: Problem {
     Problem(.badRequest, "The properties of a message can have at most \(maximumSize) bytes in total. Put the rest into its data.")
   }
 
-  /// Adds a pair that a client has sent. It must be valid in MQTT, because a subscriber would close its connection otherwise.
-  public mutating func add(_ name: Bytes, _ value: Bytes) throws(Problem) {
-    guard pairs.count < Self.maximumCount else { throw Self.tooMany }
-    guard Self.isText(name), Self.isText(value) else {
-      throw Problem(.badRequest, "The name and the value of a property must be UTF-8 text without U+0000.")
+  /// Adds a pair that a client has sent.
+  public mutating func add(_ name: Bytes, _ value: Bytes) throws(Problem) { try add(name, values: [value]) }
+
+  public mutating func add(_ name: Bytes, values: [Bytes]) throws(Problem) {
+    guard pairs.count + values.count <= Self.maximumCount else { throw Self.tooMany }
+    guard Self.isText(name), values.allSatisfy(Self.isText) else {
+      throw Problem(.badRequest, "The name and the value of a property must be UTF-8 text without control characters, such as line breaks.")
     }
     guard !Self.reservedNames.contains(name) else { throw Problem(.badRequest, "The property '\(name.text)' is reserved. Use another name.") }
-    pairs.append((name, value))
+    for value in values { pairs.append((name, value)) }
   }
 
-  public static func isText(_ bytes: Bytes) -> Bool { bytes.withUnsafeBytes { !$0.contains(0) && UTF8Validator.isValid($0) } }
+  /// MQTT clients may take other text for a malformed packet (section 1.5.4), and would fail on the message after each reconnect.
+  private static func isText(_ bytes: Bytes) -> Bool {
+    bytes.withUnsafeBytes { bytes in
+      if bytes.allSatisfy({ $0 >= 0x20 && $0 < 0x7f }) { return true }
+      guard let text = String(validating: bytes, as: UTF8.self) else { return false }
+      return !text.unicodeScalars.contains { $0.properties.generalCategory == .control || $0.properties.isNoncharacterCodePoint || $0 == "\u{feff}" }
+    }
+  }
 
   /// Adds what the message does not have itself. A trace context is taken as a whole, because its parts belong to one span.
   public mutating func add(defaults: MessageProperties) throws(Problem) {
@@ -39,10 +48,9 @@ extension MessageProperties {
   /// Checks what `add` cannot. Only properties that have passed may be encoded.
   public func validate() throws(Problem) {
     guard size <= Self.maximumSize else { throw Self.tooLarge }
-    guard let topic = responseTopic, !Self.isText(topic) || topic.isEmpty || topic.withUnsafeBytes({ $0.contains(where: "+#".utf8.contains) }) else {
-      return
-    }
-    throw Problem(.badRequest, "The response topic must be the name of a topic, without wildcards.")
+    guard let topic = responseTopic else { return }
+    if let error = topic.withUnsafeBytes(Topic.validationError) { throw Problem(.badRequest, "Invalid response topic: \(error.description).") }
+    guard Self.isText(topic) else { throw Problem(.badRequest, "The response topic contains a character that MQTT clients may refuse.") }
   }
 
   private static func isTraceName(_ name: Bytes) -> Bool {

@@ -27,19 +27,19 @@ final class Batch {
       type.map { MediaType.matches("application/x-ndjson", $0, in: span) || MediaType.matches("application/jsonl", $0, in: span) } ?? false
     let ranges = try events(in: body.bytes, isLines: isLines)
     let shared = try request.properties()
-    // Otherwise a small request could become records of any size.
-    guard shared.size * ranges.count <= RequestLimits.unansweredBytes else {
-      throw Problem(.contentTooLarge, "The properties in the headers are too large for a batch with so many messages. Split it.")
-    }
+    // Each record repeats the headers, and the name of an array for each element. So a small request could become records of any size.
+    var roomForProperties = body.count + RequestLimits.unansweredBytes
+    guard shared.size * ranges.count <= roomForProperties else { throw propertiesTooLarge }
     if let problem = client.admitRequest() { throw problem }
     let batch = Batch(request)
     let first = request.edge.requestNumbers.reserve(ranges.count)
     for (index, range) in ranges.enumerated() {
-      switch EventDraft.decode(body.bytes, range, isLine: isLines, defaults: shared) {
+      switch roomForProperties < 0 ? .failure(propertiesTooLarge) : EventDraft.decode(body.bytes, range, isLine: isLines, defaults: shared) {
       case .failure(let problem):
         request.edge.counters.publishErrors += 1
         batch.items.append(.failed(client.recorded(problem)))
       case .success(let event):
+        roomForProperties -= event.properties.size
         let problem = event.publish(by: client, as: first &+ UInt32(index), isAdmitted: true)
         batch.items.append(problem.map { .failed($0) } ?? .waiting(topic: event.topic))
         if problem == nil { batch.waiting += 1 }
@@ -47,6 +47,8 @@ final class Batch {
     }
     if batch.waiting == 0 { batch.respond() } else { request.awaitPublishes(from: first, count: ranges.count, then: batch.finish) }
   }
+
+  private static var propertiesTooLarge: Problem { Problem(.contentTooLarge, "The properties of this batch are too large in total. Split it.") }
 
   /// Finds the events in the body.
   private static func events(in body: RawSpan, isLines: Bool) throws(Problem) -> [Range<Int>] {

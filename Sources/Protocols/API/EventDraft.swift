@@ -41,9 +41,8 @@ public struct EventDraft {
     // A string exactly as in the input. It becomes the payload if the content type is JSON.
     var quoted: Bytes?
     var isCloudEvent = false
-    var hasPosition = false
-    var time: JSONMember?
-    var id: JSONMember?
+    // The members that the node adds to an event. A CloudEvent can have attributes with the same names.
+    var nodeMembers: [(name: String, member: JSONMember)] = []
     do throws(JSONError) {
       if isLine, let error = JSONValidator.validate(input.extracting(range)) {
         return .failure(Problem(.badRequest, "This line is not JSON: \(error.description)."))
@@ -119,10 +118,10 @@ public struct EventDraft {
             return .failure(Problem(.badRequest, "'data_base64' is not valid base64."))
           }
           event.payload = buffer.freeze()
-        case "position": hasPosition = true
-        case "id": id = member
-        case "time": time = member
-        case "op", "ref", "sender", "retained": break
+        case "op", "ref": break
+        case let name where ["position", "time", "id", "sender", "retained"].contains(name):
+          nodeMembers.removeAll { $0.name == name }
+          nodeMembers.append((name, member))
         case let name:
           if let problem = event.properties.read(member, named: name, in: input) { return .failure(problem) }
         }
@@ -133,12 +132,14 @@ public struct EventDraft {
     guard hasTopic else { return .failure(Problem(.badRequest, "The event has no 'topic'.")) }
     if let quoted, event.hasJSONContentType { event.payload = quoted }
     // In a received event, `id` is that of a worker's subscription, and `time` is the node's.
-    if isCloudEvent || !hasPosition {
-      if let id, let problem = event.properties.read(id, named: "id", in: input) { return .failure(problem) }
-      if let time, isCloudEvent || event.isStored, let problem = event.properties.read(time, named: "time", in: input) { return .failure(problem) }
+    let hasPosition = nodeMembers.contains { $0.name == "position" }
+    for (name, member) in nodeMembers where isCloudEvent || (!hasPosition && (name == "id" || (name == "time" && event.isStored))) {
+      if let problem = event.properties.read(member, named: name, in: input) { return .failure(problem) }
     }
     do throws(Problem) {
       if isCloudEvent { try event.properties.completeCloudEvent(type: event.type) }
+      // The size comes first, because it bounds the work for the defaults.
+      try event.properties.validate()
       try event.properties.add(defaults: defaults)
       try event.properties.validate()
     } catch {

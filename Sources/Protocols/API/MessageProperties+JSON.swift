@@ -18,6 +18,8 @@ extension MessageProperties {
         let text = try Self.text(member.kind, member.value, of: name, in: input)
         guard text.withUnsafeBytes({ Base64.append(decoded: $0, into: &data) }) else { throw Problem(.badRequest, "'\(name)' is not valid base64.") }
         correlationData = data.freeze()
+      case "token", "access_token", "grant", "grants":
+        throw Problem(.badRequest, "An event cannot have '\(name)', because all its subscribers would get it. Sign in before you publish.")
       default: try add(member, named: name, in: input)
       }
       return nil
@@ -52,14 +54,14 @@ extension MessageProperties {
     let nameBytes = Bytes(name)
     guard member.kind == .array else { return try add(nameBytes, try Self.text(member.kind, member.value, of: name, in: input)) }
     var elements = JSONArrayReader(input, in: member.value)
-    while true {
+    var values: [Bytes] = []
+    while values.count <= Self.maximumCount {
       let element: JSONElement?
       do throws(JSONError) { element = try elements.next() } catch { throw Self.problem(error) }
-      guard let element else { return }
-      try add(nameBytes, try Self.text(element.kind, element.range, of: name, in: input))
-      // Each element repeats the work for a long name.
-      guard size <= Self.maximumSize else { throw Self.tooLarge }
+      guard let element else { break }
+      values.append(try Self.text(element.kind, element.range, of: name, in: input))
     }
+    try add(nameBytes, values: values)
   }
 
   /// Numbers and booleans become text, as CloudEvents prescribes for headers.

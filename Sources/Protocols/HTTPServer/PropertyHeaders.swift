@@ -27,7 +27,7 @@ extension MessageProperties {
       func lowercased(_ range: Range<Int>) -> Bytes { Bytes(span.text(range).lowercased()) }
       if Self.has(line.name, prefix: "ce-", span) {
         // CloudEvents prescribes percent-encoding, but not all of its libraries use it.
-        let decoded = Self.decode(line.value, span).flatMap { Self.isText($0) ? $0 : nil }
+        let decoded = Self.decode(line.value, span).flatMap { $0.withUnsafeBytes(UTF8Validator.isValid) ? $0 : nil }
         try add(lowercased(line.name.dropFirst(3)), decoded ?? Bytes(copying: span.extracting(line.value)))
       } else if isNamed("traceparent") || isNamed("tracestate") || isNamed("baggage") {
         try trace.add(lowercased(line.name), joining: Bytes(copying: span.extracting(line.value)))

@@ -25,7 +25,7 @@ class ClientTests(clients_cluster.LibrariesTestCase):
     def test_values(self):
         """Text, JSON, bytes and properties arrive unchanged, on exactly the given topic, whichever library has published them"""
         values = [{"text": 'line\u2028\r\n é \\","data":}'}, {"text": ""}, {"json": {'a"},': [2**53 - 1, None]}}, {"hex": "ff00"}, {"text": "x" * 200_000}]
-        carried = {"properties": {"a": ["é &=\r\n"], "data": ["1", "2"]}, "responseTopic": "answers/ä b"}
+        carried = {"properties": {"a": ["é &=%0A+"], "data": ["1", "2"]}, "responseTopic": "answers/ä b"}
         values += [{"text": "x", "correlation": "00ff", **carried}, {"hex": "ff", "correlation": "37", **carried}, {"text": "x" * 200_000, "correlation": "00ff", **carried}]
         messages = {
             name: [{"topic": f"open/values/{name}/../a b/./é?&%2F/", "type": "größe", **value} for value in values] for name in self.libraries}

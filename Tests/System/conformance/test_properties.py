@@ -1,6 +1,8 @@
 """A message has the same properties on every transport, and none is dropped without an error."""
 
+import asyncio
 import contextlib
+import contextvars
 import http.server
 import json
 import queue
@@ -8,17 +10,19 @@ import socket
 import subprocess
 import urllib.parse
 
+import httpx
 import pytest
 
 from harness import http2
 from harness.clients import running
 from harness.mqtt import wire
 from harness.node import BINARY, Node, free_port, until
+from harness.python_client import tidings
 from harness.stored import read, run, succeed
 from harness.websocket import WebSocket
 
 TRACE = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"
-PAIRS = [("Unit", "°C & more=\r\nX-Evil: 1"), ("hop", "1"), ("hop", "2"), ("", ""), ("data", '"'), ("traceparent", TRACE)]
+PAIRS = [("Unit", "°C & more=%0A+"), ("hop", "1"), ("hop", "2"), ("", ""), ("data", '"'), ("traceparent", TRACE)]
 IN_MQTT = {"user_property": PAIRS, "response_topic": "answers/ä b", "correlation_data": b"\0\xff\r\n"}
 IN_JSON = {
     "properties": {"Unit": PAIRS[0][1], "hop": ["1", "2"], "": "", "data": '"', "traceparent": TRACE},
@@ -92,7 +96,7 @@ def test_every_publisher_and_reader(node):
         posts = [requests.get(timeout=20) for _ in texts]
         for events in (read(node, "all"), node.json("/v1/history?topic=all")["events"][::-1], [page.message("event") for _ in texts], [event for _, event in posts]):
             assert [(event["data"], properties(event)) for event in events] == expected
-        assert {(headers["traceparent"], headers["X-Evil"]) for headers, _ in posts} == {(TRACE, None)}
+        assert {headers["traceparent"] for headers, _ in posts} == {TRACE}
         for text in texts:
             message = device.message()
             assert (message.payload.decode(), {name: message.properties[name] for name in IN_MQTT}) == (text, IN_MQTT)
@@ -104,7 +108,7 @@ def test_every_publisher_and_reader(node):
     assert properties(node.json("/v1/events?topic=all&retained=true")["events"][0]) == IN_JSON
     _, headers, _ = node.get("/v1/topics/all", {"Origin": "http://localhost:1"})
     assert urllib.parse.parse_qsl(headers["Tidings-Properties"], keep_blank_values=True) == PAIRS
-    assert "X-Evil" not in headers and "Tidings-Properties" in headers["Access-Control-Expose-Headers"].split(", ")
+    assert "Tidings-Properties" in headers["Access-Control-Expose-Headers"].split(", ")
     assert all(headers[name] == IN_HTTP[name] for name in ("Tidings-Response-Topic", "Tidings-Correlation-Data"))
 
 
@@ -122,9 +126,11 @@ def test_unknown_fields(node):
     """Unknown fields of an event are properties, and a message's own trace takes precedence over that of its request"""
     batch(node, [
         {"topic": "fields", "id": "7", "time": "noon", "count": 3, "new": True, "unset": None, "sender": "forged"},
+        {"topic": "fields", "specversion": "1.0", "position": "left", "sender": "shop", "traceparent": "own"},
         {"topic": "fields", "traceparent": "own", "correlationData": "text"}], {"traceparent": TRACE, "tracestate": "a=1"})
     assert [properties(event) for event in read(node, "fields")] == [
         {"properties": {"id": "7", "time": "noon", "count": "3", "new": "true", "traceparent": TRACE, "tracestate": "a=1"}},
+        {"properties": {"specversion": "1.0", "position": "left", "sender": "shop", "traceparent": "own"}},
         {"properties": {"traceparent": "own"}, "correlationData": "text"}]
 
 
@@ -149,10 +155,11 @@ def test_headers_that_would_harm(node):
     """What cannot be a header is only in the body of a webhook. A current value says that its properties are too large for headers"""
     with wire.Client(node.mqtt, "hostile") as device, webhook(node, "hostile", "hostile") as requests:
         for value in ("x\r\nX-Evil: 1", "x\nX-Evil: 1", "é", "", "x" * 60_000):
-            assert device.publish("hostile", "x", 1, retain=True, user_property=[("traceparent", value), ("webhook-id", "forged")]) == 0
+            assert device.publish("hostile", "x", 1, retain=True, user_property=[("traceparent", value), ("webhook-id", "forged"), ("tidings-grant", "secret")]) == 0
             headers, event = requests.get(timeout=20)
             assert (event["properties"]["traceparent"], headers["traceparent"], headers["X-Evil"]) == (value, None, None)
-            assert "forged" not in str(headers)
+            assert "forged" not in str(headers) and "secret" not in str(event)
+            assert "X-Evil" not in node.get("/v1/topics/hostile")[1]
     _, headers, body = node.get("/v1/topics/hostile")
     assert (body, headers["Tidings-Properties"], headers["Tidings-Properties-Omitted"]) == (b"x", None, "true")
 
@@ -162,10 +169,11 @@ def test_bad_input(node):
     cases = [
         ({"properties": {str(number): "" for number in range(257)}}, "at most 256"), ({"many": [""] * 257}, "at most 256"),
         ({"properties": {"a": "x" * 65_385}}, "at most 65390 bytes"), ({"correlationData": "x" * 70_000}, "at most 65390 bytes"),
-        ({"x" * 70_000: ["a"] * 200}, "at most 65390 bytes"), ({"properties": {"a": "\0"}}, "U+0000"), ({"properties": []}, "an object"),
+        ({"x" * 70_000: ["a"] * 200}, "at most 65390 bytes"), ({"properties": {"a": "\0"}}, "control characters"), ({"properties": []}, "an object"),
         ({"payload": {"a": 1}}, "'payload' must be a string"), ({"properties": {"a": [[]]}}, "must be a string"),
         ({"properties": {"tidings-sender": "ann"}}, "reserved"), ({"responseTopic": "a/#"}, "wildcards"), ({"responseTopic": ""}, "response topic"),
-        ({"correlationData_base64": "?"}, "base64")]
+        *(({"a": text}, "control characters") for text in ("one\ntwo", "\x85", "\ufeff", "\uffff")), ({"token": "secret"}, "Sign in"),
+        ({"properties": {"tidings-grant": "secret"}}, "reserved"), ({"correlationData_base64": "?"}, "base64")]
     with contextlib.closing(WebSocket(node.port)) as page, wire.Client(node.mqtt, "bad") as device:
         page.subscribe("bad")
         device.subscribe(("bad", 0))
@@ -176,7 +184,7 @@ def test_bad_input(node):
             error = page.message("error")
             assert (error["code"], reason in error["detail"]) == ("bad-request", True), error
         for headers in (
-                {"Tidings-Properties": "a&" * 257}, {"Tidings-Properties": "a=%zz"}, {"Tidings-Properties": "a=%ff"}, {"ce-tidings-sender": "ann"},
+                {"Tidings-Properties": "a&" * 257}, {"Tidings-Properties": "a=%zz"}, {"Tidings-Properties": "a=%ff"}, {"ce-a": "%0A"}, {"ce-tidings-sender": "ann"},
                 {"Tidings-Response-Topic": "%2B"}, {"Tidings-Response-Topic": "%00"}, {"Tidings-Correlation-Data": "%"}, {"traceparent": b"\xff"}):
             for path, more in (("/v1/topics/bad", {}), ("/v1/topics/bad", {"Tidings-Split": "lines"}), ("/v1/publish", {})):
                 assert node.request("POST", path, '{"topic":"bad"}', headers | more)[0] == 400, headers
@@ -189,6 +197,33 @@ def test_bad_input(node):
         batch(node, [{"topic": "bad", "properties": each, "lease": "1h"} for each in largest])
         assert [page.message("event")["properties"] for _ in largest] == largest
         assert [len(device.message().properties["user_property"]) for _ in largest] == [256, 1]
+
+
+def test_repeated_names(node):
+    """A small batch cannot become large records"""
+    results = batch(node, [{"topic": "repeated", "n" * 249: [1] * 256}] * 100)
+    assert [result.get("error", {}).get("status") for result in results] == [None] * 34 + [413] * 66
+
+
+def test_python_callers(node, monkeypatch):
+    """A request that callers share does not have the trace of the first one, if httpx is instrumented"""
+    user = contextvars.ContextVar("user", default=None)
+    send = httpx.AsyncHTTPTransport.handle_async_request
+
+    async def instrumented(transport, request):
+        request.headers["baggage"] = f"user={user.get()}"
+        return await send(transport, request)
+    monkeypatch.setattr(httpx.AsyncHTTPTransport, "handle_async_request", instrumented)
+
+    async def publish(client, name):
+        user.set(name)
+        await client.publish("callers", name)
+
+    async def main():
+        async with tidings.AsyncClient(node.url) as client:
+            await asyncio.gather(publish(client, "ann"), publish(client, "bob"))
+    asyncio.run(main())
+    assert [event["properties"] for event in read(node, "callers")] == [{"baggage": "user=None"}] * 2
 
 
 def test_command_line_backup_and_export(tmp_path):

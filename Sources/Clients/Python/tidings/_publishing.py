@@ -3,6 +3,7 @@
 import asyncio
 import base64
 import collections
+import contextvars
 import copy
 import dataclasses
 import json
@@ -120,7 +121,8 @@ class Publisher:
     def _enqueue(self, route: _Route, line: bytes) -> asyncio.Future[Published | None]:
         if route not in self._queues or self._queues[route][1].done():
             queue: collections.deque[_Waiting] = collections.deque()
-            self._queues[route] = queue, self._transport.spawn(self._drain(route, queue))
+            # In the first caller's context, an instrumented httpx would give that caller's trace and baggage to the messages of all others.
+            self._queues[route] = queue, contextvars.Context().run(self._transport.spawn, self._drain(route, queue))
         waiting = _Waiting(line, asyncio.get_running_loop().create_future())
         self._queues[route][0].append(waiting)
         return waiting.result
