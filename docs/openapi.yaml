@@ -2327,6 +2327,7 @@ components:
         previousSecretExpires: {type: string, format: date-time}
         clients: {type: array, maxItems: 10, items: {$ref: "#/components/schemas/Client"}, description: Not in a list.}
         sessions: {type: array, maxItems: 10, items: {$ref: "#/components/schemas/Session"}, description: Not in a list.}
+        more: {const: true, description: It has more clients or sessions than these.}
         missing: {$ref: "#/components/schemas/PageMissing"}
     Will:
       type: object

@@ -51,21 +51,33 @@ def publish(node, messages):
     assert not failed, failed[0]
 
 
-def connect_devices(ports, count, secret):
-    """Returns their sockets. Each has its own address."""
-    sockets = []
+def connect_devices(cluster, ports, count):
+    """Adds devices and returns their sockets. Each has its own address, and some leave again."""
+    sockets, passwords = [], {}
+    for numbers in batches(count, 1000):
+        passwords |= {item["name"]: item["secret"] for item in call(cluster.edges[0], "POST", "/v1/devices", {"names": list(map(name_of, numbers))})["items"]}
+    for edge in cluster.edges:
+        until(lambda: edge.get("/v1/access", basic(name_of(count - 1), passwords[name_of(count - 1)]))[0] == 200, 30, "the new devices")
     for numbers in batches(count, 200):
         for number in numbers:
             name = name_of(number)
             device = socket.create_connection(("127.0.0.1", ports[number % len(ports)]), 60, (f"127.1.{number // 250}.{1 + number % 250}", 0))
+            will = (f"sensors/{name}/status", b"offline", 1, True)
             device.sendall(
-                wire.connect(name, wire.V311, keep_alive=0, user=name, password=create_token(secret, name, 7200))
+                wire.connect(name, wire.V311, clean=False, keep_alive=3600, will=will, user=name, password=passwords[name])
                 + wire.subscribe(1, (f"commands/{name}", 0), version=wire.V311))
             sockets.append(device)
         expected = wire.connack(version=wire.V311) + wire.suback(1, 0, version=wire.V311)
         for device in sockets[-len(numbers):]:
             with device.makefile("rb") as answers:
                 assert answers.read(len(expected)) == expected
+    for device in sockets[7::10]:
+        device.close()
+    call(cluster.edges[0], "POST", "/v1/revocations", {"user": name_of(count // 2 + 4), "reason": "stolen"})
+    for path in ("/v1/devices?limit=50&sort=newest", f"/v1/devices?search={name_of(1)}", f"/v1/devices/{name_of(1)}") * 2:
+        began = time.monotonic()
+        call(cluster.edges[0], "GET", path)
+        print(f"{path}: {time.monotonic() - began:.2f} s", flush=True)
     return sockets
 
 
@@ -152,9 +164,9 @@ def do_tasks(browser, cluster, devices, pictures):
     dashboard.click("Sign in")
     dashboard.sign_in("ann", "secret")
     dashboard.wait_for("billing", "#highlights")
-    picture("dashboard", size=(1280, 1080))
+    picture("dashboard", size=(1280, 930))
 
-    found, kicked = len(devices) // 2, len(devices) // 3
+    found, kicked = len(devices) // 2, len(devices) // 30 * 10
     with task("find a device"):
         dashboard.press("/")
         dashboard.type(name_of(found))
@@ -217,7 +229,7 @@ def main():
     cluster = Cluster(options=access, folder=folder, shards=16)
     ports = cluster.serve_mqtt()
     with cluster:
-        devices = connect_devices(ports, options.clients, secret)
+        devices = connect_devices(cluster, ports, options.clients)
         create_topics(cluster.edges[0], options.topics, options.clients)
         watch_plant(ports[0], secret)
         with traffic(cluster.edges[0]), contextlib.ExitStack() as stack:

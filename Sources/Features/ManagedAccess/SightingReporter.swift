@@ -35,7 +35,8 @@ final class SightingReporter {
     timer = registry.addTimer { [unowned self] in send() }
     registry.everySecond.append { [unowned self] in countSecond() }
     registry.deviceSignedIn = { [unowned self] client in
-      if let name = client.access.publicName, !recent.contains(name) { note(client) }
+      // Other protocols can still refuse the client. They report it when it is connected.
+      if let name = client.access.publicName, !recent.contains(name), client.session.profile.transport.name == "http" { note(client) }
     }
     registry.clientChanged.append { [unowned self] client, change in
       if case .disconnected(let reason) = change { note(client, reason) } else { note(client) }

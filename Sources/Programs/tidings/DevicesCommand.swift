@@ -33,7 +33,7 @@ enum DevicesCommand {
           return Output.done("the grants of '\(words[0])' were replaced", arguments, json: response.body)
         },
         Action("delete", "NAME") { try Output.deleted($1[0], NodeConnection.client($0).send(.delete, path($1[0])), $0) },
-        Action("delete-session", "NAME", options: [owner]) { try deleteSessions(of: $1[0], $0) },
+        Action("delete-session", "NAME", options: [owner]) { try deleteSession(of: $1[0], $0) },
       ], notes: ["'add' and 'rotate' print each name with its secret. You cannot see a secret again."],
       examples: [
         "tidings devices --state offline --sort oldest", "tidings devices show sensor-7",
@@ -65,17 +65,20 @@ enum DevicesCommand {
     try Output.details(NodeConnection.client(arguments).send(.get, path(name), arguments.query("owner")), arguments)
   }
 
-  private static func deleteSessions(of name: String, _ arguments: Arguments) throws -> Int32 {
+  /// Deletes one session at most, because many devices can share a user.
+  private static func deleteSession(of name: String, _ arguments: Arguments) throws -> Int32 {
     let client = try NodeConnection.client(arguments)
     let device = try client.send(.get, path(name), arguments.query("owner")).document()
-    var count = 0
-    for session in device["sessions"]?.array ?? [] {
-      let query: QueryParameters = [("kind", "sessions"), ("owner", device["owner"]?.string), ("name", ValueText.plain(session["clientId"]))]
-      count += try client.send(.delete, "/v1/owned", query).document()["removed"]?.integer ?? 0
+    guard device.missing.isEmpty else { return Output.exitCode(missing: device.missing) }
+    let identifiers = (device["sessions"]?.array ?? []).map { ValueText.plain($0["clientId"]) }
+    guard let first = identifiers.first else { throw NotFoundError("'\(name)' has no stored session") }
+    guard identifiers.contains(name) || identifiers.count == 1 else {
+      throw UsageError("'\(name)' has several sessions", hint: "name one: \(identifiers.joined(separator: ", ").printable())")
     }
-    guard count > 0 || !device.missing.isEmpty else { throw NotFoundError("'\(name)' has no stored session") }
-    Output.done("\(ValueText.counted(count, "session")) deleted", arguments) { $0.member("deleted", count) }
-    return Output.exitCode(missing: device.missing)
+    let identifier = identifiers.contains(name) ? name : first
+    let query: QueryParameters = [("kind", "sessions"), ("owner", device["owner"]?.string), ("name", identifier)]
+    guard try client.send(.delete, "/v1/owned", query).document()["removed"]?.integer != 0 else { throw NotFoundError("the session has ended") }
+    return Output.done("the session '\(identifier)' was deleted", arguments) { $0.member("deleted", identifier) }
   }
 
   private static func path(_ device: String) -> String { RequestTarget.path("/v1/devices", device) }

@@ -35,6 +35,8 @@ final class DeviceList {
 
   /// Added to the time of a connection, so that a device that is online counts as newer than all that are not.
   private static let onlineTime: Int64 = 1 << 60
+  /// How many stored devices are listed if their shard does not answer. That happens in one turn.
+  private static let rowsWithoutShard = 10_000
 
   private let request: Request
   private let query: ListQuery
@@ -76,9 +78,11 @@ final class DeviceList {
     let owner = finding.owner
     let user = Bytes(owner.user ?? "")
     if let clientID = finding.clientID {
+      let isUserFound = user.withUnsafeBytes(query.search.occurs)
       // A shard also finds the sessions in which the text is only a part of the word "user:".
-      guard [user, clientID].contains(where: { $0.withUnsafeBytes(query.search.occurs) }) else { return }
-      if policy?.stored.devices?[user] == nil {
+      guard isUserFound || clientID.withUnsafeBytes(query.search.occurs) else { return }
+      // If only the client identifier matches, the scan does not find the rest of the device. So the row is only about this client.
+      if !isUserFound || policy?.stored.devices?[user] == nil {
         let row = DeviceRow(name: clientID, owner: owner)
         row.add(finding)
         return offer(row)
@@ -113,8 +117,8 @@ final class DeviceList {
   }
 
   private func respond(missing: [String]) {
-    // Only a client identifier of these devices has matched, or their shard has not answered.
-    for (name, row) in unfinished {
+    // The shard of the stored devices has not answered, which `missing` says. This node has a copy of them.
+    for (name, row) in unfinished.prefix(Self.rowsWithoutShard) {
       guard let device = policy?.stored.devices?[name] else { continue }
       row.add(.device(device))
       offer(row)

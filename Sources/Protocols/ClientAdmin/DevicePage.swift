@@ -11,23 +11,33 @@ internal import Sessions
 /// `GET /v1/devices/{name}`: the row of a device, with its connections and its sessions.
 ///
 /// The name is that of a user or, if no such user is known, a client identifier. In this order, because any client can choose any identifier.
+/// With the parameter `owner`, the client identifier comes first, unless the user is a stored device.
 final class DevicePage {
   /// The findings about one meaning of the name.
   private final class Subject {
     let row: DeviceRow
     var clients: [ClientID] = []
     var sessions: [Bytes] = []
+    private(set) var isCut = false
 
     init(name: Bytes, owner: Owner) { row = DeviceRow(name: name, owner: owner) }
 
     func add(_ finding: DeviceScan.Finding) {
       row.add(finding)
       switch finding {
-      case .connection(let connection): if clients.count < ShownLimits.partsOfDevice { clients.append(connection.id) }
-      case .session(let session):
-        if sessions.count < ShownLimits.partsOfDevice, !sessions.contains(session.client) { sessions.append(session.client) }
+      case .connection(let connection): keep(connection.id, in: &clients, isNamed: finding.clientID == row.name)
+      case .session(let session): keep(session.client, in: &sessions, isNamed: finding.clientID == row.name)
       case .sighting, .device: break
       }
+    }
+
+    /// The client that has the name itself is never left out.
+    private func keep<Part: Equatable>(_ part: Part, in parts: inout [Part], isNamed: Bool) {
+      guard !parts.contains(part) else { return }
+      parts.insert(part, at: isNamed ? 0 : parts.count)
+      guard parts.count > ShownLimits.partsOfDevice else { return }
+      parts.removeLast()
+      isCut = true
     }
 
     /// A sighting alone is left over from a device that was deleted.
@@ -66,7 +76,7 @@ final class DevicePage {
   private func add(_ finding: DeviceScan.Finding) {
     let found = finding.owner
     guard owner == nil || owner == found else { return }
-    if found == user.row.owner { return user.add(finding) }
+    if found == user.row.owner { user.add(finding) }
     guard finding.clientID == name else { return }
     if clients.count < ShownLimits.partsOfDevice, !clients.contains(where: { $0.row.owner == found }) {
       clients.append(Subject(name: name, owner: found))
@@ -79,7 +89,8 @@ final class DevicePage {
       let owners = clients.map(\.row.owner.description).sorted().joined(separator: ", ")
       return request.respond(Problem(.conflict, "Several owners use this client identifier. Choose one with 'owner': \(owners)."))
     }
-    guard let subject = user.exists ? user : clients.first else {
+    let prefersUser = owner == nil || user.row.device != nil || clients.isEmpty
+    guard let subject = user.exists && prefersUser ? user : clients.first else {
       let unsure = Problem(.unavailable, "The device was not found, but these have not answered: \(missing.joined(separator: ", ")).")
       return request.respond(missing.isEmpty ? Self.notFound : unsure)
     }
@@ -95,7 +106,7 @@ final class DevicePage {
   }
 
   private func describeNextSession(of subject: Subject) {
-    guard let name = subject.sessions.popLast() else { return respond(subject.row) }
+    guard let name = subject.sessions.popLast() else { return respond(subject) }
     let shard = request.edge.settings.shardMap.shard(storing: name)
     request.client.ask(shard, .sessionQuery(.find(name))) { [self] (result: Result<SessionAnswer, ShardError>) in
       if case .failure = result { missing.insert("shard \(shard.index)") }
@@ -108,11 +119,12 @@ final class DevicePage {
     }
   }
 
-  private func respond(_ row: DeviceRow) {
+  private func respond(_ subject: Subject) {
     request.respond(json: { json in
-      row.write(by: request.edge.accessControl?.policy, into: &json)
+      subject.row.write(by: request.edge.accessControl?.policy, into: &json)
       json.array("clients") { json in for object in describedClients { json.member(nil, json: object) } }
       json.array("sessions") { json in for object in describedSessions { json.member(nil, json: object) } }
+      if subject.isCut { json.member("more", true) }
       json.endList(next: nil, missing: missing.sorted())
     })
   }

@@ -46,7 +46,8 @@ final class DeviceRow {
   var lastSeen: WallTime? { [sighting?.time, session?.disconnectedAt].compactMap(\.self).max() }
 
   var clientID: Bytes {
-    connection?.facts.clientID ?? sighting?.connection.clientID ?? session.map { Owner.unqualify($0.client) } ?? Bytes()
+    let known = [connection?.facts.clientID, sighting?.connection.clientID, session.map { Owner.unqualify($0.client) }]
+    return known.compactMap(\.self).first { !$0.isEmpty } ?? Bytes()
   }
 
   /// A revocation with `before` counts only if it covers the current secret. A client with other credentials may have newer ones.
@@ -59,7 +60,7 @@ final class DeviceRow {
 
   func write(by policy: AccessPolicy?, into json: inout JSONBuilder) {
     json.member("name", name.text)
-    json.member("state", connection != nil ? "online" : lastSeen != nil ? "offline" : "never-seen")
+    json.member("state", connection != nil ? "online" : device != nil && lastSeen == nil ? "never-seen" : "offline")
     if isRevoked(by: policy) { json.member("revoked", true) }
     if let user = owner.user { json.member("user", user) }
     if !owner.isImplicit { json.member("owner", owner.description) }

@@ -8,7 +8,7 @@ internal import Sessions
 
 /// Collects what the cluster knows about devices: connections from all event loops, sessions from all shards, and then the stored devices.
 ///
-/// Each source answers in steps of a bounded size, and the scan keeps nothing. So a large fleet makes it slow, but delays no message.
+/// Each source answers in steps of a bounded size, so a large fleet makes a scan slow, but delays no message.
 final class DeviceScan {
   enum Finding {
     case connection(DeviceConnection)
@@ -38,20 +38,19 @@ final class DeviceScan {
 
   func start() {
     let shards = request.edge.settings.shardCount
-    unfinishedSources = shards + 2
+    unfinishedSources = shards + 1
     // The name of a session contains its user as an owner, which has escapes.
     let escaped = Bytes(Owner.escaped(search.text))
     let texts = escaped == search || escaped.count > Owner.maximumLength ? [search] : [search, escaped]
     for shard in 0..<shards {
       findSessions(SessionSearch(texts: texts, isConnected: findsAll ? nil : false, remaining: nil), in: ShardID(shard))
     }
-    findRows(as: Finding.sighting, then: sourceFinished)
     findConnections(after: [], of: nil)
   }
 
   private func sourceFinished() {
     unfinishedSources -= 1
-    if unfinishedSources == 0 { findRows(as: Finding.device) { [self] in finish(missing.sorted()) } }
+    if unfinishedSources == 0 { findStoredDevices(after: Bytes()) }
   }
 
   private func findConnections(after places: [ClientID], of nodes: Set<String>?) {
@@ -79,15 +78,25 @@ final class DeviceScan {
     }
   }
 
-  private func findRows<Row: ListedRow>(after name: Bytes = Bytes(), as finding: @escaping (Row) -> Finding, then: @escaping () -> Void) {
+  /// Reads both lists side by side, so that nobody has to keep the sightings of a whole fleet.
+  private func findStoredDevices(after name: Bytes) {
+    readPage(of: Sighting.self, after: name) { [self] sightings, nextSighting in
+      readPage(of: Device.self, after: name) { [self] devices, nextDevice in
+        let end = [nextSighting, nextDevice].compactMap(\.self).min { $0.precedes($1) }
+        for sighting in sightings where end?.precedes(sighting.name) != true { visit(.sighting(sighting)) }
+        for device in devices where end?.precedes(device.name) != true { visit(.device(device)) }
+        if let end { findStoredDevices(after: end) } else { finish(missing.sorted()) }
+      }
+    }
+  }
+
+  /// Ends the scan if the shard does not answer.
+  private func readPage<Row: ListedRow>(of type: Row.Type, after name: Bytes, then: @escaping ([Row], _ next: Bytes?) -> Void) {
     let page = ListOperation<Row>.page(after: name, search: search, limit: ListLimits.rowsPerMessage)
     request.client.ask(ListLimits.shard, .feature(FeatureRequest(page, .forClient))) { [self] (result: Result<ListAnswer<Row>, ShardError>) in
-      guard case .success(.page(let rows, let next, _)) = result else {
-        missing.insert("shard \(ListLimits.shard.index)")
-        return then()
-      }
-      for row in rows { visit(finding(row)) }
-      if let next { findRows(after: next, as: finding, then: then) } else { then() }
+      if case .success(.page(let rows, let next, _)) = result { return then(rows, next) }
+      missing.insert("shard \(ListLimits.shard.index)")
+      finish(missing.sorted())
     }
   }
 }

@@ -31,7 +31,7 @@ extension MQTTSession: ClientProtocol {
   /// What happens to the will if the connection is lost now. The client may have lost the permission since it has connected.
   ///
   /// Discarding a retained will would leave a status such as `online` for good. So losing the permission for it ends the connection, and publishes
-  /// the will at once. That gives the client nothing: a moment earlier, it could have published the same message itself.
+  /// the will at once. The client gets the last word on a topic where it could publish a moment earlier, but cannot choose a later time.
   private func action(for will: MQTTWill, _ client: Client) -> SessionClosing.WillAction {
     if will.topic.withUnsafeBytes({ client.access.permissions.allows(.publish, $0) }) { return .publish }
     return will.isRetained && !will.topic.withUnsafeBytes(Topic.isSystem) ? .publishNow : .discard

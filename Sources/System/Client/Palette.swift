@@ -12,7 +12,7 @@ public struct Palette: Sendable {
   /// Green if all is well, red if something has failed, and yellow for the states in between.
   func state(_ text: String) -> String {
     switch text {
-    case "healthy", "alive", "ok": styled(text, 32)
+    case "healthy", "alive", "ok", "online": styled(text, 32)
     case "unavailable", "dead", "stalled", "failing": styled(text, 31)
     default: styled(text, 33)
     }

@@ -86,6 +86,9 @@ def test_states(fleet):
     """A device is never seen, online with its terms, and offline since a time: with a session, without one, and with HTTP alone"""
     node = fleet.other
     fleet.add("idle", "clean", "kept", "poster")
+    # A connection that is refused does not count as seen.
+    with pytest.raises(ConnectionError):
+        fleet.connect("idle", will=("forbidden", b""))
     assert [(item["name"], item["state"]) for item in listed(node)] == [(name, "never-seen") for name in ("clean", "idle", "kept", "poster")]
 
     kept = fleet.connect("kept", "display", clean=False, session_expiry=600, keep_alive=45, will=("status/kept", b"offline", 1, True, {"will_delay": 300}))
@@ -141,6 +144,17 @@ def test_names(fleet):
     until(lambda: [item["user"] for item in listed(node, "search=j%C3%B6&state=offline")] == ["jörg"])
     assert "user:eve, user:j%C3%B6rg" in show(node, "a/b", status=409)["detail"]
     assert names(node, "search=ser:") == []
+
+    # A search that finds only an old session of a device must not call the device offline.
+    fleet.connect("pump-7", "old", clean=False, session_expiry=600).send(wire.disconnect())
+    fleet.connect("pump-7", "new")
+    assert until(lambda: names(node, "search=old&state=offline")) == ["old"]
+
+    for name in [*"abcdefghijkl", "shared"]:
+        fleet.connect("shared", name, clean=False, session_expiry=600)
+    page = show(node, "shared")
+    assert (page["connections"], page["more"], len(page["sessions"])) == (13, True, 10) and "shared" in [each["clientId"] for each in page["sessions"]]
+    assert having(show(node, "shared", "owner=user:shared"), connections=1, more=None)
 
 
 def test_revocation(fleet):

@@ -56,7 +56,13 @@ class ManagementTests(TestWithUsers):
         self.assertRegex(self.tidings("devices"), r"^NAME +STATE +LAST SEEN .*\nsensor\\u202e +offline .* ago +ann +mqtt 5\.0 .* ends in .*\n$")
         self.tidings("pub", "a/b", "waits")
         self.assertEqual(self.items("devices", "show", client["clientId"])[0]["sessions"][0]["waiting"]["messages"], 1)
-        self.assertEqual(self.tidings("devices", "delete-session", client["clientId"]), "1 session deleted\n")
+        for name in ("phone", "car"):
+            wire.Client(self.node.mqtt, name, user="ann", password="secret", clean=False, session_expiry=100).close()
+        self.assertIn("several sessions", self.tidings("devices", "delete-session", "ann", code=2))
+        wire.Client(self.node.mqtt, "ann", user="ann", password="secret", clean=False, session_expiry=100).close()
+        for name in ("ann", client["clientId"]):
+            self.assertEqual(self.items("devices", "delete-session", name), [{"deleted": name}])
+        self.assertEqual(sorted(session["clientId"] for session in self.items("devices", "show", "ann")[0]["sessions"]), ["car", "phone"])
         self.assertIn("has this name", self.tidings("devices", "delete-session", client["clientId"], code=1))
 
     def test_refusals(self):
@@ -75,7 +81,7 @@ class ManagementTests(TestWithUsers):
         """A device gets a secret, grants and a new secret, and is revoked"""
         secrets = dict(line.split() for line in self.tidings("devices", "add", *(f"d{number}" for number in range(1001)), "--grants", "publish x").splitlines())
         self.assertEqual(sorted(secrets), [device["name"] for device in self.items("devices")])
-        self.assertRegex(on_terminal("devices", "--search", "d10", "-n", "2", **self.variables)[1], r"\nd10 +never-seen\nd100 .*\nthere may be more than these 2")
+        self.assertRegex(on_terminal("devices", "--search", "d10", "-n", "2", **self.variables)[1], r"\nd10 .*never-seen.*\nd100 .*\nthere may be more than these 2")
 
         def publish(secret):
             words = [BINARY, "pub", "y", "1", "--user", "d7"]

@@ -34,7 +34,7 @@ const disconnect = (what, path, parameters, then) =>
 const CLIENTS = {
   path: "/v1/clients", key: ({ id }) => id, empty: "No such client is connected.",
   columns: [
-    ["Client", (client) => link(nameOf(client), "client", { id: client.id })],
+    ["Client", (client) => (client.transport === "mqtt" ? link(client.clientId, "device", { name: client.clientId, owner: client.owner }) : link(nameOf(client), "client", { id: client.id }))],
     ["User", ({ user }) => user],
     ["Address", ({ address }) => address, "short"],
     ["Transport", transportOf, "short"],
@@ -61,7 +61,6 @@ async function client({ id }) {
   const path = `/v1/clients/${segment(id)}`;
   const first = await request("GET", path);
   const { user, clientId } = first;
-  if (first.transport === "mqtt") return device({ name: clientId, owner: first.owner });
   const search = clientId || user || hostOf(first.address);
   const back = () => address("clients");
   return [
@@ -367,8 +366,8 @@ const DEVICES = {
   path: "/v1/devices", key: ({ name, owner }) => [name, owner], empty: "There are no such devices.",
   summary: ({ total }) => `${count(total.online)} online · ${count(total.offline)} offline · ${count(total.revoked)} revoked`,
   columns: [
-    ["Device", ({ name, owner, user, clientId }) => [
-      link(name, "device", { name, owner: user === name ? "" : owner }), user && user !== name && small("user ", user), clientId && clientId !== name && small("client ", clientId),
+    ["Device", ({ name, owner, user, clientId, created }) => [
+      link(name, "device", { name, owner: created ? "" : owner }), user && user !== name && small("user ", user), clientId && clientId !== name && small("client ", clientId),
     ]],
     ["State", stateOf, "short"],
     ["Last seen", ({ since, lastSeen, reason }) => (since ? ["now", small("connected ", when(since))] : [when(lastSeen), reason && small(reason)]), "short"],
@@ -393,9 +392,9 @@ const devices = (parameters) => [
 
 function device({ name, owner }) {
   const path = `/v1/devices/${segment(name)}`;
-  // One request serves all parts of the page. The lists show its answer, and nothing after a failure.
+  // One request serves all parts of the page. The lists show its last answer.
   let latest = { clients: [], sessions: [] };
-  const part = (field, kind, heading) => list({ ...kind, load: async () => ({ items: latest[field] }) }, {}, { heading });
+  const part = (field, kind, heading) => list({ ...kind, load: async () => ({ items: latest[field] }), summary: () => latest.more && latest[field].length >= 10 && "There are more than these." }, {}, { heading });
   const removeSession = ({ clientId }) => remove(
     `the session of ${clientId}`, "The client loses its subscriptions, and does not get the messages that wait for it.", "/v1/owned", { kind: "sessions", owner: latest.owner, name: clientId });
   const waitingOf = ({ waiting }) => waiting && `${waiting.more ? "over " : ""}${many(waiting.messages, "message")}, ${bytes(waiting.bytes)}`;
@@ -414,10 +413,13 @@ function device({ name, owner }) {
   function offer({ user, state, revoked, created }) {
     // The buttons are replaced only if they change, so that they keep the focus.
     if (offered === (offered = JSON.stringify([user, state, revoked, created]))) return;
+    const isUser = created || (user === name && !owner);
+    // Without a user, only the ID tells this client from those of other owners with the same identifier.
+    const kick = () => (user ? disconnect(name, "/v1/clients", { user, clientId: isUser ? "" : name }) : disconnect(name, `/v1/clients/${latest.clients[0]?.id}`));
     heading.lastChild.replaceWith(actions(
-      button("Trace", () => startTrace(user === name ? "user" : "client", name)),
-      state === "online" && button("Disconnect", () => disconnect(name, "/v1/clients", user === name ? { user } : { user, clientId: name })),
-      user && (revoked ? button("Undo the revocation", () => undo({ user })) : button(user === name ? "Revoke" : "Revoke the user", () => revoke(user, null))),
+      button("Trace", () => startTrace(isUser ? "user" : "client", name)),
+      state === "online" && button("Disconnect", kick),
+      user && (revoked ? button("Undo the revocation", () => undo({ user })) : button(isUser ? "Revoke" : "Revoke the user", () => revoke(user, null))),
       created && [
         button("Grants", () => changeGrants(latest)), button("New secret", () => rotate(name)),
         button("Delete", () => remove(`the device ${name}`, "It is disconnected, and its secret no longer works.", path, {}, () => address("devices"))),
@@ -498,7 +500,7 @@ const STRUGGLING = {
 };
 
 const highlights = () => [
-  list({ ...only(DEVICES, "Device", "State", "Last seen"), empty: "None is offline." }, { state: "offline", sort: "newest" }, { heading: "Offline devices", more: link("All devices", "devices") }),
+  list({ ...only(DEVICES, "Device", "State", "Last seen"), empty: "None is offline." }, { state: "offline", sort: "newest" }, { heading: "Offline devices", every: 30_000, more: link("All devices", "devices") }),
   list(only(REFUSALS, "Client", "When", "Reason"), {}, { heading: "Latest refusals", more: link("All refusals", "refusals") }),
   list(only(TOPICS, "Topic", "Messages /s"), { sort: "rate" }, { heading: "Busiest topics", more: link("All topics", "topics") }),
   list({ ...only(CLIENTS, "Client", "Behind"), empty: "All keep up." }, { behind: true }, { heading: "Clients that are behind", more: link("All that are behind", "clients", { behind: true }) }),

@@ -40,7 +40,7 @@ const incomplete = (missing) => (missing?.length ? `No answer from ${[...new Set
 // -- Loading
 
 /** Calls `load` now and then again and again, while `section` is on the page. Returns a function that loads at once. */
-function keepCurrent(section, notice, load) {
+function keepCurrent(section, notice, load, every = REFRESH) {
   let control, timer;
   async function run() {
     control?.abort();
@@ -56,7 +56,7 @@ function keepCurrent(section, notice, load) {
       section.ariaBusy = false;
     }
     // What takes the cluster long is asked for less often.
-    timer = setTimeout(run, Math.max(REFRESH, 20 * (performance.now() - began)));
+    timer = setTimeout(run, Math.max(every, 20 * (performance.now() - began)));
   }
   section.addEventListener("refresh", run);
   timer = setTimeout(run); // by then the caller has put the section on the page
@@ -85,9 +85,9 @@ export function facts(load) {
  * `kind` has the `path` of the list, or a function `load`; `key`, which identifies an item; `columns`, each with a label, a function that
  * returns the content, and a class; the text for an `empty` list; and optionally `summary`, for a line above it.
  * With a `hint`, the list has a search field. `choices` has the labels of each parameter's values. The page's address keeps both.
- * With `more`, it shows only its first rows, and that link.
+ * With `more`, it shows only its first rows, and that link. `every` is the time between two loads, for a list that is much work.
  */
-export function list(kind, parameters, { heading, hint, choices = {}, more, rows = more ? 5 : ROWS } = {}) {
+export function list(kind, parameters, { heading, hint, choices = {}, more, every, rows = more ? 5 : ROWS } = {}) {
   const { path, key, columns, empty, summary, load = (parameters, signal) => request("GET", path, parameters, { signal }) } = kind;
   const [notice, above, nothing, body, pager] = [makeNotice(), element("p", "aside"), element("p", "empty", "Loading…"), element("tbody"), actions()];
   const heads = columns.map(([label, , className]) => Object.assign(element("th", className, label || element("span", "unseen", "Actions")), { scope: "col" }));
@@ -151,7 +151,7 @@ export function list(kind, parameters, { heading, hint, choices = {}, more, rows
     pager.hidden = Boolean(more) || (!next && starts.length === 0);
     [pager.firstChild.disabled, pager.lastChild.disabled] = [starts.length === 0, !next];
     if (missing.length > 0) return `This list is incomplete. ${incomplete(missing)}`;
-  });
+  }, every);
   return section;
 }
 
