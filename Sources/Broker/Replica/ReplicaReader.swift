@@ -91,7 +91,7 @@ final class ReplicaReader {
       // A current value does not say how its topic has ended. So a reader that comes too late starts just before the end, and reads it from the log.
       let ending = store.state.topics.firstEnding(of: request.filters, after: store.beforeFirst)
       let upTo = ending.map { min(store.committed, Offset($0.value - 1)) } ?? store.committed
-      findValues(request, after: .zero, upTo: upTo, for: requester, context, into: &output)
+      findValues(request, after: .zero, upTo: upTo, isBeforeEnding: ending != nil, for: requester, context, into: &output)
     case .values(let after, let upTo):
       guard upTo <= store.committed || context.doubt == nil else { return answer(requester, .failure(context.refusal), into: &output) }
       findValues(request, after: after, upTo: min(upTo, store.committed), for: requester, context, into: &output)
@@ -100,14 +100,15 @@ final class ReplicaReader {
 
   /// One page of the current values that were set after one offset and up to another.
   private func findValues(
-    _ request: ReadRequest, after: Offset, upTo: Offset, for requester: Requester, _ context: ReadContext, into output: inout ReplicaOutput
+    _ request: ReadRequest, after: Offset, upTo: Offset, isBeforeEnding: Bool = false, for requester: Requester, _ context: ReadContext,
+    into output: inout ReplicaOutput
   ) {
     let limit = request.start == .current ? settings.firstValuesPageBytes : settings.valuesPageBytes
     let search = TopicSearch(for: .values(at: context.wall, maximumBytes: limit), matching: request.filters, after: after, upTo: upTo)
     run(search, for: requester, since: context.now, context, into: &output) { [unowned self] found, context, output in
       var page = ReadReply.Page(
         pieces: found.values, upTo: upTo, committed: store.committed, isCurrentValues: true, isBehind: context.isBehind,
-        isLast: upTo == store.committed && store.state.topics.areClosed(request.filters))
+        isLast: (upTo == store.committed || isBeforeEnding) && store.state.topics.areClosed(request.filters))
       page.hasMoreValues = found.hasMore
       answer(requester, .success(page), into: &output)
     }

@@ -18,6 +18,16 @@ class Retained(MQTTTest):
             before.append(packet)
         return {each.topic: each for each in before}
 
+    def test_closed_topic(self):
+        """A late subscriber gets the retained message of a closed topic, and not its last message as if that were new"""
+        self.node.publish("closed/command", "idle", method="PUT")
+        self.node.publish("closed/command", "reboot", {"Tidings-Close": "true"})
+        subscriber = self.client("after-the-end", V311)
+        self.assertEqual(self.values(subscriber, ("closed/command", 0))["closed/command"].payload, b"idle")
+        self.assertEqual(self.values(subscriber, ("closed/next", 0)), {})
+        self.node.publish("closed/next", "new")
+        self.assertEqual(subscriber.message().payload, b"new")
+
     def test_set_replace_clear(self):
         """A retained message is stored, replaced by the next one, and deleted by an empty one [MQTT-3.3.1-5] [MQTT-3.3.1-6] [MQTT-3.3.1-7] [MQTT-3.3.1-8]"""
         for version in VERSIONS:

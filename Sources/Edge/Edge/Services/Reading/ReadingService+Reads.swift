@@ -89,7 +89,9 @@ extension ReadingService {
     case .failure(let error):
       reader.abandonReads()
       fail(reader, error, connection)
-    case .success(let page):
+    case .success(var page):
+      // The values of closed topics end before their last messages. An MQTT client would take those for new ones, at each SUBSCRIBE.
+      if page.isCurrentValues, page.isLast, connection.deliversItself { page.upTo = page.committed }
       if page.isBehind { reader.poll?.result.isBehind = true }
       reader.receive(page, forRead: reply.ticket.number, connection)
       if reader.heldBytes > 0 { watchPages(of: reader, connection) }
