@@ -415,6 +415,7 @@ final class NodeBootstrap {
     settings.heartbeat = configuration.heartbeat
     settings.maximumMessage = configuration.maximumMessageBytes
     settings.maximumConnections = configuration.maximumConnections
+    settings.outgoingRequests = DescriptorBudget.outgoingRequests(within: machine.descriptorLimit())
     settings.access = SharedAccess(access?.control)
     configuration.adjustEdge(&settings)
     return settings

@@ -25,6 +25,8 @@ public struct EdgeSettings: Sendable {
   public var maximumMessage = 1 << 20
   /// The maximum number of connections of the node. Further ones are refused.
   public var maximumConnections = 1_000_000
+  /// How many requests to other servers the plug-ins may make at once. The node keeps file descriptors for them.
+  public var outgoingRequests = 1
   /// The memory for the filters of one user's clients on this node, and again for their unfinished input and unsent output; see `MemoryBudgets`.
   public var userMemory = 128 << 20
   /// What the node holds for the clients of all users together, before their allowances and budgets shrink.

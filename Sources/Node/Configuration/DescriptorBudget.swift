@@ -12,13 +12,18 @@ enum DescriptorBudget {
   private static let forClusterPort = 176
   /// A link in each direction, and one that replaces a broken one.
   private static let perPeer = 3
+  /// A socket, and two with which libcurl can be woken.
+  private static let perOutgoingRequest = 3
   /// With a limit so low that the reserve leaves less, an operator can still connect.
   private static let fewestConnections = 8
+
+  /// How many requests a broker's webhooks may make at once.
+  static func outgoingRequests(within openFiles: Int) -> Int { min(512, openFiles / 32) }
 
   /// How many client connections a limit of open files allows.
   static func connections(within openFiles: Int, _ configuration: NodeConfiguration, shards: Int, peers: Int) -> Int {
     var reserve = forProcess + perEventLoop * configuration.reactors
-    if configuration.role != .edge { reserve += perShard * shards }
+    if configuration.role != .edge { reserve += perShard * shards + perOutgoingRequest * outgoingRequests(within: openFiles) }
     if configuration.isClustered { reserve += forClusterPort + perPeer * peers }
     return max(fewestConnections, openFiles - reserve)
   }

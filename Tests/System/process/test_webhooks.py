@@ -7,6 +7,7 @@ import json
 import os
 import subprocess
 import threading
+import time
 
 import pytest
 
@@ -142,6 +143,33 @@ def test_a_growing_lag_is_not_ok():
         is_fast.set()
         wait_for(node, "slow", lambda shown: shown["state"] == "ok")
         assert data(accepted) == list(range(100))
+
+
+def test_messages_expire_while_they_wait():
+    """A slow receiver does not get messages long after their time to live"""
+    with receiver(lambda _: (time.sleep(1), 204)[1]) as (url, accepted), Node("--shards", "1") as node:
+        call(node, "POST", "slow", 201, url=url, topics=["news"])
+        node.request("POST", "/v1/publish", json.dumps([{"topic": "news", "data": number, "ttl": "5s"} for number in range(100)]))
+        node.publish("news", "last")
+        until(lambda: "last" in data(accepted), 60, "the last message")
+        assert len(accepted) < 25
+
+
+def test_a_receiver_with_few_workers():
+    """A receiver that refuses more than four requests at once is not overloaded again after each wait"""
+    def status(_):
+        if not workers.acquire(blocking=False):
+            return 429
+        time.sleep(0.01)
+        workers.release()
+        return 204
+
+    workers = threading.Semaphore(4)
+    with receiver(status) as (url, accepted), Node("--shards", "1") as node:
+        node.request("POST", "/v1/publish", json.dumps([{"topic": f"news/{number}", "data": number} for number in range(600)]))
+        call(node, "POST", "few", 201, url=url, topics=["news/#"], since="earliest")
+        until(lambda: len(accepted) == 600, 60, "all messages")
+        assert node.metric('tidings_webhook_attempts_total{result="failed"}') < 40
 
 
 def test_more_than_the_queue_holds():

@@ -10,6 +10,7 @@ struct PostQueue {
 
   private struct Entry {
     let post: WebhookPost
+    let readAt: Instant
     var isAccepted = false
     /// The next post of the same topic.
     var next: Number?
@@ -30,10 +31,11 @@ struct PostQueue {
   var isEmpty: Bool { entries.isEmpty }
   var first: WebhookPost? { entries.first?.post }
   var last: WebhookPost? { entries.last?.post }
+  var oldestReadAt: Instant? { entries.first?.readAt }
   var hasReady: Bool { !ready.isEmpty }
 
-  mutating func append(_ post: WebhookPost) {
-    entries.append(Entry(post: post, isAccepted: acceptedEarlier[post.id] != nil))
+  mutating func append(_ post: WebhookPost, at now: Instant) {
+    entries.append(Entry(post: post, readAt: now, isAccepted: acceptedEarlier[post.id] != nil))
     bytes += post.size
     admit()
   }

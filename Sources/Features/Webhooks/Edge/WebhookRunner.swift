@@ -15,6 +15,8 @@ internal import Reading
 final class WebhookRunner: ClientProtocol {
   /// Reading stops when the queue has this much for each request that the webhook may make at once. It continues at half of that.
   private static let queuedBytesPerRequest = 64 << 10
+  /// Posts that have waited for this time are read again, because their messages may have expired or been deleted.
+  private static let longestQueued = TimeSpan.seconds(20)
   /// A connection and its thread end when they were not needed for this time.
   private static let idleTime = TimeSpan.seconds(60)
   /// The wait after a failure doubles from the first to the longest. The actual wait is 50 % to 100 % of it.
@@ -34,8 +36,7 @@ final class WebhookRunner: ClientProtocol {
   /// The most recently used one is last.
   private var idlePosters: [(poster: any WebPoster, since: Instant)] = []
   private var runningRequests = 0
-  /// How many requests may run at once. It grows only with success, so a receiver that hangs or fails gets one at a time.
-  private var window = 1
+  private var window = RequestWindow()
   /// A failure that takes effect when the running requests have ended.
   private var failure: Problem?
 
@@ -53,7 +54,9 @@ final class WebhookRunner: ClientProtocol {
   func stop() { client?.close() }
 
   func closeUnusedPosters(at now: Instant) {
-    while let oldest = idlePosters.first, now - oldest.since >= Self.idleTime { idlePosters.removeFirst().poster.close() }
+    while let oldest = idlePosters.first, now - oldest.since >= Self.idleTime || idlePosters.count + runningRequests > service.requestsPerWebhook {
+      idlePosters.removeFirst().poster.close()
+    }
   }
 
   /// The progress, if it differs enough from the stored one.
@@ -90,7 +93,7 @@ final class WebhookRunner: ClientProtocol {
       client.stopReading()
       return false
     }
-    for post in WebhookPost.all(of: record, shard, after: cursor(of: client), client.context.renderer) { queue.append(post) }
+    for post in WebhookPost.all(of: record, shard, after: cursor(of: client), client.context.renderer) { queue.append(post, at: client.context.now) }
     advance(client)
     return true
   }
@@ -98,7 +101,7 @@ final class WebhookRunner: ClientProtocol {
   func handle(_ event: SubscriptionEvent, _ client: Client) {
     switch event {
     case .gap(let gap):
-      queue.append(WebhookPost(gap, before: cursor(of: client)))
+      queue.append(WebhookPost(gap, before: cursor(of: client)), at: client.context.now)
       advance(client)
     case .caughtUp:
       guard queue.isEmpty else { return }
@@ -129,25 +132,31 @@ final class WebhookRunner: ClientProtocol {
   private func advance(_ client: Client) {
     if let cursor = queue.removeAccepted() { progress.cursor = cursor }
     if let oldest = queue.first { progress.waitingSince = oldest.message?.time ?? progress.waitingSince ?? client.context.wallTime }
-    while failure == nil, runningRequests < min(window, service.requestsPerWebhook), let (number, post) = queue.nextReady() {
+    guard failure == nil, !isQueueStale(client) else { return }
+    while runningRequests < min(window.size, service.requestsPerWebhook), let (number, post) = queue.nextReady() {
       send(post, number, client)
     }
   }
 
+  private func isQueueStale(_ client: Client) -> Bool { queue.oldestReadAt.map { client.context.now - $0 >= Self.longestQueued } ?? false }
+
   private func send(_ post: WebhookPost, _ number: PostQueue.Number, _ client: Client) {
     let edge = client.context
     let poster = idlePosters.popLast()?.poster ?? edge.node.webPoster(to: webhook.url)
+    let sentAt = edge.now
     runningRequests += 1
     poster.post(post.body, headers: post.headers(signedWith: webhook.secret, at: edge.wallTime)) { [self] problem in
       guard let client = self.client else { return poster.close() }
       runningRequests -= 1
-      idlePosters.append((poster, client.context.now))
-      if let problem { fail(problem, client) } else { accepted(post, number, client) }
+      let now = client.context.now
+      idlePosters.append((poster, now))
+      if let problem { return fail(problem, client) }
+      window.accepted(after: now - sentAt, wanted: queue.hasReady ? service.requestsPerWebhook : 1, at: now)
+      accepted(post, number, client)
     }
   }
 
   private func accepted(_ post: WebhookPost, _ number: PostQueue.Number, _ client: Client) {
-    if queue.hasReady { window = min(window + 1, service.requestsPerWebhook) }
     queue.accept(number)
     service.counters.accepted += 1
     if post.isGap {
@@ -161,7 +170,12 @@ final class WebhookRunner: ClientProtocol {
     advance(client)
     guard failure == nil else { return waitAfterFailure(client) }
     progress.failures = 0
-    if client.readingState != .nothing {
+    if isQueueStale(client) {
+      guard runningRequests == 0 else { return }
+      client.stopReading()
+      queue.discard(after: progress.cursor)
+      subscribe(client)
+    } else if client.readingState != .nothing {
       if queue.isEmpty { progress.waitingSince = nil }
     } else if queue.bytes <= maximumQueuedBytes / 2 {
       subscribe(client)
@@ -180,11 +194,12 @@ final class WebhookRunner: ClientProtocol {
     guard runningRequests == 0, let problem = failure.take() else { return }
     let edge = client.context
     queue.discard(after: progress.cursor)
-    window = 1
     let doubled = Self.firstWaitMilliseconds << Int(min(progress.failures, 16))
     let wait = min(doubled, Self.longestWaitMilliseconds)
     let asked = 1000 * min(problem.retryAfterSeconds ?? 0, Self.longestWaitMilliseconds / 1000)
-    client.setTimer(after: .milliseconds(max(asked, wait - edge.randomNumber(below: wait / 2))))
+    let pause = TimeSpan.milliseconds(max(asked, wait - edge.randomNumber(below: wait / 2)))
+    client.setTimer(after: pause)
+    window.failed(retry: edge.now + pause)
     progress.failures &+= 1
     progress.lastFailure = WebhookProgress.Failure(time: edge.wallTime, reason: WebhookProgress.shortened(problem.detail))
     // Single failures need no attention.

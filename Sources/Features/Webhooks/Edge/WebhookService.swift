@@ -15,8 +15,8 @@ public struct WebhookPlugin: Plugin {
 
 /// Runs the webhooks that the leader on this event loop assigns to it, and stores their progress.
 final class WebhookService {
-  /// The most requests that run at once. Each needs a thread and a connection.
-  private static let maximumRequests = (ofOne: 64, ofAll: 512)
+  /// The most requests of one webhook at once. Each needs a thread and a connection.
+  private static let maximumRequests = 64
 
   unowned(unsafe) let edge: EdgeContext
   let transport: Transport
@@ -30,7 +30,7 @@ final class WebhookService {
   }
 
   /// The webhooks have equal shares, so that receivers that hang take nothing from the others.
-  var requestsPerWebhook: Int { min(Self.maximumRequests.ofOne, Self.maximumRequests.ofAll / max(1, runners.count)) }
+  var requestsPerWebhook: Int { max(1, min(Self.maximumRequests, edge.settings.outgoingRequests / max(1, runners.count))) }
 
   fileprivate func receive(_ reply: ShardReply) -> Bool {
     // The answer to a save changes nothing: the next assignment shows what is stored, and the save is repeated if it has failed.

@@ -1,0 +1,38 @@
+internal import Core
+
+/// How many requests a webhook makes at once. It finds out what the receiver can take, much like TCP's congestion window.
+struct RequestWindow {
+  /// A request that takes this much longer than the fastest one has waited at the receiver. More requests would only wait longer, and time out.
+  private static let longestQueueing = TimeSpan.seconds(5)
+  /// How often the ceiling rises while it holds the webhook back.
+  private static let probeInterval = TimeSpan.seconds(5)
+
+  /// It grows only with success, so a receiver that hangs or fails gets one request at a time.
+  private(set) var size = 1
+  /// Without it, a receiver that refuses more than a few requests at once would get too many again right after each wait.
+  private var ceiling: (size: Int, since: Instant)?
+  private var fastest: TimeSpan?
+
+  /// `wanted` is the size that the webhook could use now.
+  mutating func accepted(after duration: TimeSpan, wanted: Int, at now: Instant) {
+    let fastest = min(self.fastest ?? duration, duration)
+    self.fastest = fastest
+    guard duration.nanoseconds - fastest.nanoseconds < Self.longestQueueing.nanoseconds else {
+      size = max(1, size - 1)
+      return
+    }
+    guard size < wanted else { return }
+    if let ceiling, size >= ceiling.size {
+      guard now - ceiling.since >= Self.probeInterval else { return }
+      self.ceiling = (size + 1 + size / 4, now)
+    }
+    size += 1
+  }
+
+  /// The webhook tries again at `retry`.
+  mutating func failed(retry: Instant) {
+    if size > 1 { ceiling = (size / 2, retry) }
+    size = 1
+    fastest = nil
+  }
+}
