@@ -410,6 +410,8 @@ final class NodeBootstrap {
     settings.clientMemory = configuration.memory.clients(perUser: settings.userMemory)
     settings.unansweredBytes = configuration.memory.unanswered(loops: configuration.reactors, hasUsers: access != nil)
     settings.waitingPageBytes = configuration.memory.waitingPages(loops: configuration.reactors, atMost: settings.waitingPageBytes)
+    settings.fanout.recentUnstoredBytes = configuration.memory.waitingPages(
+      loops: configuration.reactors, atMost: settings.fanout.recentUnstoredBytes)
     settings.fanout.readerBuffer = configuration.readerBufferBytes
     settings.writeTimeout = configuration.writeTimeout
     settings.heartbeat = configuration.heartbeat

@@ -72,7 +72,9 @@ public struct DurableStream: Sendable, Hashable {
     }
     guard properties != nil ? !hasExpired : hasMessages else { return .notFound }
     switch change.action {
-    case .create, .purge, .delete, .renew, .fork, .part: return nil
+    case .create, .purge, .delete, .fork, .part: return nil
+    // Readers need no grant to write, so their number must not decide how much is written.
+    case .renew: return isRenewalDue(at: time) ? nil : .renewedAlready
     case .append: return refusalToAppend(change, record, isClosed: isClosed, at: time)
     }
   }

@@ -123,12 +123,15 @@ public enum StreamRefusal: Sendable, Hashable {
   case sequenceGap(expected: UInt64)
   case tooManyStreams
   case tooManyProducers
+  /// Another read has just renewed the time to live.
+  case renewedAlready
 
   /// All refusals, in the order of their codes in a `ShardError`.
   private static func all(_ number: UInt64) -> [StreamRefusal] {
     [
       .notFound, .deletedWithForks, .alreadyExists(isSame: number == 1), .expired, .closed, .otherContentType, .sequenceTooLow,
       .alreadyAppended(number), .newerEpoch(number), .epochStartsAtZero, .sequenceGap(expected: number), .tooManyStreams, .tooManyProducers,
+      .renewedAlready,
     ]
   }
 

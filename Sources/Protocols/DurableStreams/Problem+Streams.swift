@@ -26,6 +26,7 @@ extension Problem {
       self.init(.forbidden, "Another instance of this producer writes with epoch \(epoch). To replace it, continue with a higher one.")
     case .epochStartsAtZero: self.init(.badRequest, "The first request of a new Producer-Epoch must have Producer-Seq 0.")
     case .sequenceGap(let expected): self.init(.conflict, "Producer-Seq \(expected) is missing. Send it first.")
+    case .renewedAlready: self.init(.conflict, "The stream has just been renewed.")
     case .tooManyStreams: self.init(.conflict, "There are too many streams. Delete some of yours first, or create them with Stream-TTL.")
     case .tooManyProducers:
       self.init(.tooManyRequests, "This stream has had too many producers within an hour. Use a Producer-Id again, with a higher epoch.")

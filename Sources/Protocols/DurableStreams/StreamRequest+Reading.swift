@@ -25,7 +25,8 @@ extension StreamRequest {
     guard status.isRenewalDue else { return get(status, query) }
     write(.renew, to: topic) { [unowned self] outcome in
       // A shard that cannot write at the moment can still be read.
-      if case .refused(let error) = outcome, let refusal = StreamRefusal(error) { respond(Problem(refusal)) } else { get(status, query) }
+      guard case .refused(let error) = outcome, let refusal = StreamRefusal(error), refusal != .renewedAlready else { return get(status, query) }
+      respond(Problem(refusal))
     }
   }
 

@@ -144,7 +144,7 @@ extension HTTPSession: ClientProtocol {
     }
     unfinishedSince = nil
     let idle = edge.now - lastInput
-    if pendingResponses.isEmpty, client.output.isEmpty, idle >= http.settings.idleTimeout {
+    if pendingResponses.isEmpty, deferredRequest == nil, client.output.isEmpty, idle >= http.settings.idleTimeout {
       client.close()
     } else {
       client.setTimer(after: max(TimeSpan.seconds(1), TimeSpan(nanoseconds: http.settings.idleTimeout.nanoseconds - idle.nanoseconds)))

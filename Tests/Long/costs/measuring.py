@@ -55,7 +55,7 @@ class Cost:
     written: int = 0  # To files.
     sent: int = 0  # Without compression, because a compressed message is stored at its full size on purpose.
     failure: str = ""
-    role: str = ""
+    asks_for_copies: bool = False
 
 
 class Target(Node):
@@ -178,7 +178,7 @@ class Run:
 
     def play(self, sequence, new):
         protocol = PROTOCOLS[sequence["protocol"]]
-        self.cost.role = sequence["role"]
+        self.cost.asks_for_copies = any(field in str(sequence) for field in ("Stream-Forked-From", "Tidings-Split"))
         scripts = encode(sequence, token("eve") if sequence["role"] == "user" else None, new)
         # This resets the highest resident memory.
         pathlib.Path(f"/proc/{self.node.process.pid}/clear_refs").write_text("5")

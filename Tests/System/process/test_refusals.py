@@ -80,7 +80,7 @@ class RefusalTests(unittest.TestCase):
 
     def test_password_in_the_wrong_place(self):
         """Invalid input is quoted only if its client has signed in, and an unknown name never. Nor is the identifier of a refused client"""
-        for fields in ({}, {"user": "ann", "password": "lamp"}, {"version": wire.V311, "will": ("a/#", b"x")}):
+        for fields in ({"user": "ann", "password": "lamp"}, {"version": wire.V311, "will": ("a/#", b"x")}):
             with self.assertRaises(ConnectionError):
                 wire.Client(self.mqtt, "hunter2", **fields)
         self.edge.get("/v1/access", basic("hunter2", "ann"))

@@ -46,28 +46,6 @@ import Testing
     #expect(Seen.all(try harness.page(.after(.zero), ["#"]).pieces).count == 1)
   }
 
-  @Test("Records without a message, such as the renewals that readers of a stream cause, displace no message")
-  func renewals() throws {
-    let harness = try Harness { $0.retention.bytes = 20_000 }
-    harness.publish([Draft("kept")])
-    var renewal = RecordDraft()
-    renewal.renew(Lease(milliseconds: 60_000), hasMessage: false)
-    for _ in 0..<20 {
-      let batch = PublishBatch()
-      for _ in 0..<1000 {
-        let before = batch.records.count
-        renewal.encode(topic: "t", payload: [], into: &batch.records)
-        batch.entries.append(PublishEntry(ticket: .none, length: batch.records.count - before, wantsAnswer: false))
-      }
-      harness.receive(.publish(batch, from: EdgeReactorID(1)))
-      harness.endTurn()
-      harness.tick(after: 1000)
-      harness.settle()
-    }
-    #expect(harness.replica.status.committed > Offset(20_000))
-    #expect(Seen.all(try harness.page(.after(.zero), ["kept"]).pieces).count == 1)
-  }
-
   @Test("The memory of the smallest broker limits the consumers, and the limit survives a restart")
   func memory() throws {
     let harness = try Harness()

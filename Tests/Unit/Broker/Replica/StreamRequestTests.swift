@@ -30,6 +30,34 @@ import Testing
     return Ticket(ticket)
   }
 
+  @Test("The readers of a stream displace no message, and those that come together renew it once")
+  func renewals() throws {
+    let harness = try Harness { $0.retention.bytes = 20_000 }
+    func send(_ actions: [StreamChange.Action]) {
+      let batch = PublishBatch()
+      var draft = RecordDraft()
+      draft.flags = .noMessage
+      for action in actions {
+        var change = ByteBuffer()
+        StreamChange(action).encode(into: &change)
+        let before = batch.records.count
+        draft.encode(topic: String(repeating: "s", count: 1000), properties: change.freeze().array, payload: [], into: &batch.records)
+        batch.entries.append(PublishEntry(ticket: .none, length: batch.records.count - before, wantsAnswer: false))
+      }
+      harness.receive(.publish(batch, from: EdgeReactorID(1)))
+      harness.endTurn()
+      harness.settle()
+    }
+    harness.publish([Draft("kept")])
+    send([.create(StreamProperties(contentType: Bytes("text/plain"), timeToLive: 1))])
+    for _ in 0..<1500 {
+      harness.tick(after: 100)
+      send([.renew, .renew])
+    }
+    #expect(harness.replica.status.counters.published == 1502)
+    #expect(Seen.all(try harness.page(.after(.zero), ["kept"]).pieces).count == 1)
+  }
+
   @Test("If the next leader has only the first records of a request, nobody reads them, and a retry stores all", arguments: 1...3)
   func leaderFails(arrived: Int) throws {
     let group = try ReplicaGroupHarness(3)

@@ -142,6 +142,7 @@ import Testing
     let refusals: [StreamRefusal] = [
       .notFound, .deletedWithForks, .alreadyExists(isSame: true), .alreadyExists(isSame: false), .expired, .closed, .otherContentType,
       .sequenceTooLow, .alreadyAppended(7), .newerEpoch(8), .epochStartsAtZero, .sequenceGap(expected: .max), .tooManyStreams, .tooManyProducers,
+      .renewedAlready,
     ]
     #expect(refusals.compactMap { StreamRefusal($0.error) } == refusals)
   }

@@ -120,13 +120,41 @@ struct UnstoredTests {
     #expect(harness.edge.connections.keys.allSatisfy { harness.edge.connections[$0]!.unstoredBacklog == nil })
   }
 
-  @Test("A poll that has an unstored message is not spared the limit for bursts, and loses nothing")
-  func burstForPoll() throws {
+  @Test("A poll that has an unstored message is not spared the limit for bursts, and gets as much as its limit allows", arguments: [1, 7, 1000])
+  func burstForPoll(unstoredEvery: Int) throws {
     let harness = try overloaded(shards: 1)
-    let poll = try harness.connect(sending: request("/v1/events?topic=a&wait=30&limit=1000"))
-    for number in 0..<300 { harness.publish("a", "\(number) ", stored: number > 0, settling: false) }
+    let polls = try ["limit=1000", "limit=100&topic=b", "newest=true&topic=c"].map {
+      try harness.connect(sending: request("/v1/events?topic=a&wait=30&\($0)"))
+    }
+    for number in 0..<300 { harness.publish("a", "\(number) ", stored: number % unstoredEvery > 0, settling: false) }
     harness.settle()
-    #expect(harness.edge.fanout.renderings < 10 && words(poll) == (0..<300).map { "\($0)" })
+    #expect(harness.edge.fanout.renderings < 10)
+    #expect(words(polls[0]) == (0..<300).map { "\($0)" })
+    #expect(words(polls[1]) == (0..<100).map { "\($0)" })
+    #expect(words(polls[2]).last == "299")
+  }
+
+  @Test("The members of a large audience share what they take along when a burst cuts them off")
+  func burstForMembers() throws {
+    let harness = try EdgeHarness(shards: 1) {
+      $0.fanout.appendsPerTurn = -1
+      $0.userMemory = 1 << 20
+    }
+    let clients = try (0..<20).map { _ in try harness.connect(sending: request("/v1/events?topic=a&format=json", eventStream)) }
+    for number in 0..<700 { harness.publish("a", "\(number) \(Self.padding)\(Self.padding)", stored: false, settling: false) }
+    harness.settle()
+    #expect(harness.edge.fanout.renderings == 640)
+    #expect(clients.allSatisfy { words($0).count == 700 })
+  }
+
+  @Test("A reader that gets a few messages beside a burst need not search the burst")
+  func besideBurst() throws {
+    let harness = try overloaded(shards: 1, recentBytes: 10_000)
+    _ = try harness.connect(sending: request("/v1/events?topic=flood", eventStream))
+    let mqtt = try RawMQTTClient(harness)
+    _ = mqtt.subscribe([("a", 1)])
+    for number in 0..<500 { harness.publish(number % 100 == 0 ? "a" : "flood", "x", stored: false, settling: false) }
+    #expect(mqtt.packets().count == 5)
   }
 
   @Test("A subscriber that cannot read does not lose its part of a burst to the messages of others", arguments: [false, true])

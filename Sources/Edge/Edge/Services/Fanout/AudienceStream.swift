@@ -1,4 +1,5 @@
 internal import Core
+internal import EdgeKit
 
 /// The rendered messages for an audience as one stream of bytes. A position is the number of bytes that were ever
 /// appended before it.
@@ -113,7 +114,9 @@ struct AudienceStream {
     marks.reduce(0) { $0 + ($1.end > position && $1.shard != Self.heartbeat ? 1 : 0) }
   }
 
-  func unstoredMessages(from position: UInt64) -> Int { marks.count { $0.end > position && $0.shard == Self.unstored } }
+  func unstoredMessages(from position: UInt64) -> Int {
+    hasUnstored && position < end ? marks.count { $0.end > position && $0.shard == Self.unstored } : 0
+  }
 
   /// The cursor of a member that has received everything before `position`, which is the end of a message.
   func cursor(at position: UInt64) -> [Offset] {
@@ -131,6 +134,12 @@ struct AudienceStream {
         body(RenderArena.Piece(start: part.start + Int(from - part.position), count: Int(to - from), chunk: part.chunk))
       }
     }
+  }
+
+  func copy(of range: Range<UInt64>) -> SharedBody {
+    var bytes = ByteBuffer(capacity: range.count)
+    forEachPiece(in: range) { bytes.append(UnsafeRawBufferPointer(start: $0.start, count: $0.count)) }
+    return SharedBody(bytes.freeze())
   }
 
   /// Frees everything before `position`, which is the lowest position of all members.

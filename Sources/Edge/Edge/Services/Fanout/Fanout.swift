@@ -268,9 +268,13 @@ final class Fanout {
     if audience.stream.markCount >= limits.burstPerSubscriber * subscribers { cutOffAudiences.append(audience) }
   }
 
+  /// The readers of the audience find the remaining unstored messages of this burst themselves.
+  func readersHaveCursors(in audience: Audience) {
+    guard audience.members.isEmpty, !audience.hasWaiters, audience.index < isFinished.withUnstored.count else { return }
+    isFinished.withUnstored[audience.index] = true
+  }
+
   /// Renders an unstored message, and adds the matching audiences that have readers to `withReaders`.
-  ///
-  /// When the burst is too large, it adds an audience for the last time. The caller must then let its readers find the rest themselves.
   func deliver(unstored record: RecordView, _ shard: ShardID, withReaders: inout [Audience]) {
     matched.clear()
     trie.match(record.topic, into: &matched)
@@ -282,7 +286,7 @@ final class Fanout {
       audience.lastRecord = recordNumber
       if audience.hasReaders { withReaders.append(audience) }
       if audience.members.isEmpty, !audience.hasWaiters {
-        if isOverloaded { isFinished.withUnstored[Int(index)] = true }
+        if isOverloaded, !audience.hasReaders { isFinished.withUnstored[Int(index)] = true }
         continue
       }
       let (rendered, shards) = (self[audience.format], audience.shards)

@@ -101,6 +101,7 @@ extension Connection {
 
   /// Returns false if the protocol accepts no more now.
   func deliver(unstored record: RecordView, _ shard: ShardID, _ reader: Reader) -> Bool {
+    if let poll = reader.poll { return edge.polls.add(record, shard, isCurrent: false, to: poll, reader, self) }
     guard let format = reader.format, !deliversItself else { return session.deliver(record, shard, isCurrent: false, self) }
     beginMessages(of: reader)
     append(unstored: record, shard, as: format)

@@ -13,6 +13,8 @@ final class Poll {
   private(set) var collected: PollResult?
   /// The beginning of the result, until the turn of the poll's user.
   fileprivate var excerpt: StreamExcerpt?
+  /// Whether it has waited for messages, and reads the rest of their burst.
+  fileprivate(set) var receivesUnstored = false
   fileprivate let then: (Result<PollResult, ShardError>) -> Void
 
   init(_ request: PollRequest, at now: Instant, then: @escaping (Result<PollResult, ShardError>) -> Void) {
@@ -71,6 +73,8 @@ private final class StreamExcerpt {
 
 /// Completes polls. Those that find no message wait in their audience, and the next turn that brings one completes them all.
 final class PollService: EdgeService {
+  private static let fewWaiters = 4
+
   unowned(unsafe) let edge: EdgeReactor
 
   init(_ edge: EdgeReactor) { self.edge = edge }
@@ -144,8 +148,8 @@ final class PollService: EdgeService {
     while let index = fanout.audiencesToAnswer.popLast() {
       guard let audience = fanout.audiences[index] else { continue }
       audience.hasResponsesDue = false
-      // Each audience needs a copy of its stream. If that is much for each of its polls, they can as well wait for the turns of their users.
-      if audience.stream.byteCount > audience.waiters.count * SharedBody.minimumBytes, edge.turns.isUsedUp {
+      // Each audience needs a copy of its stream. With few polls, each can as well make its own in the turn of its user.
+      if audience.waiters.count <= Self.fewWaiters, audience.stream.byteCount > SharedBody.minimumBytes, edge.turns.isUsedUp {
         readForWaiters(of: audience)
         continue
       }
@@ -187,6 +191,7 @@ final class PollService: EdgeService {
       guard let connection = connections[waiter.connection], let reader = exchange(&connection.waitingPoll, with: nil), let poll = reader.poll
       else { continue }
       resume(reader, of: connection, in: audience)
+      poll.receivesUnstored = true
       // No reader could find unstored messages again.
       guard audience.stream.hasUnstored else { continue }
       if shared?.position != waiter.position { shared = StreamExcerpt(audience.stream, from: waiter.position, fanout[audience.format]) }
@@ -196,6 +201,7 @@ final class PollService: EdgeService {
         moveToFeeds(reader)
       } else {
         counters.unstoredDropped += shared.unstoredMessages
+        poll.receivesUnstored = false
       }
     }
   }

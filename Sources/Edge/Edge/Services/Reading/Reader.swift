@@ -44,7 +44,7 @@ final class Reader: LogReader {
   var poll: Poll? { if case .poll(let poll) = goal { poll } else { nil } }
 
   /// A protocol that reads the log itself, with its only subscription, needs an offset for each message. A poll gets them only while it waits.
-  var receivesUnstored: Bool { format.map { $0 != .individual || hasSubscriptions } ?? false }
+  var receivesUnstored: Bool { format.map { $0 != .individual || hasSubscriptions } ?? poll?.receivesUnstored ?? false }
 
   var positions: [Position] { zip(shards, offsets(of: shards)).map { Position($0, $1) } }
 }

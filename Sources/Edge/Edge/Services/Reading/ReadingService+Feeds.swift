@@ -62,7 +62,7 @@ extension ReadingService {
     if !pushes.isEmpty { deliverStored(in: order) { shard, record in unstored.deliver(before: record.offset, of: shard) } }
     hasUnstored = unstored.deliverAll { pushes.holdsMessages(of: $0) }
     fanout.endBurst()
-    unstored.trimRecent()
+    unstored.endBurst()
   }
 
   @inline(__always) private func deliverStored(in order: PushSequencer.Order, beforeEach: (ShardID, RecordView) -> Void) {
@@ -89,19 +89,32 @@ extension ReadingService {
   /// They are not slow, so they keep receiving unstored messages.
   @inline(never) func detachCutOffSubscribers() {
     while let audience = fanout.cutOffAudiences.popLast() {
+      var previous: (position: UInt64, rest: SharedBody?)?
       for key in audience.members.map(\.connection) {
         guard let connection = connections[key] else { continue }
-        // Each member gets a copy of the unstored messages, so the budget cannot wait for the end of the turn.
-        if audience.stream.hasUnstored, edge.memory.isOverdrawn(connection) {
-          edge.memory.disconnect(connection)
-          continue
-        }
-        keepUnstored(connection)
+        if audience.stream.hasUnstored { takeRest(of: audience, along: connection, &previous) }
         readIndividually(connection)
         findAudienceIfWanted(of: connection)
       }
       edge.polls.readForWaiters(of: audience)
     }
+  }
+
+  /// The first member at a position pays for a copy of the rest of the stream, and the others share a second one.
+  private func takeRest(of audience: Audience, along connection: Connection, _ previous: inout (position: UInt64, rest: SharedBody?)?) {
+    let range = audience.members[connection.memberIndex].position..<audience.stream.end
+    guard previous?.position == range.lowerBound else {
+      // The budget cannot wait for the end of the turn, because there can be thousands of these copies.
+      guard !edge.memory.isOverdrawn(connection) else { return connection.wantsNewest ? edge.memory.disconnect(connection) : fallBehind(connection) }
+      keepUnstored(connection)
+      if audience.members[connection.memberIndex].position == range.upperBound { previous = (range.lowerBound, nil) }
+      return
+    }
+    let rest = previous?.rest ?? audience.stream.copy(of: range)
+    previous?.rest = rest
+    connection.output.append(rest)
+    connection.scheduleWrite()
+    audience.members[connection.memberIndex].position = range.upperBound
   }
 
   /// Sends the changes of filters, and the reads that the feeds need.

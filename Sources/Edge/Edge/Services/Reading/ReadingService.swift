@@ -153,7 +153,10 @@ extension ReadingService {
       if connection.wantsNewest, reader.poll == nil, !reader.isWaitingForPages, !connection.isReaderScheduled { connection.sendNewest(reader) }
     case .responseFull: if let poll = reader.poll { edge.polls.finish(poll, reader, connection) }
     case .caughtUp:
-      if connection.mayHaveWaiting, !connection.deliverWaiting(reader) { return }
+      if connection.mayHaveWaiting, !connection.deliverWaiting(reader) {
+        if let poll = reader.poll, reader.limitReached { edge.polls.finish(poll, reader, connection) }
+        return
+      }
       connection.dropsUnstored = false
       switch reader.goal {
       case .subscribe: if let subscriptions = connection.subscriptionSet { subscriptions.caughtUp(reader) } else { connection.caughtUp(reader) }

@@ -9,6 +9,8 @@ final class RecentUnstored {
   /// Their numbers are consecutive.
   private var messages = Queue<MessageQueue.Message>()
   private var firstNumber: UInt64
+  /// The numbers of the messages of each shard. For lookups only.
+  private var numbers: [ShardID: Queue<UInt64>] = [:]
   private(set) var byteCount = 0
   /// The clients that have got a cursor, and its start.
   var readers: [(connection: SlotKey, start: UInt64)] = []
@@ -21,6 +23,7 @@ final class RecentUnstored {
 
   func append(_ message: MessageQueue.Message) {
     messages.append(message)
+    numbers[message.shard, default: Queue()].append(message.number)
     byteCount += message.memory
   }
 
@@ -28,11 +31,23 @@ final class RecentUnstored {
   func trim(toBytes limit: Int) { while byteCount > limit, messages.count > 1 { removeFirst() } }
 
   private func removeFirst() {
-    byteCount -= messages.removeFirst().memory
+    let message = messages.removeFirst()
+    numbers[message.shard]?.removeFirst()
+    byteCount -= message.memory
     firstNumber += 1
   }
 
   private subscript(number: UInt64) -> MessageQueue.Message? { number < endNumber ? messages[Int(number - firstNumber)] : nil }
+
+  private func first(of shard: ShardID, from number: UInt64) -> MessageQueue.Message? {
+    guard let numbers = numbers[shard] else { return nil }
+    var range = 0..<numbers.count
+    while !range.isEmpty {
+      let middle = range.lowerBound + range.count / 2
+      range = numbers[middle] < number ? middle + 1..<range.upperBound : range.lowerBound..<middle
+    }
+    return range.lowerBound < numbers.count ? self[numbers[range.lowerBound]] : nil
+  }
 
   /// The messages that one client has not looked at. Its reader can be further in one shard than in another.
   final class Cursor {
@@ -57,12 +72,7 @@ final class RecentUnstored {
       return nil
     }
 
-    func first(of shard: ShardID) -> MessageQueue.Message? {
-      var number = max(next, nextOfShard[shard, default: 0])
-      while let message = recent[number], message.shard != shard { number += 1 }
-      nextOfShard[shard] = number
-      return recent[number]
-    }
+    func first(of shard: ShardID) -> MessageQueue.Message? { recent.first(of: shard, from: max(next, nextOfShard[shard, default: 0])) }
 
     /// The message must be the first of its shard.
     func pass(_ message: MessageQueue.Message) {

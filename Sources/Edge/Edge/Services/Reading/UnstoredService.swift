@@ -15,6 +15,12 @@ final class UnstoredService: EdgeService {
   /// What a message for one reader costs, in appends to a stream. The reader gets a copy, so the size matters too.
   private static let appendsPerOffer = 4
   private static let bytesPerAppend = 256
+  /// In a burst that is too large, each reader still gets this many messages into its backlog, or fewer large ones. So only the receivers of
+  /// the burst must search it, and not those of other messages in the same turn.
+  private static let messagesBesideBurst = 8
+  private static let bytesPerMessageBesideBurst = 16 << 10
+
+  private enum Way { case atOnce, backlog, cursor }
 
   unowned(unsafe) let edge: EdgeReactor
   /// The pushes of each shard that were not delivered yet, and the shards that may have some.
@@ -24,6 +30,8 @@ final class UnstoredService: EdgeService {
   private var lastNumber: UInt64 = 0
   /// It exists for as long as a client has a cursor into it.
   private weak var recent: RecentUnstored?
+  /// By the index of an audience, its messages since the burst became too large. For lookups only.
+  private var besideBurst: [Int: Int] = [:]
 
   init(_ edge: EdgeReactor) {
     self.edge = edge
@@ -66,12 +74,22 @@ final class UnstoredService: EdgeService {
     // All backlogs share one copy.
     var copy: Bytes?
     while let audience = withReaders.popLast() {
-      for key in audience.parkedReaders { offer(record, shard, &copy, to: key, isFromParkedList: true) }
-      for key in audience.readers { offer(record, shard, &copy, to: key, isFromParkedList: false) }
+      let way = way(of: record, to: audience)
+      for key in audience.parkedReaders { offer(record, shard, &copy, to: key, way, isFromParkedList: true) }
+      for key in audience.readers { offer(record, shard, &copy, to: key, way, isFromParkedList: false) }
+      if way == .cursor { fanout.readersHaveCursors(in: audience) }
     }
     recent?.append(message(record, shard, &copy, isReplaceable: false))
     // These have the message from their streams, so they must not become readers earlier.
     if !fanout.cutOffAudiences.isEmpty { edge.reading.detachCutOffSubscribers() }
+  }
+
+  private func way(of record: RecordView, to audience: Audience) -> Way {
+    let readers = audience.parkedReaders.count + audience.readers.count
+    guard fanout.spend(appends: readers * (Self.appendsPerOffer + record.length / Self.bytesPerAppend)) else { return .atOnce }
+    let count = besideBurst[audience.index, default: 0] + 1 + record.length / Self.bytesPerMessageBesideBurst
+    besideBurst[audience.index] = count
+    return count <= Self.messagesBesideBurst ? .backlog : .cursor
   }
 
   private func message(_ record: RecordView, _ shard: ShardID, _ copy: inout Bytes?, isReplaceable: Bool) -> MessageQueue.Message {
@@ -81,15 +99,14 @@ final class UnstoredService: EdgeService {
   }
 
   /// A reader can be in both lists of its audience.
-  private func offer(_ record: RecordView, _ shard: ShardID, _ copy: inout Bytes?, to key: SlotKey, isFromParkedList: Bool) {
-    let isOverloaded = fanout.spend(appends: Self.appendsPerOffer + record.length / Self.bytesPerAppend)
+  private func offer(_ record: RecordView, _ shard: ShardID, _ copy: inout Bytes?, to key: SlotKey, _ way: Way, isFromParkedList: Bool) {
     guard let connection = connections[key], let reader = connection.reader, reader.isInParkedList == isFromParkedList, reader.receivesUnstored
     else { return }
     guard connection.unstoredBacklog?.cursor == nil else { return }
-    if isOverloaded { return leaveRest(to: connection, reader) }
+    if way == .cursor { return leaveRest(to: connection, reader) }
     if reader.isParked {
       // Much output in one turn does not show that the client is behind. Only its socket does.
-      let hasRoom = !connection.isFull || (!connection.isBlocked && edge.sendQueued(connection))
+      let hasRoom = way == .atOnce && (!connection.isFull || (!connection.isBlocked && edge.sendQueued(connection)))
       if connection.isClosed { return }
       if hasRoom, reader.audience?.parkedOffsets == nil, connection.deliver(unstored: record, shard, reader) { return }
       guard connection.reader === reader else { return }
@@ -111,8 +128,9 @@ final class UnstoredService: EdgeService {
     edge.reading.scheduleReader(of: connection)
   }
 
-  /// Frees the messages that all cursors have passed, and those beyond the limit. Call it after each burst.
-  func trimRecent() {
+  /// Frees the messages that all cursors have passed, and those beyond the limit.
+  func endBurst() {
+    if !besideBurst.isEmpty { besideBurst.removeAll() }
     guard let recent else { return }
     recent.trim(toBytes: settings.fanout.recentUnstoredBytes)
     var least = lastNumber + 1
