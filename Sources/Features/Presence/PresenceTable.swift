@@ -164,7 +164,7 @@ public struct PresenceTable {
     let memberIndex = topics[topic]!.insertionIndex(of: id)
     let syncNumber = sources[source]!.syncNumber
     let report = PresenceTopic.Report(
-      source: source, connections: entry.member.connections, data: entry.member.data, since: entry.member.since, syncNumber: syncNumber)
+      source: source, connections: entry.member.connections, data: entry.member.data, syncNumber: syncNumber)
     topics[topic]!.members.insert(
       PresenceTopic.Member(id: id, data: entry.member.data, since: entry.member.since, reports: [report], owner: entry.owner), at: memberIndex)
     sources[source]!.memberCount += 1
@@ -176,32 +176,36 @@ public struct PresenceTable {
 
   private mutating func update(_ memberIndex: Int, of topic: Int, _ member: PresenceMember, _ source: Int) {
     let syncNumber = sources[source]!.syncNumber
-    var hasNewData = true
+    let hasNewData: Bool
     if let index = topics[topic]!.members[memberIndex].reports.firstIndex(where: { $0.source == source }) {
       let before = topics[topic]!.members[memberIndex].reports[index]
-      // A repeated report must not overwrite newer data from another edge. A client that has entered again has the newest.
-      hasNewData = before.data != member.data || before.since != member.since
+      // A repeated report must not overwrite newer data from another edge.
+      hasNewData = before.data != member.data
       if before.syncNumber != syncNumber { sources[source]!.confirmedCount += 1 }
       topics[topic]!.members[memberIndex].reports[index].connections = member.connections
       topics[topic]!.members[memberIndex].reports[index].data = member.data
-      topics[topic]!.members[memberIndex].reports[index].since = member.since
       topics[topic]!.members[memberIndex].reports[index].syncNumber = syncNumber
     } else {
+      // Nor must a client that renews its stream through another edge. Its earlier report still exists.
+      hasNewData = !topics[topic]!.members[memberIndex].reports.contains { $0.data == member.data }
       topics[topic]!.members[memberIndex].reports.append(
-        PresenceTopic.Report(source: source, connections: member.connections, data: member.data, since: member.since, syncNumber: syncNumber))
+        PresenceTopic.Report(source: source, connections: member.connections, data: member.data, syncNumber: syncNumber))
       sources[source]!.memberCount += 1
       sources[source]!.confirmedCount += 1
     }
     if member.since < topics[topic]!.members[memberIndex].since { topics[topic]!.members[memberIndex].since = member.since }
-    if hasNewData, topics[topic]!.members[memberIndex].data != member.data {
-      let change = Quota.Amount(bytes: member.data.count - topics[topic]!.members[memberIndex].data.count)
-      let owner = topics[topic]!.members[memberIndex].owner
-      // The member stays present with its earlier data. A refusal would make only this edge forget it.
-      guard quota.allows(change, for: owner) else { return }
-      quota.add(change, for: owner)
-      topics[topic]!.members[memberIndex].data = member.data
-      markChanged(topic, member.id)
-    }
+    if hasNewData { setData(member.data, of: memberIndex, in: topic) }
+  }
+
+  private mutating func setData(_ data: Bytes, of memberIndex: Int, in topic: Int) {
+    guard topics[topic]!.members[memberIndex].data != data else { return }
+    let change = Quota.Amount(bytes: data.count - topics[topic]!.members[memberIndex].data.count)
+    let owner = topics[topic]!.members[memberIndex].owner
+    // The member stays present with its earlier data. A refusal would make only this edge forget it.
+    guard quota.allows(change, for: owner) else { return }
+    quota.add(change, for: owner)
+    topics[topic]!.members[memberIndex].data = data
+    markChanged(topic, topics[topic]!.members[memberIndex].id)
   }
 
   private mutating func removeReport(_ memberIndex: Int, of topic: Int, by source: Int) {
@@ -209,7 +213,12 @@ public struct PresenceTable {
     let report = topics[topic]!.members[memberIndex].reports.remove(at: index)
     sources[source]!.memberCount -= 1
     if report.syncNumber == sources[source]!.syncNumber { sources[source]!.confirmedCount -= 1 }
-    guard topics[topic]!.members[memberIndex].reports.isEmpty else { return }
+    if let last = topics[topic]!.members[memberIndex].reports.last {
+      // The data must not outlast the connections that have set it.
+      let remaining = topics[topic]!.members[memberIndex]
+      if !remaining.reports.contains(where: { $0.data == remaining.data }) { setData(last.data, of: memberIndex, in: topic) }
+      return
+    }
     let member = topics[topic]!.members.remove(at: memberIndex)
     quota.remove(Quota.Amount(count: 1, bytes: member.byteCount), for: member.owner)
     markChanged(topic, member.id)

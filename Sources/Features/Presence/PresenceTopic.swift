@@ -25,7 +25,6 @@ struct PresenceTopic {
     let source: Int
     var connections: Int
     var data: Bytes
-    var since: WallTime
     /// The last full sync of the source that contained the member.
     var syncNumber: UInt32
   }

@@ -85,8 +85,8 @@ extension WebSocketSession: ClientProtocol {
 
   func status(of client: Client) -> ClientStatus {
     var status = ClientStatus(heldBytes: pending.deferredBytes)
-    // While the node lets the input wait for its own reasons, silence means nothing.
-    status.lastInput = isSigningIn || isWaitingForResults || client.isWaitingForTurn ? edge.now : lastInput
+    // While the node lets the input wait, silence means nothing. The write timeout ends a client that receives nothing.
+    status.lastInput = isInputPaused(client) || client.isWaitingForTurn ? edge.now : lastInput
     return status
   }
 

@@ -118,6 +118,23 @@ class JoiningTests(unittest.TestCase):
         self.expect("two", [1])
         self.assert_sockets(1)
 
+    def test_slow_link(self):
+        """JavaScript: a member that receives messages shows that it is there, also if no ping of the node gets through"""
+        self.js.run("globalThis.slow = follow('slow', 'slow')")
+        self.js.until("slow.cursor")
+        self.js.run("const now = Date.now; Date.now = () => now() + 13_000")
+        self.publish("slow", [1])
+        self.js.until("sent.some(({ op }) => op === 'ping')", 10)
+
+    def test_truncated_list(self):
+        """JavaScript: a member after the end of a truncated list is forgotten, but not reported as left"""
+        self.assertEqual(self.js.run("""
+          let left;
+          room.take({ count: 3, members: [{ id: "a" }, { id: "b" }, { id: "c" }] });
+          room.handler = (_, change) => (left = change.left);
+          room.take({ count: 2, members: [{ id: "b" }], truncated: true });
+          return [left, [...room.members.keys()]];"""), [[{"id": "a"}], ["b"]])
+
     def test_many(self):
         """JavaScript: 600 subscriptions that are opened and closed at once do not make the node close the WebSocket"""
         self.js.run("globalThis.all = Array.from({ length: 600 }, (_, number) => follow(`room${number}`, `many/${number}`))")

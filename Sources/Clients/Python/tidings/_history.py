@@ -5,6 +5,7 @@ from typing import Any
 
 import httpx
 
+from ._errors import PositionGoneError
 from ._messages import CLOSED, Message, decode_message, parse_cursor
 from ._transport import Transport
 
@@ -15,7 +16,13 @@ async def read_history(transport: Transport, topic: str, before: str | None, lim
     while len(messages) < limit:
         parameters = {"topic": topic, "limit": limit - len(messages), **({} if before is None else {"before": before})}
         query = urllib.parse.urlencode(parameters, quote_via=urllib.parse.quote)
-        page, before = await transport.request("GET", f"/v1/history?{query}", _decode, topics=[topic])
+        query = urllib.parse.urlencode(parameters, quote_via=urllib.parse.quote)
+        try:
+            page, before = await transport.request("GET", f"/v1/history?{query}", _decode)
+        except PositionGoneError:
+            if not messages:
+                raise
+            break  # Retention has passed between two responses.
         messages += page
         if before is None:
             break

@@ -114,9 +114,12 @@ final class PresenceRegistry {
 
   func enter(_ key: PresenceMemberKey, data: Bytes, _ connection: SlotKey, at time: WallTime, owner: Owner = .implicit) {
     holders[key, default: []].append(connection)
-    // The new connection replaces the one that has ended. The leader gets both changes as one.
-    endLingering(of: key)
-    update(key.topic) { $0.announcer.enter(key.topic, key.id, data: data, since: time, owner: owner) }
+    if lingering.removeValue(forKey: key) != nil {
+      // The new connection replaces the one that has ended. With the same data, the leader need not know.
+      update(key.topic) { $0.announcer.change(key.topic, key.id, data: data) }
+    } else {
+      update(key.topic) { $0.announcer.enter(key.topic, key.id, data: data, since: time, owner: owner) }
+    }
   }
 
   /// Removes a connection of a member. With `until`, the member stays present until then.

@@ -13,8 +13,9 @@ public import Security
 ///
 /// A body without chunks would be shorter, but libraries such as Python's `requests` buffer it until a block is full.
 public final class EventStreamProtocol: ClientProtocol {
-  /// The delay with which the `EventSource` of a member connects again. It is short, because unstored messages are lost meanwhile.
-  private static let renewalMilliseconds = 1
+  /// The delay with which the `EventSource` of a member connects again. It is short, because unstored messages are lost meanwhile. A browser
+  /// also uses it between attempts that fail, so it is not zero.
+  private static let renewalMilliseconds = 250
 
   public let profile: ClientProfile
   public let isChunked: Bool
@@ -53,11 +54,11 @@ public final class EventStreamProtocol: ClientProtocol {
     case .notice(let notice): send(notice, client)
     case .signedIn(.refused): client.discardToken()
     case .accessExpires(let time): send(.expires(at: time, stream: client.expectToken()), client)
-    case .silent:
+    case .silent where !client.context.isDraining:
       if !isLines { client.write(asChunk: isChunked) { SSEEncoder.append(retryMilliseconds: Self.renewalMilliseconds, into: &$0) } }
       send(Notice("reconnect") { $0.member("detail", "Connect again now, with your cursor, to stay present.") }, client)
       client.closeWhenSent()
-    case .drain:
+    case .drain, .silent:
       sendRetryDelay(client)
       client.closeWhenSent()
     case .closing: if isChunked { HTTPChunkEncoder.lastChunk(into: &client.output.own) }

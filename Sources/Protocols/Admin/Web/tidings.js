@@ -320,7 +320,9 @@ class Room {
     // While a node or a leader is new, the list is partial: those who are missing may still be reconnecting. A complete list follows.
     if (members && !partial) {
       const ids = new Set(members.map(({ id }) => id));
-      left = [...this.members.values()].filter(({ id }) => !ids.has(id) && !(truncated && id > members.at(-1).id));
+      // The list does not say whether those after its end are still there.
+      if (truncated) for (const id of this.members.keys()) if (!ids.has(id) && id > members.at(-1).id) this.members.delete(id);
+      left = [...this.members.values()].filter(({ id }) => !ids.has(id));
     }
     joined = joined.filter(({ id, data }) => !this.members.has(id) || JSON.stringify(this.members.get(id).data) !== JSON.stringify(data));
     for (const { id } of left) this.members.delete(id);
@@ -484,6 +486,7 @@ class Stream {
 
   after(milliseconds, action) {
     this.#timers.push(setTimeout(action, milliseconds));
+    return this.#timers.at(-1);
   }
 
   hear() {
@@ -660,7 +663,11 @@ class Client {
     // A response can end before the limit: it has a maximum size, and the end of a topic counts as a message.
     while (found.length < limit) {
       const parameters = { topic, limit: limit - found.length, ...(before !== undefined && { before }) };
-      const page = await this.#retry((each) => this.#get("v1/history", parameters, "events", each), signal);
+      const page = await this.#retry((each) => this.#get("v1/history", parameters, "events", each), signal).catch((error) => {
+        // Retention has passed between two responses.
+        if (error instanceof PositionGoneError && found.length > 0) return { events: [] };
+        throw error;
+      });
       found.push(...page.events.filter(({ type }) => type !== CLOSED).map(readable));
       if (!page.before) break;
       before = page.before;
@@ -799,6 +806,10 @@ class Client {
     this.#send({ op: "presence", id, topic, ...entering, events: true });
   }
 
+  get isMember() {
+    return [...this.rooms.values()].some((room) => room.isEntered);
+  }
+
   get #isIdle() {
     return this.subscriptions.size === 0 && this.rooms.size === 0;
   }
@@ -868,8 +879,7 @@ class Client {
       }
       this.#failures = stream.opened ? 0 : this.#failures + 1;
       // Others see a member leave that is away for 10 s, so its delays grow more slowly.
-      const isMember = [...this.rooms.values()].some((room) => room.isEntered);
-      const wait = stream.delay ?? error?.delay ?? backoff(isMember ? this.#failures / 4 : this.#failures);
+      const wait = stream.delay ?? error?.delay ?? backoff(this.isMember ? this.#failures / 4 : this.#failures);
       let timer;
       await new Promise((resolve) => {
         this.#wake = resolve;
@@ -1696,10 +1706,16 @@ const TRANSPORT = {
         socket.onclose = ({ code, reason }) => reject(new Error(reason || `the connection was closed (${code})`));
         socket.onerror = ({ message }) => reject(new Error(message || "the WebSocket has failed"));
         let welcome;
+        let pingedAt = Date.now();
         socket.onmessage = ({ data }) => {
           if (stream.signal.aborted) return;
           stream.hear();
           const message = JSON.parse(data);
+          // On a slow link, the node's ping waits behind the messages, so its answer would be too late for a member.
+          if (message.op === "event" && Date.now() - pingedAt > welcome.heartbeat / 2) {
+            pingedAt = Date.now();
+            if (client.isMember) stream.ping();
+          }
           if (stream.opened) return client.receive(message, stream);
           if (message.op === "error") return reject(refusal(message));
           if (message.op === "welcome") welcome = message;
@@ -1720,11 +1736,12 @@ const TRANSPORT = {
   async sse(client, stream) {
     await client.begin(stream);
     // The node ends the response of a member regularly. The next request shows that the client is still there.
-    for (let continues = true; continues; ) {
-      continues = false;
+    for (let renewal; ; ) {
+      let continues = false;
       const [filters, question] = client.streamQuestion(client.union(), true);
       // EventSource receives only event types that are known in advance, and does not return the body of an error.
       const response = await client.request(filters, { ...question, format: "json" }, "text/event-stream", stream);
+      clearTimeout(renewal);
       if (response.status === 204) return client.union().started.forEach((subscription) => subscription.endAll());
       for await (const { event, data, id, retry } of serverSentEvents(response.body, stream.signal, () => client.opened(stream))) {
         if (stream.signal.aborted) return;
@@ -1736,6 +1753,9 @@ const TRANSPORT = {
         else if (data) client.deliver(JSON.parse(data));
         if (id) client.reached(id);
       }
+      if (!continues) return;
+      stream.delay = null;
+      renewal = stream.after(OPENING / 2, () => stream.end("the server did not respond"));
     }
   },
 

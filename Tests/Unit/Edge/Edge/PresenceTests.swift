@@ -201,6 +201,15 @@ struct PresenceTests {
     }
   }
 
+  @Test("A stream that is due for its renewal while the node drains is not told to connect again at once")
+  func renewalWhileDraining() throws {
+    let harness = try EdgeHarness()
+    let clients = try ["ann", "bob"].map { try stream(harness, "enter=r&member=\($0)") }
+    harness.edge.drain(over: .seconds(100))
+    harness.advance(by: .seconds(31))
+    #expect(clients.allSatisfy { $0.events().isEmpty && $0.hasEnded })
+  }
+
   @Test("A member's WebSocket gets pings although it is busy, and stays while it answers. Other clients need not answer")
   func answeringClient() throws {
     let harness = try EdgeHarness()

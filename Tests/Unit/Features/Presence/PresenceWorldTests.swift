@@ -72,17 +72,25 @@ import Testing
     #expect(world.memberIDs(room) == ["bob", "both"])
   }
 
-  @Test("A member that enters again at an edge has the newest data, although that edge has reported the same data before")
-  func dataAfterReturn() {
-    var world = PresenceWorld(edges: 2)
+  @Test("A renewal through another edge does not overwrite newer data, and data ends with the connection that has set it")
+  func dataOfSeveralConnections() {
+    var world = PresenceWorld(edges: 3)
     world.run(6000)
-    world.watch(1, room)
-    for (edge, data) in [(0, "1"), (1, "2"), (0, "1")] {
-      world.leave(edge, room, "ann")
-      world.enter(edge, room, "ann", data: data)
+    world.watch(0, room)
+    func expect(_ data: String) {
       world.run(300)
-      #expect(world.edges[1].mirror.state(of: room, atMost: 1)?.members.map(\.data.text) == [data])
+      #expect(world.edges[0].mirror.state(of: room, atMost: 1)?.members.map(\.data.text) == [data])
     }
+    world.enter(0, room, "ann", data: "1")
+    expect("1")
+    world.enter(1, room, "ann", data: "2")
+    expect("2")
+    world.enter(2, room, "ann", data: "1")
+    expect("2")
+    world.leave(0, room, "ann")
+    expect("2")
+    world.leave(1, room, "ann")
+    expect("1")
   }
 
   @Test("A client that begins to watch while the leader settles gets a partial list, and later the complete one")

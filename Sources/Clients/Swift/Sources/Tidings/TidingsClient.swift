@@ -58,9 +58,14 @@ public struct TidingsClient: Sendable {
     // A response can end before the limit: it has a maximum size, and the end of a topic counts as a message.
     while messages.count < limit {
       let query = HistoryPage.query(topic: topic, before: before, limit: limit - messages.count)
-      let page = try await transport.send(Transport.Request(path: "v1/history", body: nil, topics: [topic], query: query)) { try HistoryPage($0) }
-      messages += page.messages
-      before = page.before
+      do {
+        let page = try await transport.send(Transport.Request(path: "v1/history", body: nil, query: query)) { try HistoryPage($0) }
+        messages += page.messages
+        before = page.before
+      } catch let error as TidingsError where error.kind == .positionGone && !messages.isEmpty {
+        // Retention has passed between two responses.
+        break
+      }
       if before == nil { break }
     }
     return messages.reversed()
