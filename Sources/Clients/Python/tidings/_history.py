@@ -18,7 +18,7 @@ async def read_history(transport: Transport, topic: str, before: str | None, lim
         query = urllib.parse.urlencode(parameters, quote_via=urllib.parse.quote)
         query = urllib.parse.urlencode(parameters, quote_via=urllib.parse.quote)
         try:
-            page, before = await transport.request("GET", f"/v1/history?{query}", _decode)
+            page, before = await transport.request("GET", f"/v1/history?{query}", _decode, topics=[topic])
         except PositionGoneError:
             if not messages:
                 raise

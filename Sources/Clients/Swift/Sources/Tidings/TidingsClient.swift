@@ -59,7 +59,8 @@ public struct TidingsClient: Sendable {
     while messages.count < limit {
       let query = HistoryPage.query(topic: topic, before: before, limit: limit - messages.count)
       do {
-        let page = try await transport.send(Transport.Request(path: "v1/history", body: nil, query: query)) { try HistoryPage($0) }
+        let request = Transport.Request(path: "v1/history", body: nil, topics: [topic], query: query)
+        let page = try await transport.send(request) { try HistoryPage($0) }
         messages += page.messages
         before = page.before
       } catch let error as TidingsError where error.kind == .positionGone && !messages.isEmpty {
