@@ -37,7 +37,9 @@ final class SimulatedMember: SimulatedClient {
     exchange.receive(bytes)
     while socket != nil {
       switch try exchange.next() {
-      case .needMore, .end: return
+      case .needMore: return
+      // The node asks a member to connect again. With HTTP/2, the connection stays open.
+      case .end: socket.take()?.close()
       case .head: continue
       case .body(let piece):
         for event in events.receive(piece) where event.type.text == "tidings.presence" { try update(try ReceivedJSON.members(of: event.data)) }
