@@ -1432,6 +1432,7 @@ paths:
               properties:
                 cursor: {$ref: "#/components/schemas/Cursor"}
                 reset: {type: boolean, default: false, description: Allow the consumer to move back.}
+                grants: {type: array, maxItems: 1024, items: {type: string}, description: "The grants for the consumer's topics, if they need any."}
             example: {cursor: v1~0123456789ab~2.1, reset: true}
       responses:
         "200": {$ref: "#/components/responses/Consumer"}

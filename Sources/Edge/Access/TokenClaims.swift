@@ -20,10 +20,10 @@ enum TokenClaims {
     return user
   }
 
-  static func isAhead(_ time: WallTime, of now: WallTime) -> Bool { time.milliseconds > now.milliseconds + Int64(clockTolerance.milliseconds) }
-
   static func checkStart(of claims: JSONValue, at now: WallTime) throws(TokenError) {
-    if let start = try time(claims, "nbf"), isAhead(start, of: now) { throw TokenError("the token is not valid before \(start.timestamp)") }
+    if let start = try time(claims, "nbf"), start.milliseconds > now.milliseconds + Int64(clockTolerance.milliseconds) {
+      throw TokenError("the token is not valid before \(start.timestamp)")
+    }
   }
 
   static func time(_ claims: JSONValue, _ name: String) throws(TokenError) -> WallTime? {

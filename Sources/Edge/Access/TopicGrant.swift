@@ -12,6 +12,8 @@ internal import JSON
 public struct TopicGrant: Sendable {
   /// No grant is valid for longer. So the cluster can forget that it has taken a topic from a user.
   public static let longestLife = TimeSpan.seconds(24 * 3600)
+  /// How far the clock of the application can be ahead. A removal misses the grants from the future, so a wrong clock must show as a refusal.
+  private static let clockTolerance = TimeSpan.seconds(3)
 
   public let topic: Bytes
   public let mayPublish: Bool
@@ -38,9 +40,9 @@ extension TopicGrant {
     let topic: Topic
     do throws(TopicError) { topic = try Topic(name) } catch { throw TokenError("'topic' is not one topic: \(error)") }
     guard try TokenClaims.user(claims["sub"])?.hasSameBytes(as: user) == true else { throw TokenError("it is for another user") }
-    // A grant from the future would outlive the removal of its user.
-    guard let issuedAt = try TokenClaims.time(claims, "iat"), !TokenClaims.isAhead(issuedAt, of: now) else {
-      throw TokenError("'iat' must be the time at which it was issued")
+    guard let issuedAt = try TokenClaims.time(claims, "iat") else { throw TokenError("it has no claim 'iat', the time at which it was issued") }
+    guard issuedAt.milliseconds <= now.milliseconds + Int64(Self.clockTolerance.milliseconds) else {
+      throw TokenError("its 'iat' is in the future, so the clock of the application or of the node is wrong")
     }
     let latestEnd = WallTime(milliseconds: issuedAt.milliseconds + Int64(Self.longestLife.milliseconds))
     let expiresAt = min(try TokenClaims.time(claims, "exp") ?? latestEnd, latestEnd)
@@ -82,6 +84,7 @@ extension StoredAccess {
       if hasher == nil { hasher = Hasher() }
       hasher?.combine(row.name)
       hasher?.combine(row.issuedBefore)
+      hasher?.combine(row.time)
     }
     if let row = revocations?[StoredRevocation.name(.user, user)] { add(row) }
     for row in topicRevocations(of: user) { add(row) }

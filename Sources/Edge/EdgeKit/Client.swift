@@ -191,14 +191,14 @@ extension ClientCommands {
   public func allows(_ action: Permissions.Action, _ text: Bytes) -> Bool { text.withUnsafeBytes { allows(action, $0) } }
   public var isAdministrator: Bool { access.permissions.allows(.admin) }
 
-  /// Presents the grants of one request. Returns the first problem; the other grants count nevertheless.
+  /// Presents the grants of one request. Returns the first problem; the other grants count nevertheless, unless many are refused.
   public func present(grants tokens: [Bytes]) -> Problem? {
     guard tokens.count <= RequestLimits.filters else { return Problem(.badRequest, "A request can have at most \(RequestLimits.filters) grants.") }
-    var first: Problem?
-    for token in tokens {
-      if case .failure(let problem) = present(grant: token), first == nil { first = problem }
+    var problems: [Problem] = []
+    for token in tokens where problems.count < RequestLimits.refusedGrants {
+      if case .failure(let problem) = present(grant: token) { problems.append(problem) }
     }
-    return first
+    return problems.first
   }
 
   /// The same for a header or a property, in which commas separate the grants.

@@ -71,6 +71,8 @@ public enum RequestLimits {
   public static var filterBytes: Int { 16 << 20 }
   /// Filters of one request, and also its grants.
   public static var filters: Int { 1024 }
+  /// After this many refused grants, the others of a request are not examined. Each can cost the check of a signature.
+  public static var refusedGrants: Int { 16 }
   /// Parameters of one request, including its filters and repeated ones.
   public static var parameters: Int { 4096 }
   /// The largest message or body of a client that has no grant. It is enough for any token.

@@ -23,6 +23,8 @@ public enum ListLimits {
   public static let shard = ShardID(0)
   /// Of each list. Every node has all rows in memory.
   public static let rows = 250_000
+  /// The list of revocations accepts no more topics when it has this many rows.
+  public static let rowsWithTopics = 200_000
   /// Of one answer, and of one change.
   public static let rowsPerMessage = 1000
   /// How many rows one request for a page looks at.

@@ -30,6 +30,8 @@ extension StoredRevocation: ListedRow {
       // A second revocation of a user never returns what the first one has taken.
       if let old = table.rows[new.name], old.reach >= new.reach { return .success(.changed(old)) }
       removeObsolete(from: &table, at: time)
+      // Users can cause removals from rooms, and must not be able to prevent their own revocation that way.
+      if new.kind == .topic, table.rows.count >= ListLimits.rowsWithTopics, table.rows[new.name] == nil { return .failure(.quotaExceeded) }
       return table.store(new)
     case .remove(let name): return table.remove(named: name)
     }

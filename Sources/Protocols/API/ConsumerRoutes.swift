@@ -73,12 +73,19 @@ struct ConsumerRoutes {
     if let error = JSONValidator.validate(body.bytes) { throw Problem(.badRequest, "The body is not JSON: \(error.description).") }
     var text: String?
     var reset = false
+    var grants: [Bytes] = []
     do throws(JSONError) {
       var members = JSONObjectReader(body.bytes)
       while let member = try members.next() {
         switch try JSONText.name(of: member, in: body.bytes) {
         case "cursor" where member.kind == .string: text = try JSONText.string(body.bytes, member.value)
         case "reset" where member.kind == .boolean: reset = body[member.value.lowerBound] == UInt8(ascii: "t")
+        case "grants" where member.kind == .array:
+          var elements = JSONArrayReader(body.bytes, in: member.value)
+          // One more than allowed is enough for the refusal.
+          while grants.count <= RequestLimits.filters, let element = try elements.next() {
+            grants.append(element.kind == .string ? Bytes(try JSONText.string(body.bytes, element.range)) : Bytes())
+          }
         default: break
         }
       }
@@ -87,6 +94,7 @@ struct ConsumerRoutes {
     let cursor: Cursor
     do throws(CursorError) { cursor = try Cursor(parsing: text) } catch { throw Problem(.badRequest, "\(error.description).") }
     guard consumers.isFromThisCluster(cursor) else { throw Problem(.conflict, "This cursor belongs to another cluster. Nothing was acknowledged.") }
+    if let problem = request.client.present(grants: grants) { throw problem }
     try withConsumer(request) { [reset] stored in
       send(.acknowledge(name: stored, cursor: cursor, reset: reset), stored, request) { consumer in
         request.respond(json: { $0.members(of: consumer) })

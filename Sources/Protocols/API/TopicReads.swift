@@ -95,6 +95,7 @@ final class TopicReads {
   func listTopics(_ request: Request) throws(Problem) {
     var parameters = ReadParameters()
     try request.parameters { parameters.apply($0, $1) }
+    if let problem = request.client.present(grants: parameters.grants) { throw problem }
     if let problem = parameters.resolveStart(lastEventID: nil, now: request.edge.wallTime) ?? request.client.refusal(of: parameters.filters) {
       throw problem
     }

@@ -64,7 +64,11 @@ enum AccessLists<Row: ListedRow> {
 
   private static func problem(_ error: ShardError) -> Problem {
     switch error {
-    case .quotaExceeded: Problem(.conflict, "The list can have at most \(ListLimits.rows) entries. Delete those that you no longer need.")
+    case .quotaExceeded:
+      Problem(
+        .conflict,
+        "The list can have at most \(ListLimits.rows) entries, and accepts no topics beyond \(ListLimits.rowsWithTopics). Delete what you no longer need."
+      )
     case .unknownOutcome: Problem(.unavailable, "A broker failed or is too slow, so the outcome is unknown. Look at the list, and try again.")
     default: Problem(error)
     }

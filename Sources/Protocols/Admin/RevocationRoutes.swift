@@ -19,7 +19,9 @@ enum RevocationRoutes {
     }
     let (access, now) = (request.client.access, request.edge.wallTime)
     let isNow = body["before"]?.string == "now" || (body["before"] == nil && body["topic"] != nil)
-    let before = isNow ? NextSecond.after(now) : body["before"]?.string.flatMap { WallTime(timestamp: $0) }
+    var before = isNow ? NextSecond.after(now) : body["before"]?.string.flatMap { WallTime(timestamp: $0) }
+    // The application refuses new grants already, so the only danger is to miss one of the same second.
+    if body["topic"] != nil, let time = before, time.milliseconds % 1000 != 0 { before = NextSecond.after(time) }
     let revocation = StoredRevocation(
       name: try name(among: named), issuedBefore: before, reason: Bytes(try body.text("reason", atMost: StoredRevocation.maximumReasonLength) ?? ""),
       author: access.publicName ?? Bytes(), time: now)
@@ -88,7 +90,8 @@ private final class NextSecond: RequestProtocol {
   let request: Request
   let profile: ClientProfile
   private let start: WallTime
-  private let then: () throws(Problem) -> Void
+  /// Nil when it has run.
+  private var then: (() throws(Problem) -> Void)?
 
   static func after(_ time: WallTime) -> WallTime { WallTime(milliseconds: (time.milliseconds / 1000 + 1) * 1000) }
 
@@ -106,11 +109,21 @@ private final class NextSecond: RequestProtocol {
     request.client.setTimer(after: .milliseconds(remainingMilliseconds))
   }
 
+  private func proceed() {
+    guard let then else { return }
+    self.then = nil
+    do throws(Problem) { try then() } catch { request.respond(error) }
+  }
+
   func handle(_ event: ClientEvent, _ client: Client) {
     switch event {
     // A clock that was set back further must not delay the revocation.
     case .timer where (1...1000).contains(remainingMilliseconds): client.setTimer(after: .milliseconds(remainingMilliseconds))
-    case .timer: do throws(Problem) { try then() } catch { request.respond(error) }
+    case .timer: proceed()
+    case .ended:
+      // A caller that does not wait for the answer still means the revocation.
+      handleWhileWaiting(event, client)
+      proceed()
     case .drain: break
     default: handleWhileWaiting(event, client)
     }

@@ -22,11 +22,11 @@ extension WebSocketSession: Subscriber {
     while let member = try members.next() {
       let name = try JSONText.name(of: member, in: text)
       if name == "op" || name == "id" || name == "ref" { continue }
-      if name == "topics" || name == "topic", member.kind == .array {
+      if name == "topics" || name == "topic" || name == "grants", member.kind == .array {
         var elements = JSONArrayReader(text, in: member.value)
         while let element = try elements.next() {
-          guard element.kind == .string else { return refuse(Problem(.badRequest, "'topics' must be an array of strings.")) }
-          if let problem = parameters.apply("topic", try JSONText.string(text, element.range)) { return refuse(problem) }
+          guard element.kind == .string else { return refuse(Problem(.badRequest, "'\(name)' must be an array of strings.")) }
+          if let problem = parameters.apply(name, try JSONText.string(text, element.range)) { return refuse(problem) }
         }
         continue
       }

@@ -9,7 +9,7 @@ import time
 
 import pytest
 
-from harness.access import create_grant, create_token
+from harness.access import HTTPExchange, create_grant, create_token
 from harness.cluster import Cluster
 from harness.mqtt import wire
 from harness.node import BINARY, until
@@ -123,8 +123,31 @@ def test_room_of_several_topics(cluster, edge):
     topics = ["r/7", "r/7/chat", "r/7/answer/stop", "r/70", "r"]
     socket = connect(edge, "j#o")
     socket.subscribe(*topics, grants=[grant("j#o", topic) for topic in topics])
+    socket.subscribe("r/7", id="durable", consumer="c")
     assert revoke(cluster, user="j#o", topic="r/7/#").items() >= {"user": "j#o", "topic": "r/7/#"}.items()
     assert socket.message("revoked")["topics"] == sorted(topics[:3])
+    publish(cluster, "r/70", "next door")
+    assert socket.message("event")["data"] == "next door"
+
+
+def test_caller_that_does_not_wait(cluster, edge):
+    """A removal takes effect although its caller has gone before the answer"""
+    member = connect(edge, "kim")
+    member.subscribe("hasty", grant=grant("kim", "hasty"))
+    body = json.dumps({"user": "kim", "topic": "hasty"})
+    caller = HTTPExchange(edge.port, "POST", "/v1/revocations", body, headers("root"))
+    caller.socket.close()
+    assert member.message("revoked")["topics"] == ["hasty"]
+
+
+def test_consumer(edge):
+    """An acknowledgement takes the grants of its consumer in the body, because a header has no room for many"""
+    topics = [f"many/{number}" for number in range(200)]
+    grants = [grant("lu", topic) for topic in topics]
+    answer = edge.request("POST", "/v1/events", json.dumps({"topics": topics, "grants": grants, "consumer": "c", "ack": "explicit"}), headers("lu"))
+    cursor = json.loads(answer[2])["cursor"]
+    bodies = [{"cursor": cursor}, {"cursor": cursor, "grants": grants}]
+    assert [edge.request("POST", "/v1/consumers/c/ack", json.dumps(body), headers("lu"))[0] for body in bodies] == [403, 200]
 
 
 def test_bad_grants(cluster, edge):

@@ -94,7 +94,7 @@ class Transport:
         """Returns the decoded response. The request must be safe to repeat. `wait` is the time that the node may hold it."""
         async def attempt(url: str, credentials: Credentials) -> T:
             document = body
-            if body and path == "/v1/events" and credentials.grants:  # A header has no room for many.
+            if body and credentials.grants:  # A header has no room for many.
                 document = {**body, "grants": credentials.grants}
                 credentials = Credentials(credentials.token, ())
             encoded = b"" if document is None else json.dumps(document).encode()

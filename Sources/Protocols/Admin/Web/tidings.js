@@ -898,8 +898,12 @@ class Client {
   async #follow() {
     let error;
     const began = Date.now();
+    // The other transports would refuse this many topics, which would end all subscriptions.
+    const needsSocket = this.transports.includes("websocket") && new Set(this.#topics).size > MOST_FILTERS;
+    if (needsSocket) this.#lesser = { ...this.#lesser, index: 0 };
     const from = began < this.#lesser.until ? this.#lesser.index : 0;
     for (const [index, transport] of this.transports.entries()) {
+      if (needsSocket && transport !== "websocket") continue;
       // After one better transport has hung, the one that has worked follows. A longer absence would end the client's presence.
       if (index < from || (index < this.#lesser.index && Date.now() - began >= OPENING / 2)) continue;
       const stream = (this.#stream = new Stream(index, transport));

@@ -116,13 +116,17 @@ final class MQTTSessionService {
 
 extension MQTTSessionService {
   func openSession(_ session: MQTTSession, _ connect: MQTTConnect, _ client: Client) {
+    // A grant ends with the connection, so it must not allow a will. The request that opened a WebSocket may have brought some.
+    client.dropGrants()
     if let will = connect.will, let (reason, text) = mqtt.refusal(of: will, client) {
       mqtt.countRefusedMessage(reason, "Will message: \(text)", topic: will.topic, client)
       if session.channel.version != .v5 { mqtt.reportRefusedConnect(of: connect.clientIdentifier, reason, Bytes("Will message: \(text)")) }
       return rejectConnect(session, client, session.channel.version == .v5 ? reason : .notAuthorized, "Will message: \(text)")
     }
-    // Only now, because a grant ends with the connection, and so cannot allow a will. `resumeSession` names the topics that are lost.
-    _ = session.presentGrants(in: connect.properties, client)
+    // `resumeSession` names the topics whose grants are refused. For any other problem, another attempt can keep their messages.
+    if let problem = session.presentGrants(in: connect.properties, client), problem.kind != .forbidden, problem.kind != .unauthorized {
+      return rejectConnect(session, client, problem.kind == .unavailable ? .serverBusy : .quotaExceeded, client.recorded(problem).detail)
+    }
     let isAssigned = connect.clientIdentifier.isEmpty
     let identifier = isAssigned ? Bytes("tidings-\(edge.randomNumber().hexadecimal)") : connect.clientIdentifier
     let stored = client.owner.qualify(identifier)
@@ -187,7 +191,10 @@ extension MQTTSessionService {
     var lost: [Bytes] = []
     for held in saved {
       let identifier = held.identifier == 0 ? nil : held.identifier
-      if mqtt.groups.joinGroup(session, held.subscription, identifier, client) != nil { continue }
+      if let share = mqtt.groups.joinGroup(session, held.subscription, identifier, client) {
+        if share.code == .notAuthorized { lost.append(held.subscription.filter) }
+        continue
+      }
       // The rules may have changed since the client was connected, or it has not brought a grant.
       guard let filter = mqtt.filter(held.subscription.filter), client.allows(.subscribe, filter.bytes) else {
         lost.append(held.subscription.filter)

@@ -172,7 +172,7 @@ actor Transport {
     guard grants.allSatisfy({ $0.utf8.allSatisfy { (0x21...0x7E).contains($0) } }) else {
       throw TidingsError(.forbidden, "The grant function has returned something that is not a token. Return nil for a topic without a grant.")
     }
-    if !grants.isEmpty, request.path == "v1/events", let body = request.body {
+    if !grants.isEmpty, request.path != "v1/publish", let body = request.body {
       // A header has no room for many.
       http.httpBody = try body.dropLast() + Data(",\"grants\":".utf8) + JSONEncoder().encode(grants) + Data("}".utf8)
     } else if !grants.isEmpty {

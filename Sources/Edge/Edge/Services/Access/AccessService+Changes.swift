@@ -20,6 +20,7 @@ extension AccessService {
     (control, edge.isAccessEnforced) = (new.control, new.control != nil)
     control?.policy.stored = stored
     guard exchange(&rulesVersion, with: new.version).ofFiles != new.version.ofFiles else { return }
+    knownGrants = [:]
     updateEverybody()
   }
 

@@ -21,6 +21,8 @@ final class AccessService: EdgeService {
   let everybody: ClientAccess
   /// Credentials that were accepted before. Without this, each request would need another check.
   var known: [CredentialDigest: ClientAccess] = [:]
+  /// The same for grants, by their user and their proof. A long-poll presents all of its grants again for each response.
+  var knownGrants: [CredentialDigest: TopicGrant] = [:]
   /// Counts the changes of the files and the stored lists. An element of `known` can have an older number; see `knownAccess`.
   var rulesVersion = (newest: 0, ofFiles: 0)
   /// The version for which the last sweep was started.
@@ -53,6 +55,8 @@ final class AccessService: EdgeService {
 
   /// Beyond this number, the credentials of clients that are not connected are forgotten.
   private static let usualKnown = 100_000
+  /// With this number, all grants must be verified again.
+  private static let maximumKnownGrants = 50_000
   private var maximumKnown = usualKnown
   /// A client with a wrong password waits this long for the answer, so that the time of the check does not show.
   static let refusalDelay = TimeSpan.seconds(1)
@@ -116,6 +120,15 @@ final class AccessService: EdgeService {
       startChecks()
     }
     return nil
+  }
+
+  func grant(from token: Bytes, for user: String, by control: AccessControl) throws(TokenError) -> TopicGrant {
+    let digest = CredentialDigest(.password(user: user, password: token), key: digestKey)
+    if let grant = knownGrants[digest], grant.expiresAt > host.wallTime, control.accepts(grant, of: user) { return grant }
+    let grant = try control.grant(from: token, for: user, at: host.wallTime)
+    if knownGrants.count >= Self.maximumKnownGrants { knownGrants = [:] }
+    knownGrants[digest] = grant
+    return grant
   }
 
   /// Whether `signIn` would immediately give the same result for the same credentials.

@@ -11,7 +11,7 @@ final class HeldGrants {
   fileprivate let user: String
   fileprivate var byTopic: [Bytes: TopicGrant] = [:]
   fileprivate var weight = 0
-  /// The `revocationDigest` against which all grants were checked.
+  /// The `revocationDigest` of the last sweep. Grants that came later were checked when they were presented.
   fileprivate var checkedRevocations: Int?
   /// No grant expires earlier.
   fileprivate var earliestExpiry = WallTime(milliseconds: .max)
@@ -22,7 +22,6 @@ final class HeldGrants {
 
   fileprivate func add(_ grant: TopicGrant) {
     if byTopic.updateValue(grant, forKey: grant.topic) == nil { weight += Self.weight(of: grant.topic) }
-    checkedRevocations = nil
     earliestExpiry = min(earliestExpiry, grant.expiresAt)
   }
 
@@ -39,7 +38,7 @@ extension Connection {
     guard let user = access.identity.user, !access.isWithdrawn else { return .failure(accessProblem("A grant counts only for its user.")) }
     guard control.policy.stored.revocations != nil else { return .failure(Problem(.unavailable, AccessService.listsAreMissing)) }
     let grant: TopicGrant
-    do throws(TokenError) { grant = try control.grant(from: token, for: user, at: edge.wallTime) } catch {
+    do throws(TokenError) { grant = try edge.access.grant(from: token, for: user, by: control) } catch {
       if control.isWaitingForKeys { return .failure(Problem(.unavailable, "The keys for grants are not available yet. Try again in a moment.")) }
       return .failure(accessProblem("The grant is refused: \(error). Ask your application for a new one."))
     }
