@@ -18,6 +18,8 @@ from harness.sse import HTTPStream, SSEStream
 from harness.websocket import WebSocket
 
 SECRET = secrets.token_hex(32).encode()
+# A WebSocket that waits for the wrong message gets pings, and so no timeout of its own.
+pytestmark = pytest.mark.timeout(120)
 
 
 def token(user):
@@ -68,7 +70,10 @@ def test_removal(cluster, edge):
     lost, kept = "@redis/lost", "@redis/kept"
     grants = [grant("ann", lost), grant("ann", kept)]
     socket, bystander = connect(edge, "ann"), connect(edge, "bob")
-    socket.subscribe(lost, kept, grants=grants)
+    for each in grants:
+        socket.send({"op": "grant", "token": each})
+    assert [socket.message("granted")["topic"] for _ in grants] == [lost, kept]
+    socket.subscribe(lost, kept)
     socket.send({"op": "presence", "topic": lost, "member": {}})
     socket.message("entered")
     bystander.subscribe(lost, grant=grant("bob", lost))
@@ -108,9 +113,9 @@ def test_last_room(cluster, edge):
     socket = connect(edge, "eve")
     cursor = socket.subscribe("only", grant=proof)["cursor"]
     options = ["--url", edge.url, "--token", token("root")]
-    with subprocess.Popen([BINARY, "revoke", "user", "eve", "--topic", "only", *options], stdout=subprocess.PIPE, text=True) as revoking:
+    with subprocess.Popen([BINARY, "revoke", "user", "eve", "--topic", "only", *options], stderr=subprocess.PIPE, text=True) as revoking:
         assert HTTPStream(edge.port, f"topic=only&cursor={cursor}&wait=60", headers("eve", proof)).status in (204, 403)
-        assert "its grants for 'only'" in revoking.communicate()[0]
+        assert "its grants for 'only'" in revoking.communicate()[1]
     assert socket.message("revoked")["topics"] == ["only"]
     socket.subscribe("next", grant=grant("eve", "next"))
     assert any("eve" in line and "only" in line for line in subprocess.check_output([BINARY, "revoke", "list", *options], text=True).splitlines())

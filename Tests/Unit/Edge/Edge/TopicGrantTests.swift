@@ -29,8 +29,9 @@ struct TopicGrantTests {
   }
 
   private func heard(_ client: TestClient, among topics: [String]) -> [String] {
+    let earlier = client.messages().count
     for topic in topics { harness.publish(topic, "in \(topic)") }
-    let received = client.messages().joined()
+    let received = client.messages().dropFirst(earlier).joined()
     return topics.filter { received.contains("in \($0)") }
   }
 
