@@ -4,22 +4,32 @@ import json
 import pathlib
 import secrets
 import tempfile
-import time
 
-from harness.access import create_grant, create_token
+from harness.access import create_token
 from harness.browser import BrowserTestCase
-from harness.clients import PATIENCE, website
+from harness.clients import PATIENCE
 from harness.cluster import Cluster
 
 SECRET = secrets.token_hex(32).encode()
 ADMIN = {"Authorization": f"Bearer {create_token(SECRET, 'root', 3600)}"}
 
+# The page signs for itself, in place of an application. A request for each grant would only make the test slow.
 PAGE = """
 const { connect } = await import("/tidings.js");
-const ask = async (path) => (await fetch(application + path)).text();
-Object.assign(window, { states: [], errors: [], heard: [] });
+const bytes = (text) => new TextEncoder().encode(text);
+const encode = (data) => btoa(String.fromCharCode(...new Uint8Array(data))).replaceAll("+", "-").replaceAll("/", "_").replaceAll("=", "");
+const key = await crypto.subtle.importKey("raw", bytes(secret), { name: "HMAC", hash: "SHA-256" }, false, ["sign"]);
+async function sign(claims) {
+  const text = [{ alg: "HS256" }, { sub: user, iat: Math.floor(Date.now() / 1000), ...claims }].map((part) => encode(bytes(JSON.stringify(part)))).join(".");
+  return `${text}.${encode(await crypto.subtle.sign("HMAC", key, bytes(text)))}`;
+}
+Object.assign(window, { states: [], errors: [], heard: [], asked: {}, taken: new Set() });
 window.client = connect(undefined, {
-  transports: [transport], token: () => ask("/token"), grant: async (topic) => (await ask(`/${topic}`)) || null,
+  transports: [transport], token: () => sign({}),
+  grant(topic) {
+    asked[topic] = (asked[topic] ?? 0) + 1;
+    return taken.has(topic) ? null : sign({ tidings: { topic } });
+  },
   onStatus: ({ state }) => states.push(state), onError: (error, { filters }) => errors.push([error.name, ...filters]),
 });
 window.rooms = Array.from({ length: count }, (_, number) => client.subscribe(`${user}/${number}`, ({ data }) => heard.push(data)));
@@ -36,16 +46,8 @@ class RoomTests(BrowserTestCase):
         cls.cluster = cls.enterClassContext(Cluster(brokers=1, edges=1, options=("--access", f"{folder}/rules", "--jwt-secret-file", f"{folder}/secret")))
 
     def open(self, user, transport, count):
-        def answer(path):
-            self.asked.append(path[1:])
-            if path == "/token":
-                text = create_token(SECRET, user, 600, iat=int(time.time()))
-            else:
-                text = "" if path[1:] in self.taken else create_grant(SECRET, user, path[1:])
-            return 200, {"Access-Control-Allow-Origin": "*"}, text
-
-        self.user, self.count, self.asked, self.taken = user, count, [], set()
-        values = {"application": self.enterContext(website(answer)).url, "transport": transport, "count": count, "user": user}
+        self.user, self.count, self.taken = user, count, set()
+        values = {"secret": SECRET.decode(), "transport": transport, "count": count, "user": user}
         self.page = self.browser.open(f"{self.cluster.edges[0].url}/healthz")
         self.page.run(f"const {{ {', '.join(values)} }} = {json.dumps(values)}; {PAGE}")
         self.page.until('client.status.state === "connected" && rooms.every((room) => room.cursor)', PATIENCE)
@@ -64,6 +66,7 @@ class RoomTests(BrowserTestCase):
 
     def take(self, number):
         self.taken.add(f"{self.user}/{number}")
+        self.page.run(f'taken.add("{self.user}/{number}")')
         self.post("/v1/revocations", {"user": self.user, "topic": f"{self.user}/{number}"})
         self.page.until(f"errors.length === {len(self.taken)}", PATIENCE)
         self.assertEqual(self.page.evaluate("errors.at(-1)"), ["ForbiddenError", f"{self.user}/{number}"])
@@ -75,7 +78,7 @@ class RoomTests(BrowserTestCase):
         self.publish_to_all()
         self.expect_all_rooms()
         self.assertEqual(self.page.evaluate("states"), ["connecting", "connected"])
-        self.assertEqual([self.asked.count(f"ann/{number}") for number in (6, 7, 8)], [1, 2, 1])
+        self.assertEqual(self.page.evaluate("[6, 7, 8].map((number) => asked[`ann/${number}`])"), [1, 2, 1])
         self.post("/v1/revocations", {"user": "ann", "before": "now"})
         self.page.until('states.includes("waiting")', PATIENCE)
         self.publish_to_all()
@@ -88,4 +91,4 @@ class RoomTests(BrowserTestCase):
         self.take(7)
         self.publish_to_all()
         self.expect_all_rooms()
-        self.assertEqual([self.asked.count(f"bob/{number}") for number in (6, 8)], [1, 1])
+        self.assertEqual(self.page.evaluate("[6, 8].map((number) => asked[`bob/${number}`])"), [1, 1])

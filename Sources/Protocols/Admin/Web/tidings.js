@@ -28,7 +28,7 @@ const BUFFERING = 1_000; // events that wait for a slow `for await` loop, or for
 const CHANGING = 100; // unanswered requests to subscribe or unsubscribe; the node closes a WebSocket on which 256 wait
 const MOST_FILTERS = 1_024; // of one request
 const GRANTING = 16; // calls of the function `grant` that run at the same time
-const ADMITTING = 250; // ms for which a subscription that has its grants waits for others, so that they start together
+const ADMITTING = 1_000; // ms without a further grant after which new subscriptions no longer wait for the others
 const LONGEST_GRANT = 86_400; // s that a node accepts a grant
 const UNUSED_GRANTS = 1_000; // that the client keeps for topics that it has only read or published to
 const FEW = 8; // grants that fit into a header; suspects that are examined one by one
@@ -467,8 +467,14 @@ class Stream {
 
   constructor(index, transport) {
     Object.assign(this, { index, transport });
-    this.after(OPENING, () => this.opened || this.end("the server did not respond"));
+    this.#awaitOpening();
     this.after(LISTENING, () => this.#look());
+  }
+
+  /** Many subscriptions can need long to find their starts, so only the time without any answer counts. */
+  #awaitOpening() {
+    this.isStarting = false;
+    this.after(OPENING, () => this.opened || (this.isStarting ? this.#awaitOpening() : this.end("the server did not respond")));
   }
 
   /** This counts checks instead of time: after a page was suspended, the elapsed time says nothing about the server. */
@@ -714,6 +720,8 @@ class Client {
       this.#changed = false;
       if (this.#socket) return this.#changeSocket();
       if (![...this.subscriptions].some((subscription) => !subscription.received)) return;
+      // A WebSocket that is opening takes the new subscriptions when it is open.
+      if (this.#stream?.transport === "websocket" && !this.#stream.signal.aborted) return;
       // The filters of the other transports are part of their request.
       if (this.#running) this.#replace();
       else this.#run();
@@ -942,7 +950,11 @@ class Client {
   /** Reads the start of every subscription that has none. */
   async begin(stream, without = () => false) {
     const waiting = [...this.subscriptions].filter((subscription) => !subscription.received && !without(subscription));
-    await Promise.all(waiting.map((subscription) => this.#begin(subscription, stream)));
+    await Promise.all(waiting.map(async (subscription) => {
+      await this.#begin(subscription, stream);
+      stream.hear();
+      stream.isStarting ||= waiting.length > FEW;
+    }));
     if (this.#isIdle) this.#replace();
   }
 
@@ -1142,13 +1154,13 @@ class Client {
     await this.#awaitGrants(subscription.filters, () => this.#waiting.has(subscription));
     if (!this.#waiting.has(subscription)) return;
     this.#waiting.set(subscription, true);
+    clearTimeout(this.#admission);
+    // Without a WebSocket, each start needs a new stream, so subscriptions that were opened together start together.
     if (this.#socket || [...this.#waiting.values()].every(Boolean)) this.#startAdmitted();
-    else this.#admission ??= setTimeout(() => this.#startAdmitted(), ADMITTING);
+    else this.#admission = setTimeout(() => this.#startAdmitted(), ADMITTING);
   }
 
   #startAdmitted() {
-    clearTimeout(this.#admission);
-    this.#admission = null;
     for (const [subscription, isReady] of this.#waiting) if (isReady && this.#waiting.delete(subscription)) this.subscriptions.add(subscription);
     this.#scheduleChanges();
   }
