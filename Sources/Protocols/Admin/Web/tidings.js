@@ -461,6 +461,7 @@ class Stream {
   replaced = false; // closed by the client in order to open a different stream
   suspects = null; // the subscriptions of a refused request, if these are not all
   renewalAt = Infinity; // of the grants
+  keepsGrants = true; // after a refusal, which does not say whose grant is to blame
   #abort = new AbortController();
   #timers = [];
   #quiet = 0; // checks since the last received data
@@ -969,7 +970,7 @@ class Client {
   async #poll(subscription, question, stream) {
     let answer;
     try {
-      answer = await this.ask(subscription.filters, question, stream);
+      answer = await this.ask(subscription.filters, question, { signal: stream.signal });
     } catch (error) {
       if (!(error instanceof Refused)) throw error;
       return this.#refuse(subscription, error);
@@ -1084,8 +1085,8 @@ class Client {
       Object.assign(init, { method: "POST", json: { topics: filters, ...question } });
       headers["Content-Type"] = "application/json";
     }
-    // If a stream is refused, `#refuseSome` finds out which of its many grants must be replaced.
-    return this.#fetch(url, init, topics, !stream.keepsGrants && (!stream.transport || topics.length <= FEW));
+    // If a stream is refused, `#refuseSome` finds out which of its grants must be replaced.
+    return this.#fetch(url, init, topics, !stream.keepsGrants);
   }
 
   // -- Signing in
