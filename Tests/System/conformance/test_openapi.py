@@ -134,7 +134,7 @@ class Description(NodeTest):
         query = {each["name"] for each in self.paths["/v1/events"]["get"]["parameters"] if each.get("in") == "query"}
         self.assertEqual(query, known - aliases - {"before"})
         body = set(self.document["components"]["schemas"]["Reading"]["properties"])
-        self.assertEqual(body, query - {"access_token", "_"})
+        self.assertEqual(body, query - {"access_token", "_", "datastar"})
         for name in query:
             self.assertNotIn("Unknown parameter", self.fetch("GET", f"/v1/events?{name}=~").body.decode(), name)
 

@@ -122,7 +122,7 @@ class Publisher:
         if route not in self._queues or self._queues[route][1].done():
             queue: collections.deque[_Waiting] = collections.deque()
             # In the first caller's context, an instrumented httpx would give that caller's trace and baggage to the messages of all others.
-            self._queues[route] = queue, contextvars.Context().run(self._transport.spawn, self._drain(route, queue))
+            self._queues[route] = queue, contextvars.Context().run(lambda: self._transport.spawn(self._drain(route, queue)))
         waiting = _Waiting(line, asyncio.get_running_loop().create_future())
         self._queues[route][0].append(waiting)
         return waiting.result
