@@ -118,7 +118,8 @@ class TruePresenceTests(BrowserTestCase):
             page.navigate(f"{self.cluster.edges[number % 2].url}{EMPTY_PAGE}")
             page.until("!window.rooms")
             self.enter(page, "rooms/1", stays)
-            page.until("rooms.every(({ client }) => client.status.state === 'connected')", 30)
+            # A long-poll enters right after it has received the members.
+            page.until("rooms.every(({ count }) => count > 0)", 30)
         proxy.is_silent = True
         # That takes longer than the grace period of the last reload, and than several renewals of a stream.
         watcher.until("rooms.every(({ count }) => count === 5)", 60)
@@ -137,7 +138,7 @@ class TruePresenceTests(BrowserTestCase):
             late.run("dispatchEvent(new PageTransitionEvent('pagehide', { persisted: true }))")
             node.kill()
             node.start()
-            until(lambda: node.json("/v1/presence?topic=rooms/2")["count"] > 0, what="the first member to return")
+            until(lambda: node.json("/v1/presence?topic=rooms/2")["count"] > 0, 30, "the first member to return")
             late.run("dispatchEvent(new PageTransitionEvent('pageshow', { persisted: true }))")
             page.until("rooms.every(({ count }) => count === 4)", 60)
             self.assertEqual(page.evaluate("left"), ["gone"] * 3)
