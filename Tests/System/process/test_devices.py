@@ -1,5 +1,6 @@
 """One list says which devices are online, and one page says everything about a device."""
 
+import contextlib
 import json
 import urllib.parse
 
@@ -177,8 +178,13 @@ def test_revocation(fleet):
 
 def test_killed_node(fleet):
     """The devices of a node that was killed become offline"""
-    fleet.add("pump")
-    fleet.connect("pump")
+    # Not with `add`, whose marker would be seen too.
+    fleet.secrets["pump"] = call(fleet.edge, "POST", "/v1/devices", {"names": ["pump"]}, 201)["items"][0]["secret"]
+
+    def connect():
+        with contextlib.suppress(ConnectionError):
+            return fleet.connect("pump")
+    until(connect, 30, "the edge to know the device")
     fleet.connect("guest", "phone", clean=False, session_expiry=600)
     until(lambda: b'tidings_shard_devices_seen{shard="0"} 1\n' in fleet.cluster.brokers[0].get("/metrics")[2], 30, "the sighting")
     fleet.edge.kill()
