@@ -25,7 +25,9 @@ import Testing
     world.run(300)
     #expect(world.edges[1].updates.last?.joined.map(\.data.text) == ["2"])
     #expect(world.edges[1].updates.last?.count == 1)
-    // Clients are not notified when a member closes one of several connections.
+    // Clients are not notified when a member closes one of several connections that have the same data.
+    world.edges[1].announcer.change(room, Bytes("bob"), data: Bytes("2"))
+    world.run(300)
     let before = world.edges[1].updates.count
     world.leave(0, room, "bob")
     world.run(300)
