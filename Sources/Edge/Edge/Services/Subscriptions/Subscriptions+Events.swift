@@ -44,7 +44,7 @@ extension Subscriptions {
   func continueWithAllowedTopics(evenWithNone: Bool) -> Bool {
     let all = filters.distinct
     let lost = all.filter { !connection.allows(.subscribe, $0.bytes) }
-    if evenWithNone, subscriber.namesSubscriptions { endConsumers(within: Set(lost)) }
+    if evenWithNone, subscriber.namesSubscriptions { endStoredCursors(within: Set(lost)) }
     guard evenWithNone || lost.count < all.count, cursors.canContinue(without: lost) else { return false }
     unsubscribe(from: lost)
     // The topics that remain of a subscription may all be closed.
@@ -53,8 +53,8 @@ extension Subscriptions {
     return true
   }
 
-  /// A consumer cannot continue with some of its topics. If it loses all, it ends alone, and the other subscriptions continue.
-  private func endConsumers(within lost: Set<Filter>) {
+  /// A stored cursor cannot continue with some of its topics. If it loses all, it ends alone, and the other subscriptions continue.
+  private func endStoredCursors(within lost: Set<Filter>) {
     let names = cursors.filter { $0.storedCursor != nil && $0.filters.allSatisfy(lost.contains) }.map(\.subscriptionID)
     guard !names.isEmpty else { return }
     edge.storedCursors.acknowledgeWritten(connection)
