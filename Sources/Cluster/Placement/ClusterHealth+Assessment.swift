@@ -19,6 +19,8 @@ struct HealthAssessment {
   private(set) var unreported: [Int] = []
   /// Shards whose leader the viewer cannot reach, or no edge.
   private(set) var outOfReach: [Int] = []
+  /// Those of them whose leader the viewer cannot reach.
+  private(set) var outOfViewersReach = 0
   /// Shards that have a leader, but too few replicas that can write.
   private var stalled: [Int] = []
   /// The fewest voters that a shard has.
@@ -62,7 +64,7 @@ struct HealthAssessment {
     guard let leader = replicas.filter({ $0.leaderStatus != nil }).max(by: { $0.term < $1.term }), let status = leader.leaderStatus else {
       if let known = replicas.filter({ $0.leader != nil }).max(by: { $0.term < $1.term })?.leader, isLive(known) {
         silentLeaders[shard] = known
-        if isOutOfReach(known) { refuse(outOfReach: shard) }
+        if isOutOfReach(known) { refuse(shard, outOfReach: known) }
       } else {
         leaderless.append(shard)
         refusingPublishes.append(shard)
@@ -78,19 +80,22 @@ struct HealthAssessment {
       stalled.append(shard)
       refusingPublishes.append(shard)
     } else if isOutOfReach(leader.node) {
-      refuse(outOfReach: shard)
+      refuse(shard, outOfReach: leader.node)
     }
     if status.isChanging { isChangingMembers = true }
     if isUnderReplicated(status) { underReplicated.append(shard) }
   }
 
-  private mutating func refuse(outOfReach shard: Int) {
+  private mutating func refuse(_ shard: Int, outOfReach leader: NodeID) {
     outOfReach.append(shard)
+    if isOutOfViewersReach(leader) { outOfViewersReach += 1 }
     refusingPublishes.append(shard)
   }
 
+  private func isOutOfViewersReach(_ leader: NodeID) -> Bool { viewer.flatMap { states[$0] }?.unreachable.contains(leader) == true }
+
   private func isOutOfReach(_ leader: NodeID) -> Bool {
-    if let viewer, states[viewer]?.unreachable.contains(leader) == true { return true }
+    if isOutOfViewersReach(leader) { return true }
     return !liveEdges.isEmpty && liveEdges.allSatisfy { $0.unreachable.contains(leader) }
   }
 

@@ -23,6 +23,8 @@ public struct ClusterHealth: Sendable {
   public private(set) var leaderless: [ShardID] = []
   /// Whether clients of the node that asks are refused by a shard because that node cannot reach its leader, or knows of none.
   public private(set) var lacksLeaders = false
+  /// Whether that is so for every shard.
+  public private(set) var lacksAllLeaders = false
   /// The number of shards for which no broker reports a status.
   public private(set) var unreported = 0
   /// Why publishing is stopped and what to do; nil while every shard has a leader.
@@ -48,6 +50,7 @@ public struct ClusterHealth: Sendable {
   public init(shards: Int, replicas: Int, nodes: [NodeView], reports: [ReplicaView], notes: [String] = [], viewer: NodeID? = nil) {
     let assessment = HealthAssessment(shards: shards, replicas: replicas, nodes: nodes, reports: reports, viewer: viewer)
     lacksLeaders = !assessment.leaderless.isEmpty || !assessment.unreported.isEmpty || !assessment.outOfReach.isEmpty
+    lacksAllLeaders = assessment.leaderless.count + assessment.unreported.count + assessment.outOfViewersReach == shards
     reasons = notes + assessment.reasons
     refusingPublishes = assessment.refusingPublishes.count
     leaderless = assessment.leaderless.map { ShardID($0) }

@@ -159,8 +159,8 @@ final class FitnessService {
   /// A broker without any leader cannot know whether the others have a majority without it.
   private func reasonToUseAnotherNode(_ status: StatusPage, _ health: ClusterHealth) -> String? {
     guard health.lacksLeaders else { return nil }
-    if plan.store != nil, health.leaderless.count + health.unreported == plan.shardCount {
-      return "This broker knows no leader of any shard, so it cannot serve clients. Start the other brokers, or check the network to them."
+    if plan.store != nil, health.lacksAllLeaders {
+      return "This broker reaches no leader of any shard, so it cannot serve clients. Start the other brokers, or check the network to them."
     }
     let isAnotherLinkedToAll = status.reports.dropFirst().contains { $0.unreachable.isEmpty && status.peers.member($0.node)?.servesClients == true }
     guard !status.own.unreachable.isEmpty, isAnotherLinkedToAll else { return nil }

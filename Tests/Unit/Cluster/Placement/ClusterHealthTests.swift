@@ -132,6 +132,14 @@ import Testing
     #expect(health.reasons.first == "broker-2 does not answer", "if no node reaches it")
   }
 
+  @Test("A broker that is cut off has no leader, even if one of its replicas remembers one")
+  mutating func rememberedLeader() {
+    nodes[0].unreachable = [NodeID(2), NodeID(3)]
+    #expect(!ClusterHealth(shards: 3, replicas: 3, nodes: nodes, reports: reports, viewer: NodeID(1)).lacksAllLeaders)
+    reports = (0..<3).map { ReplicaView(node: NodeID(1), shard: ShardID($0), term: 1, leaderStatus: nil, leader: $0 == 1 ? NodeID(2) : nil) }
+    #expect(ClusterHealth(shards: 3, replicas: 3, nodes: nodes, reports: reports, viewer: NodeID(1)).lacksAllLeaders)
+  }
+
   @Test("A path that keeps failing is named, but publishing counts as working")
   mutating func unsteadyPath() {
     nodes[3].unsteady = [NodeID(2)]
