@@ -97,9 +97,9 @@ public struct FeedClient {
       return
     }
     filterStates[filter] = nil
-    // Frees the memory when only a few of many filters remain.
+    // Frees the memory when only a few of many filters remain. `Dictionary.filter` would keep the storage.
     if filterStates.capacity > FeedClient.smallCapacity, filterStates.count * 8 < filterStates.capacity {
-      filterStates = filterStates.filter { _ in true }
+      filterStates = Dictionary(uniqueKeysWithValues: filterStates.map { ($0.key, $0.value) })
     }
     if state.liveFrom != nil { liveFilterCount -= 1 }
     if additions.remove(filter) == nil { removals.append(filter, state.liveFrom) }

@@ -254,6 +254,7 @@ public final class EdgeReactor: EdgeState {
     flushAudiences()
     if !fanout.audiencesToRecheck.isEmpty { reading.recheckAudiences() }
     flushWrites()
+    fanout.removeLeftovers()
     if !reading.oldPages.isEmpty {
       reading.deliverOldPages()
       flushWrites()

@@ -202,6 +202,26 @@ class TimeTests(HostileTestCase):
             self.assertEqual(codes.count(0x97), 900 if number == 0 else 1000)
         self.assertLess(self.node.written_bytes() - before, 3 * MiB)
 
+    def test_closing_with_many_filters(self):
+        """The filters of a connection that closes are removed in steps"""
+        self.start(rules="user root status\n")
+
+        def filters():
+            return int(re.search(rb"^tidings_filters\S* (\d+)", self.node.request("GET", "/metrics", None, bearer("root"))[2], re.M)[1])
+
+        usual = filters()
+        eve = self.connect("eve", WebSocket)
+        for first in range(0, 90_000, 1000):
+            self.assertEqual(eve.try_subscribing(str(first), [f"eve/{number}" for number in range(first, first + 1000)])["op"], "subscribed")
+
+        def attack():
+            eve.socket.close()
+            until(lambda: filters() == usual, 60, "the filters to be removed")
+
+        before = self.node.processor_time()
+        self.assert_ann_is_served(attack)
+        self.assertLess(self.node.processor_time() - before, 1.5)
+
     def test_many_audiences(self):
         """A large batch for many subscribers with different filters slows down only these, and they get all of it"""
         self.start()

@@ -26,7 +26,9 @@ final class Fanout {
   var isNodeTimeUsable = true
   var observer: (any ClientObserver)?
   var audiences: [Audience?] = []
-  private var vacantAudiences: [Int] = []
+  var vacantAudiences: [Int] = []
+  /// Filters of abandoned audiences that are still registered. No other audience may get the index of such an audience.
+  var leftovers: [(audience: Audience, filters: [Filter])] = []
   /// Finds an audience by its format and filters.
   private var distinctAudiences: Set<Audience> = []
   private var audiencesOfSeveralShards = 0
@@ -164,7 +166,7 @@ final class Fanout {
     audiences[audience.index] = nil
     dirty.removeAll { $0 == audience.index }
     audience.isDirty = false
-    vacantAudiences.append(audience.index)
+    if !leftovers.contains(where: { $0.audience === audience }) { vacantAudiences.append(audience.index) }
   }
 
   // MARK: Delivering
