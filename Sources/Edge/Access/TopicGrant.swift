@@ -23,9 +23,11 @@ public struct TopicGrant: Sendable {
   let key: Bytes
 
   /// What a revocation can name to take this grant: for `a/b`, these are `a/b`, `a/b/#` and `a/#`. A room often consists of several topics.
-  fileprivate var revocableFilters: [Bytes] {
-    let ends = (0...topic.count).filter { $0 == topic.count || topic[$0] == UInt8(ascii: "/") }
-    return [topic] + ends.map { Bytes(joining: [topic.slice(0..<$0), Bytes("/#")]) }
+  fileprivate var revocableFilters: [Bytes] { [topic] + stems.map { Bytes(joining: [$0, Bytes("/#")]) } }
+
+  /// For `a/b`, these are `a` and `a/b`.
+  fileprivate var stems: some Sequence<Bytes> {
+    (0...topic.count).lazy.filter { [topic] in $0 == topic.count || topic[$0] == UInt8(ascii: "/") }.map { [topic] in topic.slice(0..<$0) }
   }
 }
 
@@ -74,6 +76,19 @@ extension AccessControl {
       revocations[StoredRevocation.name(ofTopic: $0, user: user)]?.issuedBefore.map(identity.wasIssued) == true
     }
   }
+
+  /// The grants that `accepts` refuses. A connection can have very many, so those that no revocation names are checked once for each time and key.
+  public func refused(among grants: some Sequence<TopicGrant>, of user: String) -> [TopicGrant] {
+    let revokedStems = policy.stored.revokedStems(of: user)
+    var acceptedKeys: [Int64: Bytes] = [:]
+    return grants.filter { grant in
+      let isNamed = !revokedStems.isEmpty && grant.stems.contains(where: revokedStems.contains)
+      if !isNamed, acceptedKeys[grant.issuedAt.milliseconds] == grant.key { return false }
+      guard accepts(grant, of: user) else { return true }
+      acceptedKeys[grant.issuedAt.milliseconds] = grant.key
+      return false
+    }
+  }
 }
 
 extension StoredAccess {
@@ -89,6 +104,17 @@ extension StoredAccess {
     if let row = revocations?[StoredRevocation.name(.user, user)] { add(row) }
     for row in topicRevocations(of: user) { add(row) }
     return hasher?.finalize()
+  }
+
+  /// The topics that were taken from the user, without a final `/#`.
+  fileprivate func revokedStems(of user: String) -> Set<Bytes> {
+    var stems: Set<Bytes> = []
+    for row in topicRevocations(of: user) {
+      guard let topic = row.topic, !topic.isEmpty else { continue }
+      let hasRest = topic[topic.count - 1] == UInt8(ascii: "#")
+      stems.insert(hasRest ? topic.slice(0..<max(0, topic.count - 2)) : topic)
+    }
+    return stems
   }
 
   /// It can also have those of a user whose name continues with `#`.

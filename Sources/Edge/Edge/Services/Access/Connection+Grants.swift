@@ -79,7 +79,7 @@ extension Connection {
     let digest = control.policy.stored.revocationDigest(of: held.user)
     guard afterChangeOfFiles || digest != held.checkedRevocations else { return false }
     held.checkedRevocations = digest
-    let revoked = held.byTopic.values.filter { !control.accepts($0, of: held.user) }
+    let revoked = control.refused(among: held.byTopic.values, of: held.user)
     drop(revoked, from: held)
     return !revoked.isEmpty
   }
