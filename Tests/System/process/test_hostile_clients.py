@@ -210,7 +210,7 @@ class TimeTests(HostileTestCase):
             return int(re.search(rb"^tidings_filters\S* (\d+)", self.node.request("GET", "/metrics", None, bearer("root"))[2], re.M)[1])
 
         usual = filters()
-        eve = self.connect("eve", WebSocket)
+        eve = self.connect("eve")
         for first in range(0, 90_000, 1000):
             self.assertEqual(eve.try_subscribing(str(first), [f"eve/{number}" for number in range(first, first + 1000)])["op"], "subscribed")
 
