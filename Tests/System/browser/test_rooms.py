@@ -1,4 +1,4 @@
-"""A user with 1,000 rooms in Chromium, on a cluster with access control."""
+"""A user with thousands of rooms in Chromium, on a cluster with access control."""
 
 import json
 import pathlib
@@ -24,6 +24,14 @@ async function sign(claims) {
   return `${text}.${encode(await crypto.subtle.sign("HMAC", key, bytes(text)))}`;
 }
 Object.assign(window, { states: [], errors: [], heard: [], asked: {}, taken: new Set() });
+// The first topic of each event stream and of each series of long-polls.
+window.requests = [];
+const send = fetch;
+window.fetch = (url, init) => {
+  const { topics, format, wait } = JSON.parse(init.body ?? "{}");
+  if (format || wait === 0) requests.push(topics[0]);
+  return send(url, init);
+};
 window.client = connect(undefined, {
   transports: [transport], token: () => sign({}),
   grant(topic) {
@@ -32,7 +40,10 @@ window.client = connect(undefined, {
   },
   onStatus: ({ state }) => states.push(state), onError: (error, { filters }) => errors.push([error.name, ...filters]),
 });
-window.rooms = Array.from({ length: count }, (_, number) => client.subscribe(`${user}/${number}`, ({ data }) => heard.push(data)));
+window.join = (...numbers) => client.subscribe(numbers.map((number) => `${user}/${number}`), ({ data }) => heard.push(data));
+// Without a WebSocket each subscription begins with a request, so most of them have several rooms.
+window.rooms = [];
+for (let next = 0; next < count; ) rooms.push(join(...Array.from({ length: next < 100 ? 1 : together }, () => next++)));
 """
 
 
@@ -45,9 +56,9 @@ class RoomTests(BrowserTestCase):
         (folder / "secret").write_bytes(SECRET)
         cls.cluster = cls.enterClassContext(Cluster(brokers=1, edges=1, options=("--access", f"{folder}/rules", "--jwt-secret-file", f"{folder}/secret")))
 
-    def open(self, user, transport, count):
+    def open(self, user, transport, count, together=1):
         self.user, self.count, self.taken = user, count, set()
-        values = {"secret": SECRET.decode(), "transport": transport, "count": count, "user": user}
+        values = {"secret": SECRET.decode(), "transport": transport, "count": count, "together": together, "user": user}
         self.page = self.browser.open(f"{self.cluster.edges[0].url}/healthz")
         self.page.run(f"const {{ {', '.join(values)} }} = {json.dumps(values)}; {PAGE}")
         self.page.until('client.status.state === "connected" && rooms.every((room) => room.cursor)', PATIENCE)
@@ -85,10 +96,30 @@ class RoomTests(BrowserTestCase):
         self.expect_all_rooms()
         self.assertEqual(self.page.evaluate("errors.length"), 1)
 
-    def test_event_stream(self):
-        """An event stream carries 1,000 rooms too, and continues without the one that is taken"""
-        self.open("bob", "sse", 1_000)
+    def check_several_requests(self, user, transport):
+        self.open(user, transport, 2_100, together=20)
+        self.assertEqual(self.page.evaluate("new Set(requests).size"), 3)
         self.take(7)
         self.publish_to_all()
         self.expect_all_rooms()
-        self.assertEqual(self.page.evaluate("[6, 8].map((number) => asked[`bob/${number}`])"), [1, 1])
+        self.assertEqual(self.page.evaluate(f"[6, 8, 2099].map((number) => asked[`{user}/${{number}}`])"), [1, 1, 1])
+
+        self.page.until('client.status.state === "connected"', PATIENCE)
+        self.page.run("states.length = requests.length = 0; rooms[8].unsubscribe();")
+        self.page.until("requests.length > 0", PATIENCE)
+        self.assertEqual(self.page.evaluate("requests.splice(0)"), [f"{user}/0"])
+        self.page.run("rooms.push(join(2100))")
+        self.taken.add(f"{user}/8")
+        self.count += 1
+        self.page.until("rooms.at(-1).cursor", PATIENCE)
+        self.publish_to_all()
+        self.expect_all_rooms()
+        self.assertEqual(self.page.evaluate("[states, errors.length, requests.length]"), [[], 1, 1])
+
+    def test_event_streams(self):
+        """2,100 rooms take three event streams, which continue without a room that is taken. A room that comes or goes changes only one of them"""
+        self.check_several_requests("bob", "sse")
+
+    def test_long_polls(self):
+        """The same holds for long-polls"""
+        self.check_several_requests("cy", "longpoll")

@@ -14,6 +14,7 @@
 // their cursors. Each subscription skips messages that it has already received, by their position. After a disconnect,
 // a change of transport or a repeated message, each handler therefore still receives each message once and in order.
 // An open WebSocket stays when subscriptions come and go: a new one polls for its older messages, and then joins the stream.
+// On the other transports, a stream with more topics than one request can have consists of several parts.
 
 const TRANSPORTS = ["websocket", "sse", "longpoll"];
 const OPENING = 8_000; // ms to wait for the first message of a transport before trying the next one
@@ -462,6 +463,8 @@ class Stream {
   suspects = null; // the subscriptions of a refused request, if these are not all
   renewalAt = Infinity; // of the grants
   keepsGrants = true; // after a refusal, which does not say whose grant is to blame
+  parts = new Set(); // its requests, unless it is a WebSocket
+  changing = Promise.resolve(); // the latest change of the parts
   #abort = new AbortController();
   #timers = [];
   #quiet = 0; // checks since the last received data
@@ -503,6 +506,16 @@ class Stream {
   end(reason) {
     this.#timers.forEach(clearTimeout);
     this.#abort.abort(reason instanceof Error ? reason : new UnavailableError(reason));
+    for (const part of this.parts) part.end(this.signal.reason);
+  }
+}
+
+/** One event stream or one series of long-polls, and the subscriptions and rooms that use it. */
+class Part extends Stream {
+  constructor(users) {
+    super();
+    this.users = users;
+    this.rooms = users.filter((each) => each instanceof Room);
   }
 }
 
@@ -720,6 +733,7 @@ class Client {
     queueMicrotask(() => {
       this.#changed = false;
       if (this.#socket) return this.#changeSocket();
+      if (this.#isSpread) return this.#changeParts(this.#stream);
       if (![...this.subscriptions].some((subscription) => !subscription.received)) return;
       // A WebSocket that is opening takes the new subscriptions when it is open.
       if (this.#stream?.transport === "websocket" && !this.#stream.signal.aborted) return;
@@ -733,13 +747,13 @@ class Client {
   remove(subscription) {
     subscription.detach?.();
     if (this.#waiting.delete(subscription)) this.finish();
-    if (this.#socket) this.#scheduleChanges();
+    if (this.#socket || this.#isSpread) this.#scheduleChanges();
     return this.subscriptions.delete(subscription);
   }
 
   forget(subscription) {
     if (!this.remove(subscription)) return;
-    if (this.#socket) this.finish();
+    if (this.#socket || this.#isSpread) this.finish();
     else this.#replace();
   }
 
@@ -824,11 +838,11 @@ class Client {
   }
 
   /** The presence parameters of a stream. Long-polls receive no notifications; they query the members instead. */
-  #roomWishes(isStream) {
-    const entered = [...this.rooms.values()].filter((room) => room.isEntered).map((room) => room.topic);
+  #roomWishes(rooms, isStream) {
+    const entered = rooms.filter((room) => room.isEntered).map((room) => room.topic);
     const { id, data } = this.options.member ?? {};
     return {
-      ...(isStream && this.rooms.size > 0 ? { presence: [...this.rooms.keys()] } : {}),
+      ...(isStream && rooms.length > 0 ? { presence: rooms.map((room) => room.topic) } : {}),
       ...(entered.length > 0 ? { enter: entered, ...(id === undefined ? {} : { member: id }), ...(data === undefined ? {} : { memberData: data }) } : {}),
     };
   }
@@ -837,9 +851,10 @@ class Client {
    * The filters and parameters of a stream. A stream needs at least one filter, so without subscriptions it uses the
    * topics of the rooms.
    */
-  streamQuestion({ filters, cursor }, isStream) {
-    const question = { ...(cursor ? { cursor } : {}), ...this.#roomWishes(isStream) };
-    return [filters.length > 0 ? filters : [...this.rooms.keys()], question];
+  streamQuestion(part, isStream) {
+    const { filters, cursor } = this.union(part);
+    const question = { ...(cursor ? { cursor } : {}), ...this.#roomWishes(part.rooms, isStream) };
+    return [filters.length > 0 ? filters : part.rooms.map((room) => room.topic), question];
   }
 
   /** Handles a presence message of a stream or WebSocket. */
@@ -859,9 +874,9 @@ class Client {
   }
 
   /** Queries the members, for transports without notifications. */
-  async askRooms(stream) {
-    await Promise.all([...this.rooms.values()].map(async (room) => {
-      const state = await this.#askRoom(room, stream);
+  async askRooms(part) {
+    await Promise.all(part.rooms.map(async (room) => {
+      const state = await this.#askRoom(room, part);
       if (this.rooms.get(room.topic) === room) room.take(state);
     }));
   }
@@ -907,12 +922,8 @@ class Client {
   async #follow() {
     let error;
     const began = Date.now();
-    // The other transports would refuse this many topics, which would end all subscriptions.
-    const needsSocket = this.transports.includes("websocket") && new Set(this.#topics).size > MOST_FILTERS;
-    if (needsSocket) this.#lesser = { ...this.#lesser, index: 0 };
     const from = began < this.#lesser.until ? this.#lesser.index : 0;
     for (const [index, transport] of this.transports.entries()) {
-      if (needsSocket && transport !== "websocket") continue;
       // After one better transport has hung, the one that has worked follows. A longer absence would end the client's presence.
       if (index < from || (index < this.#lesser.index && Date.now() - began >= OPENING / 2)) continue;
       const stream = (this.#stream = new Stream(index, transport));
@@ -984,9 +995,14 @@ class Client {
     return answer.cursor;
   }
 
-  /** The filters and the lowest cursor of all subscriptions that have started. */
-  union() {
-    const started = [...this.subscriptions].filter((subscription) => subscription.received && !subscription.joining);
+  /** The subscriptions of a part, or all. A handler can end one while they are visited. */
+  *#subscriptionsOf(part) {
+    for (const each of part?.users ?? this.subscriptions) if (this.subscriptions.has(each)) yield each;
+  }
+
+  /** The filters and the lowest cursor of the subscriptions that have started. */
+  union(part) {
+    const started = [...this.#subscriptionsOf(part)].filter((subscription) => subscription.received && !subscription.joining);
     return {
       started,
       filters: [...new Set(started.flatMap((subscription) => subscription.filters))],
@@ -995,16 +1011,16 @@ class Client {
   }
 
   /** Delivers an event to each subscription that matches and has not received it. */
-  deliver(event) {
+  deliver(event, part) {
     const position = event.stored === false ? null : parsePosition(event.position);
     const message = readable(event);
-    for (const subscription of this.subscriptions) subscription.receive(message, position);
+    for (const subscription of this.#subscriptionsOf(part)) subscription.receive(message, position);
   }
 
   /** The stream has reached `cursor`, so all its subscriptions have as well, even if no message matched. */
-  reached(cursor) {
+  reached(cursor, part) {
     const { places } = new Cursor(cursor);
-    for (const subscription of this.subscriptions) {
+    for (const subscription of this.#subscriptionsOf(part)) {
       if (!subscription.received || subscription.joining) continue;
       for (const [shard, offset] of places) subscription.received.advance(shard, offset);
       subscription.keep();
@@ -1015,10 +1031,10 @@ class Client {
    * Part of the log is no longer available. Subscriptions before that part, or beyond the end of the log, continue
    * after it.
    */
-  skip(gap) {
+  skip(gap, part) {
     const to = new Cursor(gap.to);
     const from = new Cursor(gap.from);
-    for (const subscription of this.subscriptions) {
+    for (const subscription of this.#subscriptionsOf(part)) {
       const { received, joining } = subscription;
       // Its own polls report the gap, if that concerns it.
       for (const place of joining?.target ? to.places : []) joining.target.advance(...place);
@@ -1087,6 +1103,71 @@ class Client {
     }
     // If a stream is refused, `#refuseSome` finds out which of its grants must be replaced.
     return this.#fetch(url, init, topics, !stream.keepsGrants);
+  }
+
+  // -- The parts of a stream
+
+  /** Runs `follow(part)` for as many parts as the topics need. The stream ends with the first that ends by itself. */
+  async spread(stream, follow) {
+    await this.begin(stream);
+    stream.signal.throwIfAborted();
+    await new Promise((resolve, reject) => {
+      onAbort(stream.signal, () => reject(stream.signal.reason));
+      stream.addPart = (part) => {
+        stream.parts.add(part);
+        follow(part).then(() => part.replaced || resolve(), (error) => {
+          if (part.replaced) return;
+          stream.suspects ??= part.users;
+          reject(error);
+        });
+      };
+      this.#arrange(stream);
+    });
+  }
+
+  /** Data has arrived. The transport works when all parts do. */
+  heard(part, stream) {
+    part.hear();
+    part.opened = true;
+    if ([...stream.parts].every(({ opened }) => opened)) this.opened(stream);
+  }
+
+  /** Whether there are parts that can stay when a subscription comes or goes. */
+  get #isSpread() {
+    return this.#stream?.opened && this.#stream.parts.size > 1 && !this.#stream.signal.aborted;
+  }
+
+  #changeParts(stream) {
+    stream.changing = stream.changing.then(async () => {
+      const fresh = [...this.subscriptions].filter(({ received }) => !received);
+      await Promise.all(fresh.map((each) => this.#persist((attempt) => this.#begin(each, attempt), stream)));
+      if (stream.signal.aborted) return;
+      this.#arrange(stream);
+      this.#planRenewal(this.#topics);
+    });
+  }
+
+  /** Gives each room and each subscription that has started a part, and replaces the parts that have lost one. */
+  #arrange(stream) {
+    const drop = (part) => {
+      stream.parts.delete(part);
+      part.replaced = true;
+      part.end("replaced");
+    };
+    const unplaced = new Set([...this.union().started, ...this.rooms.values()]);
+    for (const part of stream.parts) {
+      if (part.users.every((each) => unplaced.has(each))) part.users.forEach((each) => unplaced.delete(each));
+      else drop(part);
+    }
+    let groups = divide(unplaced);
+    // Browsers have few connections, so a part with enough room is replaced as well.
+    for (const part of stream.parts) {
+      const merged = divide([...part.users, ...groups.flat()]);
+      if (merged.length > groups.length) continue;
+      groups = merged;
+      drop(part);
+    }
+    for (const users of groups) stream.addPart(new Part(users));
   }
 
   // -- Signing in
@@ -1750,49 +1831,63 @@ const TRANSPORT = {
     }
   },
 
-  async sse(client, stream) {
-    await client.begin(stream);
+  sse: (client, stream) => client.spread(stream, async (part) => {
     // The node ends the response of a member regularly. The next request shows that the client is still there.
     for (let renewal; ; ) {
       let continues = false;
-      const [filters, question] = client.streamQuestion(client.union(), true);
+      const [filters, question] = client.streamQuestion(part, true);
       // EventSource receives only event types that are known in advance, and does not return the body of an error.
-      const response = await client.request(filters, { ...question, format: "json" }, "text/event-stream", stream);
+      const response = await client.request(filters, { ...question, format: "json" }, "text/event-stream", part);
       clearTimeout(renewal);
-      if (response.status === 204) return client.union().started.forEach((subscription) => subscription.endAll());
-      for await (const { event, data, id, retry } of serverSentEvents(response.body, stream.signal, () => client.opened(stream))) {
-        if (stream.signal.aborted) return;
+      if (response.status === 204) return client.union(part).started.forEach((subscription) => subscription.endAll());
+      for await (const { event, data, id, retry } of serverSentEvents(response.body, part.signal, () => client.heard(part, stream))) {
+        if (part.signal.aborted) return;
         if (retry) stream.delay = retry;
-        if (event === "tidings.gap") client.skip(JSON.parse(data));
+        if (event === "tidings.gap") client.skip(JSON.parse(data), part);
         else if (event === "tidings.reconnect") continues = true;
         else if (event === "tidings.presence") client.takePresence(JSON.parse(data));
-        else if (event === "tidings.revoked" || event === "tidings.auth-expires") client.receive({ ...JSON.parse(data), op: event.split(".")[1] }, stream);
-        else if (data) client.deliver(JSON.parse(data));
-        if (id) client.reached(id);
+        else if (event === "tidings.revoked" || event === "tidings.auth-expires") client.receive({ ...JSON.parse(data), op: event.split(".")[1] }, part);
+        else if (data) client.deliver(JSON.parse(data), part);
+        if (id) client.reached(id, part);
       }
       if (!continues) return;
       stream.delay = null;
-      renewal = stream.after(OPENING / 2, () => stream.end("the server did not respond"));
+      renewal = part.after(OPENING / 2, () => part.end("the server did not respond"));
     }
-  },
+  }),
 
-  async longpoll(client, stream) {
-    await client.begin(stream);
-    const [filters, { cursor: start, ...options }] = client.streamQuestion(client.union(), false);
+  longpoll: (client, stream) => client.spread(stream, async (part) => {
+    const [filters, { cursor: start, ...options }] = client.streamQuestion(part, false);
     let cursor = start;
     // The first request does not wait, to find out quickly whether responses arrive.
-    for (let wait = 0; ; wait = client.rooms.size > 0 ? ASKING : WAITING) {
-      const answer = await client.ask(filters, { ...(cursor ? { cursor } : {}), wait, ...(wait > 0 ? options : {}) }, stream);
-      client.opened(stream);
-      await client.askRooms(stream);
-      if (answer.gap) client.skip(answer.gap);
-      for (const event of answer.events) client.deliver(event);
+    for (let wait = 0; ; wait = part.rooms.length > 0 ? ASKING : WAITING) {
+      const answer = await client.ask(filters, { ...(cursor ? { cursor } : {}), wait, ...(wait > 0 ? options : {}) }, part);
+      client.heard(part, stream);
+      await client.askRooms(part);
+      if (answer.gap) client.skip(answer.gap, part);
+      for (const event of answer.events) client.deliver(event, part);
       cursor = answer.cursor ?? cursor;
-      client.reached(cursor);
-      if (answer.closed) client.union().started.forEach((subscription) => subscription.endAll());
+      client.reached(cursor, part);
+      if (answer.closed) client.union(part).started.forEach((subscription) => subscription.endAll());
     }
-  },
+  }),
 };
+
+/** Divides subscriptions and rooms into groups whose topics fit into one request. */
+function divide(users) {
+  const groups = [];
+  let topics = new Set();
+  for (const user of users) {
+    const own = user.filters ?? [user.topic];
+    for (const topic of own) topics.add(topic);
+    if (groups.length === 0 || topics.size > MOST_FILTERS) {
+      groups.push([]);
+      topics = new Set(own);
+    }
+    groups.at(-1).push(user);
+  }
+  return groups;
+}
 
 /** Decodes the events of a response body. `heard` is called for all received data, including comments. */
 async function* serverSentEvents(body, signal, heard) {
