@@ -105,7 +105,7 @@ extension SimulatedCluster {
     let edges = machines.filter { !$0.isBroker }
     switch kind {
     case .hungDisk: broker.isDiskHung = true
-    case .slowDisk: broker.syncTime = max(.milliseconds(400), TimeSpan(nanoseconds: 12 * broker.syncTime.nanoseconds))
+    case .slowDisk: broker.syncTime = max(.milliseconds(400), TimeSpan(nanoseconds: 12 * fitBrokers[0].syncTime.nanoseconds))
     case .failingReads: broker.disk.failsReads = true
     case .noDescriptors: broker.disk.lacksDescriptors = true
     case .death, .removal:
