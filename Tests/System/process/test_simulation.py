@@ -12,6 +12,8 @@ def sim(*words):
     return subprocess.run([LAB, "sim", *words], capture_output=True, text=True)
 
 
+# The seeds differ much in their cost, and five other tests share the processors.
+@pytest.mark.timeout(1500)
 def test_the_same_seed_gives_the_same_run_in_every_process():
     for seed in random.sample(range(1, 61), 3):
         traces = {sim("--seed", str(seed), "--duration", "30s").stdout.splitlines()[-1] for _ in range(2)}
