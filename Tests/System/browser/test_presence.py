@@ -130,6 +130,8 @@ class TruePresenceTests(BrowserTestCase):
     def test_restart(self):
         """No tab sees a leave when a standalone node restarts, although it is back before another one. A member that does not return leaves"""
         with Node() as node:
+            # A new node that is killed before its first write takes its next start for the first.
+            node.publish("rooms/2", "x")
             gone = WebSocket(node.port)
             gone.send({"op": "presence", "topic": "rooms/2", "member": {"id": "gone"}})
             late = self.open(node, "rooms/2", {"late": "websocket"})

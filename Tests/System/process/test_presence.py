@@ -87,6 +87,8 @@ class NodeTests(unittest.TestCase):
     def test_restart(self):
         """A restarted node says that its list is partial, and clients that reconnect are listed again"""
         with Node() as node:
+            # A new node that is killed before its first write takes its next start for the first.
+            node.publish("room", "x")
             socket = Socket(node.port)
             socket.send_operation(op="presence", topic="room", member={"id": "ann"})
             socket.wait_for_operation("entered")
