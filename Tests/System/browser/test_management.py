@@ -3,6 +3,7 @@
 import json
 
 from harness.browser import BrowserTestCase
+from harness.cluster import Cluster
 from harness.dashboard import CONTRAST, Dashboard
 from harness.mqtt import wire
 from harness.node import free_port, until
@@ -84,6 +85,45 @@ class ManagementTests(BrowserTestCase, TestWithUsers):
         self.assertEqual(page.run(CONTRAST % "healthy"), [])
         dashboard.click("Playground")
         dashboard.wait_for("Publish", "#publish")
+        self.assertEqual(page.console, [])
+
+    def test_settings(self):
+        """A change of a setting shows its difference first, and asks before it deletes messages. The overview names a node whose flag is ignored"""
+        cluster = self.enterContext(Cluster(brokers=1, edges=1, shards=1, edge_options=("--max-message", "2MiB")))
+        node = cluster.brokers[0]
+        for _ in range(8):
+            node.publish("bulk", "x" * 500_000)
+        page = self.browser.open(node.url + "/", size=(390, 844))
+        dashboard = Dashboard(page)
+        self.assertIn("edge-1", dashboard.wait_for("max-message", "#why li"))
+        dashboard.click("Settings")
+
+        def review(value):
+            page.until("document.activeElement.name === 'value'")
+            page.run("document.activeElement.select()")
+            dashboard.type(value)
+            dashboard.press("Enter")
+
+        dashboard.click("Change", row="1d,1GiB")
+        review("soon")
+        dashboard.wait_for("soon", "dialog [role=alert]")
+        review("24h,1GiB")
+        dashboard.wait_for("This is the current value.", "dialog")
+        review("1d,1MiB")
+        self.assertRegex(dashboard.wait_for("retention: 1d,1GiB → 1d,1MiB", "dialog"), r"deletes about \d+ messages")
+        self.assertEqual(page.evaluate("document.activeElement.innerText"), "Cancel")
+        self.assertEqual(node.json("/v1/settings")["version"], 1)
+        dashboard.click("Apply and delete")
+        dashboard.wait_for("1d,1MiB", "#page tr")
+
+        dashboard.click("Change", row="replace-after")
+        review("1h")
+        self.assertNotIn("delete", dashboard.wait_for("replace-after: 10m → 1h", "dialog"))
+        self.assertEqual(node.request("POST", "/v1/settings", '{"replace-after": "2h"}')[0], 200)
+        dashboard.click("Apply")
+        page.until("document.querySelector('dialog [role=alert]').innerText")
+        self.assertEqual(node.json("/v1/settings")["settings"]["replace-after"], "2h")
+        self.assertLessEqual(page.evaluate("document.documentElement.scrollWidth"), 390)
         self.assertEqual(page.console, [])
 
     def test_every_page(self):

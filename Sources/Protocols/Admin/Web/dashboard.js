@@ -152,7 +152,7 @@ function showHealth(cluster, nodes, totals) {
   if (cluster.shards) parts.push(`${many(cluster.shards, "shard")}${cluster.replicas > 1 ? ` × ${cluster.replicas}` : ""}`);
   parts.push(many(totals.topics, "topic"));
   say(byId("summary-shards"), parts.join(" · "));
-  const why = [...cluster.why ?? [], ...cluster.notices ?? []];
+  const why = [...cluster.why ?? [], ...cluster.differences ?? [], ...cluster.notices ?? []];
   byId("why").hidden = why.length === 0;
   each(byId("why"), why, (reason) => reason, () => element("li"), say);
   document.title = cluster.state === "healthy" ? `${own} · Tidings` : `${cluster.state} · ${own} · Tidings`;

@@ -482,6 +482,54 @@ const revocations = (parameters) => [
   list(REVOCATIONS, parameters, { hint: "Search by user or token" }),
 ];
 
+// -- Settings
+
+const MEANINGS = {
+  retention: "How long messages are kept, and how much in each shard, such as 7d,10GiB.",
+  "topic-retention": "Topics with limits of their own, such as chat/#=365d:10GiB. Only the limits can change.",
+  "topic-ttl": "How long new messages on some topics are delivered, such as runs/#=1h, or none.",
+  unstored: "Topics whose messages are not stored, such as chat/+/typing, or none.",
+  "max-message": "The size of the largest message.",
+  replicas: "How many brokers store each shard.",
+  "replace-after": "How long a broker can be down before others take over its replicas.",
+  durability: "With fsync, a message is on disk before it is acknowledged. With memory, a power failure can lose it.",
+};
+
+/** The node refuses the change if the settings are no longer those of `version`, which the user has seen. */
+const changeSetting = (name, { version, settings }) => ask(`Change ${name}`, MEANINGS[name], {
+  fields: field("Value", "value", { value: settings[name], required: true }), verb: "Review",
+  run: async ({ value }) => {
+    const post = (parameters) => request("POST", "/v1/settings", { version, ...parameters }, { json: { [name]: value.trim() } });
+    const { changes, deletes } = await post({ "dry-run": true });
+    if (changes.length === 0) throw new Error("This is the current value.");
+    const isDangerous = deletes > 0;
+    return () => ask(`Change ${name}?`, isDangerous ? `This deletes about ${many(deletes, "message")}, and cannot be undone.` : "All nodes use it within seconds.", {
+      fields: changes.map(({ name, from, to }) => payload(`${name}: ${from} → ${to}`)),
+      verb: isDangerous ? "Apply and delete" : "Apply", isDangerous, run: () => post({ confirm: isDangerous || undefined }), done: `Changed ${name}.`,
+    });
+  },
+});
+
+function settings() {
+  let latest; // A row keeps its button when the value changes.
+  return [
+    title("Settings", "They hold for all nodes, and change without a restart."),
+    list({
+      load: async (_, signal) => {
+        latest = await request("GET", "/v1/settings", {}, { signal });
+        return { items: Object.entries(latest.settings) };
+      },
+      key: ([name]) => name, summary: () => `Version ${latest.version}`,
+      columns: [
+        ["Setting", ([name]) => name, "short"],
+        ["Value", ([, value]) => payload(value), "long"],
+        ["Meaning", ([name]) => MEANINGS[name], "long"],
+        ["", ([name]) => actions(button("Change", () => changeSetting(name, latest)))],
+      ],
+    }, {}),
+  ];
+}
+
 // -- Everything about a name, and what stands out
 
 const find = ({ search }) => [
@@ -510,7 +558,7 @@ const highlights = () => [
 
 // -- Navigation
 
-const PAGES = new Map(Object.entries({ devices, device, clients, client, refusals, traces, trace, topics, tree, topic, consumers, groups, webhooks, revocations, find }));
+const PAGES = new Map(Object.entries({ devices, device, clients, client, refusals, traces, trace, topics, tree, topic, consumers, groups, webhooks, revocations, settings, find }));
 let isAdministrator = false;
 let visits = 0;
 

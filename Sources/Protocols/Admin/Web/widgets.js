@@ -180,6 +180,7 @@ let doneTimer;
 /**
  * Asks before a change. `run` gets the values of the fields and makes the change. It returns the node's answer, whose `secret` is shown.
  * Afterwards the page says `done`, and goes to the address that `then` returns.
+ * If `run` only prepares the change, it returns a function that asks the next question.
  */
 export function ask(question, explanation, { fields, verb, isDangerous, run, done, then }) {
   const problem = Object.assign(element("div", "said bad"), { role: "alert" });
@@ -189,6 +190,7 @@ export function ask(question, explanation, { fields, verb, isDangerous, run, don
     confirm.disabled = true;
     try {
       const answer = await run(Object.fromEntries(new FormData(event.target)));
+      if (typeof answer === "function") return confirm.isConnected && answer();
       if (answer.missing?.length) open("Not done on all nodes", element("p", "notice", incomplete(answer.missing), " Try again when they are back."), button("Close", close));
       else if (answer.secret) showSecret(answer.secret);
       else close();
