@@ -1317,6 +1317,98 @@ paths:
         "431": {$ref: "#/components/responses/HeadTooLarge"}
         "503": {$ref: "#/components/responses/Unavailable"}
         "507": {$ref: "#/components/responses/DiskFull"}
+  /v1/settings:
+    get:
+      operationId: getSettings
+      tags: [operate]
+      summary: Show the settings of the cluster
+      responses:
+        "200":
+          description: The settings that this node uses.
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [version, settings]
+                additionalProperties: false
+                properties:
+                  version: {type: integer}
+                  settings:
+                    type: object
+                    required: [retention, topic-retention, topic-ttl, unstored, max-message, replicas, replace-after, durability]
+                    additionalProperties: {type: string}
+        "400": {$ref: "#/components/responses/Malformed"}
+        "401": {$ref: "#/components/responses/Unauthorized"}
+        "403": {$ref: "#/components/responses/Forbidden"}
+        "408": {$ref: "#/components/responses/TooSlow"}
+        "414": {$ref: "#/components/responses/TargetTooLong"}
+        "417": {$ref: "#/components/responses/NoSuchExpectation"}
+        "429": {$ref: "#/components/responses/TooMany"}
+        "431": {$ref: "#/components/responses/HeadTooLarge"}
+        "503": {$ref: "#/components/responses/Unavailable"}
+    post:
+      operationId: changeSettings
+      tags: [operate]
+      summary: Change the settings in the body, on all nodes
+      parameters: &settingsParameters
+        - {name: dry-run, in: query, description: Only show what would change., schema: {type: boolean, default: false}}
+        - {name: confirm, in: query, description: "Without it, a change that deletes messages gets `412`.", schema: {type: boolean, default: false}}
+        - {name: version, in: query, description: "The change gets `409` unless this is the current version.", schema: {type: integer, minimum: 1}}
+      requestBody: &settingsBody
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              description: "The values are written as in a configuration file. `none` empties a list."
+              additionalProperties: false
+              properties:
+                retention: {type: string}
+                topic-retention: {type: [string, array], items: {type: string}}
+                topic-ttl: {type: [string, array], items: {type: string}}
+                unstored: {type: [string, array], items: {type: string}}
+                max-message: {type: [string, integer]}
+                replicas: {type: [string, integer]}
+                replace-after: {type: string}
+                durability: {enum: [fsync, memory]}
+            example: {retention: "7d,10GiB", unstored: [chat/+/typing]}
+      responses: &settingsResponses
+        "200":
+          description: The difference.
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [version, applied, changes, deletes]
+                additionalProperties: false
+                properties:
+                  version: {type: integer, description: The version after the request.}
+                  applied: {type: boolean, description: "False for a dry run, and if nothing differs."}
+                  changes:
+                    type: array
+                    items: {type: object, required: [name, from, to], additionalProperties: false, properties: {name: {type: string}, from: {type: string}, to: {type: string}}}
+                  deletes: {type: integer, minimum: 0, description: About how many messages the change deletes.}
+              example: {version: 2, applied: true, changes: [{name: retention, from: "1d,1GiB", to: "7d,10GiB"}], deletes: 0}
+        "400": {$ref: "#/components/responses/Malformed"}
+        "401": {$ref: "#/components/responses/Unauthorized"}
+        "403": {$ref: "#/components/responses/Forbidden"}
+        "408": {$ref: "#/components/responses/TooSlow"}
+        "409": {$ref: "#/components/responses/Conflict"}
+        "412": {$ref: "#/components/responses/PreconditionFailed"}
+        "413": {$ref: "#/components/responses/TooLarge"}
+        "414": {$ref: "#/components/responses/TargetTooLong"}
+        "417": {$ref: "#/components/responses/NoSuchExpectation"}
+        "429": {$ref: "#/components/responses/TooMany"}
+        "431": {$ref: "#/components/responses/HeadTooLarge"}
+        "503": {$ref: "#/components/responses/Unavailable"}
+    put:
+      operationId: replaceSettings
+      tags: [operate]
+      summary: Change the settings in the body, and give all others their defaults
+      parameters: *settingsParameters
+      requestBody: *settingsBody
+      responses: *settingsResponses
+
   /v1/backup:
     get:
       operationId: readBackupPage
@@ -2768,6 +2860,7 @@ components:
             publishing: {enum: [ok, partial, stopped], description: Whether publishing works.}
             durability: {type: string}
             why: {type: array, items: {type: string}}
+            differences: {type: array, items: {type: string}, description: "Ignored flags, and what should be the same on all nodes but is not. They do not change `state`."}
             notices: {type: array, items: {type: string}, description: "Limits that take effect, although nothing is broken."}
         nodes: {type: array, items: {$ref: "#/components/schemas/Node"}}
         shards: {type: array, items: {$ref: "#/components/schemas/Shard"}}
@@ -2811,6 +2904,7 @@ components:
         cluster: {type: [string, "null"], description: null for a standalone node}
         version: {type: string}
         uptime: {type: integer, description: seconds}
+        settings: {type: integer, description: The version of the settings that the node has.}
         incarnation: {type: integer, description: increases with every start}
         connections: {type: object, additionalProperties: {type: integer}}
         behind: {type: integer}

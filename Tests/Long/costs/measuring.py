@@ -40,7 +40,7 @@ IDLE_SECONDS = 0.001
 @functools.cache
 def memory_options():
     """Old programs, on which the fuzzer must find the faults that they had, know only the memory of a user."""
-    usage = subprocess.run([BINARY, "serve", "--help"], capture_output=True, text=True, check=True).stdout
+    usage = "".join(subprocess.run([BINARY, "serve", flag], capture_output=True, text=True).stdout for flag in ("--help", "--help-all"))
     return ("--memory", "256MiB") if "--memory " in usage else ("--user-memory", "16MiB")
 
 

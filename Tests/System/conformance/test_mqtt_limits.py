@@ -7,22 +7,21 @@ import time
 from harness.node import until
 from harness.frames import BINARY, Socket, TEXT, frame, handshake, key
 from harness.mqtt_packets import (
-    CONNACK, PING, PONG, PUBACK, PUBCOMP, PUBREC, PUBREL, V31, V311, V5, VERSIONS, ack, connack, connect, disconnect, publish, suback, subscribe)
+    PING, PONG, PUBACK, PUBCOMP, PUBREC, PUBREL, V31, V311, V5, VERSIONS, ack, connack, connect, disconnect, publish, suback, subscribe)
 from harness.mqtt_test import ANNOUNCED_LIMITS, MQTTTest
 from harness.wire import Wire
 
 
 class Limits(MQTTTest):
-    extra_options = (
-        "--mqtt-max-keepalive", "1s", "--mqtt-receive-maximum", "3", "--mqtt-max-packet", "1KiB", "--mqtt-max-inflight", "2", "--mqtt-max-qos", "1",
-        "--mqtt-topic-alias-maximum", "1", "--max-connections", "20")
+    extra_options = ("--mqtt-max-keepalive", "1s", "--max-message", "1KiB", "--mqtt-max-inflight", "2", "--max-connections", "20")
+    largest_packet = 65 << 10
 
     def test_announced(self):
-        """CONNACK announces every limit that the operator sets [MQTT-3.2.2-9] [MQTT-3.2.2-21]"""
+        """CONNACK announces every limit that the operator sets [MQTT-3.2.2-21]"""
         connection = self.raw_connection().send(connect("limits", keep_alive=60))
         self.assertEqual(
             connection.packet().bytes,
-            connack(receive_maximum=3, maximum_qos=1, maximum_packet_size=1024, topic_alias_maximum=1, server_keep_alive=1))
+            connack(receive_maximum=1024, maximum_packet_size=self.largest_packet, topic_alias_maximum=64, server_keep_alive=1))
         # The client's own keep-alive is kept if it is short enough.
         self.assertNotIn("server_keep_alive", self.client("short", keep_alive=1).connack.properties)
         self.assertEqual(self.client("none", keep_alive=0).connack.properties["server_keep_alive"], 1)
@@ -37,18 +36,6 @@ class Limits(MQTTTest):
         for version in (V31, V311):
             self.assertEqual(clients[version].send(PING).packet().bytes, PONG)
 
-    def test_receive_maximum(self):
-        """Clients can send as many messages at the same time as the receive maximum allows, again and again [MQTT-3.3.4-7]"""
-        # The maximum QoS is 1, so QoS 2 is refused first.
-        client = self.client("quality")
-        client.send(publish("q", "x", 2, 1))
-        self.assert_ends(client, 0x9B)
-        # The maximum number of messages, repeatedly.
-        client = self.client("quota")
-        for round in range(4):
-            client.send(b"".join(publish("quota", "x", 1, mid) for mid in (1, 2, 3)))
-            self.assertEqual([client.packet().bytes for _ in range(3)], [ack(PUBACK, mid) for mid in (1, 2, 3)])
-
     def test_in_flight(self):
         """The operator's limit for messages in flight applies even if the client accepts more"""
         client = self.client("flight", keep_alive=0)
@@ -61,43 +48,32 @@ class Limits(MQTTTest):
         third = client.message()
         self.assertEqual([each.payload for each in (first, second, third)], [b"0", b"1", b"2"])
 
-    def test_qos(self):
-        """Subscriptions above the maximum QoS are granted a lower one. Messages and wills above it are refused with 0x9B [MQTT-3.2.2-10] [MQTT-3.2.2-11] [MQTT-3.2.2-12]"""
-        client = self.client("granted")
-        self.assertEqual(client.subscribe(("granted", 2), ("other", 0)), ([1, 0], []))
-        self.publish("granted", "x")
-        self.assert_message(client.receive(), qos=1)
-        packets = self.raw_connection().send(connect("will", will=("w", "x", 2, False))).read_to_end()
-        self.assertEqual([(each.kind, each.code) for each in packets], [(CONNACK, 0x9B)])
-        old = self.client("old", V311)
-        old.send(publish("granted", "y", 2, 1, version=V311) + ack(PUBREL, 1))
-        self.assertEqual([old.packet().bytes for _ in range(2)], [ack(PUBREC, 1), ack(PUBCOMP, 1)])
-        client.expect_nothing()
-
     def test_packet_size(self):
-        """A packet of the maximum size is accepted. A larger one ends the connection with 0x95, or is skipped before MQTT 5 [MQTT-3.2.2-15]"""
+        """A packet of the maximum size is answered. A larger one ends the connection with 0x95, or is skipped before MQTT 5 [MQTT-3.2.2-15]"""
         for version in VERSIONS:
-            room = 1024 - len(publish("sized", "", 1, 1, version=version)) - 1
+            room = self.largest_packet - len(publish("sized", "", 1, 1, version=version)) - 2
             client = self.client("sized", version)
+            self.assertEqual(client.publish("sized", "x" * 1024, 1, retain=True), 0)
             exact = publish("sized", "x" * room, 1, 1, version=version)
-            self.assertEqual(len(exact), 1024)
-            client.send(exact)
-            self.assertEqual(client.packet().bytes, ack(PUBACK, 1))
+            self.assertEqual(len(exact), self.largest_packet)
+            # The node reads the packet, and refuses only its message.
+            answer = client.send(exact).packet()
+            self.assertEqual((answer.kind, answer.mid, self.retained_value("sized")), (PUBACK, 1, b"x" * 1024))
             large = publish("sized", "x" * (room + 1), 1, 2, version=version)
             if version == V5:
-                client.send(large[:3])  # The fixed header contains the size, so the rest is not needed.
+                client.send(large[:4])  # The fixed header contains the size, so the rest is not needed.
                 self.assert_ends(client, 0x95, version)
             else:
                 client.send(large + PING)
                 self.assertEqual([client.packet().bytes for _ in range(2)], [ack(PUBACK, 2), PONG])
-        self.assert_ends(self.raw_connection(V311).send(connect("x" * 1020, V311)))
+        self.assert_ends(self.raw_connection(V311).send(connect("large", V311, user="x" * 40_000, password="x" * 40_000)[:1024]))
 
     def test_aliases(self):
         """A topic alias above the maximum is refused with 0x94 [MQTT-3.3.2-9]"""
         client = self.client("alias")
-        client.send(publish("alias/a", "x", topic_alias=1) + publish("", "x", 1, 1, topic_alias=1))
+        client.send(publish("alias/a", "x", topic_alias=64) + publish("", "x", 1, 1, topic_alias=64))
         self.assertEqual(client.packet().bytes, ack(PUBACK, 1))
-        client.send(publish("alias/a", "x", topic_alias=2))
+        client.send(publish("alias/a", "x", topic_alias=65))
         self.assert_ends(client, 0x94)
 
     def test_connections(self):
@@ -119,28 +95,34 @@ class Limits(MQTTTest):
 
 
 class FlowControl(MQTTTest):
-    extra_options = ("--mqtt-receive-maximum", "3")
+    window = range(1, ANNOUNCED_LIMITS["receive_maximum"] + 1)
+
+    def test_receive_maximum(self):
+        """Clients can send as many messages at the same time as the receive maximum allows, again and again [MQTT-3.3.4-7]"""
+        client = self.client("quota")
+        for round in range(4):
+            client.send(b"".join(publish("quota", "x", 1, mid) for mid in self.window))
+            self.assertEqual([client.packet().bytes for _ in self.window], [ack(PUBACK, mid) for mid in self.window])
 
     def test_exceeded(self):
         """One QoS 2 message beyond the receive maximum ends the connection with 0x93. MQTT 3.1.1 has no such limit [MQTT-3.3.4-7]"""
         client = self.client("greedy")
-        for mid in (1, 2, 3):
-            client.send(publish("greedy", "x", 2, mid))
-            self.assertEqual(client.packet().bytes, ack(PUBREC, mid))
+        client.send(b"".join(publish("greedy", "x", 2, mid) for mid in self.window))
+        self.assertEqual([client.packet().bytes for _ in self.window], [ack(PUBREC, mid) for mid in self.window])
         client.send(publish("greedy", "zero"))  # QoS 0 does not count.
         client.send(publish("greedy", "x", 2, 3, dup=True))  # Resent messages do not count either.
         self.assertEqual(client.packet().bytes, ack(PUBREC, 3))
         client.send(ack(PUBREL, 2))
         self.assertEqual(client.packet().bytes, ack(PUBCOMP, 2))
-        client.send(publish("greedy", "x", 2, 4))
-        self.assertEqual(client.packet().bytes, ack(PUBREC, 4))
-        client.send(publish("greedy", "leak", 2, 5, retain=True))
+        client.send(publish("greedy", "x", 2, 2000))
+        self.assertEqual(client.packet().bytes, ack(PUBREC, 2000))
+        client.send(publish("greedy", "leak", 2, 2001, retain=True))
         self.assert_ends(client, 0x93)
         self.assertIsNone(self.retained_value("greedy"))
         old = self.client("old", V311)
-        for mid in range(1, 9):
-            old.send(publish("greedy", "x", 2, mid, version=V311))
-            self.assertEqual(old.packet().bytes, ack(PUBREC, mid))
+        more = range(1, len(self.window) + 6)
+        old.send(b"".join(publish("greedy", "x", 2, mid, version=V311) for mid in more))
+        self.assertEqual([old.packet().bytes for _ in more], [ack(PUBREC, mid) for mid in more])
 
 
 class OverWebSocket(MQTTTest):

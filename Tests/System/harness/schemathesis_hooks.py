@@ -13,6 +13,9 @@ def before_call(context, case, arguments):
             parameters["wait"] = without_waiting(parameters["wait"])
     if isinstance(case.query, dict) and case.query.get("live") in ("long-poll", "sse"):
         del case.query["live"]
+    # Other settings would change what the remaining requests test.
+    if case.path == "/v1/settings" and case.method.upper() in ("POST", "PUT"):
+        case.query = {**(case.query or {}), "dry-run": "true"}
     # No webhook may post to another machine.
     if isinstance(case.body, dict) and str(case.body.get("url")).startswith(("http://", "https://")):
         case.body["url"] = "http://127.0.0.1:9/"

@@ -49,7 +49,7 @@ class CheckConfigTests(unittest.TestCase):
         self.assertRegex(rows["node"], r"variable +TIDINGS_NODE, not node.json5, line 4$")
         self.assertRegex(rows["shards"], r"4 +--shards$")
         self.assertRegex(rows["http"], r"127.0.0.1:8080 +default$")
-        expected_by_serve = subprocess.run([str(BINARY), "serve", "--help"], capture_output=True, text=True).stdout
+        expected_by_serve = subprocess.run([str(BINARY), "serve", "--help-all"], capture_output=True, text=True).stdout
         for name in rows.keys() - {"OPTION"}:
             self.assertIn(f"--{name}", expected_by_serve)
 

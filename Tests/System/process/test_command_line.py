@@ -41,6 +41,12 @@ class UsageTests(unittest.TestCase):
             groups = [group for group in run(*arguments)[1].split("\n\n") if re.search(f"^ +(-h, )?{entry}", group, re.MULTILINE)]
             self.assertEqual([group.splitlines()[0] for group in groups], [f"{heading}:"])
 
+    def test_common_options(self):
+        """`tidings serve --help` shows the common options, and says how to see the others"""
+        common, every = (set(re.findall(r"^ +(?:-h, )?(--[a-z-]+)", run("serve", flag)[1], re.MULTILINE)) for flag in ("--help", "--help-all"))
+        self.assertTrue({"--data", "--http", "--join", "--access", "--help-all"} < common < every, common)
+        self.assertLess(len(common), len(every) / 2)
+
     def test_usage_errors(self):
         """Invalid arguments are named, and the exit code is 2"""
         for arguments, expected in [

@@ -44,7 +44,8 @@ class DocumentationTests(unittest.TestCase):
             "php", "ruby", "go", "sql"})
 
     def help(self, *words):
-        return subprocess.run([LAB if words[:1] == ("bench",) else BINARY, *words, "--help"], capture_output=True, text=True, check=True).stdout
+        flag = "--help-all" if words == ("serve",) else "--help"
+        return subprocess.run([LAB if words[:1] == ("bench",) else BINARY, *words, flag], capture_output=True, text=True, check=True).stdout
 
     def options(self, *words):
         return re.findall(r"^\s+(?:-\w, )?(--[a-z-]+)", self.help(*words), re.MULTILINE)
@@ -57,6 +58,7 @@ class DocumentationTests(unittest.TestCase):
         for option in options:
             self.assertIn(f"`{option}", text)
         rows = dict(re.findall(r"^\| `(--[a-z-]+)[^`]*` \| ([^|]+?) \|", text, re.MULTILINE))
+        self.assertLessEqual(rows.keys(), set(options))
         for paragraph in re.findall(r"^ {6}--.*(?:\n {30}.*)*", self.help("serve"), re.MULTILINE):
             flat = " ".join(paragraph.split())
             if default := re.search(r"\(default: (.+?)\)$", flat):

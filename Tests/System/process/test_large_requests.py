@@ -9,8 +9,9 @@ import unittest
 
 from harness.cluster import Cluster
 from harness.mqtt import Client, ClusterTestCase, NodeTestCase
-from harness.node import Node
+from harness.node import Node, until
 from harness.sse import SSEStream
+from harness.stored import succeed
 from harness.websocket import WebSocket
 
 JSON = {"Content-Type": "application/json"}
@@ -72,10 +73,17 @@ class BetweenNodesTests(unittest.TestCase):
             edge.publish("after", "stored")
 
     def test_larger_than_the_other_nodes_accept(self):
-        """A message that an edge accepts is replicated and delivered, even if the brokers have a smaller --max-message"""
-        with Cluster(edges=1, options=("--shards", "1"), edge_options=("--max-message", "20MiB")) as cluster:
-            cluster.edges[0].publish("large", b"x" * (17 << 20), method="PUT")
-            self.assertEqual(len(cluster.brokers[0].get("/v1/topics/large")[2]), 17 << 20)
+        """A stored message is replicated and delivered, even if the nodes have a smaller max-message by then"""
+        with Cluster(edges=1, shards=1) as cluster:
+            edge, leader = cluster.edges[0], cluster.leader_of(0)
+            late = next(broker for broker in cluster.brokers if broker is not leader)
+            succeed("settings", "set", "max-message", "20MiB", "--url", edge.url)
+            late.terminate()
+            offset = int(edge.publish("large", b"x" * (17 << 20), method="PUT")["position"].split(".")[1])
+            succeed("settings", "set", "max-message", "1KiB", "--url", edge.url)
+            late.start()
+            until(lambda: late.committed_offset(0) >= offset, 30, "the third replica")
+            self.assertEqual([len(node.get("/v1/topics/large")[2]) for node in (late, edge)], [17 << 20] * 2)
 
     def test_more_reads_than_a_link_holds(self):
         """Readers that together ask for more than a link can queue are all answered, and the link stays open"""

@@ -55,10 +55,11 @@ def test_a_busy_neighbour_deletes_only_its_own_history(cluster, busy, quiet):
     assert [[event["data"] for event in read(edge, topic)] for topic in quiet] == [["first"], ["first"]]
 
 
-def test_a_broker_without_the_rules_does_not_join(cluster):
+def test_a_broker_without_the_rules_learns_them(cluster):
     assert [shard.get("rule") for shard in cluster.edges[0].status()["shards"]] == [None, None, "telemetry/#", "chat/#"]
-    code, output = run_to_exit(cluster.add("broker-4", "broker").command(), 40)
-    assert (code, "these filters of --topic-retention: telemetry/#,chat/#. This node has: none" in output) == (2, True), output
+    added = cluster.add("broker-4", "broker").start()
+    assert added.json("/v1/settings") == cluster.brokers[0].json("/v1/settings")
+    assert shards_of(added, "chat/%23") == [3]
 
 
 def test_a_rule_keeps_messages_longer_than_the_default_and_cannot_be_forgotten():
@@ -66,14 +67,17 @@ def test_a_rule_keeps_messages_longer_than_the_default_and_cannot_be_forgotten()
         publish_all(node, ["chat/1", "other"])
         until(lambda: not read(node, "other"), 60)
         node.kill()
-        node.options = ("--retention", "1s")
+        node.options = ("--retention", "1s", "--topic-retention", "talk/#=365d")
         code, output = run_to_exit(node.command())
-        assert (code, "these filters of --topic-retention: chat/#" in output) == (2, True), output
-        node.options += ("--topic-retention", "chat/#=30d")
-        node.start()
-        # If the node was killed before the removal had reached the disk, it removes the expired message again.
-        until(lambda: not read(node, "other"), 60)
-        assert [event["topic"] for event in read(node, "#")] == ["chat/1"]
+        assert (code, "chat/#" in output) == (2, True), output
+        for options, age in [((), "365d"), (("--topic-retention", "chat/#=30d"), "30d")]:
+            node.options = ("--retention", "1s", *options)
+            node.start()
+            assert node.json("/v1/settings")["settings"]["topic-retention"].startswith(f"chat/#={age}")
+            # If the node was killed before the removal had reached the disk, it removes the expired message again.
+            until(lambda: not read(node, "other"), 60)
+            assert [event["topic"] for event in read(node, "#")] == ["chat/1"]
+            node.kill()
 
 
 def test_a_rule_limits_the_bytes_of_each_user(tmp_path):

@@ -82,15 +82,18 @@ class SlowReaderTests(unittest.TestCase):
 
     def test_reads_in_bursts(self):
         """A subscriber that reads in bursts, and repeatedly falls behind and catches up, receives everything in order"""
-        with Node("--reader-buffer", "16KiB") as node:
+        with Node() as node:
             stream = SSEStream(node.port, "topic=jerky&format=json", receive_buffer=4096).wait_for_start()
             stopped = threading.Event()
+            lead = threading.Semaphore(16)  # Messages that the publisher may be ahead, so that the longest bursts catch up.
             count = 0
 
             def publish():
                 nonlocal count
                 while not stopped.is_set():
-                    node.publish("jerky", f"{count} " + "x" * 20_000)
+                    if not lead.acquire(timeout=0.1):
+                        continue
+                    node.publish("jerky", f"{count} " + "x" * 300_000)  # more than the node buffers for a subscriber
                     count += 1
 
             publisher = threading.Thread(target=publish, daemon=True)
@@ -102,6 +105,7 @@ class SlowReaderTests(unittest.TestCase):
                         data = json.loads(stream.message()[2])["data"]
                         self.assertTrue(data.startswith(f"{expected} "), (expected, data[:20]))
                         expected += 1
+                        lead.release()
                     time.sleep(0.03 if step % 3 else 0.15)
             finally:
                 stopped.set()

@@ -133,7 +133,7 @@ import Testing
     #expect(ChannelHarness.connected(version).receive(auth) == violationResponse(version, 0x82))
   }
 
-  @Test("CONNACK contains the settings that differ from the defaults, in the order of the specification")
+  @Test("CONNACK contains the settings that differ from the defaults, in the order of the specification [MQTT-3.2.2-9]")
   func announced() {
     var settings = MQTTChannelSettings()
     settings.maximumKeepAlive = 30
