@@ -36,7 +36,7 @@ final class NodeBootstrap {
   private let log: Log
   private let store: BrokerStore?
   private var identity: NodeIdentity
-  private var replicas: Int
+  private var settings: SettingsFile
   private let secret: ClusterSecret
   private let host: any Host
   private var machine: any Machine { host.machine }
@@ -59,7 +59,7 @@ final class NodeBootstrap {
     self.log = log
     addresses = configuration.clientAddresses
     clusterEndpoint = configuration.clusterEndpoint
-    replicas = configuration.isClustered ? configuration.replicas : 1
+    settings = SettingsFile(configuration.settings)
     secret = try NodeBootstrap.secret(configuration)
     do throws(UsageError) { connections = try host.connections(for: configuration, secret: secret) } catch {
       throw NodeStartError(event: "certificate", message: error.description, isConfiguration: true)
@@ -80,7 +80,7 @@ final class NodeBootstrap {
     self.store = store
     identity = store.directory.identity
     logReplay(store.directory.replayResult)
-    if identity.cluster != nil { try compareOptions(with: identity.shards, of: "data directory") }
+    if identity.cluster != nil { compareOptions(with: identity.shards, of: "data directory") }
     if isAlone, identity.cluster == nil {
       throw NodeStartError(
         event: "data-directory",
@@ -113,18 +113,10 @@ final class NodeBootstrap {
     } catch { throw NodeStartError(threadFailure: error) }
   }
 
-  /// A broker without the rule of a pool would delete messages that the others keep, and a new rule would silently do nothing.
-  private func compareOptions(with actual: ShardMap, of place: String) throws(NodeStartError) {
+  private func list(_ filters: [Filter]) -> String { filters.isEmpty ? "none" : filters.map(\.description).joined(separator: ",") }
+
+  private func compareOptions(with actual: ShardMap, of place: String) {
     let options = configuration.shardOptions
-    func list(_ filters: [Filter]) -> String { filters.isEmpty ? "none" : filters.map(\.description).joined(separator: ",") }
-    let (stored, given) = (actual.pools.map(\.filter), options.rules?.map(\.filter) ?? [])
-    guard stored == given else {
-      throw NodeStartError(
-        event: "shards",
-        message: "The \(place) has these filters of --topic-retention: \(list(stored)). This node has: \(list(given)). Nothing was changed."
-          + " Give the same filters in the same order; their limits can change. For other filters, see docs/operate/retention.md.",
-        isConfiguration: true)
-    }
     if let count = options.count, count != actual.generalCount {
       log.warning(
         "shards", "The \(place) has \(actual.generalCount) shards, and this number cannot change. --shards \(count) is ignored.",
@@ -167,16 +159,17 @@ final class NodeBootstrap {
 
   /// Makes the node a member of a cluster. Later plans use this cluster.
   func join(_ cluster: ClusterDescription) throws(NodeStartError) {
-    if store != nil { try compareOptions(with: cluster.shards, of: "cluster") }
+    if store != nil { compareOptions(with: cluster.shards, of: "cluster") }
     identity.cluster = cluster.cluster
     identity.shards = cluster.shards
-    replicas = cluster.replicas
+    settings = SettingsFile(cluster.settings)
     guard let store else { return }
     var formedHere = false
     if case .formed = try formationRecord() { formedHere = true }
     do throws(DataDirectoryError) {
       // A broker that joins an existing cluster stores no shards until it is assigned some.
       if !formedHere { _ = try store.openHeldShards(initial: []) }
+      try store.directory.write(.settings, settings.text)
       try store.directory.save(identity)
     } catch {
       throw NodeStartError(event: "data-directory", message: error.description)
@@ -196,23 +189,22 @@ final class NodeBootstrap {
     let record = try formationRecord()
     // If the last run ended between these two writes, the cluster was formed, but the node's identity does not contain it yet.
     if case .formed(let certificate) = record, identity.cluster == nil {
-      try join(ClusterDescription(cluster: certificate.cluster, shards: certificate.settings.shards, replicas: certificate.settings.replicas))
+      try join(ClusterDescription(certificate))
     }
     let cluster = identity.cluster
     let listeners = try bindListeners()
     let clusterPlan = ClusterPlan(
       role: configuration.role, port: configuration.isClustered ? try bindClusterPort() : nil, awaitsBrokers: try awaitsBrokers(),
       formationSettings: ClusterFormationSettings(
-        expectedBrokers: configuration.expectedBrokers, shards: configuration.shardMap, replicas: configuration.replicas), formationRecord: record,
+        expectedBrokers: configuration.expectedBrokers, shards: configuration.shardMap, first: configuration.settings), formationRecord: record,
       earlierBrokerCount: try earlierBrokerCount())
     var broker = NodeBootstrap.brokerSettings(configuration)
-    if configuration.isClustered, case .formed(let certificate) = record { replicas = certificate.settings.replicas }
     let heldShards = cluster == nil ? nil : try prepareShards(record, &broker)
     let shards = cluster == nil ? configuration.shardMap : identity.shards
     broker.memory = configuration.memory.shard(of: shards.count)
-    broker.poolLimits = (0..<shards.count).map {
-      shards.pool(of: ShardID($0)).flatMap { configuration.shardOptions.rules?.dropFirst($0).first }?.limits(or: broker.retention)
-    }
+    if cluster != nil, let store { try loadSettings(from: store.directory) }
+    broker.cluster = settings.settings
+    broker.shardMap = shards
     var edge = edgeSettings(cluster ?? ClusterID(0), shards: shards)
     edge.isForming = cluster == nil
     let httpAddress = addresses.first?.endpoint.reachable(at: clusterPlan.port?.advertisedAddress.host ?? configuration.hostName).description ?? ""
@@ -221,7 +213,50 @@ final class NodeBootstrap {
       store: store,
       broker: broker, edge: edge, listeners: listeners, log: log, httpAddress: httpAddress, started: started,
       host: host, connections: connections, mailboxes: mailboxes, access: access,
-      clusterPlan: clusterPlan, hasCluster: cluster != nil, replicas: replicas, holdings: heldShards)
+      clusterPlan: clusterPlan, hasCluster: cluster != nil, settings: KnownSettings(settings, configuration), holdings: heldShards)
+  }
+
+  private func loadSettings(from directory: DataDirectory) throws(NodeStartError) {
+    let text: String?
+    let origin: DataDirectory.ShardOrigin?
+    do throws(DataDirectoryError) {
+      text = try directory.read(.settings)
+      origin = try directory.read(.shardsCreated).flatMap(DataDirectory.ShardOrigin.init)
+    } catch { throw NodeStartError(event: "data-directory", message: error.description) }
+    let stored = text.flatMap { SettingsFile(text: $0) }
+    guard !configuration.isClustered || origin == .standalone || origin == .growing else {
+      if stored == nil {
+        log.warning("settings", "The file 'settings' is missing or damaged. This broker gets them from the others. Check the disk.")
+      }
+      settings = stored ?? SettingsFile(.unknown)
+      return
+    }
+    guard stored != nil || text == nil else {
+      throw NodeStartError(
+        event: "data-directory",
+        message:
+          "The file 'settings' in data directory \(directory.path) is damaged. Nothing was changed. Delete it, and give the settings as options.")
+    }
+    if !configuration.isClustered { settings.settings.replicas = 1 }
+    settings = stored ?? settings
+    settings.obey(configuration)
+    try checkRules()
+    guard settings != stored else { return }
+    do throws(DataDirectoryError) { try directory.write(.settings, settings.text) } catch {
+      throw NodeStartError(event: "data-directory", message: error.description)
+    }
+  }
+
+  /// Without the rule of a pool, the node would delete messages that it should keep, and a new rule would silently do nothing.
+  private func checkRules() throws(NodeStartError) {
+    let stored = identity.shards.pools.map(\.filter)
+    let given = settings.settings.rules.map(\.filter)
+    guard stored != given else { return }
+    throw NodeStartError(
+      event: "shards",
+      message: "The data directory has these filters of --topic-retention: \(list(stored)). This node has: \(list(given)). Nothing was changed."
+        + " Give the same filters in the same order; their limits can change. For other filters, see docs/operate/retention.md.",
+      isConfiguration: true)
   }
 
   private func awaitsBrokers() throws(NodeStartError) -> Bool {
@@ -388,21 +423,14 @@ final class NodeBootstrap {
 
   private static func brokerSettings(_ configuration: NodeConfiguration) -> BrokerSettings {
     var settings = BrokerSettings()
-    let forever = Int64(100 * 365 * 24 * 3600) * 1000
-    settings.retention = Retention(
-      ageMilliseconds: configuration.retention.age.map { Int64($0.milliseconds) } ?? forever, bytes: configuration.retention.bytes ?? Int.max)
-    settings.topicTimeToLive = configuration.topicTimeToLive
     settings.features = shardFeatures
     settings.journal.segmentBytes = configuration.memory.segment(atMost: settings.journal.segmentBytes)
-    settings.journal.claimsDurability = configuration.durability == .fsync
-    settings.durability = configuration.durability == .fsync ? .fsync : .memory
     configuration.adjustBroker(&settings)
     return settings
   }
 
   private func edgeSettings(_ cluster: ClusterID, shards: ShardMap) -> EdgeSettings {
     var settings = EdgeSettings(cluster: cluster, node: identity.node, nodeName: configuration.name, version: TidingsNode.version, shardMap: shards)
-    settings.unstoredTopics = configuration.unstoredTopics
     settings.trustedProxies = configuration.trustedProxies
     settings.userMemory = configuration.userMemoryBytes ?? configuration.memory.user
     settings.fanout.recentCacheBytes = min(
@@ -412,10 +440,8 @@ final class NodeBootstrap {
     settings.waitingPageBytes = configuration.memory.waitingPages(loops: configuration.reactors, atMost: settings.waitingPageBytes)
     settings.fanout.recentUnstoredBytes = configuration.memory.waitingPages(
       loops: configuration.reactors, atMost: settings.fanout.recentUnstoredBytes)
-    settings.fanout.readerBuffer = configuration.readerBufferBytes
     settings.writeTimeout = configuration.writeTimeout
     settings.heartbeat = configuration.heartbeat
-    settings.maximumMessage = configuration.maximumMessageBytes
     settings.maximumConnections = configuration.maximumConnections
     settings.outgoingRequests = DescriptorBudget.outgoingRequests(within: machine.descriptorLimit())
     settings.access = SharedAccess(access?.control)

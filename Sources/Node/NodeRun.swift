@@ -127,11 +127,14 @@ final class NodeRun {
       let encrypted = listenerProtocols.map { ($0.tlsOption, boundAddresses(of: $0, isEncrypted: true)) }
       log.write(.info, "tls", "The node accepts encrypted connections.", encrypted)
     }
-    if plan.configuration.durability == .memory {
+    if !plan.settings.current.waitsForDisk {
       log.warning(
         "durability",
         "--durability is 'memory': if the machine loses power, acknowledged messages that are not on disk yet are lost."
           + " Use 'fsync' to prevent this.")
+    }
+    for option in plan.settings.ignoredOptions {
+      log.warning("settings", "This node was started with \(option). Remove the option, or use 'tidings settings'.")
     }
     for notice in plan.configuration.notices { log.info("notice", notice) }
   }

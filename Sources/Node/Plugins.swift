@@ -56,7 +56,8 @@ extension NodeConfiguration {
 
   func makePlugins() -> [any Plugin] {
     var values = OptionValues()
-    (values.values, values.maximumMessage, values.openListeners) = (pluginOptions, maximumMessageBytes, clientAddresses.map(\.speaks))
+    values.values = pluginOptions
+    values.openListeners = clientAddresses.map(\.speaks)
     return makePlugins(values).map(adjustPlugin)
   }
 

@@ -35,6 +35,8 @@ public final class SimulatedCluster {
   private(set) var machines: [SimulatedMachine] = []
   let operatorFiles = OperatorFiles()
   let simulatedOperator = SimulatedOperator()
+  var administrator: SimulatedAdministrator?
+  var retentionCheck: RetentionCheck?
   var publishers: [SimulatedPublisher] = []
   var subscribers: [SimulatedSubscriber] = []
   var consumers: [SimulatedConsumer] = []
@@ -69,6 +71,10 @@ public final class SimulatedCluster {
     network.conditions = plan.network
     ledger = Ledger(
       shards: plan.shards, topicMessages: plan.topics, clients: plan.clients + plan.workers, removesExpiredTopics: plan.hasShortRetention)
+    if plan.changesSettings {
+      administrator = SimulatedAdministrator(seed: plan.seed)
+      retentionCheck = RetentionCheck(firstAge: plan.retentionAge == nil ? .seconds(365 * 86_400) : SimulationPlan.changingAge)
+    }
     for index in 0..<plan.brokers + plan.edges {
       let isBroker = index < plan.brokers
       let machine = SimulatedMachine(
@@ -172,6 +178,7 @@ public final class SimulatedCluster {
     if plan.workers > 0, plan.hasHTTPWorker { soon { SimulatedWorker(index: self.clients.count).poll(self) } }
     if plan.managesClients { soon(disconnectRandomStream) }
     if plan.managesClients { soon(traceEverything) }
+    if let administrator { soon { administrator.performNextAction(self) } }
     if plan.hasPoller { soon { SimulatedPoller().poll(self) } }
     if plan.hasPipeliningProducer { soon { PipeliningProducer().begin(self) } }
     if plan.hasTicker {

@@ -104,6 +104,10 @@ public struct SimulationPlan: Sendable {
   var damagesMajority = false
   /// Whether an operator restarts and replaces brokers, as the documentation describes.
   var hasOperator = false
+  /// Whether an administrator changes the settings, and nodes start with wrong options.
+  var changesSettings = false
+  /// In half of those runs, the retention changes between this and a year.
+  static let changingAge = TimeSpan.seconds(8)
   /// How far the system clocks of all brokers are ahead at the start, in milliseconds. They are corrected after 20 s. Stored messages then
   /// have times in the future.
   var clocksStartAhead: Int64 = 0
@@ -123,6 +127,11 @@ public struct SimulationPlan: Sendable {
     drawFaults(&draw)
     ambushPercent = draw(0, 10, 40)
     if seed % 7 < 4 { drawLastingFaults(&draw) }
+    // A copy of the directories would bring back earlier settings.
+    changesSettings = seed / 2 % 3 == 0 && !hasOperator && !damagesMajority && !hasShortRetention
+    if changesSettings, seed % 2 == 0, lasting == nil, clocksStartAhead == 0 {
+      shortenRetention(to: Self.changingAge.text)
+    }
     if duration >= .seconds(600) {
       // Long runs are like real clusters: quiet most of the time.
       thinkMilliseconds *= 6
@@ -264,9 +273,17 @@ public struct SimulationPlan: Sendable {
 
   /// Publishers fill the small disks again and again. Only the expiry of their messages makes room.
   mutating func fillDisks() {
-    (diskBytes, retentionAge, payloadBytes, thinkMilliseconds) = ((5 << 20) + (1000 << 10), "15s", 2000, 50)
-    (clients, workers, redisClients, streamWriters, hasPipeliningProducer, clocksStartAhead) = (0, 0, 0, 0, false, 0)
+    diskBytes = (5 << 20) + (1000 << 10)
+    payloadBytes = 2000
+    thinkMilliseconds = 50
+    shortenRetention(to: "15s")
     faults.removeAll { $0 == .fullDisk }
+  }
+
+  /// Also removes the clients that need all messages when they reconnect.
+  mutating func shortenRetention(to age: String) {
+    retentionAge = age
+    (clients, workers, redisClients, streamWriters, hasPipeliningProducer, clocksStartAhead) = (0, 0, 0, 0, false, 0)
   }
 
   private mutating func setFaults(_ weights: KeyValuePairs<FaultKind, Int>) { faults = weights.flatMap { repeatElement($0.key, count: $0.value) } }
@@ -297,7 +314,7 @@ public struct SimulationPlan: Sendable {
     var text = """
       --node \(machine.name) --http \(machine.address(.http)) --mqtt \(machine.address(.mqtt)) --data \(Self.dataPath) --shards \(shardMap.generalCount)
       --retention \(retentionAge ?? "365d"),1GiB --drain-window 3s --write-timeout 20s
-      --mqtt-max-session-expiry 1h --mqtt-max-inflight 12 --mqtt-receive-maximum 32 --redis \(machine.address(.redis))
+      --mqtt-max-session-expiry 1h --mqtt-max-inflight 12 --redis \(machine.address(.redis))
       """
     text += hasAccessRules ? " --access \(Self.rulesPath) --jwt-secret-file \(Self.tokenSecretPath)" : " --auth none"
     if machine.isBroker { text += " " + brokerOptions }
@@ -369,7 +386,6 @@ struct NodeSizes {
   }
 
   func adjust(_ settings: inout BrokerSettings) {
-    if let logBytes { settings.retention.bytes = logBytes }
     if hasShortTurns { settings.readStepsPerTurn = 1 }
     settings.groupLog.length = groupLog
     settings.groupLog.checkpointAfter = checkpointAfter

@@ -20,7 +20,7 @@ public import Replica
 public final class BrokerReactor {
   private let shards: [ShardID]
   let store: BrokerStore
-  let settings: BrokerSettings
+  private(set) var settings: BrokerSettings
   let postToSelf: @Sendable (BrokerMessage) -> Void
   private let postToEdge: (EdgeReactorID, [ShardReply]) -> Void
   private let postToPeer: (NodeID, ShardID, ReplicaMessage) -> Void
@@ -106,15 +106,23 @@ public final class BrokerReactor {
   /// Opens all shards, one after another. Reactors do this in parallel. Must be called before the first message.
   public func open(at now: Instant) throws(BrokerError) {
     settings.observer?.started(self)
+    store.journals.setAwaited(settings.cluster.waitsForDisk)
     for id in shards {
       register(try HostedShard(opening: id, isNewHere: false, in: store, settings, seed: seed, at: now, into: &output))
     }
+  }
+
+  public func use(_ cluster: ClusterSettings) {
+    settings.cluster = cluster
+    store.journals.setAwaited(cluster.waitsForDisk)
+    for shard in hosted { shard.replica.learn(cluster) }
   }
 
   func register(_ shard: HostedShard) {
     journals.attach(shard.directory, as: shard.id.index)
     shard.replica.limitReads(to: readAllowance)
     shard.replica.memory = smallestMemory
+    shard.replica.learn(settings.cluster)
     hosted.append(shard)
     while shardsByNumber.count <= shard.id.index { shardsByNumber.append(nil) }
     shardsByNumber[shard.id.index] = shard

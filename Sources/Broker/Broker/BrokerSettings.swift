@@ -1,5 +1,4 @@
 public import Core
-public import Disks
 public import FeatureKit
 public import Feeds
 package import GroupLogs
@@ -8,16 +7,14 @@ public import Replica
 
 /// The settings for all shards of a node.
 public struct BrokerSettings: Sendable {
-  public var retention = Retention(ageMilliseconds: 24 * 3600 * 1000, bytes: 1 << 30)
-  /// By the number of the shard: what applies instead of `retention` if it belongs to a pool.
-  public var poolLimits: [(retention: Retention, bytesPerOwner: Int?)?] = []
-  public var topicTimeToLive: [TopicTimeToLive] = []
+  /// The newest that the node knows.
+  public var cluster = ClusterSettings()
+  public var shardMap = ShardMap(1)
   /// The share of each shard in this broker's memory.
   public var memory = ShardMemory.largest
   public var features: [any ShardFeature.Type] = []
   /// See `ReadAllowance`. This is one to three milliseconds.
   package var readStepsPerTurn = 1 << 14
-  public var durability = Durability.fsync
   package var groupLog = GroupLogSettings()
   public var journal = JournalSettings()
   /// Changes the sizes and times of replicas that no option sets.

@@ -28,10 +28,10 @@ public final class BrokerStore: Sendable {
     self.init(
       directory,
       try JournalThread.start(
-        on: machine, durability: settings.durability, logsIn: directory, settings.groupLog, onLogFailure: onGroupLogError, onShortage: onShortage),
+        on: machine, logsIn: directory, settings.groupLog, onLogFailure: onGroupLogError, onShortage: onShortage),
       try Worker(named: "journal-read", on: machine), try Worker(named: "journal-folders", on: machine),
       try DiskWatch(directory.reserve, on: machine),
-      try DiskProbe(in: directory, durability: settings.durability, on: machine))
+      try DiskProbe(in: directory, on: machine))
   }
 
   private init(_ directory: DataDirectory, _ journals: JournalThread, _ reader: Worker, _ folders: Worker, _ watch: DiskWatch, _ probe: DiskProbe) {
@@ -56,7 +56,13 @@ public final class BrokerStore: Sendable {
   /// From now on, replicas that wait to be created are not needed.
   var isStopping: Bool { stopping.load(ordering: .relaxed) }
 
-  public var durability: Durability { journals.durability }
+  /// Replaces a state file on another thread, and calls `done` there.
+  public func write(_ file: DataDirectory.StateFile, _ text: String, then done: @escaping @Sendable (DataDirectoryError?) -> Void) {
+    folders.perform { [directory] in
+      do throws(DataDirectoryError) { try directory.write(file, text) } catch { return done(error) }
+      done(nil)
+    }
+  }
 
   /// Completes the submitted work and ends the threads. Call this when all reactors are closed, or when that takes too
   /// long.

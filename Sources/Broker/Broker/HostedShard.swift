@@ -39,13 +39,10 @@ final class HostedShard {
     do throws(DataDirectoryError) {
       directory = try store.directory.shard(id)
     } catch { throw .directory(error) }
-    var disk = JournalDisk(directory: directory, durability: store.durability)
+    var disk = JournalDisk(directory: directory)
     var replicaSettings = ReplicaSettings(shard: id, node: store.directory.identity.node)
-    replicaSettings.waitsForDisk = store.durability == .fsync
-    let pool = id.index < settings.poolLimits.count ? settings.poolLimits[id.index] : nil
-    replicaSettings.retention = pool?.retention ?? settings.retention
-    replicaSettings.bytesPerOwner = pool?.bytesPerOwner
-    replicaSettings.topicTimeToLive = settings.topicTimeToLive
+    replicaSettings.cluster = settings.cluster
+    replicaSettings.pool = settings.shardMap.pool(of: id)
     replicaSettings.fitBuffers(into: settings.memory)
     replicaSettings.members = Membership(voters: isNewHere ? [] : settings.firstVoters(id))
     replicaSettings.isClustered = settings.isClustered

@@ -13,6 +13,8 @@ extension DataDirectory {
     case incarnation = "life"
     /// The number of brokers in the cluster, as far as this one knew.
     case brokerCount = "brokers"
+    /// The newest settings of the cluster that this node knows.
+    case settings
   }
 
   /// Where the shards of a directory take their members from.

@@ -5,13 +5,14 @@ public import Journal
 /// The data directory of a node, checked and locked.
 ///
 /// ```
-/// format      "tidings 7": see `DataFormat`
+/// format      "tidings 8": see `DataFormat`
 /// identity    the identity of this node
 /// lock        the process that uses the directory
 /// birth       what this node agreed to while the cluster was formed
 /// made        exists once all initial shards were created; says whether the node has always been standalone
 /// holds       the shards stored here
 /// life        the incarnation of the last start
+/// settings    the newest settings of the cluster that this node knows
 /// reserve     disk space for the time when the disk is full: see `DiskReserve`
 /// shards/0/…  one journal per shard
 /// group-0.log the newest writes of the journal threads, while a node runs or after a crash; group-0.mark records its state

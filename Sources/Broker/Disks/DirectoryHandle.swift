@@ -17,7 +17,7 @@ public final class DirectoryHandle: Sendable {
 
   public static let temporarySuffix = ".new"
   /// Much larger than any of the text files.
-  private static let maximumTextBytes = 16 << 10
+  private static let maximumTextBytes = 64 << 10
 
   /// Opens an existing directory.
   public convenience init(path: String, in files: any FileSystem, shard: ShardID? = nil, reserve: DiskReserve? = nil) throws(DiskError) {
@@ -143,7 +143,7 @@ public final class DirectoryHandle: Sendable {
   }
 
   /// Replaces a file atomically: it has either the new or the old content.
-  func replace(_ name: String, with parts: [Bytes], durable: Bool) throws(DiskError) {
+  func replace(_ name: String, with parts: [Bytes]) throws(DiskError) {
     let temporary = name + Self.temporarySuffix
     try allocating(parts.reduce(0) { $0 + $1.count }, for: .replacement) { () throws(DiskError) in
       try create(temporary, .overwrite) { file throws(DiskError) in
@@ -152,14 +152,14 @@ public final class DirectoryHandle: Sendable {
           try file.write(part, at: position)
           position += part.count
         }
-        if durable { try file.sync(withMetadata: true) }
+        try file.sync(withMetadata: true)
         try entries.rename(temporary, to: name)
       }
-      if durable { try entries.sync() }
+      try entries.sync()
     }
   }
 
-  func replace(_ name: String, text: String) throws(DiskError) { try replace(name, with: [Bytes(text)], durable: true) }
+  func replace(_ name: String, text: String) throws(DiskError) { try replace(name, with: [Bytes(text)]) }
 
   /// The shards that have a directory in this data directory, sorted.
   func shards() throws(DiskError) -> [ShardID] {

@@ -23,13 +23,11 @@ public final class DiskProbe: Sendable {
   private static let fileSize = 512
 
   private let directory: DirectoryHandle
-  private let durability: Durability
   private let queue: WorkQueue<Never>
   private let latest = Mutex(Findings())
 
-  public init(in directory: DataDirectory, durability: Durability, on machine: any Machine) throws(SystemError) {
+  public init(in directory: DataDirectory, on machine: any Machine) throws(SystemError) {
     self.directory = directory.root
-    self.durability = durability
     queue = WorkQueue(for: machine.makeThread(named: "disk-probe"))
     try queue.thread.start { [self] in
       // A simulated disk takes its time between two steps, so a try ends in the step after it.
@@ -58,7 +56,7 @@ public final class DiskProbe: Sendable {
     do throws(DiskError) {
       let file = try directory.entries.open(Self.fileName, .createIfMissing)
       try file.write(Bytes([UInt8](repeating: 0, count: Self.fileSize)), at: 0)
-      if durability == .fsync { try file.sync(withMetadata: false) }
+      try file.sync(withMetadata: false)
       var buffer = ByteBuffer(capacity: Self.fileSize)
       try file.read(at: 0, count: Self.fileSize, into: &buffer)
       return nil

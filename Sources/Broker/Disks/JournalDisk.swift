@@ -3,26 +3,16 @@ package import GroupLogs
 public import Journal
 internal import Synchronization
 
-/// What must happen before a write is acknowledged.
-public enum Durability: Hashable, Sendable {
-  /// The data is on disk.
-  case fsync
-  /// The data is in the page cache of the operating system. A power cut loses it.
-  case memory
-}
-
 /// The directory of one shard as its journal sees it. Only one thread may use it at a time.
 public final class JournalDisk: Disk {
   public let directory: DirectoryHandle
-  public let durability: Durability
   /// Files that are written repeatedly.
   private var openFiles: [JournalFileName: any File] = [:]
   /// Nearly always the active segment.
   private var lastUsed: (name: JournalFileName, file: any File)?
 
-  public init(directory: DirectoryHandle, durability: Durability = .fsync) {
+  public init(directory: DirectoryHandle) {
     self.directory = directory
-    self.durability = durability
   }
 
   /// Lists the journal's files. Also removes files left over from interrupted replacements, so call it only while
@@ -56,27 +46,24 @@ public final class JournalDisk: Disk {
       closeFile(name)
       openFiles[name] = try directory.create(name.text, .createNew) { file throws(DiskError) in
         try grow(file, to: reserve)
-        guard durability == .fsync else { return }
         try file.sync(withMetadata: true)
         try directory.entries.sync()
       }
     case .reserve(_, let upTo): try grow(file(name), to: upTo)
     case .write(_, let position, let bytes): try file(name).write(bytes, at: position)
-    case .sync: if durability == .fsync { try file(name).sync(withMetadata: false) }
+    case .sync: try file(name).sync(withMetadata: false)
     case .truncate(_, let length):
       try file(name).truncate(to: length)
-      if durability == .fsync { try file(name).sync(withMetadata: true) }
+      try file(name).sync(withMetadata: true)
       closeFile(name) // A segment is truncated when it is complete and is not written again.
     case .delete:
       closeFile(name)
       try directory.entries.remove(name.text)
       // Otherwise a power cut could bring back an index or a segment with entries that were truncated.
-      if durability == .fsync { try directory.entries.sync() }
+      try directory.entries.sync()
     case .replace(_, let header, let body):
       closeFile(name)
-      // The old version of a segment is deleted next. A power cut may lose the newest messages, but not all of a segment.
-      let isSegment = if case .segment = name { true } else { false }
-      try directory.replace(name.text, with: [header, body], durable: durability == .fsync || isSegment)
+      try directory.replace(name.text, with: [header, body])
     }
   }
 
@@ -101,7 +88,7 @@ public final class JournalDisk: Disk {
     do throws(DiskError) { _ = try file(name) } catch { if error.kind == .shortage { throw error } }
   }
 
-  package func startWriteback(_ name: JournalFileName) { if durability == .fsync { openFiles[name]?.startWriteback() } }
+  package func startWriteback(_ name: JournalFileName) { openFiles[name]?.startWriteback() }
 
   private func file(_ name: JournalFileName) throws(DiskError) -> any File {
     if let lastUsed, lastUsed.name == name { return lastUsed.file }

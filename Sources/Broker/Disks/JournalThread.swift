@@ -12,31 +12,35 @@ internal import Synchronization
 /// While one round is written to disk, the next one collects; this is called group commit. The writer has a group log
 /// in the given data directory. Without one, a round needs one sync per file.
 public final class JournalThread: Sendable {
-  public let durability: Durability
+  private let pace: WriterPace
   private let queue: WorkQueue<WriterWork>
   private let groups = Mutex(0)
 
   /// Starts the thread. `onLogFailure` is called there, at most once, when it has to continue without its group log.
   /// `onShortage` is called there every few seconds while writes wait for file descriptors.
   package static func start(
-    on machine: any Machine, durability: Durability = .fsync, logsIn directory: DataDirectory? = nil,
+    on machine: any Machine, logsIn directory: DataDirectory? = nil,
     _ settings: GroupLogSettings = GroupLogSettings(),
     onLogFailure: @escaping @Sendable (DiskError) -> Void = { _ in }, onShortage: @escaping @Sendable (DiskError) -> Void = { _ in }
   ) throws(SystemError) -> JournalThread {
     let queue = WorkQueue<WriterWork>(for: machine.makeThread(named: "journal"))
+    let pace = WriterPace()
     try queue.thread.start {
-      let commits = GroupCommit(syncs: durability == .fsync, files: directory.map { GroupLogDirectory(root: $0.root) }, settings: settings)
+      let commits = GroupCommit(files: directory.map { GroupLogDirectory(root: $0.root) }, settings: settings)
       let writer = JournalWriter(
-        commits: commits, durability: durability, queue: queue, machine: machine, onLogFailure: onLogFailure, onShortage: onShortage)
+        commits: commits, pace: pace, queue: queue, machine: machine, onLogFailure: onLogFailure, onShortage: onShortage)
       return writer.step
     }
-    return JournalThread(durability: durability, queue: queue)
+    return JournalThread(pace: pace, queue: queue)
   }
 
-  private init(durability: Durability, queue: WorkQueue<WriterWork>) {
-    self.durability = durability
+  private init(pace: WriterPace, queue: WorkQueue<WriterWork>) {
+    self.pace = pace
     self.queue = queue
   }
+
+  /// While no publisher waits for the syncs, the writer makes fewer and larger rounds.
+  public func setAwaited(_ isAwaited: Bool) { pace.isAwaited.store(isAwaited, ordering: .relaxed) }
 
   /// Creates a group of journals for one caller. The closure is called on the writer thread once per round. It should only
   /// forward the results.
@@ -53,4 +57,8 @@ public final class JournalThread: Sendable {
     queue.finish()
     queue.thread.join()
   }
+}
+
+final class WriterPace: Sendable {
+  let isAwaited = Atomic(true)
 }

@@ -1,3 +1,4 @@
+internal import Synchronization
 internal import Core
 internal import GroupLogs
 internal import Hosting
@@ -6,7 +7,7 @@ internal import Journal
 /// The work of the writer thread, in rounds.
 final class JournalWriter {
   private var commits: GroupCommit<GroupLogDirectory>
-  private let durability: Durability
+  private let pace: WriterPace
   private let queue: WorkQueue<WriterWork>
   private let machine: any Machine
   /// Nil once it was called.
@@ -24,7 +25,6 @@ final class JournalWriter {
   private var listeners: [Int: JournalListener] = [:]
   /// The number of rounds since work last arrived in several parts.
   private var roundsAlone = 0
-  private var lastRoundAt = Instant.zero
   /// When the round began whose results the next step delivers. A simulated disk takes its time between the two steps.
   private var undeliveredRound: Instant?
   /// The size of the work for which the next round waits, and until when.
@@ -35,22 +35,22 @@ final class JournalWriter {
   static let patientRounds = 4
   /// The maximum delay before the next round.
   static let maximumPause = TimeSpan(nanoseconds: 500_000)
-  /// Without syncs, no publisher waits for a round. Under load, this pause saves most changes between the threads.
-  static let pauseWithoutSync = TimeSpan.milliseconds(1)
-  /// Rounds that follow each other more quickly are a sign of such a load.
-  static let frequentRounds = TimeSpan(nanoseconds: 500_000)
+  /// If no publisher waits for a round, this pause saves most syncs.
+  static let pauseUnlessAwaited = TimeSpan.milliseconds(2)
 
   init(
-    commits: consuming GroupCommit<GroupLogDirectory>, durability: Durability, queue: WorkQueue<WriterWork>, machine: any Machine,
+    commits: consuming GroupCommit<GroupLogDirectory>, pace: WriterPace, queue: WorkQueue<WriterWork>, machine: any Machine,
     onLogFailure: @escaping (DiskError) -> Void, onShortage: @escaping (DiskError) -> Void
   ) {
     self.commits = commits
-    self.durability = durability
+    self.pace = pace
     self.queue = queue
     self.machine = machine
     self.onLogFailure = onLogFailure
     self.onShortage = onShortage
   }
+
+  private var isAwaited: Bool { pace.isAwaited.load(ordering: .relaxed) }
 
   func step() -> Sleep {
     if let start = undeliveredRound.take() { deliverRound(from: start) }
@@ -61,7 +61,7 @@ final class JournalWriter {
       return .atMost(.zero)
     }
     // A pause for publishers begins only with the first work, because it often ends before any arrives. Its timer would wake this thread for nothing.
-    if let (size, end) = expected, now < end, queue.wait(forSize: size, evenIfEmpty: durability == .memory) { return .atMost(end - now) }
+    if let (size, end) = expected, now < end, queue.wait(forSize: size, evenIfEmpty: !isAwaited) { return .atMost(end - now) }
     switch queue.dequeueAll(into: &work) {
     case .work:
       (expected, idleAt) = (nil, nil)
@@ -111,7 +111,7 @@ final class JournalWriter {
       switch part {
       case .attach(let key, let directory, let listener):
         listeners[key.group] = listener
-        commits.attach(ShardWriter(disk: JournalDisk(directory: directory, durability: durability), shard: directory.shard, key: key))
+        commits.attach(ShardWriter(disk: JournalDisk(directory: directory), shard: directory.shard, key: key))
       case .batch(let key, let batch):
         if let (rest, shortage) = commits.execute(batch, for: key) { postpone(rest, of: key, because: shortage, at: start) }
       case .detach(let key, let after):
@@ -128,10 +128,8 @@ final class JournalWriter {
     let recent = queue.recentWork
     roundsAlone = recent.parts > 1 ? 0 : roundsAlone + 1
     deliverResults()
-    if durability == .memory {
-      // If the next work arrives after the pause anyway, the pause would only wake this thread once more.
-      let isFrequent = start - exchange(&lastRoundAt, with: start) < Self.frequentRounds || recent.parts > 1
-      if isFrequent { expected = (.max, machine.monotonicTime() + Self.pauseWithoutSync) }
+    if !isAwaited {
+      expected = (.max, machine.monotonicTime() + Self.pauseUnlessAwaited)
     } else if recent.size > 1, roundsAlone < Self.patientRounds {
       // Publishers that have just got their results usually send their next messages at once. Without waiting for them, the first one would get a sync
       // of its own, and all others would wait for that. A publisher that is alone does not wait.

@@ -29,9 +29,11 @@ public final class OfflineDirectory {
 
   /// Whether the node has never been part of a cluster with others.
   public func wasStandalone() throws(DataDirectoryError) -> Bool {
-    let origin = try DataDirectory.mappingDiskErrors(path) { () throws(DiskError) in try root.text(of: DataDirectory.StateFile.shardsCreated.rawValue)
-    }
-    return origin == DataDirectory.ShardOrigin.standalone.rawValue
+    try read(.shardsCreated) == DataDirectory.ShardOrigin.standalone.rawValue
+  }
+
+  public func read(_ file: DataDirectory.StateFile) throws(DataDirectoryError) -> String? {
+    try DataDirectory.mappingDiskErrors(path) { () throws(DiskError) in try root.text(of: file.rawValue) }
   }
 
   /// The shards that have a directory here, sorted.

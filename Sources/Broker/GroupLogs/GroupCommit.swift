@@ -15,7 +15,6 @@ package struct GroupCommit<Files: GroupLogFiles> {
   let settings: GroupLogSettings
   let files: Files?
   let thread: Int
-  private let syncs: Bool
   private var journals: [JournalKey: Shard] = [:]
   /// The journals with batches in this round.
   private var roundShards: [Shard] = []
@@ -36,14 +35,12 @@ package struct GroupCommit<Files: GroupLogFiles> {
   /// Why there is no log although there should be one.
   package internal(set) var logFailure: DiskError?
 
-  /// Creates the log of this writer thread in `files`. If `files` is nil, every file is synced separately. `syncs` is
-  /// false if data does not need to survive a power cut.
-  package init(syncs: Bool, files: Files?, thread: Int = 0, settings: GroupLogSettings = GroupLogSettings()) {
-    self.syncs = syncs
+  /// Creates the log of this writer thread in `files`. If `files` is nil, every file is synced separately.
+  package init(files: Files?, thread: Int = 0, settings: GroupLogSettings = GroupLogSettings()) {
     self.settings = settings
     self.files = files
     self.thread = thread
-    guard syncs, let files else { return }
+    guard let files else { return }
     do throws(DiskError) {
       log = try GroupLog.create(in: files, thread: thread, length: settings.length, epoch: 1)
     } catch {
@@ -77,7 +74,7 @@ package struct GroupCommit<Files: GroupLogFiles> {
     if case .append(let file, let position, let bytes) = batch.content {
       do throws(DiskError) { try shard.open(file) } catch { return (batch, error) }
       shard.enqueue(FileWrite(file: file, position: position, bytes: bytes))
-      if syncs { shard.requireSync(file) }
+      shard.requireSync(file)
       shard.addResult(batch.ticket)
       return nil
     }
@@ -102,7 +99,7 @@ package struct GroupCommit<Files: GroupLogFiles> {
       shard.enqueue(FileWrite(file: file, position: position, bytes: bytes))
     case .sync(let file):
       try shard.open(file)
-      if syncs { shard.requireSync(file) }
+      shard.requireSync(file)
     case .reserve(let file, _):
       try shard.perform(operation)
       // Make the new size durable. The replay can then distinguish a truncated file from one whose growth was lost.
@@ -173,16 +170,9 @@ package struct GroupCommit<Files: GroupLogFiles> {
   // MARK: Committing
 
   private mutating func commit(_ group: [Shard]) {
-    guard syncs else {
-      for shard in group {
-        shard.writePending(needsSync: false)
-        shard.syncAndConfirm()
-      }
-      return
-    }
     if log != nil { commitThroughLog(group) }
     // Write and sync what was not logged.
-    for shard in group { shard.writePending(needsSync: true) }
+    for shard in group { shard.writePending() }
     if group.count > 1 { for shard in group { shard.startWriteback() } }
     for shard in group { shard.syncAndConfirm() }
     for shard in group where shard.needsLog {

@@ -56,8 +56,8 @@ package final class ShardWriter {
   func isLogged(_ file: JournalFileName) -> Bool { loggedFiles.contains(file) }
 
   /// Carries out the pending writes in order. They reach the page cache only.
-  func writePending(needsSync: Bool) {
-    if needsSync { for write in pending where !dirtyFiles.contains(write.file) { dirtyFiles.append(write.file) } }
+  func writePending() {
+    for write in pending where !dirtyFiles.contains(write.file) { dirtyFiles.append(write.file) }
     performPending(areLogged: false)
   }
 

@@ -12,15 +12,13 @@ extension JournalLog {
     retrySpace(at: now, into: &output)
     writeMarkIfDue(at: now, into: &output)
     let active = segments.count - 1
-    if settings.claimsDurability,
-      segments[active].durableEnd - segments[active].indexedEnd >= settings.indexSaveBytes
-    {
+    if segments[active].durableEnd - segments[active].indexedEnd >= settings.indexSaveBytes {
       emit(.index, [saveIndex(of: active)], into: &output)
     }
   }
 
   private mutating func writeMarkIfDue(at now: Instant, into output: inout JournalOutput) {
-    guard marksInFlight == 0, markIsStale || (settings.claimsDurability && durable > mark.durable) else { return }
+    guard marksInFlight == 0, markIsStale || durable > mark.durable else { return }
     let isIdle = durable.next == next && now - lastAppendAt >= settings.idleMarkDelay
     guard isIdle || now - lastMarkAt >= settings.busyMarkInterval else { return }
     lastMarkAt = now
@@ -47,7 +45,7 @@ extension JournalLog {
   /// would take two syncs for each shard, and on a slow disk the elections would time out before the votes are saved.
   public mutating func saveHardState(_ state: HardState, into output: inout JournalOutput) {
     precondition(failure == nil && (damage == nil || isResetting))
-    let known = settings.claimsDurability && !isResetting ? min(committed, durable) : .zero
+    let known = isResetting ? .zero : min(committed, durable)
     let file = HardStateFile.encode(state, committed: known)
     let operations: [DiskOperation] =
       hasHardState ? [.write(.hardState, at: 0, file), .sync(.hardState)] : [.replace(.hardState, header: file, body: Bytes())]
@@ -60,7 +58,6 @@ extension DurableMark {
     self.sequence = sequence
     committed = min(log.committed, log.durable)
     if log.fillTarget > log.durable { fillTarget = log.fillTarget }
-    guard log.settings.claimsDurability else { return }
     durable = log.durable
     first = log.first
     active = log.segments.last { $0.isCreated }?.first ?? .zero

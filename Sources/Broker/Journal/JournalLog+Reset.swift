@@ -23,7 +23,7 @@ extension JournalLog {
     precondition(failure == nil && !isResetting, "the journal has failed or is already being reset")
     precondition(snapshot.map { $0.offset >= base } ?? true, "the snapshot is below the start of the log")
     // If the old log reached the snapshot, a damaged mark would make the two look like one intact log.
-    let keepsOldLog = damage == nil && next <= base && settings.claimsDurability && snapshot.map { $0.body.count < freeBytes / 2 } == true
+    let keepsOldLog = damage == nil && next <= base && snapshot.map { $0.body.count < freeBytes / 2 } == true
     let removed = allFiles
     let stored = snapshot.map { StoredSnapshot($0) }
     discardLog(into: &output)

@@ -31,6 +31,24 @@ extension JournalLog {
     removableSegmentCount(at: now, retention, limit: next) > removableSegmentCount(at: now, retention, limit: (snapshotOffset ?? .zero).next)
   }
 
+  /// The offset up to which this retention deletes the entries that the log has now, when snapshots and later messages no longer hold them.
+  /// It can be too high by the distance of two index points.
+  public func lastOffset(beyond retention: Retention, at now: WallTime) -> Offset {
+    func isOld(_ time: WallTime) -> Bool { now.milliseconds - time.milliseconds >= retention.ageMilliseconds }
+    var kept = segments.reduce(0) { $0 + $1.sizes.messages }
+    for segment in segments where !segment.isEmpty {
+      if kept <= retention.bytes, !isOld(segment.latestTime) {
+        let young = segment.points.dropFirst().first { !isOld($0.latestBefore) }?.offset ?? segment.last.next
+        return Offset((isOld(segment.firstTime) ? young : segment.first).value - 1)
+      }
+      kept -= segment.sizes.messages
+    }
+    return Offset(next.value - 1)
+  }
+
+  /// Whether `trim` could remove segments if no snapshot needed them.
+  public func exceeds(_ retention: Retention, at now: WallTime) -> Bool { removableSegmentCount(at: now, retention, limit: next) > 0 }
+
   /// The first offset of the segment to which entries are appended.
   public var startOfActiveSegment: Offset { segments[segments.count - 1].first }
 

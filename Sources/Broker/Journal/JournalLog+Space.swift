@@ -48,7 +48,7 @@ extension JournalLog {
     var operations: [DiskOperation] =
       [request.isNewFile ? .create(segment.file, reserve: request.upTo) : .reserve(segment.file, upTo: request.upTo)]
     if var footer = segment.missingFooter {
-      footer.durable = claimedDurable
+      footer.durable = durable
       operations += [.write(segment.file, at: footer.position, footer.encoded()), .sync(segment.file)]
     }
     emit(.space(request), operations, into: &output)

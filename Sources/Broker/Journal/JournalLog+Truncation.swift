@@ -79,7 +79,7 @@ extension JournalLog {
     durable = min(durable, end)
     undurableBytes = segments.reduce(0) { $0 + $1.end - $1.durableEnd }
     let segment = removedSegments + number
-    let footer = AppendFooter(last: end, durable: claimedDurable, position: position)
+    let footer = AppendFooter(last: end, durable: durable, position: position)
     heldWrites.keep { $0.dropEntries(from: cut, at: position, in: segment, footer: footer) }
     var reached = durable
     pendingBatches.keep { batch in

@@ -122,7 +122,7 @@ public struct JournalLog: ~Copyable, Sendable {
     let position = segments[number].end
     let before = segments[number].last
     entries.withUnsafeBytes { segments[number].append(entries: $0, spacing: settings.indexSpacingBytes) }
-    AppendFooter(last: segments[number].last, durable: claimedDurable, position: segments[number].end).append(to: &entries)
+    AppendFooter(last: segments[number].last, durable: durable, position: segments[number].end).append(to: &entries)
     let written = entries.freeze()
     let write = HeldWrite(segment: removedSegments + number, position: position, bytes: written, last: segments[number].last)
     if heldWrites.isEmpty, hasSpace(for: write) { submit(write, into: &output) } else { heldWrites.append(write) }
@@ -133,9 +133,6 @@ public struct JournalLog: ~Copyable, Sendable {
     submitHeldWrites(into: &output)
     return written.slice(0..<count)
   }
-
-  /// The durable offset that a footer records.
-  var claimedDurable: Offset { settings.claimsDurability ? durable : .zero }
 
   private mutating func rollIfNeeded(for count: Int) {
     let end = segments[segments.count - 1].end

@@ -20,8 +20,6 @@ public struct JournalSettings: Sendable {
   public var spaceRetryInterval = TimeSpan.seconds(1)
   /// The number of bytes that opening and replay read at a time.
   public var scanBytes = 1 << 20
-  /// Whether the disk syncs writes. If it does not, the saved files must not claim that anything was durable.
-  public var claimsDurability = true
   /// Whether a directory without a log can be a new one. If not, a missing log counts as lost.
   public var allowsNewLog = true
 
@@ -37,6 +35,10 @@ public struct Retention: Hashable, Sendable {
   public init(ageMilliseconds: Int64, bytes: Int) {
     self.ageMilliseconds = ageMilliseconds
     self.bytes = bytes
+  }
+
+  public init(_ limits: ClusterSettings.Limits) {
+    self.init(ageMilliseconds: limits.age.map { Int64($0.milliseconds) } ?? .max, bytes: limits.bytes ?? .max)
   }
 
   /// Segments are closed at this fraction of the retention time or size.

@@ -55,8 +55,7 @@ extension Recovery {
     let hasRoom = try reserveSpace(number, &disk)
     guard !segment.isEmpty else { return }
     // Only now, after the sync, can a footer record these entries as durable.
-    let claimed = settings.claimsDurability ? segment.last : .zero
-    let footer = AppendFooter(last: segment.last, durable: claimed, position: segment.end)
+    let footer = AppendFooter(last: segment.last, durable: segment.last, position: segment.end)
     guard hasRoom else {
       segments[number].missingFooter = footer
       return
@@ -99,7 +98,7 @@ extension Recovery {
   private mutating func writeMark(_ disk: inout some Disk & ~Copyable) throws(DiskError) {
     var next = DurableMark()
     next.sequence = (mark?.sequence ?? 0) + 1
-    if settings.claimsDurability, let first = segments.first, let active = segments.last {
+    if let first = segments.first, let active = segments.last {
       next.durable = active.last
       next.first = first.first
       next.active = active.first

@@ -102,7 +102,7 @@ final class Eraser {
 
   /// Erasing costs two snapshots, so it must release at least the size of one.
   private func excessBookkeeping(_ settings: ReplicaSettings) -> Int {
-    let worthErasing = max(settings.smallestErasure, min(settings.bookkeepingBytes, settings.retention.bytes / 4), store.snapshots.lastSize)
+    let worthErasing = max(settings.smallestErasure, min(settings.bookkeepingBytes, store.retention.bytes / 4), store.snapshots.lastSize)
     return store.log.bookkeepingBytes - worthErasing
   }
 

@@ -24,7 +24,7 @@ struct FeatureSet {
     all = settings.features.map { ($0.tag, $0.requirement, $0.init(shard: settings.shard, settlingTime: settings.settlingTime)) }
     needsTick = all.map { _ in true }
     self.time = time
-    precondition(Set(all.map(\.tag) + [.keys]).count == all.count + 1, "two features have the same tag")
+    precondition(Set(all.map(\.tag) + [.keys, SettingsRequest.feature]).count == all.count + 2, "two features have the same tag")
   }
 
   mutating func wakeAll() { for index in needsTick.indices { needsTick[index] = true } }

@@ -9,13 +9,11 @@ struct PublishAdmission {
   var gate: PublishGate
   var order = BatchOrder()
   var writers = LargestWriters()
-  private let timesToLive: [TopicTimeToLive]
   /// The newest time stamp. Later ones are never lower.
   private var newestStamp: WallTime
 
   init(_ settings: ReplicaSettings, time: WallTime) {
-    gate = PublishGate(bytesPerOwner: settings.bytesPerOwner)
-    timesToLive = settings.topicTimeToLive
+    gate = PublishGate(bytesPerOwner: settings.cluster.limits(ofPool: settings.pool).bytesPerUser)
     newestStamp = time
   }
 
@@ -31,6 +29,7 @@ struct PublishAdmission {
   ) -> Int {
     let (next, stamped) = (store.log.next, stamp(wall))
     let (entries, target) = (batch.entries, records.reserve(batch.records.count))
+    let timesToLive = store.cluster.timesToLive
     var offset = next
     let kept = batch.records.withUnsafeBytes { memory -> Int in
       guard let base = memory.baseAddress else { return 0 }

@@ -23,7 +23,8 @@ public struct MaintenanceAllowance: Sendable {
 final class ReplicaMaintenance {
   /// The minimum time between two passes over the topics for expired current values.
   private static var expiryInterval: TimeSpan { .seconds(5) }
-
+  /// Enough to close a segment and write a large snapshot.
+  private static var hurryTime: TimeSpan { .seconds(30) }
   private let settings: ReplicaSettings
   private let store: ReplicaStore
   private let transfers: ReplicaTransfers
@@ -34,6 +35,7 @@ final class ReplicaMaintenance {
   var isClosing = false
   private var hasClosed = false
   private var lastTrimAt: Instant
+  private var hurriesUntil = Instant.zero
   /// Since the shard was opened, topics without messages at or after this offset were removed from the state.
   private var sweptBefore = Offset.zero
   /// When the last pass over the topics began.
@@ -48,7 +50,10 @@ final class ReplicaMaintenance {
   }
 
   /// Does the work of one tick. Returns whether it has applied the retention, which is also the time for the upkeep of a leader.
-  func run(_ group: inout RaftGroup, diskLevel: DiskSpace.Level, at now: Instant, wall: WallTime, into output: inout ReplicaOutput) -> Bool {
+  /// Without `expiry`, nothing is deleted.
+  func run(_ group: inout RaftGroup, diskLevel: DiskSpace.Level, at now: Instant, expiringAt expiry: WallTime?, into output: inout ReplicaOutput)
+    -> Bool
+  {
     if exchange(&needsHardStateSave, with: false) { store.log.saveHardState(group.hardState, into: &output.disk) }
     // A log that cannot grow needs its maintenance most, but a shutdown must not wait for it.
     let isWritable = store.log.isAccepting || (store.log.isFull && !isClosing)
@@ -56,7 +61,9 @@ final class ReplicaMaintenance {
       finishClosing(into: &output)
       return false
     }
-    if allowance.mayBeginSnapshot, store.snapshots.isDue(at: now, isSending: group.isSendingSnapshot) { beginSnapshot(group, at: now) }
+    if allowance.mayBeginSnapshot, store.snapshots.isDue(at: now, store.retention, isSending: group.isSendingSnapshot) {
+      beginSnapshot(group, at: now)
+    }
     if !store.snapshots.isIdle { continueSnapshot(into: &output.disk) }
     if diskLevel != .ample { store.removeFallbackSnapshot(into: &output.disk) }
     if isClosing {
@@ -69,12 +76,21 @@ final class ReplicaMaintenance {
     guard allowance.mayTrim, now - lastTrimAt >= settings.trimEvery else { return false }
     lastTrimAt = now
     eraser.measureBookkeeping(settings)
-    // Entries that no snapshot contains are needed at the next start.
-    store.log.trim(at: wall, settings.retention, keepFrom: store.snapshots.lastOffset.next, into: &output.disk)
+    if let expiry { trim(at: expiry, isUrgent: diskLevel != .ample || now < hurriesUntil, into: &output.disk) }
     if store.beforeFirst > group.base.offset { group.compacted(upTo: store.beforeFirst) }
-    if diskLevel != .ample, store.log.trimAwaitsSnapshot(at: wall, settings.retention) { store.snapshots.isWanted = true }
     return true
   }
+
+  private func trim(at time: WallTime, isUrgent: Bool, into output: inout JournalOutput) {
+    let retention = store.retention
+    // Entries that no snapshot contains are needed at the next start.
+    store.log.trim(at: time, retention, keepFrom: store.snapshots.lastOffset.next, into: &output)
+    guard isUrgent, store.log.exceeds(retention, at: time) else { return }
+    if store.log.trimAwaitsSnapshot(at: time, retention) { store.snapshots.isWanted = true } else { store.removeFallbackSnapshot(into: &output) }
+  }
+
+  /// The operator has lowered the retention, and expects its effect now, not after the next two snapshots.
+  func hurry(at now: Instant) { hurriesUntil = now + Self.hurryTime }
 
   private func beginSnapshot(_ group: borrowing RaftGroup, at now: Instant) {
     store.snapshots.begin(store.state, group.logMetadata(at: store.committed), at: now)
@@ -107,7 +123,7 @@ final class ReplicaMaintenance {
   func needsEmptyEntry(at wall: WallTime) -> Bool {
     guard store.queue.isEmpty, store.snapshots.isIdle, store.snapshots.entriesSince == 0, store.committed > .zero else { return false }
     guard store.log.first <= store.snapshots.lastOffset, store.snapshots.olderOffset < store.snapshots.lastOffset else { return false }
-    return wall.milliseconds - store.state.time.milliseconds >= settings.retention.ageMilliseconds
+    return wall.milliseconds - store.state.time.milliseconds >= store.retention.ageMilliseconds
   }
 
   private func continueClosing(_ group: borrowing RaftGroup, at now: Instant, into output: inout ReplicaOutput) {

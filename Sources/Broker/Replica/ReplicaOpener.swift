@@ -29,8 +29,6 @@ public enum ReplicaOpener {
     _ settings: ReplicaSettings, journal: JournalSettings, disk: inout some Disk & ~Copyable, seed: UInt64, at now: Instant,
     into output: inout ReplicaOutput
   ) throws(ReplicaOpenError) -> ShardReplica {
-    var journal = journal
-    if !settings.waitsForDisk { journal.claimsDurability = false }
     do throws(ReplicaOpenError) {
       return try recover(settings, journal: journal, disk: &disk, seed: seed, at: now, into: &output)
     } catch {
@@ -133,7 +131,7 @@ private struct LogReplay {
   init(_ settings: ReplicaSettings, _ opening: borrowing OpenedJournal) throws(ReplicaOpenError) {
     state = ShardState(tables: settings.emptyTables)
     node = settings.node
-    countsOwners = settings.bytesPerOwner != nil
+    countsOwners = settings.cluster.limits(ofPool: settings.pool).bytesPerUser != nil
     reportsCommits = settings.reportsCommits
     committed = opening.committed
     tail = RecentTail(limit: settings.recentTailBytes)

@@ -106,4 +106,6 @@ public enum ReplicaFact: Sendable, Equatable {
   case leaderContradictsItself(at: Offset, from: NodeID)
   /// All data is on the disk after a call of `close`.
   case closed
+  /// The log has newer settings than the node has given to this replica.
+  indirect case settingsLearned(ClusterSettings)
 }

@@ -1,7 +1,6 @@
 public import Core
 public import FeatureKit
 public import Feeds
-public import Journal
 public import Raft
 
 /// The settings of a replica.
@@ -13,12 +12,10 @@ public struct ReplicaSettings: Sendable {
   /// Whether the members can change. The replica then stores `members` when it is opened, and no longer needs them afterwards.
   public var isClustered = false
   public var raft: RaftSettings
-  /// If false, a publish counts as stored at the end of its turn, and is written to the disk afterwards.
-  public var waitsForDisk = true
-  public var retention = Retention(ageMilliseconds: 24 * 3600 * 1000, bytes: 1 << 30)
-  /// How much of the log one owner may have published.
-  public var bytesPerOwner: Int?
-  public var topicTimeToLive: [TopicTimeToLive] = []
+  /// What the node knows when it opens the replica. Later ones come through `ShardReplica.learn`.
+  public var cluster = ClusterSettings()
+  /// See `ShardMap.pool`.
+  public var pool: Int?
   /// The maximum size of entries that are not committed, or not on this replica's disk. Beyond it, publishes are refused as overloaded.
   public var maximumPendingBytes = 64 << 20
   /// The memory for recent batches, for subscribers that are only slightly behind.

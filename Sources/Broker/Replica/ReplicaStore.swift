@@ -14,6 +14,9 @@ final class ReplicaStore {
   var state: ShardState
   var snapshots: SnapshotScheduler
   var tail: RecentTail
+  /// The newest settings that this replica knows, from its node or from its log.
+  var cluster: ClusterSettings
+  private let pool: Int?
   /// Uncommitted appends, oldest first.
   private(set) var queue = Queue<PendingAppend>()
   private(set) var pendingBytes = 0
@@ -28,9 +31,12 @@ final class ReplicaStore {
     self.log = log
     self.state = state
     self.tail = tail
+    cluster = settings.cluster
+    pool = settings.pool
     newestMessage = state.applied
   }
 
+  var retention: Retention { Retention(cluster.limits(ofPool: pool)) }
   var committed: Offset { state.applied }
   var beforeFirst: Offset { Offset(log.first.value - 1) }
   var lastAppended: Offset { Offset(log.next.value - 1) }

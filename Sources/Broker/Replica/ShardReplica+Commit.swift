@@ -19,6 +19,7 @@ extension ShardReplica {
     guard moved else { return }
     admission.gate.discardApplied(upTo: committed)
     answers.flush(into: &output)
+    if hasCommands { learnSettingsOfLog(into: &output) }
     if hasCommands, isServing { featureHost.announce(.applied) }
     feeds.push(settings.shard, upTo: committed, counting: &counters, into: &output)
   }
@@ -55,7 +56,7 @@ extension ShardReplica {
           continue
         }
         do throws(ShardStateError) {
-          try store.state.apply(entry, countsOwner: settings.bytesPerOwner != nil, outcomes: &answers.outcomes)
+          try store.state.apply(entry, countsOwner: admission.gate.bytesPerOwner != nil, outcomes: &answers.outcomes)
         } catch { return error }
         let end = at + entry.length
         if entry.kind == .record { store.newestMessage = entry.offset }

@@ -167,7 +167,7 @@ extension ShardReplica {
   private func save(_ state: HardState, into output: inout ReplicaOutput) {
     store.log.saveHardState(state, into: &output.disk)
     // The entries of a single replica contain its term, and there is no other candidate for its vote.
-    if !settings.waitsForDisk || isOnlyReplica { group.hardStateSaved(state, at: clock, into: &consensus) }
+    if isOnlyReplica { group.hardStateSaved(state, at: clock, into: &consensus) }
   }
 
   private func note(_ fact: RaftFact, into output: inout ReplicaOutput) {

@@ -48,16 +48,20 @@ extension ShardReplica {
   func runMaintenance(wall: WallTime, into output: inout ReplicaOutput) {
     if failure == nil { repair.saveDivergenceIfDue(at: clock, into: &output.disk) }
     guard isParticipating else { return maintenance.finishClosing(into: &output) }
-    guard maintenance.run(&group, diskLevel: space.disk.level, at: clock, wall: wall, into: &output), isServing, store.log.isAccepting else { return }
+    let expiry = maintenance.allowance.mayTrim ? expiryTime(wall) : nil
+    guard maintenance.run(&group, diskLevel: space.disk.level, at: clock, expiringAt: expiry, into: &output), isServing, store.log.isAccepting else {
+      return
+    }
     allowErasing(wall: wall, into: &output)
     if state.keys.publisherCount >= Self.fewKeys, appendRefusal == nil { proposeMemoryLimit() }
     if commandBatch.isEmpty, appendRefusal == nil, let command = maintenance.sweepCommand(at: clock, wall: wall) {
       commandBatch.add(command)
       appendCommands(wall: wall, into: &output)
     }
+    tellFollowersSettings(wall: wall, into: &output)
     if maintenance.needsEmptyEntry(at: wall) { appendNonMessage(.noOp, body: ByteBuffer(), [], wall: wall, into: &output) }
     deleteExpiredTopics(wall: wall)
-    admission.writers.fade(beyond: settings.retention.bytes)
+    admission.writers.fade(beyond: store.retention.bytes)
     featureHost.announce(.maintenance)
     if let changes = features.changes.take() { publish(changes, from: EdgeReactorID(0), wall: wall, into: &output) }
   }
@@ -66,12 +70,12 @@ extension ShardReplica {
   private static var fewKeys: Int { 1000 }
 
   /// How many topics are examined at a time, to find those that have expired.
-  private static var examinedTopics: Int { 10_000 }
+  static var examinedTopics: Int { 10_000 }
 
   /// Deletes the topics that were not used for as long as their `TopicTimeToLive`, so that their disk space is released.
   private func deleteExpiredTopics(wall: WallTime) {
-    guard !settings.topicTimeToLive.isEmpty else { return }
-    let expired = state.expiredTopics(examining: Self.examinedTopics) { [rules = settings.topicTimeToLive, gate = admission.gate] topic, time in
+    guard !store.cluster.timesToLive.isEmpty else { return }
+    let expired = state.expiredTopics(examining: Self.examinedTopics) { [rules = store.cluster.timesToLive, gate = admission.gate] topic, time in
       rules.isExpired(topic, lastUsed: time, at: wall) && !gate.hasRecords(of: topic)
     }
     var change = ByteBuffer()

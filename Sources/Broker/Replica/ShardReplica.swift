@@ -34,6 +34,8 @@ public final class ShardReplica {
   var commandBatch = CommandBatch()
   /// The limit in a command that is not applied yet.
   var proposedMemory: ShardMemory?
+  /// Whether a command with settings is not applied yet.
+  var hasProposedSettings = false
   var features: FeatureSet
   var leaseWatch = LeaseWatch()
   let reader: ReplicaReader
@@ -103,6 +105,7 @@ public final class ShardReplica {
     case .unstored(let records): return push(unstored: records, from: request.edge, into: &output)
     case .read, .history: reader.receive(request, readContext, into: &output)
     case .interest(let change): changeInterest(change, for: requester, into: &output)
+    case .feature(let feature) where feature.feature == SettingsRequest.feature: handleSettings(feature, from: requester, into: &output)
     case .feature(let feature): featureHost.handle(feature, from: requester)
     case .owned(let operation): featureHost.handle(operation, from: requester)
     }
@@ -116,7 +119,7 @@ public final class ShardReplica {
     let wall = shardTime(of: wall)
     appendCommands(wall: wall, into: &output)
     processEvents(into: &output)
-    if !settings.waitsForDisk, isParticipating {
+    if !store.cluster.waitsForDisk, isParticipating {
       group.persisted(upTo: store.lastAppended, generation: group.generation, at: now, into: &consensus)
       processEvents(into: &output)
     }
@@ -156,6 +159,7 @@ public final class ShardReplica {
   public func tick(at now: Instant, wall: WallTime, into output: inout ReplicaOutput) {
     clock = now
     let wall = shardTime(of: wall)
+    learnSettingsOfLog(into: &output)
     listeningClock.tick(at: now, isReachable: isReachable)
     store.log.tick(at: now, into: &output.disk)
     if failure == nil {

@@ -41,6 +41,13 @@ struct ShardSpace {
 
   private func level(of node: NodeID) -> DiskSpace.Level { reports.first { $0.node == node }?.level ?? .ample }
 
+  /// Whether so many logs cannot grow, this one among them, that the shard can commit nothing.
+  func blocksCommits(_ store: ReplicaStore, _ group: borrowing RaftGroup) -> Bool {
+    guard store.log.isFull else { return false }
+    let own = group.node
+    return !group.membership.isQuorum { $0 != own && level(of: $0) != .exhausted }
+  }
+
   /// Why a request that needs a disk below `level` is refused, or nil.
   func refusal(from level: DiskSpace.Level, bytes: Int = 0) -> ShardError? {
     guard disk.level >= level || majorityLevel >= level || bytes > disk.freeBytes else { return nil }

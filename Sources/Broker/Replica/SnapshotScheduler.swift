@@ -24,14 +24,14 @@ struct SnapshotScheduler: ~Copyable {
   /// A snapshot on the disk is damaged. The next one is due at once, even if it contains nothing new.
   var isReplacementNeeded = false
   private var retry = RetrySchedule(first: .milliseconds(100), longest: .seconds(2))
-  private let every: (entries: Int, leastBytes: Int, mostBytes: Int, time: TimeSpan)
+  private let every: (entries: Int, leastBytes: Int, mostBytes: Int, leastTime: TimeSpan, mostTime: TimeSpan)
 
   /// `applied` is the offset at which the replay ended.
   init(_ settings: ReplicaSettings, lastOffset: Offset, applied: Offset, at now: Instant) {
-    // `snapshotEvery` limits the time, so that it fits into nanoseconds.
-    let age = TimeSpan.milliseconds(Int(min(settings.retention.ageMilliseconds, Int64(settings.snapshotEvery.milliseconds))))
-    let leastBytes = max(settings.smallestSnapshotEveryBytes, settings.retention.bytes / 4)
-    every = (settings.snapshotEveryEntries, leastBytes, settings.snapshotEveryBytes, max(settings.shortestSnapshotEvery, age))
+    every = (
+      settings.snapshotEveryEntries, settings.smallestSnapshotEveryBytes, settings.snapshotEveryBytes, settings.shortestSnapshotEvery,
+      settings.snapshotEvery
+    )
     self.lastOffset = lastOffset
     entriesSince = Int(applied.value - min(lastOffset, applied).value)
     startedAt = now
@@ -52,10 +52,12 @@ struct SnapshotScheduler: ~Copyable {
 
   /// A new snapshot deletes an old one, and its transfer begins again. In a busy shard it might never end, so meanwhile the growth of the log is
   /// no reason for a snapshot.
-  func isDue(at now: Instant, isSending: @autoclosure () -> Bool) -> Bool {
+  func isDue(at now: Instant, _ retention: Retention, isSending: @autoclosure () -> Bool) -> Bool {
     guard canBegin, retry.isDue(at: now) else { return false }
-    let hasGrown = entriesSince >= every.entries || bytesSince >= min(every.mostBytes, max(every.leastBytes, lastSize))
-    return isWanted || isReplacementNeeded || now - startedAt >= every.time || (hasGrown && !isSending())
+    let hasGrown = entriesSince >= every.entries || bytesSince >= min(every.mostBytes, max(every.leastBytes, retention.bytes / 4, lastSize))
+    // The longest time limits the age, so that it fits into nanoseconds.
+    let age = TimeSpan.milliseconds(Int(min(retention.ageMilliseconds, Int64(every.mostTime.milliseconds))))
+    return isWanted || isReplacementNeeded || now - startedAt >= max(every.leastTime, age) || (hasGrown && !isSending())
   }
 
   mutating func begin(_ state: borrowing ShardState, _ outline: LogMetadata, at now: Instant) {

@@ -43,7 +43,9 @@ struct StateExporter {
       // A replica that is not the leader may lack messages that were acknowledged before the backup began.
       if let doubt = context.doubt { return .failure(doubt) }
       if let other = current, context.now - other.usedAt < StateExport.reservation { return .failure(.overloaded) }
-      current = StateExport(store.state)
+      var state = store.state
+      state.settings = store.cluster
+      current = StateExport(state)
     }
     guard let export = current, export.position == position, position == 0 || export.offset == offset else { return .failure(.overloaded) }
     export.usedAt = context.now

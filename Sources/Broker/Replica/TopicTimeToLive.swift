@@ -1,17 +1,5 @@
-public import Core
+internal import Core
 internal import Feeds
-
-/// How long messages on some topics are delivered.
-/// Unlike a retention rule, it needs no shards of its own, so it can be added at any time.
-public struct TopicTimeToLive: Hashable, Sendable {
-  public var filter: Filter
-  public var milliseconds: UInt32
-
-  public init(_ filter: Filter, milliseconds: UInt32) {
-    self.filter = filter
-    self.milliseconds = milliseconds
-  }
-}
 
 extension [TopicTimeToLive] {
   /// Whether a topic whose newest record is from `time` has reached the end of its time to live.

@@ -55,7 +55,7 @@ public struct PublishGate {
   private var keyName: [UInt8] = []
 
   public var memory: ShardMemory
-  private let bytesPerOwner: Int?
+  public var bytesPerOwner: Int?
 
   public init(memory: ShardMemory = .largest, bytesPerOwner: Int? = nil) {
     self.memory = memory

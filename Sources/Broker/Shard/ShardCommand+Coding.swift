@@ -5,7 +5,7 @@ public import Feeds
 extension ShardCommand: Coded {
   public static let blanks: [Self] = [
     .forgetTopics(before: .zero), .eraseDeleted(upTo: .zero, bytes: 0), .removeOwned(.blank), .feature(.blank, .blank),
-    .limitMemory(.blank),
+    .limitMemory(.blank), .useSettings(.blank),
   ]
 
   public func coded(by c: Coder) -> Self {
@@ -15,6 +15,7 @@ extension ShardCommand: Coded {
     case .removeOwned(let selection): c.kind(2, .removeOwned(c.value(selection)))
     case .feature(let tag, let command): c.kind(3, .feature(c.value(tag), c.value(command)))
     case .limitMemory(let memory): c.kind(4, .limitMemory(c.value(memory)))
+    case .useSettings(let settings): c.kind(5, .useSettings(c.value(settings)))
     }
   }
 }
@@ -49,7 +50,7 @@ extension ShardCommand {
     case .feature(let tag, let command):
       guard let index = tables.index(of: tag) else { throw .unknownFeature(tag) }
       do throws(CodingError) { return .feature(tag, try tables[index].decode(command: command)) } catch { throw ShardStateError(error) }
-    case .forgetTopics, .eraseDeleted, .removeOwned, .limitMemory: return self
+    case .forgetTopics, .eraseDeleted, .removeOwned, .limitMemory, .useSettings: return self
     }
   }
 }

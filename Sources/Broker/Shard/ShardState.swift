@@ -18,6 +18,8 @@ public struct ShardState {
   var leases = LeaseTable()
   /// The limits for `keys` and `tables`.
   public private(set) var memory = ShardMemory.largest
+  /// The newest settings in the log. It has none before they change or delete something.
+  public package(set) var settings: ClusterSettings?
   /// The offset of the last applied entry.
   public internal(set) var applied = Offset.zero
   /// The time stamp of that entry. Time stamps never decrease.
@@ -121,13 +123,24 @@ public struct ShardState {
     var found: [Bytes] = []
     for _ in 0..<min(limit, topics.count) {
       searchIndex = (searchIndex + 1) % topics.count
-      let head = topics.head(at: searchIndex)
-      guard head.retained == 0 else { continue }
-      topics.withTopic(at: searchIndex) { topic in
-        if isExpired(topic, head.time), tables.ofTopics?.keeps(topic) != true { found.append(Bytes(copying: topic)) }
-      }
+      if hasExpired(topicAt: searchIndex, isExpired) { topics.withTopic(at: searchIndex) { found.append(Bytes(copying: $0)) } }
     }
     return found
+  }
+
+  /// The messages of the topics that `expiredTopics` would find. With more than `limit` topics, it is estimated from a sample, and never 0.
+  public func messagesOfExpiredTopics(examining limit: Int, _ isExpired: (UnsafeRawBufferPointer, WallTime) -> Bool) -> UInt64 {
+    let step = topics.count / limit + 1
+    var count: UInt64 = 0
+    for index in stride(from: 0, to: topics.count, by: step) where hasExpired(topicAt: index, isExpired) {
+      count += UInt64(topics.head(at: index).count)
+    }
+    return step == 1 ? count : max(1, count * UInt64(step))
+  }
+
+  private func hasExpired(topicAt index: Int, _ isExpired: (UnsafeRawBufferPointer, WallTime) -> Bool) -> Bool {
+    let head = topics.head(at: index)
+    return head.retained == 0 && topics.withTopic(at: index) { isExpired($0, head.time) && tables.ofTopics?.keeps($0) != true }
   }
 
   /// The end of a topic, and the offset after which its messages begin.
@@ -157,6 +170,9 @@ public struct ShardState {
       return .success(())
     case .removeOwned(let selection):
       return .success(remove(selection))
+    case .useSettings(let new):
+      if new.version >= settings?.version ?? 0 { settings = new }
+      return .success(())
     case .limitMemory(let memory):
       limit(to: memory)
       return .success(())
@@ -183,6 +199,12 @@ public struct ShardState {
     guard let others = nonMessages.count(after: from, upTo: to), topics.areAllMatched(by: filters) else { return nil }
     if mayHaveForgotten(after: from), !filters.contains(where: \.isEverything) { return nil }
     return to.value - from.value - others
+  }
+
+  /// At most this many entries after `from` and up to `to` are messages.
+  public func mostMessages(after from: Offset, upTo to: Offset) -> UInt64 {
+    guard from < to else { return 0 }
+    return min(messages, to.value - from.value - (nonMessages.count(after: max(from, nonMessages.knownAfter), upTo: to) ?? 0))
   }
 
   /// Whether `forgetTopics` has started a pass over the topics and not finished it.

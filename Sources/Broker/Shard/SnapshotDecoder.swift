@@ -90,6 +90,8 @@ public struct SnapshotDecoder: ~Copyable {
       state.nonMessages = plain
     case .topic:
       try readTopic(&reader)
+    case .settings:
+      state.settings = try ClusterSettings(decoding: reader.copiedField())
     case .closed:
       let topic = try reader.copiedField()
       guard topic.withUnsafeBytes({ state.topics.restoreClosed($0) }) else { throw ShardStateError.malformedSnapshot("invalid closed topic") }

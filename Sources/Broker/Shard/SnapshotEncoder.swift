@@ -39,6 +39,9 @@ public struct SnapshotEncoder {
       case .header:
         writeHeader(into: &buffer)
         writeDeletions(into: &buffer)
+        if let settings = state.settings {
+          SnapshotEncoder.writeItem(.settings, into: &buffer) { $0.append(field: settings.bytes) }
+        }
         writeOwnedBytes(of: OwnedBytes.deleted, into: &buffer)
         section = .topics(0)
       case .topics(let index):

@@ -4,6 +4,7 @@ internal import Core
 ///
 /// ```
 /// header       u16 version, u64 applied, i64 time, u64 messages, u64 sweep, u64 forgotten, u64 memory
+/// settings     see ClusterSettings; only if the log has had any
 /// topic        name, creator, u64 newest, u32 count, u64 bytes, i64 time, the record of the current value if any
 /// closed       the name of a closed topic; after the topic
 /// owned        topic, owner, u64 last offset, u64 bytes of one run of `OwnedBytes`
@@ -36,6 +37,7 @@ enum SnapshotFormat {
     case hidden = 32
     case lease = 33
     case deposit = 34
+    case settings = 35
     case deletions = 11
     case topic = 12
     case owned = 13

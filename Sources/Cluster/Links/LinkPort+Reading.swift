@@ -106,7 +106,7 @@ extension LinkPort {
       if span >= .zero, span <= settings.silenceLimit { connection.roundTrip = span }
     case .disconnect(let disconnect): handlePeerDisconnect(disconnect, on: connection)
     case .hello, .gossipRequest, .gossipReply: handleInvalidData(connection, .contradiction)
-    case .replica, .heartbeats, .request, .reply, .formation, .order, .statusRequest, .statusReply, .question:
+    case .replica, .heartbeats, .request, .reply, .formation, .order, .statusRequest, .statusReply, .question, .settings:
       if let peer = connection.peer { host.received(message, from: peer) }
     }
   }

@@ -4,12 +4,13 @@ public import Core
 public struct ClusterFormationSettings: Sendable, Hashable {
   public var expectedBrokers: Int
   public var shards: ShardMap
-  public var replicas: Int
+  /// The first settings of the cluster.
+  public var first: ClusterSettings
 
-  public init(expectedBrokers: Int, shards: ShardMap, replicas: Int) {
+  public init(expectedBrokers: Int, shards: ShardMap, first: ClusterSettings) {
     self.expectedBrokers = expectedBrokers
     self.shards = shards
-    self.replicas = replicas
+    self.first = first
   }
 }
 
@@ -54,7 +55,7 @@ public enum ClusterFormationRefusalReason: UInt8, Sendable, Hashable, CaseIterab
     switch self {
     case .alreadyInCluster: "it is already in a cluster"
     case .clusterExists: "it knows a cluster that exists"
-    case .settingsDiffer: "its --shards, --shard-by, --topic-retention or --replicas differ"
+    case .settingsDiffer: "its --shards, --shard-by or settings differ"
     case .promisedToAnother: "it has agreed to the proposal of another broker"
     case .lowerBrokerExists: "the broker with the lowest ID forms the cluster"
     case .malformed: "it could not read the proposal; both brokers must have the same version"
@@ -66,7 +67,7 @@ public enum ClusterFormationRefusalReason: UInt8, Sendable, Hashable, CaseIterab
 
 extension ClusterFormationMessage {
   public static let version: UInt8 = 1
-  public static let maximumLength = 4096 + ShardMap.maximumTextLength
+  public static let maximumLength = 4096 + ShardMap.maximumTextLength + ClusterSettings.maximumLength
 
   private enum Kind: UInt8 {
     case propose = 1
@@ -120,7 +121,9 @@ extension ClusterDefinition {
     buffer.append(littleEndian: UInt16(settings.expectedBrokers))
     buffer.append(littleEndian: UInt16(settings.shards.text.utf8.count))
     buffer.append(text: settings.shards.text)
-    buffer.append(littleEndian: UInt16(settings.replicas))
+    let first = settings.first.bytes
+    buffer.append(littleEndian: UInt16(first.count))
+    buffer.append(first)
     buffer.append(members)
   }
 }
@@ -141,7 +144,7 @@ extension FieldReader<PlacementDecodingError> {
   @_lifetime(self: copy self)
   mutating func clusterDefinition() throws(PlacementDecodingError) -> ClusterDefinition {
     let cluster = try cluster()
-    let terms = ClusterFormationSettings(expectedBrokers: Int(try u16()), shards: try shardMap(), replicas: Int(try u16()))
+    let terms = ClusterFormationSettings(expectedBrokers: Int(try u16()), shards: try shardMap(), first: try clusterSettings())
     let members = try nodes(atMost: ClusterDefinition.maximumMembers)
     for (a, b) in zip(members, members.dropFirst()) where a >= b { throw .malformed }
     guard members.count == terms.expectedBrokers, !members.isEmpty else { throw .malformed }

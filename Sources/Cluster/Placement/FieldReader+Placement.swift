@@ -18,6 +18,13 @@ extension FieldReader<PlacementDecodingError> {
   }
 
   @_lifetime(self: copy self)
+  mutating func clusterSettings() throws(PlacementDecodingError) -> ClusterSettings {
+    let length = Int(try u16())
+    let range = try skip(length)
+    do throws(CodingError) { return try ClusterSettings(decoding: Bytes(copying: bytes.extracting(range))) } catch { throw .malformed }
+  }
+
+  @_lifetime(self: copy self)
   mutating func nodes(atMost limit: Int) throws(PlacementDecodingError) -> [NodeID] {
     let count = Int(try u16())
     guard count <= limit else { throw .malformed }

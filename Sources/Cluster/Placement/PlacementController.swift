@@ -27,7 +27,7 @@ public struct BrokerObservation: Sendable, Hashable {
 /// orders for the shards' leaders. Its view may be outdated, because each shard's Raft group checks every order before
 /// it is applied.
 public struct PlacementController: Sendable {
-  private let policy: PlacementPolicy
+  public var policy: PlacementPolicy
   /// Since when a broker is not alive, as this controller has seen it.
   private var deadSince: [NodeID: Instant] = [:]
   /// Since when a leaving broker holds no replicas.

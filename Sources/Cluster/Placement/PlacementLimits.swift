@@ -1,8 +1,6 @@
 /// Limits of a cluster.
 public enum PlacementLimits {
   public static let shards = 4096
-  /// Per shard.
-  public static let replicas = 9
   /// The number of nodes that can drain or leave at the same time.
   public static let drainingOrLeaving = 1024
   /// The number of removed brokers that are remembered. Above it, the oldest is forgotten.

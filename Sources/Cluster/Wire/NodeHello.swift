@@ -14,8 +14,8 @@ public struct NodeHello: Hashable, Sendable {
   public var knowsItIsRemoved: Bool
   /// The shards of the cluster, if the node knows them.
   public var shards: ShardMap?
-  /// The number of replicas of each shard, or 0 if the node does not know it.
-  public var replicas: UInt8
+  /// The newest settings of the cluster that the node knows. So they arrive before any vote or request.
+  public var settings: ClusterSettings?
   /// The display name.
   public var name: String
   /// The node's system clock, if the node reports it.
@@ -24,13 +24,13 @@ public struct NodeHello: Hashable, Sendable {
   public var agreedTime: WallTime?
 
   /// The versions that this release supports.
-  public static let supportedVersions: ClosedRange<UInt16> = 5...5
+  public static let supportedVersions: ClosedRange<UInt16> = 6...6
   /// The oldest release that supports the lowest of these versions.
   static let oldestRelease = "0.2.0"
 
   public init(
     versions: ClosedRange<UInt16> = NodeHello.supportedVersions, cluster: ClusterID?, node: NodeID, incarnation: UInt64, roles: NodeRoles,
-    knowsItIsRemoved: Bool = false, shards: ShardMap? = nil, replicas: UInt8 = 0, name: String,
+    knowsItIsRemoved: Bool = false, shards: ShardMap? = nil, settings: ClusterSettings? = nil, name: String,
     clock: WallTime? = nil, agreedTime: WallTime? = nil
   ) {
     self.versions = versions
@@ -40,7 +40,7 @@ public struct NodeHello: Hashable, Sendable {
     self.roles = roles
     self.knowsItIsRemoved = knowsItIsRemoved
     self.shards = shards
-    self.replicas = replicas
+    self.settings = settings
     self.name = name
     self.clock = clock
     self.agreedTime = agreedTime
@@ -113,9 +113,8 @@ extension NodeHello: Coded {
     let hello = Self(
       versions: lowest...max(lowest, highest), cluster: c.optional(cluster), node: c.value(node), incarnation: c.number(incarnation),
       roles: NodeRoles(rawValue: c.number(roles.rawValue)), knowsItIsRemoved: c.flag(knowsItIsRemoved), shards: c.optional(shards),
-      replicas: c.number(replicas), name: c.text(name, atMost: WireLimits.nodeName), clock: c.optional(clock), agreedTime: c.optional(agreedTime))
+      settings: c.optional(settings), name: c.text(name, atMost: WireLimits.nodeName), clock: c.optional(clock), agreedTime: c.optional(agreedTime))
     c.require(NodeRoles.all.isSuperset(of: hello.roles), .unknownKind(hello.roles.rawValue))
-    c.require(hello.replicas <= WireLimits.replicas, .outOfBounds)
     return hello
   }
 }

@@ -44,6 +44,7 @@ extension NodeMessage {
     case .statusRequest(let ticket, let bytes), .statusReply(let ticket, let bytes):
       try buffer.append(ticket, bytes, atMost: WireLimits.status)
     case .order(_, let order): order.encode(into: &buffer)
+    case .settings(let settings): try buffer.append(value: settings)
     case .question(let message): try buffer.append(value: message)
     }
   }
@@ -84,6 +85,7 @@ extension NodeMessage {
       do throws(PlacementDecodingError) { self = .formation(try ClusterFormationMessage(decoding: message.bytes)) } catch { throw .placement(error) }
     case .statusRequest: self = .statusRequest(ticket: try reader.u64(), try reader.blob(of: payload, atMost: WireLimits.status))
     case .statusReply: self = .statusReply(ticket: try reader.u64(), try reader.blob(of: payload, atMost: WireLimits.status))
+    case .settings: self = .settings(try reader.value())
     case .question: self = .question(try reader.value())
     case .order:
       guard let shard = frame.shard else { throw .contradiction }

@@ -31,7 +31,8 @@ public enum NodeMessage: Sendable {
   /// Changes a node's replica of a shard.
   case order(ShardID, PlacementOrder)
   indirect case question(QuestionMessage)
-
+  /// The sender has learned newer settings than its hello had.
+  indirect case settings(ClusterSettings)
   public var kind: WireKind {
     switch self {
     case .hello: .hello
@@ -49,13 +50,14 @@ public enum NodeMessage: Sendable {
     case .statusReply: .statusReply
     case .order: .order
     case .question: .question
+    case .settings: .settings
     }
   }
 
   /// The lane of this message. Order is kept only within a lane, so messages that must stay in order always have the same lane.
   public var lane: WireLane {
     switch self {
-    case .hello, .disconnect, .ping, .pong, .heartbeats, .formation, .order, .gossipRequest, .gossipReply: .urgent
+    case .hello, .disconnect, .ping, .pong, .heartbeats, .formation, .order, .gossipRequest, .gossipReply, .settings: .urgent
     case .replica(_, .raft(let message, _)):
       switch message {
       case .append: .live
@@ -108,7 +110,8 @@ public enum NodeMessage: Sendable {
     switch self {
     case .replica(let shard, _), .request(let shard, _), .order(let shard, _): shard
     case .reply(_, let reply): reply.shard
-    case .hello, .disconnect, .ping, .pong, .heartbeats, .gossipRequest, .gossipReply, .formation, .statusRequest, .statusReply, .question: nil
+    case .hello, .disconnect, .ping, .pong, .heartbeats, .gossipRequest, .gossipReply, .formation, .statusRequest, .statusReply, .question, .settings:
+      nil
     }
   }
 }

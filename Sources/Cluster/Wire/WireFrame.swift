@@ -86,4 +86,5 @@ public enum WireKind: UInt8, Hashable, Sendable, CaseIterable {
   case statusReply = 13
   case order = 14
   case question = 15
+  case settings = 16
 }

@@ -9,15 +9,13 @@ public enum WireLimits {
   public static let pageBytes = 8 << 20
   /// Additional space in a frame: the topic, key and properties of the largest record, and the fields of the message.
   public static let overheadBytes = 1 << 20
-  /// The longest frame. It does not depend on `--max-message`, which can differ between nodes and can be lowered while larger messages are stored.
+  /// The longest frame. It does not depend on `--max-message`, which can be lowered while larger messages are stored.
   public static let frame = RecordView.maximumLength + overheadBytes
   /// The limit of lists that only the length of their frame bounds: the results of one commit, and the filters of one read.
   public static let elements = frame
 
   /// Shards in a cluster.
   public static let shards = PlacementLimits.shards
-  /// Replicas of one shard.
-  public static let replicas = PlacementLimits.replicas
   /// Heartbeats and heartbeat replies of all shards between two nodes.
   public static let heartbeats = 2 * shards
   /// The size of one heartbeat.

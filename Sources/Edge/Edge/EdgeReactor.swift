@@ -29,7 +29,7 @@ public final class EdgeReactor: EdgeState {
   unowned(unsafe) let nodeServices: any NodeServices
 
   /// Whether publishes need a closer look, because there are unstored topics or an observer.
-  private(set) var examinesPublishes: Bool
+  private(set) var examinesPublishes = false
   let publishing: PublishingService
   let fanout: Fanout
   // Set at the end of `init`. They are not `lazy`, which would cost a call for each use.
@@ -79,7 +79,6 @@ public final class EdgeReactor: EdgeState {
     connectionBudget = ConnectionBudget(limit: settings.maximumConnections, host: host)
     turns = InputTurns(host: host, limit: settings.inputTime)
     self.shards = shards
-    examinesPublishes = !settings.unstoredTopics.isEmpty
     self.nodeServices = nodeServices
     fanout = Fanout(host: host, sockets: sockets, cluster: settings.cluster, shardMap: settings.shardMap, limits: settings.fanout)
     publishing = PublishingService(shardMap: settings.shardMap, key: EdgeKey(edge: host.randomNumber()))
@@ -106,6 +105,12 @@ public final class EdgeReactor: EdgeState {
   /// While the node's time may be ahead, only the times of the messages decide what has expired.
   public func setTimeUsable(_ isUsable: Bool) { fanout.isNodeTimeUsable = isUsable }
 
+  public func use(_ new: ClusterSettings) {
+    clusterSettings = new
+    examinesPublishes = observer != nil || !new.unstored.isEmpty
+    for notify in registry.settingsChanged { notify() }
+  }
+
   /// Call this every second, and soon after the status of the cluster has changed.
   public func statusChanged() { for notify in registry.statusChanged { notify() } }
 
@@ -116,7 +121,7 @@ public final class EdgeReactor: EdgeState {
 
   public override func setObserver(_ observer: (any ClientObserver)?) {
     super.setObserver(observer)
-    examinesPublishes = observer != nil || !settings.unstoredTopics.isEmpty
+    examinesPublishes = observer != nil || !clusterSettings.unstored.isEmpty
     fanout.observer = observer
   }
 

@@ -242,7 +242,7 @@ extension ClientCommands {
     if let error = topic.withUnsafeBytes(Topic.validationError) {
       throw recorded(Problem(.badRequest, "Invalid topic: \(error.description)."), topic: topic)
     }
-    let limit = context.settings.maximumMessage
+    let limit = context.clusterSettings.maximumMessage
     guard payload.count <= limit else { throw recorded(Problem(.contentTooLarge, "A message can have at most \(limit) bytes."), topic: topic) }
     let number = context.requestNumbers.next()
     let problem = NewMessage.with(topic: topic, payload: payload) { message in

@@ -11,6 +11,8 @@ public typealias EdgeContext = any EdgeCommands
 open class EdgeState {
   public let id: EdgeReactorID
   public let settings: EdgeSettings
+  /// They can change in any turn; see `Registry.settingsChanged`.
+  public package(set) final var clusterSettings = ClusterSettings()
   public let renderer: EventRenderer
   /// What only the whole node knows and can do.
   public unowned(unsafe) let node: any NodeControl

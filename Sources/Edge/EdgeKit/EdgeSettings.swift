@@ -18,11 +18,6 @@ public struct EdgeSettings: Sendable {
   /// The proxies that may say where a client is.
   public var trustedProxies: [AddressRange] = []
 
-  /// The messages of these topics are not stored.
-  public var unstoredTopics: [Filter] = []
-
-  /// The maximum size of a message, and of a request that contains several.
-  public var maximumMessage = 1 << 20
   /// The maximum number of connections of the node. Further ones are refused.
   public var maximumConnections = 1_000_000
   /// How many requests to other servers the plug-ins may make at once. The node keeps file descriptors for them.
@@ -62,7 +57,6 @@ public struct EdgeSettings: Sendable {
   public var shardCount: Int { shardMap.count }
 
   public func isTrustedProxy(_ address: RemoteAddress) -> Bool { trustedProxies.contains { $0.contains(address) } }
-  public func isUnstored(_ topic: UnsafeRawBufferPointer) -> Bool { unstoredTopics.contains { $0.matches(topic) } }
 }
 
 /// The limits of a single client.

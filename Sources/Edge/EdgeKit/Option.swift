@@ -21,14 +21,17 @@ public struct Option: Sendable {
   /// As the help text shows it.
   public let defaultText: String
   public let help: String
+  /// Whether clients notice if two nodes have different values. The status reports that.
+  public let mustAgree: Bool
   /// Returns how to correct a value that its kind allows, but its plug-in does not.
   public let check: @Sendable (String) -> String?
 
   public init(
-    _ name: String, _ placeholder: String, _ kind: Kind, default defaultText: String, _ help: String,
+    _ name: String, _ placeholder: String, _ kind: Kind, default defaultText: String, _ help: String, mustAgree: Bool = false,
     check: @escaping @Sendable (String) -> String? = { _ in nil }
   ) {
     self.check = check
+    self.mustAgree = mustAgree
     (self.name, self.placeholder, self.kind, self.defaultText, self.help) = (name, placeholder, kind, defaultText, help)
   }
 }
@@ -37,8 +40,6 @@ public struct Option: Sendable {
 public struct OptionValues: Sendable {
   package var values: [String: any Sendable] = [:]
   package var openListeners: [ListenerProtocol] = []
-  /// The value of `--max-message`.
-  public package(set) var maximumMessage = 0
 
   package init() {}
 

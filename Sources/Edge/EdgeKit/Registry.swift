@@ -8,8 +8,6 @@ public protocol Plugin: Sendable {
   static var listeners: [ListenerProtocol] { get }
   /// Its options of `tidings serve`, apart from the addresses. It reads them from the `OptionValues` with which it is created.
   static var options: [Option] { get }
-  /// What is risky about its settings, for `tidings check-config`.
-  var warnings: [(problem: String, hint: String)] { get }
   /// Creates what the plug-in needs on one event loop. The plug-ins that precede it in the node's list are installed already.
   func install(in registry: Registry)
 }
@@ -17,7 +15,6 @@ public protocol Plugin: Sendable {
 extension Plugin {
   public static var listeners: [ListenerProtocol] { [] }
   public static var options: [Option] { [] }
-  public var warnings: [(problem: String, hint: String)] { [] }
 }
 
 /// What the plug-ins of one event loop offer, and what they do in its turns. The edge runs it in the order of registration, and knows none of them.
@@ -49,6 +46,8 @@ public final class Registry {
   public var everySecond: [() -> Void] = []
   /// Called every second, and soon after the status of the cluster has changed.
   public var statusChanged: [() -> Void] = []
+  /// Called when `EdgeState.clusterSettings` have changed.
+  public var settingsChanged: [() -> Void] = []
   public var reports: [(inout PluginReport) -> Void] = []
   /// Get what a feature sends to its service, and the results of tickets that the service owns. They return false if it is not valid.
   public var receive: [Ticket.Owner: (ShardReply) -> Bool] = [:]

@@ -30,6 +30,27 @@ package struct AccessFiles: Sendable {
 
   func version(in files: any FileSystem) -> [[Int]?] { all.filter { !KeyDownloads.isURL($0) }.map(files.version) }
 
+  func fingerprints(in files: any FileSystem) throws(UsageError) -> [Fingerprint] {
+    var digests: [String: UInt64] = [:]
+    for file in all where !KeyDownloads.isURL(file) {
+      // The order of lines has no meaning, and neither have comments. A secret can begin like a comment.
+      let lines = try Self.read(file, "the file", in: files).array.split(separator: UInt8(ascii: "\n"))
+      let meant = lines.filter { file == tokenSecret || $0.first != UInt8(ascii: "#") }
+      digests[file] = meant.reduce(0) { sum, line in sum &+ line.withUnsafeBytes { StableHash.of($0) } }
+    }
+    return fingerprints(of: digests)
+  }
+
+  /// A file counts by its content, and a URL as it is written.
+  func fingerprints(of digests: [String: UInt64]) -> [Fingerprint] {
+    func text(_ places: [String?]) -> String { places.map { place in place.map { digests[$0]?.description ?? $0 } ?? "-" }.joined(separator: " ") }
+    return [
+      Fingerprint("--access", of: text([rules])), Fingerprint("--password-file", of: text([passwords])),
+      Fingerprint("--access-url", of: text([application])),
+      Fingerprint("the keys for tokens", of: text([tokenSecret, issuer, audience] + tokenKeys)),
+    ]
+  }
+
   /// For commands, which need everything once.
   package func loadOnce(on host: any Host) throws(UsageError) -> AccessControl {
     _ = try applicationServer(on: host)

@@ -8,6 +8,7 @@ internal import Synchronization
 final class AccessStore: Sendable {
   private struct State {
     var control: AccessControl
+    var fingerprints: [Fingerprint]
     /// Of the files and keys that were loaded last, successfully or not.
     var version: Version
   }
@@ -39,7 +40,7 @@ final class AccessStore: Sendable {
     } catch { throw UsageError("a thread for access control cannot start: \(error)") }
     let version = Version(files: files.version(in: host.files), keys: threads.downloads?.version ?? 0)
     let control = try files.load(from: host.files) { url throws(UsageError) in threads.downloads?.keys(at: url) }
-    self.init(files, host, threads, State(control: control, version: version))
+    self.init(files, host, threads, State(control: control, fingerprints: try files.fingerprints(in: host.files), version: version))
   }
 
   private init(
@@ -55,7 +56,7 @@ final class AccessStore: Sendable {
   }
 
   var control: AccessControl { state.withLock(\.control) }
-
+  var fingerprints: [Fingerprint] { state.withLock(\.fingerprints) }
   private var version: Version { Version(files: files.version(in: fileSystem), keys: downloads?.version ?? 0) }
 
   /// Checks credentials on another thread, and calls `done` there.
@@ -96,7 +97,11 @@ final class AccessStore: Sendable {
     let version = version
     state.withLock { $0.version = version }
     let control = try files.load(from: fileSystem) { url throws(UsageError) in downloads?.keys(at: url) }
-    state.withLock { $0.control = control }
+    let fingerprints = try files.fingerprints(in: fileSystem)
+    state.withLock {
+      $0.control = control
+      $0.fingerprints = fingerprints
+    }
     return control
   }
 }

@@ -16,6 +16,7 @@ struct MetricsPage {
   let plan: NodePlan
   let reports: [ReactorReport]
   let health: ClusterHealth
+  let differences: Int
   let now: Instant
 
   func render() -> Bytes {
@@ -23,6 +24,8 @@ struct MetricsPage {
     writer.write(
       .gauge("tidings_build_info", "The version of the node; always 1."), 1, ["version": plan.edge.version, "node": plan.configuration.name])
     writer.write(.gauge("tidings_uptime_seconds", "Time since the node started."), Double((now - plan.started).nanoseconds) / 1e9)
+    writer.write(.gauge("tidings_settings_version", "The version of the cluster's settings that this node uses."), Int(plan.settings.current.version))
+    writer.write(.gauge("tidings_cluster_differences", "What differs between the nodes although it should not; the status names it."), differences)
     writer.write(.gauge("tidings_cluster_healthy", "1 while this node's status says healthy."), health.state == .healthy ? 1 : 0)
     writer.write(
       .gauge("tidings_cluster_refusing_shards", "Shards that accept no publishes, as this node's status says."),

@@ -39,7 +39,8 @@ final class NodePlan: Sendable {
   let clusterPlan: ClusterPlan
   /// Whether the node belongs to a cluster. Before that, the number of shards and replicas has no meaning.
   let hasCluster: Bool
-  let replicas: Int
+  let settings: KnownSettings
+  var replicas: Int { settings.current.replicas }
   /// The shards that are stored here; nil if that is all shards.
   private let holdings: HeldShards?
 
@@ -47,7 +48,7 @@ final class NodePlan: Sendable {
     configuration: NodeConfiguration, node: NodeID, cluster: ClusterID, seed: UInt64, store: BrokerStore?,
     broker: BrokerSettings, edge: EdgeSettings, listeners: [[ClientListener]], log: Log, httpAddress: String, started: Instant,
     host: any Host, connections: any Connections, mailboxes: [Mailbox<ReactorMessage>], access: AccessStore?, clusterPlan: ClusterPlan,
-    hasCluster: Bool, replicas: Int, holdings: HeldShards?
+    hasCluster: Bool, settings: KnownSettings, holdings: HeldShards?
   ) {
     self.host = host
     machine = host.machine
@@ -56,7 +57,7 @@ final class NodePlan: Sendable {
     self.access = access
     self.clusterPlan = clusterPlan
     self.hasCluster = hasCluster
-    self.replicas = replicas
+    self.settings = settings
     self.holdings = holdings
     self.configuration = configuration
     self.node = node
@@ -71,6 +72,12 @@ final class NodePlan: Sendable {
     self.log = log
     self.httpAddress = httpAddress
     self.started = started
+  }
+
+  /// Makes all event loops use these settings, unless the node knows newer ones.
+  func learn(_ new: ClusterSettings) {
+    guard settings.learn(new) else { return }
+    for mailbox in mailboxes { mailbox.post(.settingsChanged) }
   }
 
   /// The reactor that owns a shard.
@@ -204,7 +211,7 @@ final class NodePlan: Sendable {
         "\(sharedState.name(of: node)) leads shard \(shard) but contradicts earlier entries of the same term. This broker ignores it."
           + " Check the disk of \(sharedState.name(of: node)).",
         ["shard": number, "offset": LogValue(Int(offset.value)), "from": LogValue(node)])
-    case .closed: break
+    case .closed, .settingsLearned: break
     }
   }
 }

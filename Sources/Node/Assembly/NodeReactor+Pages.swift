@@ -60,7 +60,8 @@ extension NodeReactor: NodeServices {
 
   func metrics(then: @escaping (Bytes) -> Void) {
     collectReports(withGauges: true) { [unowned self] in
-      then(MetricsPage(plan: plan, reports: $0, health: makeStatus($0).health, now: loop.now).render())
+      let status = makeStatus($0)
+      then(MetricsPage(plan: plan, reports: $0, health: status.health, differences: status.differences.count, now: loop.now).render())
     }
   }
 

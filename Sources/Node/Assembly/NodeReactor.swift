@@ -78,8 +78,10 @@ final class NodeReactor: EventLoopApplication {
     let mailbox = loop.mailbox
     if let store = plan.store, plan.hasCluster { broker = makeBroker(store, mailbox) }
     edge = EdgeReactor(
-      edge: EdgeReactorID(UInt32(index)), settings: plan.edge, plugins: plan.plugins, host: clientHost, nodeServices: self, shards: self)
+      edge: EdgeReactorID(UInt32(index)), settings: plan.edge, plugins: plan.plugins + [SettingsRoutes(plan: plan)], host: clientHost,
+      nodeServices: self, shards: self)
     edge.setTimeUsable(false)
+    edge.use(plan.settings.current)
     edge.limitConnections(to: plan.connectionLimit)
     latencyWindow = LatencyWindow(at: loop.now, transports: edge.latencies.count)
     var router = plan.configuration.router
@@ -127,6 +129,7 @@ final class NodeReactor: EventLoopApplication {
       onFact: { [unowned self] shard, fact in
         plan.logEvent(of: shard, fact)
         if fact.changesStatus { plan.sharedState.statusChanged() }
+        if case .settingsLearned(let settings) = fact { plan.learn(settings) }
         if case .becameLeader = fact { send(.announceLeadership(shard), to: 0) }
         if case .leaderChanged(let leader?, _) = fact { routing.setLeader(leader, of: shard, at: loop.now) }
       })
@@ -286,6 +289,8 @@ final class NodeReactor: EventLoopApplication {
     case .drain(let window): drain(over: window)
     case .handOff(let window): handOff(over: window)
     case .resume: edge.resume()
+    case .settingsChanged: useSettings()
+    case .settingsSaved(let version, let problem): clusterService?.settings.saved(version, problem: problem)
     case .accessChanged: edge.accessChanged()
     case .credentialsChecked(let number, let result): edge.credentialsChecked(number, result)
     case .passwordTurn(let turn): edge.beginTurn(turn)
@@ -294,6 +299,13 @@ final class NodeReactor: EventLoopApplication {
     case .adminResult(let ticket, let result): answer(ticket, result)
     case .close: close()
     }
+  }
+
+  private func useSettings() {
+    let settings = plan.settings.current
+    edge.use(settings)
+    broker?.use(settings)
+    clusterService?.settings.announce(settings)
   }
 
   private func handleBrokerLink(_ node: NodeID, _ isThere: Bool) {

@@ -46,6 +46,8 @@ struct NodeReportBuilder {
     report.behind = UInt64(reports.reduce(0) { $0 + $1.edge.clients.behind })
     report.latencies = LatencyTable(reports.flatMap { zip($0.edge.transports, $0.latencies).map { ($0.name, $1) } })
     report.problems = problems
+    report.fingerprints = plan.fingerprints
+    report.ignoredOptions = plan.settings.ignoredOptions
     report.notices = [displacementNotice, memoryNotice].compactMap { $0 }
     report.memory = UInt64(plan.configuration.memoryBytes)
     report.fitness = fitness.reported
@@ -130,6 +132,7 @@ struct NodeReportBuilder {
       json.null(into: &buffer)
     }
     json.member("version", plan.edge.version, into: &buffer)
+    json.member("settings", plan.settings.current.version, into: &buffer)
     json.member("memory", report.memory, into: &buffer)
     json.member("uptime", Int((now - plan.started).nanoseconds / 1_000_000_000), into: &buffer)
     json.member("incarnation", plan.clusterPlan.port?.incarnation ?? 1, into: &buffer)

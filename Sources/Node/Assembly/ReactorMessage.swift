@@ -41,6 +41,10 @@ enum ReactorMessage: Sendable {
   indirect case adminResult(ResponseTicket, Result<Bytes, Problem>)
   /// The rules, revocations or devices in `SharedAccess` have changed.
   case accessChanged
+  /// `NodePlan.settings` has a newer version.
+  case settingsChanged
+  /// For the first reactor: the data directory has this version, or why not.
+  indirect case settingsSaved(UInt64, problem: String?)
   /// The result of a check with this number.
   indirect case credentialsChecked(UInt32, CredentialResult)
   /// A password that waited may be tried now.

@@ -43,7 +43,7 @@ extension ReplicaFact {
       .rebuilding, .snapshotDamaged, .snapshotReplaced, .readFailed,
       .repaired, .disputed, .diverged, .leaderContradictsItself:
       true
-    case .opened, .membersUnreachable, .snapshotWritten, .snapshotRefused, .trimmed, .erased, .snapshotInstalled, .closed: false
+    case .opened, .membersUnreachable, .snapshotWritten, .snapshotRefused, .trimmed, .erased, .snapshotInstalled, .closed, .settingsLearned: false
     }
   }
 }

@@ -106,10 +106,14 @@ struct StatusPage {
     json.member("replicas", plan.replicas, into: &buffer)
     json.member("refusing", health.refusingPublishes, into: &buffer)
     json.member("publishing", health.state == .unavailable ? "stopped" : health.refusingPublishes > 0 ? "partial" : "ok", into: &buffer)
-    json.member("durability", plan.configuration.durability.rawValue, into: &buffer)
+    json.member("durability", Setting.durability.text(in: plan.settings.current), into: &buffer)
     json.name("why", into: &buffer)
     json.beginArray(into: &buffer)
     for reason in health.reasons { json.string(reason, into: &buffer) }
+    json.endArray(into: &buffer)
+    json.name("differences", into: &buffer)
+    json.beginArray(into: &buffer)
+    for difference in differences { json.string(difference, into: &buffer) }
     json.endArray(into: &buffer)
     json.name("notices", into: &buffer)
     json.beginArray(into: &buffer)

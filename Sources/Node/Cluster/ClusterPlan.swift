@@ -44,7 +44,7 @@ struct InitialPlacement: Sendable {
 
   init(_ certificate: ClusterDefinition) {
     members = certificate.members
-    replicas = min(certificate.settings.replicas, certificate.members.count)
+    replicas = min(certificate.settings.first.replicas, certificate.members.count)
   }
 
   /// The voters of a shard. The first one should become the leader.
@@ -57,8 +57,9 @@ struct InitialPlacement: Sendable {
 struct ClusterDescription: Sendable {
   let cluster: ClusterID
   let shards: ShardMap
-  let replicas: Int
+  let settings: ClusterSettings
+}
 
-  /// Whether a broker could have been started with these numbers.
-  var isPossible: Bool { ServeOption.Bounds.replicas.contains(replicas) }
+extension ClusterDescription {
+  init(_ formed: ClusterDefinition) { self.init(cluster: formed.cluster, shards: formed.settings.shards, settings: formed.settings.first) }
 }

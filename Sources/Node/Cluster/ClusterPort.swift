@@ -46,7 +46,7 @@ final class ClusterPort {
     network = node.connections.linkNetwork(on: loop)
     let hello = NodeHello(
       cluster: node.hasCluster ? node.cluster : nil, node: node.node, incarnation: plan.incarnation, roles: node.clusterPlan.roles,
-      shards: node.hasCluster ? node.shardMap : nil, replicas: node.hasCluster ? UInt8(node.replicas) : 0,
+      shards: node.hasCluster ? node.shardMap : nil, settings: node.hasCluster ? node.settings.current : nil,
       name: node.configuration.name)
     var settings = node.configuration.links
     settings.liveBytes = node.configuration.memory.link(atMost: settings.liveBytes)

@@ -24,6 +24,7 @@ final class ClusterService: LinkHost, GossipHost {
   let membership: MembershipService
   let timekeeper: Timekeeper
   let fitness: FitnessService
+  let settings: SettingsService
   private let plan: NodePlan
   private let joining: JoinService
   private let placement: PlacementService
@@ -41,6 +42,7 @@ final class ClusterService: LinkHost, GossipHost {
     timekeeper = Timekeeper(peers, membership)
     joining = JoinService(peers)
     fitness = FitnessService(peers)
+    settings = SettingsService(peers)
     placement = PlacementService(peers, membership)
     peers.port = plan.clusterPlan.port.map { ClusterPort($0, of: plan, loop: loop, host: self) }
   }
@@ -68,6 +70,7 @@ final class ClusterService: LinkHost, GossipHost {
     membership.tick()
     peers.tick()
     fitness.tick()
+    settings.saveIfDue()
   }
 
   /// Runs once a second.
@@ -99,6 +102,7 @@ final class ClusterService: LinkHost, GossipHost {
       "linked", dialled ? "Connected to \(hello.name)." : "\(hello.name) has connected to this node.",
       ["node": LogValue(hello.node), "name": LogValue(hello.name)])
     if plan.hasCluster, hello.cluster == plan.cluster { timekeeper.linked(hello) }
+    settings.linked(hello, dialled: dialled, connection: connection)
     if !dialled { port?.acceptedLinks.append((hello.node, connection)) }
     guard dialled, hello.roles.contains(.broker) else { return }
     guard plan.hasCluster else { return joining.linked(to: hello) }
@@ -110,6 +114,7 @@ final class ClusterService: LinkHost, GossipHost {
 
   func unlinked(_ node: NodeID, dialled: Bool, connection: ConnectionID) {
     timekeeper.unlinked(node)
+    settings.unlinked(connection)
     if dialled {
       peers.postToAll(.brokerLink(node, isUp: false))
       plan.sharedState.statusChanged()
@@ -139,6 +144,7 @@ final class ClusterService: LinkHost, GossipHost {
     case .order(let shard, let order):
       guard isValid(shard), plan.hasShards, peer.roles.contains(.broker) else { return }
       peers.post(.broker(.order(shard, order)), plan.owner(of: shard))
+    case .settings(let new): settings.received(new)
     case .question(let message): peers.route(message)
     case .hello, .disconnect, .ping, .pong, .gossipRequest, .gossipReply: break
     }

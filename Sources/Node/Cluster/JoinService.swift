@@ -34,11 +34,8 @@ final class JoinService {
 
   /// This node, which has no cluster, has opened a link to a broker.
   func linked(to hello: NodeHello) {
-    guard let found = hello.cluster, let shards = hello.shards else { return }
-    let existing = ClusterDescription(cluster: found, shards: shards, replicas: Int(hello.replicas))
-    guard existing.isPossible else {
-      return plan.log.warning("join", "\(hello.name) describes a cluster that cannot exist, so this node does not join it. Check its release.")
-    }
+    guard let found = hello.cluster, let shards = hello.shards, let settings = hello.settings else { return }
+    let existing = ClusterDescription(cluster: found, shards: shards, settings: settings)
     // A broker may be about to form this cluster itself. The formation decides when it can join.
     if cluster.isBroker { existingCluster = existing } else { plan.sharedState.setJoinedCluster(existing) }
   }
@@ -104,7 +101,7 @@ final class JoinService {
     let nodes = peers.members.filter { SocketAddress($0.address) != cluster.port?.advertisedAddress }.map { member in
       NodeView(id: member.id, name: member.profile.name, isBroker: member.profile.role.ownsShards, state: member.status.isLive ? .alive : .dead)
     }
-    return ClusterHealth(shards: existing.shards.count, replicas: existing.replicas, nodes: nodes, reports: freshReports.flatMap(\.replicas))
+    return ClusterHealth(shards: existing.shards.count, replicas: existing.settings.replicas, nodes: nodes, reports: freshReports.flatMap(\.replicas))
   }
 
   func received(_ message: ClusterFormationMessage, from node: NodeID) {
@@ -132,8 +129,7 @@ final class JoinService {
     }
     for (node, message) in output.messages { peers.send(.formation(message), to: node) }
     if let formed = output.formed {
-      plan.sharedState.setJoinedCluster(
-        ClusterDescription(cluster: formed.cluster, shards: formed.settings.shards, replicas: formed.settings.replicas))
+      plan.sharedState.setJoinedCluster(ClusterDescription(formed))
     }
   }
 }
@@ -143,22 +139,12 @@ enum FormationRecordText {
   static func text(of record: ClusterFormationRecord) -> String {
     var buffer = ByteBuffer()
     record.encode(into: &buffer)
-    buffer.append(littleEndian: buffer.withUnsafeBytes { CRC32C.of($0) })
-    return buffer.withUnsafeBytes { $0.map { String(UInt16($0) + 256, radix: 16).dropFirst() }.joined() } + "\n"
+    return CheckedText.text(of: buffer.freeze())
   }
 
   /// nil if the text is damaged.
   static func record(in text: String) -> ClusterFormationRecord? {
-    let digits = Array(text.utf8.dropLast())
-    guard text.hasSuffix("\n"), digits.count.isMultiple(of: 2), digits.count >= 12 else { return nil }
-    var bytes: [UInt8] = []
-    for index in stride(from: 0, to: digits.count, by: 2) {
-      guard let byte = UInt8(String(decoding: digits[index...index + 1], as: UTF8.self), radix: 16) else { return nil }
-      bytes.append(byte)
-    }
-    let body = Bytes(Array(bytes.dropLast(4)))
-    let sum = bytes.suffix(4).enumerated().reduce(UInt32(0)) { $0 | UInt32($1.element) << UInt32(8 * $1.offset) }
-    guard body.withUnsafeBytes({ CRC32C.of($0) }) == sum else { return nil }
+    guard let body = CheckedText.bytes(in: text) else { return nil }
     do throws(PlacementDecodingError) { return try ClusterFormationRecord(decoding: body.bytes) } catch { return nil }
   }
 }

@@ -26,7 +26,9 @@ extension NodeReport: Coded {
       latencies: latencies.coded(by: c), systemTime: c.value(systemTime), clusterTime: c.optional(clusterTime),
       totals: c.list(totals, atMost: mostNames, blank: ("", 0)) { (c.text($0.name, atMost: unlimited), c.number($0.value)) },
       retained: c.number(retained), unreachable: c.nodes(unreachable), fitness: fitness.coded(by: c), memory: c.number(memory),
-      notices: c.list(notices, atMost: unlimited, blank: "") { c.text($0, atMost: unlimited) }, unsteady: c.nodes(unsteady))
+      notices: c.list(notices, atMost: unlimited, blank: "") { c.text($0, atMost: unlimited) }, unsteady: c.nodes(unsteady),
+      fingerprints: c.list(fingerprints, atMost: mostNames),
+      ignoredOptions: c.list(ignoredOptions, atMost: mostNames, blank: "") { c.text($0, atMost: unlimited) })
   }
 }
 

@@ -53,7 +53,9 @@ struct NodeReport: Sendable {
   var notices: [String] = []
   /// See `NodeView.unsteady`.
   var unsteady: [NodeID] = []
-
+  var fingerprints: [Fingerprint] = []
+  /// See `KnownSettings.ignoredOptions`.
+  var ignoredOptions: [String] = []
   /// The brokers that this node's report may not reach directly.
   var hardToReach: [NodeID] { unreachable + unsteady }
 

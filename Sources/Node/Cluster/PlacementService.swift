@@ -19,8 +19,11 @@ final class PlacementService {
   func update(from own: NodeReport) {
     let now = peers.now
     guard own.shards.contains(where: { $0.id == MembershipService.shard && $0.isLeader }) else { return control = nil }
-    var (since, controller) =
-      control ?? (now, PlacementController(policy: PlacementPolicy(replicas: plan.replicas, replaceAfter: plan.configuration.replaceAfter)))
+    let settings = plan.settings.current
+    guard settings != .unknown else { return }
+    let policy = PlacementPolicy(replicas: settings.replicas, replaceAfter: settings.replaceAfter)
+    var (since, controller) = control ?? (now, PlacementController(policy: policy))
+    controller.policy = policy
     defer { control = (since, controller) }
     // Membership state from before this broker became the leader may be out of date. A leaving broker could get new shards.
     guard let known = membership.currentAsOf, known > since else { return }

@@ -17,7 +17,7 @@ public struct Arguments: Sendable {
 
   /// Parses `words` and collects all mistakes instead of stopping at the first.
   public init(reading words: [String], for command: CommandDescription, mistakes: inout [UsageError]) {
-    let hint = "run '\(command.name) --help' for the list of options"
+    let hint = "run '\(command.name) \(command.options.allSatisfy(\.isCommon) ? "--help" : "--help-all")' for the list of options"
     let options = command.options + [CommandDescription.help]
     var rest = words[...]
     while let word = rest.popFirst() {

@@ -129,7 +129,7 @@ public struct ConfigurationReader: Sendable {
       let near = NearestName.of(name, among: ServeOption.table.map(\.name))
       throw UsageError(
         "\(location) is not an option",
-        hint: near.map { "did you mean '\($0)'?" } ?? "run 'tidings serve --help' for the list of options")
+        hint: near.map { "did you mean '\($0)'?" } ?? "run 'tidings serve --help-all' for the list of options")
     }
     if let first = lines[name] { throw UsageError("\(location) was already set in line \(first)") }
     lines[name] = setting.line
@@ -137,7 +137,7 @@ public struct ConfigurationReader: Sendable {
       SourcedValue(option: option, text: try ConfigurationReader.text(setting.value, for: option, at: location), location: location, source: source))
   }
 
-  private static func text(_ value: FileSetting.Value, for option: Option, at location: String) throws(UsageError) -> String {
+  static func text(_ value: FileSetting.Value, for option: Option, at location: String) throws(UsageError) -> String {
     switch (value, option.kind) {
     case (.flag(let on), .flag): return on ? "on" : "off"
     // `cluster: false` is equivalent to `cluster: "off"`.

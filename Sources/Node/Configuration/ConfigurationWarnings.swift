@@ -86,16 +86,16 @@ struct ConfigurationWarnings {
     }
     guard isBroker else { return found }
     let brokers = configuration.expectedBrokers
-    if brokers > 1, brokers < configuration.replicas {
+    if brokers > 1, brokers < configuration.settings.replicas {
       found.append(
         UsageError(
-          "--bootstrap-expect \(brokers) forms a cluster with fewer brokers than --replicas \(configuration.replicas)",
-          hint: "use --bootstrap-expect \(configuration.replicas) or more, or --replicas \(brokers)"))
+          "--bootstrap-expect \(brokers) forms a cluster with fewer brokers than --replicas \(configuration.settings.replicas)",
+          hint: "use --bootstrap-expect \(configuration.settings.replicas) or more, or --replicas \(brokers)"))
     }
-    if configuration.replicas % 2 == 0 {
+    if configuration.settings.replicas % 2 == 0 {
       found.append(
         UsageError(
-          "--replicas \(configuration.replicas) tolerates no more failed brokers than --replicas \(configuration.replicas - 1)",
+          "--replicas \(configuration.settings.replicas) tolerates no more failed brokers than --replicas \(configuration.settings.replicas - 1)",
           hint: "use an odd number"))
     }
     return found
@@ -105,20 +105,20 @@ struct ConfigurationWarnings {
     guard isBroker else { return [] }
     var found: [UsageError] = []
     let folder = configuration.dataDirectory
-    if configuration.durability == .memory {
+    if !configuration.settings.waitsForDisk {
       found.append(
         UsageError(
           "--durability memory loses acknowledged messages when the machine loses power", hint: "leave it out unless you can afford to lose them"))
     }
-    guard let bytes = configuration.retention.bytes else {
+    guard let bytes = configuration.settings.retention.bytes else {
       found.append(
         UsageError(
           "--retention has no size: shards grow until their messages reach the maximum age or the disk is full",
           hint: "add a size for each shard: --retention 24h,1GiB"))
       return found
     }
-    let (shards, rules) = (configuration.shardMap, configuration.shardOptions.rules ?? [])
-    let sizes = (0..<shards.count).map { shards.pool(of: ShardID($0)).flatMap { rules[$0].retention.bytes } ?? bytes }
+    let shards = configuration.shardMap
+    let sizes = (0..<shards.count).map { configuration.settings.limits(ofPool: shards.pool(of: ShardID($0))).bytes ?? bytes }
     let whole = Int(min(9e18, sizes.reduce(0) { $0 + Double($1) + ConfigurationWarnings.shardOverhead }))
     if let free = machine.freeBytes, whole > free {
       found.append(
@@ -158,7 +158,7 @@ struct ConfigurationWarnings {
           "--heartbeat \(configuration.heartbeat.text) is too long for many proxies: they close connections that are idle for that long",
           hint: "use less than 60s, or increase the proxies' timeouts"))
     }
-    return found + configuration.makePlugins().flatMap(\.warnings).map { UsageError($0.problem, hint: $0.hint) }
+    return found
   }
 
   /// Options that have no effect on this kind of node.
@@ -175,13 +175,8 @@ struct ConfigurationWarnings {
           "the node is standalone; for a cluster, use --join, --role or --bootstrap-expect"))
     }
     if configuration.role == .edge {
-      found.append(
-        unused(
-          [
-            "data", "shards", "shard-by", "retention", "topic-retention", "topic-ttl", "durability", "replicas", "replace-after", "bootstrap-expect",
-            "rack",
-          ],
-          "an edge stores no data"))
+      found.append(unused(["data", "shards", "shard-by", "bootstrap-expect", "rack"], "an edge stores no data"))
+      found.append(unused(Setting.allCases.map(\.rawValue), "an edge learns the settings from its cluster; see 'tidings settings'"))
     }
     return found.compactMap { $0 }
   }

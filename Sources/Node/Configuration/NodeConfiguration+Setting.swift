@@ -1,12 +1,17 @@
 import Core
 import EdgeKit
 import HTTPServer
-import Replica
 import Security
 
 extension NodeConfiguration {
   /// Parses `text` and sets `option` to it. `location` says in error messages where the text was written.
   mutating func set(_ option: Option, to text: String, at location: String) throws(UsageError) {
+    if option.mustAgree { sharedOptions[option.name] = text }
+    if let setting = Setting(rawValue: option.name) {
+      try setting.set(text, in: &settings, at: location)
+      givenSettings.append(setting)
+      guard setting == .topicRetention else { return }
+    }
     switch option.name {
     case "role": role = try NodeConfiguration.choice(text, option, at: location)
     case "node": name = try NodeConfiguration.name(text, at: location)
@@ -27,8 +32,6 @@ extension NodeConfiguration {
       cluster = isClusterOff ? nil : try OptionValue.endpoint(text, of: location)
     case "join": join = try NodeConfiguration.endpoints(text, at: location)
     case "bootstrap-expect": bootstrapExpect = try OptionValue.number(text, in: ServeOption.Bounds.brokers, of: location)
-    case "replicas": replicas = try OptionValue.number(text, in: ServeOption.Bounds.replicas, of: location)
-    case "replace-after": replaceAfter = try OptionValue.duration(text, in: ServeOption.Bounds.replaceAfter, of: location)
     case "rack": rack = try NodeConfiguration.name(text, at: location, longest: ServeOption.Bounds.rack)
     case "cluster-secret-file":
       guard !text.isEmpty else { throw UsageError("\(location) is empty", hint: "give the name of a file") }
@@ -43,12 +46,8 @@ extension NodeConfiguration {
     case "shards", "shard-by", "topic-retention":
       try shardOptions.set(option.name, to: text, at: location)
       shardMap = try shardOptions.map(replacing: ShardOptions.defaultMap)
-    case "retention": retention = try Self.retention(Self.splitList(text), as: text, at: location, hint: "write an age, a size, or both: 24h,1GiB")
-    case "topic-ttl": topicTimeToLive = try NodeConfiguration.topicTimeToLive(text, at: location)
-    case "unstored": unstoredTopics = try NodeConfiguration.unstoredTopics(text, at: location)
     case "memory": memoryBytes = try OptionValue.size(text, in: ServeOption.Bounds.memoryBytes, of: location)
     case "reactors": reactors = try OptionValue.number(text, in: ServeOption.Bounds.reactors, of: location)
-    case "durability": durability = try NodeConfiguration.choice(text, option, at: location)
     case "auth":
       authentication = try NodeConfiguration.choice(text, option, at: location)
       isAuthenticationExplicit = true
@@ -63,12 +62,10 @@ extension NodeConfiguration {
     case "proxy-protocol":
       let names = listenerProtocols.flatMap { [$0.option, $0.tlsOption] }
       proxyProtocol = try NodeConfiguration.splitList(text).map { name throws(UsageError) in try OptionValue.choice(name, of: names, for: location) }
-    case "reader-buffer": readerBufferBytes = try OptionValue.size(text, in: ServeOption.Bounds.readerBufferBytes, of: location)
     case "write-timeout": writeTimeout = try OptionValue.duration(text, in: ServeOption.Bounds.writeTimeout, of: location)
     case "heartbeat": heartbeat = try OptionValue.duration(text, in: ServeOption.Bounds.heartbeat, of: location)
     case "drain-window": drainWindow = try OptionValue.duration(text, in: ServeOption.Bounds.drainWindow, of: location)
     case "max-connections": explicitMaximumConnections = try OptionValue.number(text, in: ServeOption.Bounds.connections, of: location)
-    case "max-message": maximumMessageBytes = try OptionValue.size(text, in: ServeOption.Bounds.messageBytes, of: location)
     case "diagnostics": diagnostics = try OptionValue.flag(text, of: location)
     case "log-format": logFormat = try NodeConfiguration.choice(text, option, at: location) as LogFormat
     case "log-level": logLevel = try NodeConfiguration.choice(text, option, at: location)
@@ -145,59 +142,6 @@ extension NodeConfiguration {
       endpoints.append(endpoint)
     }
     return endpoints
-  }
-
-  /// Shorter or smaller limits would delete messages before subscribers can read them.
-  static let minimumRetentionAge = TimeSpan.seconds(1)
-  static let minimumRetentionBytes = 1 << 20
-
-  static func retention(_ parts: [String], as text: String, at location: String, hint: String) throws(UsageError) -> Retention {
-    var retention = Retention(age: nil, bytes: nil)
-    guard !parts.isEmpty, parts.count <= 2 else { throw UsageError("\(location) cannot be '\(text)'", hint: hint) }
-    for part in parts {
-      // Units of size end with B, units of time do not.
-      if part.last == "B" || part.last == "b" {
-        guard retention.bytes == nil else { throw UsageError("\(location) has two sizes, '\(text)'", hint: hint) }
-        retention.bytes = try OptionValue.size(part, in: minimumRetentionBytes...Int.max, of: location)
-      } else {
-        guard retention.age == nil else { throw UsageError("\(location) has two ages, '\(text)'", hint: hint) }
-        retention.age = try OptionValue.duration(part, in: minimumRetentionAge...TimeSpan(nanoseconds: Int64.max), of: location)
-      }
-    }
-    return retention
-  }
-
-  /// The limits of `--topic-ttl`. Each publish compares its topic with all filters. Messages store their time to live as 32 bits.
-  static let maximumTopicTimesToLive = 64
-  static let longestTopicTimeToLive = TimeSpan.seconds(49 * 86_400)
-
-  private static func topicTimeToLive(_ text: String, at location: String) throws(UsageError) -> [TopicTimeToLive] {
-    let hint = "write a topic filter and an age: runs/#=1h"
-    let parts = splitList(text)
-    guard !parts.isEmpty, parts.count <= maximumTopicTimesToLive else {
-      throw UsageError(
-        "\(location) cannot be '\(text)'", hint: "write 1 to \(maximumTopicTimesToLive) topic filters with an age: runs/#=1h,chat/#=7d")
-    }
-    var rules: [TopicTimeToLive] = []
-    for part in parts {
-      let (filter, value) = try OptionValue.rule(part, of: location, hint: hint)
-      let age = try OptionValue.duration(value, in: minimumRetentionAge...longestTopicTimeToLive, of: location)
-      rules.append(TopicTimeToLive(filter, milliseconds: UInt32(age.milliseconds)))
-    }
-    return rules
-  }
-
-  /// Each publish compares its topic with all filters of `--unstored`.
-  static let maximumUnstoredFilters = 64
-
-  private static func unstoredTopics(_ text: String, at location: String) throws(UsageError) -> [Filter] {
-    let hint = "write 1 to \(maximumUnstoredFilters) topic filters: chat/+/typing,cursors/#"
-    let parts = splitList(text)
-    guard !parts.isEmpty, parts.count <= maximumUnstoredFilters else { throw UsageError("\(location) cannot be '\(text)'", hint: hint) }
-    return try parts.map { part throws(UsageError) in
-      guard part.utf8.first != UInt8(ascii: "$") else { throw UsageError("\(location): '\(part)' is reserved for the system", hint: hint) }
-      return try OptionValue.filter(part, of: location, hint: hint)
-    }
   }
 
   private static func origins(_ text: String, at location: String) throws(UsageError) -> OriginPolicy {

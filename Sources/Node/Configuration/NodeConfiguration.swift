@@ -4,34 +4,15 @@ package import EdgeKit
 package import Feeds
 internal import HTTPServer
 package import Links
-internal import Replica
 public import Security
 
 /// The configuration of a node: every option of `tidings serve`, parsed and checked.
 public struct NodeConfiguration: Sendable {
   public enum Role: String, Sendable { case all, broker, edge }
 
-  public enum Durability: String, Sendable {
-    /// Messages are on disk before they are acknowledged.
-    case fsync
-    /// Messages are in memory when they are acknowledged. The system writes them to disk later.
-    case memory
-  }
-
   public enum Authentication: String, Sendable {
     /// Everyone who can reach the node has full access.
     case none
-  }
-
-  /// How much a shard keeps; nil means no limit.
-  public struct Retention: Sendable, Equatable {
-    public var age: TimeSpan?
-    public var bytes: Int?
-
-    public init(age: TimeSpan?, bytes: Int?) {
-      self.age = age
-      self.bytes = bytes
-    }
   }
 
   public var role = Role.all
@@ -55,8 +36,6 @@ public struct NodeConfiguration: Sendable {
   public var join: [Endpoint] = []
   /// The number of brokers that a new cluster waits for, if it was set.
   public var bootstrapExpect: Int?
-  public var replicas = 3
-  public var replaceAfter = TimeSpan.seconds(600)
   public var rack = ""
   public var clusterSecretFile: String?
   /// The content of that file.
@@ -70,12 +49,13 @@ public struct NodeConfiguration: Sendable {
   var shardOptions = ShardOptions()
   /// The shards of a new cluster.
   var shardMap = ShardOptions.defaultMap
-  public var retention = Retention(age: .seconds(24 * 3600), bytes: 1 << 30)
-  var topicTimeToLive: [TopicTimeToLive] = []
-  var unstoredTopics: [Filter] = []
+  /// What the options say. A cluster obeys them only when it is formed; a running node uses `NodePlan.settings`.
+  package var settings = ClusterSettings()
+  var givenSettings: [Setting] = []
+  /// The options that must agree between nodes, as they were written.
+  var sharedOptions: [String: String] = [:]
   public var memoryBytes = MemoryBudget.assumedBytes
   public var reactors: Int
-  public var durability = Durability.fsync
   public var authentication = Authentication.none
   /// Empty: everybody may do everything.
   package var access = AccessFiles()
@@ -89,8 +69,6 @@ public struct NodeConfiguration: Sendable {
   var forwardedHeader = ForwardedHeader.xForwardedFor
   /// The options of the addresses at which trusted proxies begin with the PROXY protocol.
   var proxyProtocol: [String] = []
-  /// The maximum number of bytes buffered for one subscriber.
-  public var readerBufferBytes = 256 << 10
   /// nil: derived from `memoryBytes`.
   public var userMemoryBytes: Int?
   /// How long a client can read nothing while data waits for it.
@@ -99,7 +77,6 @@ public struct NodeConfiguration: Sendable {
   public var drainWindow = TimeSpan.seconds(30)
   var explicitMaximumConnections: Int?
   public var maximumConnections: Int { explicitMaximumConnections ?? memory.connections }
-  public var maximumMessageBytes = 1 << 20
   public var diagnostics = false
   /// nil: text on a terminal, otherwise JSON.
   public var logFormat: LogFormat?

@@ -11,7 +11,8 @@ public struct OptionDescription: Sendable {
   public let help: String
   /// The help text lists the options with the same heading together.
   var heading = "Options"
-
+  /// Otherwise only `--help-all` shows it.
+  var isCommon = true
   public init(_ name: String, _ placeholder: String?, letter: Character? = nil, default defaultText: String = "", _ help: String) {
     self.name = name
     self.placeholder = placeholder
@@ -66,7 +67,11 @@ extension CommandDescription {
   private static let helpColumn = 30
 
   /// The text of `--help`.
-  public var helpText: String {
+  public var helpText: String { helpText(of: options.filter(\.isCommon)) }
+  /// The text of `--help-all`.
+  public var fullHelpText: String { helpText(of: options) }
+
+  private func helpText(of options: [OptionDescription]) -> String {
     var text = "\(summary)\n\nUsage: \(name) \(synopsis)\n"
     var unlisted = options + [CommandDescription.help]
     while let heading = unlisted.first?.heading {

@@ -10,11 +10,8 @@ public enum ServeOption {
     static let shards = 1...Cursor.maximumPositions
     static let reactors = 1...256
     static let brokers = 1...255
-    static let replicas = 1...9
     static let connections = 1...10_000_000
-    static let messageBytes = 1024...64 << 20
     static let memoryBytes = 1 << 20...1 << 50
-    static let readerBufferBytes = 16 << 10...64 << 20
     static let userMemoryBytes = 1 << 20...1 << 40
     static let writeTimeout = TimeSpan.seconds(1)...TimeSpan.seconds(24 * 3600)
     static let heartbeat = TimeSpan.seconds(1)...TimeSpan.seconds(600)
@@ -24,11 +21,18 @@ public enum ServeOption {
     static let drainWindow = TimeSpan.zero...TimeSpan.seconds(3600)
   }
 
+  /// What `--help` shows.
+  fileprivate static let common = Set(listenerProtocols.map(\.option)).union([
+    "role", "node", "http", "https", "certificate", "key", "cluster", "join", "cluster-secret-file", "data", "retention", "max-message", "access",
+    "password-file", "jwt-secret-file", "auth", "origins",
+  ])
+
   /// All options, in the order of the help text.
   public static let table: [Option] = groups.flatMap(\.options)
 
   private static let groups: [(heading: String, options: [Option])] =
-    [("Node", node), ("Addresses and TLS", addresses), ("Cluster", cluster), ("Storage", storage), ("Access", access), ("Clients", clients)]
+    [("Node", node), ("Addresses and TLS", addresses), ("Cluster", cluster), ("Storage", storage)]
+    + [("First settings of the cluster ('tidings settings' changes them)", settings), ("Access", access), ("Clients", clients)]
     + pluginGroups + [("Logging and diagnostics", logging)]
 
   private static var pluginGroups: [(heading: String, options: [Option])] {
@@ -70,10 +74,6 @@ public enum ServeOption {
     Option(
       "bootstrap-expect", "COUNT", .number(Bounds.brokers), default: "1 for a node that joins nobody, else 3",
       "number of brokers that a new cluster waits for; the same on all brokers"),
-    Option("replicas", "COUNT", .number(Bounds.replicas), default: "3", "replicas per shard; read when the cluster is created"),
-    Option(
-      "replace-after", "TIME", .duration(Bounds.replaceAfter), default: "10m",
-      "how long a broker can be down before others create new replicas of its shards; the same on all brokers"),
     Option("rack", "NAME", .text, default: "none", "location of the node; replicas of a shard are placed on different racks"),
     Option(
       "cluster-secret-file", "FILE", .text, default: "none on loopback",
@@ -93,20 +93,28 @@ public enum ServeOption {
     Option(
       "shard-by", "PREFIX,…", .list, default: "none",
       "leading levels that choose the shard: with users/+, all of users/ann/# has one shard and one order; fixed like --shards"),
+  ]
+
+  private static let settings: [Option] = [
     Option(
       "retention", "AGE,SIZE", .list, default: "24h,1GiB", "maximum age and size of the messages in each shard; you can leave out either"),
     Option(
       "topic-retention", "FILTER=LIMITS,…", .list, default: "none",
-      "topics with shards and limits of their own: chat/#=365d:10GiB:100MiB/user, for each shard; the same on all brokers; the filters are fixed"),
+      "topics with shards and limits of their own: chat/#=365d:10GiB:100MiB/user, for each shard; the filters are fixed"),
     Option(
       "topic-ttl", "FILTER=AGE,…", .list, default: "none",
-      "deliver messages on these topics only for this time; the first filter that matches decides; the same on all brokers"),
+      "deliver messages on these topics only for this time; the first filter that matches decides"),
     Option(
       "unstored", "FILTER,…", .list, default: "none",
-      "do not store the messages on these topics; only current subscribers receive them; the same on all nodes"),
+      "do not store the messages on these topics; only current subscribers receive them"),
+    Option("max-message", "SIZE", .size(ClusterSettings.messageRange), default: "1MiB", "maximum size of a message"),
+    Option("replicas", "COUNT", .number(ClusterSettings.replicaRange), default: "3", "replicas per shard"),
+    Option(
+      "replace-after", "TIME", .duration(Bounds.replaceAfter), default: "10m",
+      "how long a broker can be down before others create new replicas of its shards"),
     Option(
       "durability", "KIND", .choice(["fsync", "memory"]), default: "fsync",
-      "'fsync': messages are on disk before they are acknowledged; 'memory': faster, but a power failure loses messages"),
+      "'fsync': messages are on disk before they are acknowledged; 'memory': faster, but a crash loses the newest"),
   ]
 
   private static let access: [Option] = [
@@ -126,7 +134,7 @@ public enum ServeOption {
       "'none' gives everyone full access; required if the node listens on other addresses than loopback"),
     Option(
       "origins", "ORIGIN,…", .list, default: "same origin and loopback",
-      "origins whose web pages can read and publish; '*' for all"),
+      "origins whose web pages can read and publish; '*' for all", mustAgree: true),
     Option(
       "hosts", "NAME,…", .list, default: "local names; with access control all",
       "host names to which the node answers without TLS, besides IP addresses and local names; '*' for all"),
@@ -146,9 +154,6 @@ public enum ServeOption {
       "user-memory", "SIZE", .size(Bounds.userMemoryBytes), default: "a 16th of --memory, at most 128MiB",
       "memory for one user's filters, and again for its data in transit"),
     Option(
-      "reader-buffer", "SIZE", .size(Bounds.readerBufferBytes), default: "256KiB",
-      "data buffered per subscriber; slower subscribers read from the log"),
-    Option(
       "write-timeout", "TIME", .duration(Bounds.writeTimeout), default: "60s",
       "disconnect a client that reads nothing for this long while data waits for it"),
     Option(
@@ -159,7 +164,6 @@ public enum ServeOption {
     Option(
       "max-connections", "COUNT", .number(Bounds.connections), default: "32 for each MiB of --memory, at most 1000000",
       "maximum number of connections; the system's limit of open files also applies"),
-    Option("max-message", "SIZE", .size(Bounds.messageBytes), default: "1MiB", "maximum size of a message"),
   ]
 
   private static let logging: [Option] = [
@@ -176,11 +180,14 @@ public enum ServeOption {
   public static let command = CommandDescription(
     name: "tidings serve", synopsis: "[OPTION…]",
     summary: "Run a node: clients publish and subscribe over HTTP, SSE, WebSocket, MQTT and long-polling.",
-    options: [OptionDescription(configOptionName, "FILE", "JSON5 file that sets the options below")]
+    options: [
+      OptionDescription(configOptionName, "FILE", "JSON5 file that sets the options below"),
+      OptionDescription(switch: "help-all", "print all options and exit"),
+    ]
       + groups.flatMap { group in group.options.map { $0.description(under: group.heading) } },
     notes: [
       "You can also set an option as an environment variable, named TIDINGS_ and the option in capitals with '_' instead of '-' "
-        + "(TIDINGS_READER_BUFFER), or as a key in the file. A flag overrides the environment, and the environment overrides the file.",
+        + "(TIDINGS_DRAIN_WINDOW), or as a key in the file. A flag overrides the environment, and the environment overrides the file.",
       "SIGTERM drains the node: it accepts no new connections, asks its clients to reconnect elsewhere, and exits with 0. "
         + "A second signal stops it immediately.",
     ],
@@ -202,6 +209,7 @@ extension Option {
   fileprivate func description(under heading: String) -> OptionDescription {
     var description = OptionDescription(name, kind == .flag ? nil : placeholder, default: defaultText, help)
     description.heading = heading
+    description.isCommon = ServeOption.common.contains(name)
     return description
   }
 }

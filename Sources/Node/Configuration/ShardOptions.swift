@@ -1,6 +1,4 @@
 public import Core
-internal import Journal
-
 /// The options that decide which shard stores a topic, as far as they are set. `tidings serve` and `tidings restore` have the same ones.
 public struct ShardOptions: Sendable {
   static let defaultMap = ShardMap(16)
@@ -32,6 +30,11 @@ public struct ShardOptions: Sendable {
     self = changed
   }
 
+  /// Changes nothing if no rules are set.
+  public func setRules(in settings: inout ClusterSettings) {
+    if let rules { settings.rules = rules.map { ClusterSettings.Rule($0.filter, $0.retention) } }
+  }
+
   /// What is not set remains as in `old`.
   public func map(replacing old: ShardMap, at location: String = "--topic-retention") throws(UsageError) -> ShardMap {
     let count = count ?? old.generalCount
@@ -49,32 +52,29 @@ public struct ShardOptions: Sendable {
 
 /// One rule of `--topic-retention`, such as `chat/#=365d:10GiB:100MiB/user:8shards`.
 struct RetentionRule: Sendable {
+  /// The limits of a rule that has those of `--retention`.
+  static let withoutLimits = "default"
+
   let filter: Filter
-  private(set) var retention = NodeConfiguration.Retention(age: nil, bytes: nil)
-  private(set) var bytesPerUser: Int?
+  private(set) var retention = ClusterSettings.Limits()
   private(set) var shardCount: Int?
 
   init(_ text: String, at location: String) throws(UsageError) {
     let hint = "write a topic filter and its limits: chat/#=365d, or chat/#=365d:10GiB:100MiB/user:8shards"
     let (filter, value) = try OptionValue.rule(text, of: location, hint: hint)
     self.filter = filter
-    var limits = value.split(separator: ":").map(String.init)
+    var limits = value.split(separator: ":").map(String.init).filter { $0 != Self.withoutLimits }
     func take(_ unit: String) throws(UsageError) -> String? {
       let found = limits.filter { $0.hasSuffix(unit) }
       guard found.count <= 1 else { throw UsageError("\(location): '\(text)' has '\(unit)' twice", hint: hint) }
       limits.removeAll { $0.hasSuffix(unit) }
       return found.first.map { String($0.dropLast(unit.count)) }
     }
-    if let size = try take("/user") { bytesPerUser = try OptionValue.size(size, in: 1024...Int.max, of: location) }
+    let perUser = try take("/user")
     if let count = try take(limits.contains("1shard") ? "shard" : "shards") {
       shardCount = try OptionValue.number(count, in: ServeOption.Bounds.shards, of: location)
     }
-    if !limits.isEmpty { retention = try NodeConfiguration.retention(limits, as: value, at: location, hint: hint) }
-  }
-
-  /// What the rule leaves out is taken from `--retention`.
-  func limits(or general: Retention) -> (retention: Retention, bytesPerOwner: Int?) {
-    let age = retention.age.map { Int64($0.milliseconds) } ?? general.ageMilliseconds
-    return (Retention(ageMilliseconds: age, bytes: retention.bytes ?? general.bytes), bytesPerUser)
+    if !limits.isEmpty { retention = try Setting.limits(limits, as: value, at: location, hint: hint) }
+    if let perUser { retention.bytesPerUser = try OptionValue.size(perUser, in: 1024...Int.max, of: location) }
   }
 }

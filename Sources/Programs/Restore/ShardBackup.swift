@@ -49,6 +49,9 @@ public final class ShardBackup {
     guard start <= state.applied, state.applied.value < ShardBackup.maximumOffset else { throw RestoreError("shard \(id) has invalid offsets") }
   }
 
+  /// The newest settings of the cluster that the shard knew.
+  public var settings: ClusterSettings? { state.settings }
+
   /// Returns the next message, which is valid until the next call.
   func next() throws -> RecordView? {
     while true {

@@ -55,6 +55,7 @@ extension Command {
     ]
     let cluster: [Command] = [
       Command(StatusCommand.description, "[--watch]", "show the cluster", StatusCommand.run),
+      SettingsCommand.command,
       Command(ExportCommand.description, "--data DIR", "print the messages in a stopped node's data directory", ExportCommand.run),
       Command(RebuildCommand.description, "--data DIR --shard N", "replace a diverged replica with the cluster's version", RebuildCommand.run),
       Command(BackupCommand.description, "PLACE", "copy a running cluster to a folder or to S3", BackupCommand.run),
@@ -102,8 +103,8 @@ extension Command {
       }
       var mistakes: [UsageError] = []
       let arguments = Arguments(reading: Array(words.dropFirst()), for: command.description, mistakes: &mistakes)
-      guard arguments.has("help") else { return try command.run(arguments, mistakes) }
-      Console.print(command.description.helpText)
+      guard arguments.has("help") || arguments.has("help-all") else { return try command.run(arguments, mistakes) }
+      Console.print(arguments.has("help-all") ? command.description.fullHelpText : command.description.helpText)
     }
     return ExitCode.ok
   }

@@ -8,7 +8,7 @@ internal import Security
 public struct ClientAdminPlugin: Plugin {
   private static let events = Option(
     "client-events", "MODE", .choice(ClientEvents.Mode.allCases.map(\.rawValue)), default: ClientEvents.Mode.live.rawValue,
-    "connects and disconnects on the topic $tidings/clients: live (for current subscribers), stored, or off")
+    "connects and disconnects on the topic $tidings/clients: live (for current subscribers), stored, or off", mustAgree: true)
   public static let options = [events]
 
   private let mode: ClientEvents.Mode

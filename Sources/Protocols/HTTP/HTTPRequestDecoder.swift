@@ -28,6 +28,9 @@ public struct HTTPRequestDecoder: Sendable {
   /// connection can be closed cleanly.
   public func isInsideMessage(pending: Int) -> Bool { isInBody || (pending > 0 && failure == nil) }
 
+  /// A body that has begun keeps its limit.
+  public mutating func limitNextBody(to bytes: Int) { if !isInBody { limits.body = bytes } }
+
   /// Decodes the next step from `input`. Fills `head` if the step is a head.
   public mutating func next(_ input: RawSpan, head: inout HTTPRequestHead) -> HTTPDecodeStep {
     if let failure { return .failure(failure) }

@@ -85,7 +85,7 @@ final class BodyPublisher {
     timeToLive = headers.timeToLive
     closesTopic = closes
     lease = headers.lease ?? (closes ? Lease.standard : nil)
-    largestChunk = max(4, edge.settings.maximumMessage)
+    largestChunk = max(4, edge.clusterSettings.maximumMessage)
   }
 
   /// Whether the rest of the body must wait.
@@ -128,7 +128,7 @@ final class BodyPublisher {
       }
     }
     unsplit = Bytes(copying: piece.extracting(offset..<piece.byteCount))
-    if split == .lines, pending.count > edge.settings.maximumMessage { fail(Self.lineTooLarge) }
+    if split == .lines, pending.count > edge.clusterSettings.maximumMessage { fail(Self.lineTooLarge) }
   }
 
   private static var lineTooLarge: Problem { Problem(.contentTooLarge, "A line is larger than --max-message.") }
@@ -143,7 +143,7 @@ final class BodyPublisher {
 
   private func publishLine(_ client: Client) {
     if pending.count > 0, pending.bytes.byte(at: pending.count - 1) == UInt8(ascii: "\r") { pending.truncate(to: pending.count - 1) }
-    guard pending.count <= edge.settings.maximumMessage else { return fail(Self.lineTooLarge) }
+    guard pending.count <= edge.clusterSettings.maximumMessage else { return fail(Self.lineTooLarge) }
     publish(Bytes(copying: pending.bytes), type: type, client)
     pending.removeAll()
   }
@@ -322,7 +322,7 @@ extension HTTPSession {
     if problem == nil, facts.expectedHead != nil || !facts.key.isEmpty {
       problem = Problem(.badRequest, "Tidings-Split cannot be combined with If-Match or Idempotency-Key, because the body becomes several messages.")
     }
-    if problem == nil, !facts.isStored || topic.withUnsafeBytes(edge.settings.isUnstored) { problem = Problem(needsStorage: "Tidings-Split") }
+    if problem == nil, !facts.isStored || topic.withUnsafeBytes(edge.clusterSettings.isUnstored) { problem = Problem(needsStorage: "Tidings-Split") }
     var properties = MessageProperties()
     do throws(Problem) { properties = try MessageProperties(head.fields, span) } catch { problem = problem ?? error }
     let response = reserveResponse(options)

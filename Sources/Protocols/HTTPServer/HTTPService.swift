@@ -54,7 +54,6 @@ public final class HTTPService {
   unowned(unsafe) let edge: EdgeContext
   let settings: HTTPSettings
   let transport: Transport
-  let limits: HTTPLimits
   private(set) var router = Router()
   /// The headers that pages of other origins may send.
   public var allowedHeaders = [
@@ -78,7 +77,6 @@ public final class HTTPService {
   init(_ edge: EdgeContext, _ settings: HTTPSettings, _ transport: Transport) {
     self.edge = edge
     (self.settings, self.transport, renderer) = (settings, transport, edge.renderer)
-    limits = HTTPLimits(body: edge.settings.maximumMessage)
   }
 
   /// Adds a route. A `*` in the pattern stands for any text, see `Request.name`.

@@ -42,6 +42,7 @@ extension HTTPSession: ClientProtocol {
 
   func receive(_ input: UnsafeMutableRawBufferPointer, from client: Client) -> Int {
     lastInput = edge.now
+    decoder.limitNextBody(to: edge.clusterSettings.maximumMessage)
     if !hasReceivedInput, input.count >= 4 {
       hasReceivedInput = true
       let isHTTP2 = client.applicationProtocol.map { $0 == "h2" } ?? input.starts(with: "PRI ".utf8)

@@ -69,7 +69,7 @@ final class HTTPSession {
     edge = http.edge
     lastInput = http.edge.now
     route = http.router.publish
-    decoder = HTTPRequestDecoder(limits: http.limits)
+    decoder = HTTPRequestDecoder()
   }
 
   /// The head of the current request. It is valid until the next one is decoded.

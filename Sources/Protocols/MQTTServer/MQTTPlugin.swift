@@ -15,18 +15,11 @@ public struct MQTTPlugin: Plugin {
   public static let options = MQTTOptions.all
 
   public var settings: MQTTSettings
-  public private(set) var warnings: [(problem: String, hint: String)] = []
   private let clients = MQTTClientCount()
 
   public init(_ settings: MQTTSettings) { self.settings = settings }
 
-  public init(_ values: OptionValues) {
-    settings = MQTTOptions.settings(from: values)
-    if settings.channel.maximumPacketSize < values.maximumMessage {
-      let problem = "--mqtt-max-packet is smaller than --max-message: MQTT clients cannot publish the largest messages"
-      warnings.append((problem, "make it 64KiB larger than --max-message"))
-    }
-  }
+  public init(_ values: OptionValues) { settings = MQTTOptions.settings(from: values) }
 
   public func install(in registry: Registry) {
     let mqtt = registry.add(MQTTService(registry, settings, clients))
@@ -36,6 +29,7 @@ public struct MQTTPlugin: Plugin {
     registry.receive[.sessions] = mqtt.sessions.receive
     registry.everySecond += [mqtt.systemTopics.refresh, mqtt.groups.retryPostponedClaims]
     registry.reports.append(mqtt.report)
+    registry.settingsChanged.append(mqtt.limitPackets)
   }
 }
 
@@ -76,8 +70,8 @@ final class MQTTClientCount: Sendable {
 final class MQTTService {
   unowned(unsafe) let edge: EdgeContext
   let http: HTTPService
-  let settings: MQTTSettings
-  let channelSettings: MQTTSharedSettings
+  private(set) var settings: MQTTSettings
+  private(set) var channelSettings: MQTTSharedSettings
   let clients: MQTTClientCount
   let transport: Transport
   /// PUBLISH packets with QoS 0 and nothing that is specific to a subscriber: 3.1.1 and 5.0, and both in WebSocket messages.
@@ -112,6 +106,15 @@ final class MQTTService {
     systemTopics = SystemTopicService(at: edge.now)
     (sessions.mqtt, groups.mqtt, systemTopics.mqtt) = (self, self, self)
     sessions.timer = registry.addTimer(sessions.timerFired)
+  }
+
+  /// The space for topic and properties in a packet, in addition to the largest message.
+  private static let packetOverhead = 64 << 10
+
+  /// Connected clients keep the limit that their CONNACK has named.
+  fileprivate func limitPackets() {
+    settings.channel.maximumPacketSize = edge.clusterSettings.maximumMessage + Self.packetOverhead
+    channelSettings = MQTTSharedSettings(settings.channel)
   }
 
   func format(isV5: Bool, isFramed: Bool) -> EventFormat { formats[(isFramed ? 2 : 0) + (isV5 ? 1 : 0)] }

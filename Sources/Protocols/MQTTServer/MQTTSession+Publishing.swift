@@ -53,7 +53,7 @@ extension MQTTService {
 
   func refusal(of request: MQTTPublishRequest, _ facts: MQTTRecordFields, _ client: Client) -> (MQTTReasonCode, String)? {
     let found = refusal(of: request.topic, request.payload, request.contentType, request.responseTopic, request.correlationData, facts, client)
-    guard found == nil, !facts.isStored || request.topic.withUnsafeBytes(edge.settings.isUnstored) else { return found }
+    guard found == nil, !facts.isStored || request.topic.withUnsafeBytes(edge.clusterSettings.isUnstored) else { return found }
     let needs = [(request.qos == .exactlyOnce, "QoS 2"), (request.isRetained, "A retained message"), (facts.closesTopic, "tidings-close")]
     return needs.first(where: \.0).map { (.implementationSpecificError, Problem(needsStorage: $0.1).detail) }
   }
@@ -69,8 +69,8 @@ extension MQTTService {
       _ = client.accessProblem("You may not publish to this topic.", topic: topic)
       return (.notAuthorized, "You may not publish to this topic.")
     }
-    if payload.count > edge.settings.maximumMessage {
-      return (.quotaExceeded, "A message can have at most \(edge.settings.maximumMessage) bytes.")
+    if payload.count > edge.clusterSettings.maximumMessage {
+      return (.quotaExceeded, "A message can have at most \(edge.clusterSettings.maximumMessage) bytes.")
     }
     if let problem = facts.type.withUnsafeBytes(EventType.problem) { return (.implementationSpecificError, "tidings-event: \(problem)") }
     if facts.key.count > RequestLimits.keyLength {
@@ -119,7 +119,7 @@ extension MQTTSession {
       mqtt.countRefusedMessage(reason, text, topic: request.topic, client)
       return completePublish(request.ticket, .refused(reason, text), client)
     }
-    if let problem = client.writeProblem, facts.isStored, !request.topic.withUnsafeBytes(edge.settings.isUnstored) {
+    if let problem = client.writeProblem, facts.isStored, !request.topic.withUnsafeBytes(edge.clusterSettings.isUnstored) {
       return refuse(request, overLimit: problem, client)
     }
     guard let persistence = self.persistence, persistence.isDurable else { return send(request, facts, number: nil, client) }
@@ -141,8 +141,8 @@ extension MQTTSession {
   /// Publishes a message that needs none of the work for properties and current values. Returns false if it must be refused.
   @inline(__always) private func publishPlain(_ request: MQTTPublishRequest, _ client: Client, _ edge: EdgeContext) -> Bool {
     request.withTopicAndPayload { topic, payload in
-      guard !Topic.isSystem(topic), payload.count <= edge.settings.maximumMessage, client.allows(.publish, topic) else { return false }
-      if request.qos == .exactlyOnce, edge.settings.isUnstored(topic) { return false }
+      guard !Topic.isSystem(topic), payload.count <= edge.clusterSettings.maximumMessage, client.allows(.publish, topic) else { return false }
+      if request.qos == .exactlyOnce, edge.clusterSettings.isUnstored(topic) { return false }
       if client.access.limits.writes != nil, client.writeProblem != nil { return false }
       var message = NewMessage(topic: topic, payload: payload)
       (message.draft.publisher, message.draft.flags) = (publisher, RecordFlags(payload: payload.bytes, isJSON: false))

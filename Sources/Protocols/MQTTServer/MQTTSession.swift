@@ -157,9 +157,9 @@ final class MQTTSession {
   func nextSubscribeName() -> String { "s\(nextToken())" }
 
   /// The shared stream that the client can join. It contains only plain QoS 0 messages; a client that needs more is
-  /// served individually.
+  /// served individually. So is one that limits its packets, because the largest message can be raised at any time.
   var format: EventFormat {
-    guard subscriptions.totals.individual == 0, !channel.usesTopicAliases, channel.maximumDeliverySize >= mqtt.settings.channel.maximumPacketSize
+    guard subscriptions.totals.individual == 0, !channel.usesTopicAliases, channel.maximumDeliverySize >= RecordView.maximumLength
     else {
       return .individual
     }

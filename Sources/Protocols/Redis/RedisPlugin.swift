@@ -10,14 +10,14 @@ public struct RedisPlugin: Plugin {
   public static let options = [prefixOption, messageOption]
   private static let prefixOption = Option(
     "redis-prefix", "TEXT", .text, default: "@redis/",
-    "what precedes a Redis channel in its topic; with 'none', Redis clients reach all topics, but channels have no common order",
+    "what precedes a Redis channel in its topic; with 'none', Redis clients reach all topics, but channels have no common order", mustAgree: true,
     check: { text in
       guard text != "none", !ChannelPrefix.isValid(text) else { return nil }
       return "write 'none', or @NAME/ with up to \(ChannelPrefix.nameLength) letters, digits, '-', '_' and '.'"
     })
   private static let messageOption = Option(
     "redis-max-message", "SIZE", .size(1024...64 << 20), default: "16MiB, or --max-message if larger",
-    "maximum size of a message from a Redis client that has signed in")
+    "maximum size of a message from a Redis client that has signed in", mustAgree: true)
 
   private let prefix: String
   private let signedInMessage: Int?
@@ -92,10 +92,8 @@ final class RedisService {
   let transport: Transport
   let prefix: ChannelPrefix
   let clientIDs: RedisClientIDs
-  private let anonymousMessage: Int
-  private let signedInMessage: Int
+  private let signedInMessage: Int?
   let shardMap: ShardMap
-  let hasUnstoredTopics: Bool
   var matching = MatchingSteps()
   private let streams: [(encoder: RedisMessageEncoder, format: EventFormat)]
 
@@ -104,16 +102,16 @@ final class RedisService {
     edge = registry.edge
     counts = registry.service()
     (self.transport, self.prefix, self.clientIDs) = (transport, prefix, clientIDs)
-    anonymousMessage = registry.edge.settings.maximumMessage
-    self.signedInMessage = signedInMessage ?? max(RedisLimits.signedInMessage, registry.edge.settings.maximumMessage)
+    self.signedInMessage = signedInMessage
     shardMap = registry.edge.settings.shardMap
-    hasUnstoredTopics = !registry.edge.settings.unstoredTopics.isEmpty
     streams = [RedisMessageEncoder(.two, prefix), RedisMessageEncoder(.three, prefix)].map { ($0, registry.addFormat($0, of: transport)) }
   }
 
   /// On a node without access rules, every client counts as signed in.
   @inline(__always) func maximumMessage(of client: Client) -> Int {
-    edge.isAccessEnforced && !client.access.identity.isSignedIn ? min(anonymousMessage, signedInMessage) : signedInMessage
+    let general = edge.clusterSettings.maximumMessage
+    let signedIn = signedInMessage ?? max(RedisLimits.signedInMessage, general)
+    return edge.isAccessEnforced && !client.access.identity.isSignedIn ? min(general, signedIn) : signedIn
   }
 
   func stream(_ version: RESPVersion) -> (encoder: RedisMessageEncoder, format: EventFormat) { streams[version == .two ? 0 : 1] }

@@ -54,7 +54,7 @@ extension RedisSession: CountReceiver {
     // A shard keeps the order of its messages. Another shard could push the next one sooner, or while the first one elects a leader.
     let shard = redis.shardMap.shard(of: topic)
     // An unstored message does not wait for the log, so it too could overtake.
-    let isStored = !(redis.hasUnstoredTopics && redis.edge.settings.isUnstored(topic))
+    let isStored = !redis.edge.clusterSettings.isUnstored(topic)
     if publishes.shard != shard || publishes.areStored != isStored, publishes.canBeOvertaken {
       pause = .order
       return false

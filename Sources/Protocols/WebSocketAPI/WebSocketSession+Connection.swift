@@ -63,7 +63,7 @@ extension WebSocketSession: ClientProtocol {
     var offset = 0
     while true {
       // Browsers also compress the message with which they sign in, so a stranger gets a little decompression.
-      if !isEcho { input.receiver.limitNextMessage(to: client.isStranger ? RequestLimits.strangerBytes : edge.settings.maximumMessage) }
+      if !isEcho { input.receiver.limitNextMessage(to: client.isStranger ? RequestLimits.strangerBytes : edge.clusterSettings.maximumMessage) }
       switch input.receiver.next(bytes, &offset, inflater: service.http.inflater) {
       case .needMore:
         return offset

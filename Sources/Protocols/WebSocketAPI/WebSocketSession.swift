@@ -87,7 +87,7 @@ final class WebSocketSession {
 
   func beginInput() -> Input {
     if let spare = service.spareInputs[inputKind].take() { return spare }
-    let maximumMessage = isEcho ? WebSocketLimits.echoMessage : edge.settings.maximumMessage
+    let maximumMessage = isEcho ? WebSocketLimits.echoMessage : edge.clusterSettings.maximumMessage
     return Input(WebSocketReceiver(role: .server, allowsCompression: allowsCompression, maximumMessageSize: maximumMessage))
   }
 

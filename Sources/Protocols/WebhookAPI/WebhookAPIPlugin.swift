@@ -53,7 +53,7 @@ public struct WebhookAPIPlugin: Plugin {
       if !storesClientEvents, Bytes(AccessEvent.clientsTopic).withUnsafeBytes(filter.matches) {
         throw problem("asks for connects and disconnects, which this node does not store. Start all nodes with --client-events stored.")
       }
-      if let unstored = request.edge.settings.unstoredTopics.first(where: { FilterCover.covers($0.description, filter.description) }) {
+      if let unstored = request.edge.clusterSettings.unstored.first(where: { FilterCover.covers($0.description, filter.description) }) {
         throw problem("has none, because this node runs with --unstored '\(unstored)'.")
       }
     }

@@ -28,6 +28,7 @@ public enum ClusterStatus {
     // Otherwise the reasons say where it is stopped.
     if text(cluster, "state") == "degraded", text(cluster, "publishing") == "ok" { lines.append("  Publishing works.") }
     for reason in cluster["why"]?.array ?? [] { lines.append("  \(ValueText.plain(reason))") }
+    for difference in cluster["differences"]?.array ?? [] { lines.append("  warning: \(ValueText.plain(difference))") }
     for notice in cluster["notices"]?.array ?? [] { lines.append("  note: \(ValueText.plain(notice))") }
     if let totals {
       lines.append(

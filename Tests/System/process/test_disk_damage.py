@@ -149,7 +149,7 @@ class FormatTests(unittest.TestCase):
             self.assertIn("needs release 4.0.0 or newer", output)
             self.assertEqual(self.contents(node.data), before)
             # The release that wrote it can still use it.
-            pathlib.Path(node.data, "format").write_text("tidings 7\nneeds release 0.2.0 or newer\n")
+            pathlib.Path(node.data, "format").write_text("tidings 8\nneeds release 0.2.0 or newer\n")
             node.start()
             self.assertEqual(len(node.json(f"/v1/events?topic={TOPICS[0]}&since=earliest")["events"]), 3)
 

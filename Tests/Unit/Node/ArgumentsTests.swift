@@ -90,7 +90,7 @@ struct ArgumentsTests {
   @Test("The help text contains every option, in lines of at most 100 characters")
   func helpText() {
     for command in [ArgumentsTests.command, ServeOption.command] {
-      let text = command.helpText
+      let text = command.fullHelpText
       for option in command.options { #expect(text.contains("--\(option.name)")) }
       for line in text.split(separator: "\n") { #expect(line.count <= 100, "\(line)") }
       #expect(text.contains("-h, --help"))

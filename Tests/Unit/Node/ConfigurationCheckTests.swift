@@ -95,7 +95,6 @@ struct ConfigurationCheckTests {
       (["--max-connections", "2000000"], "limit of open files"),
       (["--reactors", "9"], "--reactors 9"),
       (["--heartbeat", "2m"], "--heartbeat 2m"),
-      (["--mqtt-max-packet", "2KiB"], "--mqtt-max-packet"),
       (["--http", "0.0.0.0:80", "--auth", "none", "--diagnostics"], "--diagnostics"),
     ])
   func warnings(words: [String], said: String) throws {

@@ -51,14 +51,14 @@ struct ConfigurationTests {
   func everyOption() throws {
     let samples = [
       "role": "all", "node": "n", "http": "127.0.0.1:1", "mqtt": "127.0.0.1:2", "mqtt-max-keepalive": "1h", "mqtt-max-session-expiry": "2d",
-      "mqtt-receive-maximum": "7", "mqtt-max-packet": "2MiB", "mqtt-max-inflight": "9", "mqtt-max-qos": "1",
-      "mqtt-topic-alias-maximum": "5", "redis": "127.0.0.1:21", "redis-tls": "127.0.0.1:22", "redis-prefix": "@chat/", "cluster": "127.0.0.1:3",
+      "mqtt-max-inflight": "9",
+      "redis": "127.0.0.1:21", "redis-tls": "127.0.0.1:22", "redis-prefix": "@chat/", "cluster": "127.0.0.1:3",
       "advertise": "10.0.0.1:4", "join": "a:1,b:2", "bootstrap-expect": "5", "replicas": "2", "cluster-secret-file": "s",
       "data": "d", "shards": "3", "retention": "1h,2MiB", "topic-ttl": "a/#=1h", "topic-retention": "a/#=1h", "shard-by": "a/+", "reactors": "5",
       "durability": "memory", "auth": "none",
       "origins": "*", "hosts": "a.example", "trusted-proxies": "10.0.0.0/8", "memory": "2GiB",
       "user-memory": "1GiB", "client-events": "stored", "proxy-header": "forwarded", "proxy-protocol": "mqtt,https",
-      "reader-buffer": "64KiB", "write-timeout": "2m", "heartbeat": "5s", "drain-window": "0s", "replace-after": "90s", "rack": "b2",
+      "write-timeout": "2m", "heartbeat": "5s", "drain-window": "0s", "replace-after": "90s", "rack": "b2",
       "max-connections": "7", "unstored": "a/#,b", "max-message": "2MiB", "redis-max-message": "3MiB",
       "https": "127.0.0.1:5", "mqtts": "127.0.0.1:6", "certificate": "c", "key": "k", "client-ca": "a", "access": "r", "access-url": "http://app",
       "password-file": "p", "cluster-certificate": "cc", "cluster-key": "ck", "cluster-ca": "ca",
@@ -79,18 +79,18 @@ struct ConfigurationTests {
   @Test("Values are parsed with their units")
   func units() throws {
     let configuration = try read([
-      "--retention", "7d", "--reader-buffer", "1MiB", "--heartbeat", "1m30s", "--max-message=65536", "--mqtt", "off",
+      "--retention", "7d", "--user-memory", "1MiB", "--heartbeat", "1m30s", "--max-message=65536", "--mqtt", "off",
     ])
-    #expect(configuration.retention == .init(age: .seconds(7 * 86400), bytes: nil))
-    #expect(configuration.readerBufferBytes == 1 << 20)
+    #expect(configuration.settings.retention == .init(age: .seconds(7 * 86400), bytes: nil))
+    #expect(configuration.userMemoryBytes == 1 << 20)
     #expect(configuration.heartbeat == .seconds(90))
-    #expect(configuration.maximumMessageBytes == 65536)
+    #expect(configuration.settings.maximumMessage == 65536)
     #expect(configuration.clientAddresses.map(\.flag) == ["--http"])
-    #expect(try read(["--retention", "10GiB"]).retention == .init(age: nil, bytes: 10 << 30))
+    #expect(try read(["--retention", "10GiB"]).settings.retention == .init(age: nil, bytes: 10 << 30))
     let origins = try read(["--origins", "https://A.example, http://b.example:81"]).origins
     #expect(origins.decide(origin: "https://a.example", host: "here") == .allowed("https://a.example"))
     #expect(origins.decide(origin: "http://b.example", host: "here") == .refused)
-    #expect(try read(file: "{reader_buffer: 65536, diagnostics: true, mqtt: false}").readerBufferBytes == 65536)
+    #expect(try read(file: "{user_memory: 2097152, diagnostics: true, mqtt: false}").userMemoryBytes == 2 << 20)
   }
 
   @Test("The error for an unknown key in the file has the line and the most similar option")
@@ -109,7 +109,7 @@ struct ConfigurationTests {
       ("{ http: {} }", "node.json5, line 1: 'http' has a value of the wrong type"),
       ("{ http: true }", "node.json5, line 1: 'http' has a value of the wrong type"),
       ("{ config: 'x' }", "node.json5, line 1: 'config' is not allowed in the file"),
-      ("{ reader_buffer: 65536,\n 'reader-buffer': 65536 }", "node.json5, line 2: 'reader-buffer' was already set in line 1"),
+      ("{ user_memory: 65536,\n 'user-memory': 65536 }", "node.json5, line 2: 'user-memory' was already set in line 1"),
       ("{ https: 'x' }", "node.json5, line 1: 'https': 'x' has no port; write HOST:PORT, such as 127.0.0.1:8080, or [::1]:8080 for IPv6"),
     ])
   func badFileValue(file: String, expected: String) {
@@ -188,14 +188,14 @@ struct ConfigurationTests {
     let standard = try #require(try read().clientAddresses.last)
     #expect(standard.speaks == .mqtt && standard.endpoint == Endpoint(host: "127.0.0.1", port: 1883) && standard.isOptional)
     let configuration = try read([
-      "--mqtt", "127.0.0.1:9151", "--mqtt-max-keepalive", "90s", "--mqtt-receive-maximum", "10", "--mqtt-max-packet", "64KiB",
-      "--mqtt-max-inflight", "20", "--mqtt-max-qos", "1", "--mqtt-topic-alias-maximum", "0",
+      "--mqtt", "127.0.0.1:9151", "--mqtt-max-keepalive", "90s",
+      "--mqtt-max-inflight", "20",
     ])
     #expect(configuration.clientAddresses.filter { !$0.isOptional }.map { "\($0.flag) \($0.endpoint.port)" } == ["--http 8080", "--mqtt 9151"])
     let limits = configuration.makePlugins().compactMap { $0 as? MQTTPlugin }[0].settings.channel
-    #expect(limits.maximumKeepAlive == 90 && limits.receiveMaximum == 10 && limits.maximumInFlight == 20 && limits.topicAliasMaximum == 0)
-    #expect(limits.maximumQoS == .atLeastOnce && limits.maximumPacketSize == 65536 && limits.sessionExpiryMaximum == 7 * 86400)
-    for words in [["--mqtt-max-qos", "3"], ["--mqtt-receive-maximum", "0"], ["--mqtt-max-keepalive", "20h"], ["--mqtt-max-packet", "1"]] {
+    #expect(limits.maximumKeepAlive == 90 && limits.maximumInFlight == 20)
+    #expect(limits.sessionExpiryMaximum == 7 * 86400)
+    for words in [["--mqtt-max-inflight", "0"], ["--mqtt-max-keepalive", "20h"]] {
       #expect(throws: UsageError.self) { try read(words) }
     }
     #expect(try read(["--mqtt", "0.0.0.0:1883"]).exposureProblem?.problem.hasPrefix("--mqtt 0.0.0.0:1883 can be reached") == true)

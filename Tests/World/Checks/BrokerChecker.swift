@@ -52,6 +52,7 @@ final class BrokerChecker: BrokerObserver, @unchecked Sendable {
     if output.disk.batches.contains(where: \.deletesLogFirst) { machine.disk.resetShards.insert(shard) }
     do throws(CheckError) {
       for bytes in output.commits { try cluster.ledger.checkCommit(bytes, shard: shard.index, by: machine.name, knows: clockConfirmedAt) }
+      for bytes in output.commits { try cluster.retentionCheck?.add(bytes, of: shard.index, at: cluster.now) }
       for fact in output.facts { try check(fact, of: shard) }
       for addressed in output.messages { machine.disk.promises.record(addressed.message, of: shard) }
       for addressed in output.replies {
@@ -109,8 +110,11 @@ final class BrokerChecker: BrokerObserver, @unchecked Sendable {
     case .rebuilding: cluster.ambush(machine, percent: cluster.plan.ambushPercent)
     // Every replica reports several of these.
     case .membershipChanged: cluster.ambush(machine, percent: cluster.plan.ambushPercent / 10)
-    case .trimmed where cluster.plan.shardMap.pool(of: shard) != nil:
-      guard cluster.plan.retentionAge == nil, cluster.plan.poolLimits == SimulationPlan.amplePoolLimits else { break }
+    case .trimmed(let first):
+      let clock = max(machine.systemTime(cluster.now), SimulatedMachine.correctTime(cluster.now))
+      try cluster.retentionCheck?.checkTrim(of: shard.index, before: first, by: name, clock: clock)
+      guard cluster.plan.shardMap.pool(of: shard) != nil, cluster.plan.retentionAge == nil, cluster.plan.poolLimits == SimulationPlan.amplePoolLimits
+      else { break }
       throw CheckError("\(name) has deleted messages of shard \(shard), although its pool is within its own limits")
     case .repaired: cluster.report.repaired += 1
     case .erased(let bytes): cluster.report.erasedBytes += bytes

@@ -17,6 +17,8 @@ final class SimulatedMachine {
   var disk: SimulatedDisk
   var process: SimulatedProcess?
   var hasPower = true
+  /// They override those of the plan at the next start.
+  var extraOptions: [String] = []
   /// The operator has stopped the node, so nothing else starts it.
   var isHeld = false
   /// The operator removes the node from the cluster, after which it stops by itself.
@@ -91,8 +93,11 @@ extension SimulatedCluster {
     }
     let process = SimulatedProcess(on: machine, of: self)
     machine.process = process
+    if plan.changesSettings, plan.isClustered, ledger.acknowledgedCount > 0, machine.disk.clusterID != nil || !machine.isBroker {
+      machine.extraOptions = random.below(2) == 0 ? SimulatedAdministrator.wrongOptions : []
+    }
     do throws(UsageError) {
-      try process.serve(plan.options(of: machine) + (isLogging ? ["--log-level", "debug"] : []))
+      try process.serve(plan.options(of: machine) + machine.extraOptions + (isLogging ? ["--log-level", "debug"] : []))
     } catch {
       fail("\(machine.name) refuses its options: \(error)")
     }

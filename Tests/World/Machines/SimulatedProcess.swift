@@ -1,3 +1,4 @@
+internal import MQTT
 internal import Broker
 internal import Core
 internal import Disks
@@ -56,8 +57,10 @@ final class SimulatedProcess: @unchecked Sendable {
     configuration.adjustPlugin = { plugin in
       guard var mqtt = plugin as? MQTTPlugin else { return plugin }
       mqtt.settings.idleSaveInterval = .seconds(20)
+      mqtt.settings.channel.receiveMaximum = 32
       return mqtt
     }
+    if let bytes = cluster.plan.sizes.logBytes { configuration.settings.retention.bytes = bytes }
     if cluster.plan.sizes.limitsReads {
       (configuration.router.reads.pages, configuration.router.reads.lists) = (16, 4)
       configuration.links.pageBytes = cluster.plan.sizes.page

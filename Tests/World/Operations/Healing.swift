@@ -57,6 +57,7 @@ extension SimulatedCluster {
     try wait(until: "the operator has finished", within: .seconds(180)) { !simulatedOperator.isBusy }
     try wait(until: "all nodes run") { machines.allSatisfy { $0.process.map { !$0.isAskedToStop && !$0.isPaused } ?? false } }
     if wasInjecting, report.faults[.drain] != nil { try resumeDrainedNodes() }
+    try administrator.take()?.finish(self)
   }
 
   /// A command to resume can have been lost.

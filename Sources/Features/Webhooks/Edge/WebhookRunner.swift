@@ -163,7 +163,7 @@ final class WebhookRunner: ClientProtocol {
       progress.gaps &+= 1
       progress.lastGap = client.context.wallTime
       service.counters.gaps += 1
-      warn("webhook-gap", "A webhook has missed messages that no longer exist. Its receiver was told. Consider a longer --retention.", client)
+      warn("webhook-gap", "A webhook has missed messages that no longer exist. Its receiver was told. Consider a longer retention.", client)
     } else {
       progress.delivered &+= 1
     }

@@ -11,7 +11,7 @@ struct BackupError: Error, CustomStringConvertible {
 /// The list of a backup's files. It is written last, so a backup without it is incomplete.
 ///
 /// ```
-/// tidings backup 2
+/// tidings backup 4
 /// release 0.2.0
 /// time 2026-01-31T12:00:00.000Z
 /// shards 16                the `ShardMap`
@@ -33,7 +33,7 @@ struct BackupManifest {
   }
 
   static let name = "manifest"
-  private static let format = 3
+  private static let format = 4
 
   /// The release of the node from which the backup was taken.
   var release: String

@@ -12,6 +12,11 @@ struct RestoreSource {
   let shards: [ShardBackup]
   let shardMap: ShardMap
   let time: String
+  /// The copies in data directories.
+  var savedSettings: [ClusterSettings] = []
+
+  /// nil if all copies are lost.
+  var settings: ClusterSettings? { (savedSettings + shards.compactMap(\.settings)).filter { $0 != .unknown }.max { $0.version < $1.version } }
 }
 
 /// `tidings restore`: builds the data directory of a new cluster's first node, from a backup or from the directories of surviving brokers.
@@ -29,7 +34,7 @@ enum RestoreCommand {
       OptionDescription("shards", "COUNT", default: "as in the backup", "the number of shards of the new cluster"),
       OptionDescription("shard-by", "PREFIX,…", default: "as in the backup", "as for 'tidings serve', or 'none'"),
       OptionDescription(
-        "topic-retention", "FILTER=LIMITS,…", default: "as in the backup", "as for 'tidings serve', or 'none'; start the brokers with the same"),
+        "topic-retention", "FILTER=LIMITS,…", default: "as in the backup", "as for 'tidings serve', or 'none'"),
       OptionDescription(switch: "accept-loss", "with data directories: restore the rest if shards are missing or damaged"),
       Output.option,
     ] + BackupOptions.options, operands: 0...1024,
@@ -84,6 +89,12 @@ enum RestoreCommand {
     }
     let source = try read()
     let shardMap = try options.map(replacing: source.shardMap)
+    let settings = source.settings.map { old in
+      var settings = old
+      options.setRules(in: &settings)
+      return settings
+    }
+    if settings == nil { Console.show(warning: "the settings of the cluster are lost", hint: "give them as options at the first start") }
     let identity = NodeIdentity(
       node: NodeID(UInt64.random(in: 1...UInt64.max)), cluster: ClusterID(UInt64.random(in: 1..<1 << 48)), shards: shardMap
     )
@@ -94,7 +105,7 @@ enum RestoreCommand {
     let messages: UInt64
     do {
       let restoration = Restoration(source.shards, from: source.shardMap, to: shardMap, cluster: identity.cluster ?? ClusterID(0))
-      messages = try build(identity, in: unfinished, with: restoration)
+      messages = try build(identity, settings, in: unfinished, with: restoration)
     } catch {
       try Folder.remove(unfinished)
       if content == nil { rmdir(path) }
@@ -128,10 +139,11 @@ enum RestoreCommand {
   }
 
   /// Creates the directory of a standalone node, which can also be the first broker of a cluster. Returns the number of messages.
-  private static func build(_ identity: NodeIdentity, in path: String, with restoration: Restoration) throws -> UInt64 {
+  private static func build(_ identity: NodeIdentity, _ settings: ClusterSettings?, in path: String, with restoration: Restoration) throws -> UInt64 {
     let directory = try DataDirectory(path: path, in: LinuxFiles(), fresh: identity, holder: "tidings restore")
     let disks = try (0..<identity.shards.count).map { JournalDisk(directory: try directory.shard(ShardID($0))) }
     let messages = try restoration.write(to: disks, of: identity.node)
+    if let settings { try directory.write(.settings, SettingsFile(settings).text) }
     try directory.write(.shardsCreated, DataDirectory.ShardOrigin.standalone.rawValue)
     return messages
   }

@@ -1,3 +1,4 @@
+import Node
 import Core
 import Disks
 import Glibc
@@ -91,7 +92,8 @@ struct SurvivingDirectories {
         hint: "repeat the publishes, deletions and revocations of that time; messages whose publishers got no answer can be there")
     }
     let time = shards.map(\.time).max() ?? WallTime(milliseconds: 0)
-    return RestoreSource(shards: shards.map(\.backup), shardMap: shardMap, time: time.timestamp)
+    let copies = try directories.compactMap { try $0.files.read(.settings).flatMap { SettingsFile(text: $0)?.settings } }
+    return RestoreSource(shards: shards.map(\.backup), shardMap: shardMap, time: time.timestamp, savedSettings: copies)
   }
 
   /// Prints each loss once, with all shards that it concerns. Returns whether there are any.

@@ -140,7 +140,7 @@ public struct MQTTChannel: ~Copyable {
       case .tooLarge(let qos, let identifier):
         lastReceived = now
         output.counters.packetsReceived += 1
-        drop(qos, identifier, .packetTooLarge, "The message is larger than --mqtt-max-packet.", topic: Bytes(), into: &output)
+        drop(qos, identifier, .packetTooLarge, "The message is larger than --max-message.", topic: Bytes(), into: &output)
       case .packet(let packet):
         lastReceived = now
         output.counters.packetsReceived += 1

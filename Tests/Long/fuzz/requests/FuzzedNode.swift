@@ -81,7 +81,7 @@ final class FuzzedNode: EdgeHost, SocketHost, NodeServices, ShardTransport {
         ConsumerFeature.self, SessionFeature.self, GroupFeature.self, PresenceFeature.self, SubscriberCountFeature.self, StreamFeature.self,
         inspectionFeature,
       ]
-      settings.retention = Retention(ageMilliseconds: 120_000, bytes: 1 << 20)
+      settings.cluster.retention = .init(age: .seconds(120), bytes: 1 << 20)
       settings.recentTailBytes = 2 << 10
       settings.eraseAfter = .seconds(10)
       do {

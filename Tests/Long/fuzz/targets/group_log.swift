@@ -24,7 +24,7 @@ private func committedRounds() -> [UInt8] {
   let disk = newDisk()
   var settings = GroupLogSettings()
   settings.length = logLength
-  var commits = GroupCommit(syncs: true, files: disk, settings: settings)
+  var commits = GroupCommit(files: disk, settings: settings)
   for shard in shards {
     let shardDisk = PowerLossDisk.ShardDisk(virtualDisk: disk, shard: shard)
     commits.attach(ShardWriter(disk: shardDisk, shard: shard, key: JournalKey(group: 0, journal: shard.index)))

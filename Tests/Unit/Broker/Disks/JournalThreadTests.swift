@@ -49,11 +49,12 @@ import Testing
   }
 
   /// Appends `count` entries and waits until they are durable.
-  func fill(_ directory: DirectoryHandle, count: Int, durability: Durability = .fsync) throws -> (syncedRounds: Int, next: Offset) {
-    var disk = JournalDisk(directory: directory, durability: durability)
+  func fill(_ directory: DirectoryHandle, count: Int, isAwaited: Bool = true) throws -> (syncedRounds: Int, next: Offset) {
+    var disk = JournalDisk(directory: directory)
     let opening = try JournalLog.open(disk: &disk, settings: JournalSettings())
     var log = opening.log
-    let threads = try JournalThread.start(on: LinuxMachine(), durability: durability)
+    let threads = try JournalThread.start(on: LinuxMachine())
+    threads.setAwaited(isAwaited)
     let shard = Shard()
     let group = threads.group { round in
       shard.results.withLock { $0 += round }
@@ -82,11 +83,11 @@ import Testing
     return (roundCount, log.next)
   }
 
-  @Test("A thousand appends become durable in far fewer rounds, and are there after reopening", arguments: [Durability.fsync, .memory])
-  func groupCommit(durability: Durability) throws {
+  @Test("A thousand appends become durable in far fewer rounds, and are there after reopening", arguments: [true, false])
+  func groupCommit(isAwaited: Bool) throws {
     let temporary = TemporaryDirectory()
     let directory = try temporary.handle()
-    let (rounds, next) = try fill(directory, count: 1000, durability: durability)
+    let (rounds, next) = try fill(directory, count: 1000, isAwaited: isAwaited)
     #expect(next == Offset(1001))
     #expect(rounds < 1000)
     var disk = JournalDisk(directory: directory)

@@ -18,7 +18,7 @@ private struct CrashedLog {
     for shard in Self.shards { try virtualDisk.perform(.create(Self.segment, reserve: 8192), of: shard) }
     var settings = GroupLogSettings()
     settings.length = GroupLogFormat.roundsBegin + (12 << 10)
-    var commits = GroupCommit(syncs: true, files: virtualDisk, settings: settings)
+    var commits = GroupCommit(files: virtualDisk, settings: settings)
     for shard in Self.shards {
       let key = JournalKey(group: 0, journal: shard.index)
       commits.attach(ShardWriter(disk: PowerLossDisk.ShardDisk(virtualDisk: virtualDisk, shard: shard), shard: shard, key: key))

@@ -16,7 +16,7 @@ struct DelayedWriteTests {
   init() throws {
     var settings = GroupLogSettings()
     settings.length = 1 << 20
-    commits = GroupCommit(syncs: true, files: disk, settings: settings)
+    commits = GroupCommit(files: disk, settings: settings)
     for shard in shards {
       try disk.perform(.create(file, reserve: 4 * DelayedWrites.capacity), of: shard)
       commits.attach(ShardWriter(disk: directory(shard), shard: shard, key: JournalKey(group: 0, journal: shard.index)))

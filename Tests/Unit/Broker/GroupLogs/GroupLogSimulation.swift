@@ -59,7 +59,7 @@ final class GroupLogSimulation {
 
   /// Writes for `count` rounds, or until the power cut. An orderly end leaves the log empty.
   func write(rounds count: Int, endsOrderly: Bool = false) {
-    var commits = GroupCommit(syncs: true, files: virtualDisk, settings: Self.settings)
+    var commits = GroupCommit(files: virtualDisk, settings: Self.settings)
     for (number, shard) in Self.shards.enumerated() {
       let disk = PowerLossDisk.ShardDisk(virtualDisk: virtualDisk, shard: shard)
       commits.attach(ShardWriter(disk: disk, shard: shard, key: JournalKey(group: 0, journal: number)))

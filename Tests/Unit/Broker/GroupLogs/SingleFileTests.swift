@@ -12,7 +12,7 @@ struct SingleFileTests {
     try disk.perform(.create(file, reserve: 12 * length), of: shard)
     var settings = GroupLogSettings()
     settings.length = 256 << 10
-    var commits = GroupCommit(syncs: true, files: disk, settings: settings)
+    var commits = GroupCommit(files: disk, settings: settings)
     commits.attach(ShardWriter(disk: PowerLossDisk.ShardDisk(virtualDisk: disk, shard: shard), shard: shard, key: key))
     let bytes = Bytes([UInt8](repeating: 7, count: length))
     for round in 0..<12 {

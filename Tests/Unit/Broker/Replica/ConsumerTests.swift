@@ -22,7 +22,7 @@ import Testing
   @Test("Changes of a consumer displace no message, and leave the disk")
   func bookkeeping() throws {
     let harness = try Harness {
-      $0.retention.bytes = 20_000
+      $0.cluster.retention.bytes = 20_000
       $0.smallestErasure = 1000
       $0.smallestSnapshotEveryBytes = 1000
     }

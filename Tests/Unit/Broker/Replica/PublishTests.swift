@@ -180,7 +180,7 @@ import Testing
   @Test("With `--durability memory` a publish is confirmed at the end of the turn and can be read before it is on the disk")
   func memory() throws {
     let harness = try Harness {
-      $0.waitsForDisk = false
+      $0.cluster.waitsForDisk = false
       $0.recentTailBytes = 100
     }
     harness.publish([Draft("a", "1")])

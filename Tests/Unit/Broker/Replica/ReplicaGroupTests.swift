@@ -162,7 +162,7 @@ import Testing
   func snapshotTransfer() throws {
     let group = try ReplicaGroupHarness(3) {
       $0.snapshotEveryEntries = 20
-      $0.retention = Retention(ageMilliseconds: 3600_000, bytes: 4 << 10)
+      $0.cluster.retention = .init(age: .seconds(3600), bytes: 4 << 10)
       $0.smallestSnapshotEveryBytes = 1 << 10
       $0.shortestSnapshotEvery = .milliseconds(100)
       $0.trimEvery = .milliseconds(100)

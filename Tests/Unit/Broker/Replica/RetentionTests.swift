@@ -12,7 +12,7 @@ import Testing
     let harness = try Harness {
       $0.recentTailBytes = 0
       $0.readChunkBytes = 2000
-      $0.retention = Retention(ageMilliseconds: 60_000, bytes: 1 << 30)
+      $0.cluster.retention = .init(age: .seconds(60), bytes: 1 << 30)
       $0.snapshotEveryEntries = 50
     }
     harness.publish([Draft("rare", "1"), Draft("kept", "2", flags: .retain)])
@@ -72,7 +72,7 @@ import Testing
   @Test("Messages on some topics are delivered for a shorter time. Current values stay")
   func topicTimeToLive() throws {
     let harness = try Harness {
-      $0.topicTimeToLive = [
+      $0.cluster.timesToLive = [
         TopicTimeToLive(try! Filter("a/kept"), milliseconds: 3_600_000), TopicTimeToLive(try! Filter("a/#"), milliseconds: 10_000),
       ]
     }

@@ -293,7 +293,7 @@ extension Harness {
     for isMember in [true, false] {
       let harness = try Harness { settings in
         settings.settlingTime = .zero
-        settings.retention.ageMilliseconds = 1 << 50
+        settings.cluster.retention.age = nil
       }
       _ = harness.join(1)
       harness.settleTurns()
@@ -312,7 +312,7 @@ extension Harness {
   func gap() throws {
     let harness = try Harness { settings in
       settings.settlingTime = .zero
-      settings.retention = Retention(ageMilliseconds: 60_000, bytes: 20 << 10)
+      settings.cluster.retention = .init(age: .seconds(60), bytes: 20 << 10)
       settings.smallestSnapshotEveryBytes = 1 << 10
     }
     _ = harness.join(1)
@@ -346,7 +346,7 @@ extension Harness {
   func quiet() throws {
     let harness = try Harness { settings in
       settings.settlingTime = .zero
-      settings.retention = Retention(ageMilliseconds: 60_000, bytes: 20 << 10)
+      settings.cluster.retention = .init(age: .seconds(60), bytes: 20 << 10)
       settings.smallestSnapshotEveryBytes = 1 << 10
     }
     _ = harness.join(1)

@@ -91,7 +91,7 @@ import Testing
   @Test("If retention has deleted messages, the gap is reported as usual")
   func gap() throws {
     let (harness, _) = try filled(1500, seed: 11, perRecord: 10)
-    harness.settings.retention = Retention(ageMilliseconds: 60_000, bytes: 1 << 30)
+    harness.settings.cluster.retention = .init(age: .seconds(60), bytes: 1 << 30)
     harness.settings.snapshotEveryEntries = 50
     try harness.reopen()
     for number in 0..<200 {

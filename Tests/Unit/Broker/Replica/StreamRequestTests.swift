@@ -32,7 +32,7 @@ import Testing
 
   @Test("The readers of a stream displace no message, and those that come together renew it once")
   func renewals() throws {
-    let harness = try Harness { $0.retention.bytes = 20_000 }
+    let harness = try Harness { $0.cluster.retention.bytes = 20_000 }
     func send(_ actions: [StreamChange.Action]) {
       let batch = PublishBatch()
       var draft = RecordDraft()

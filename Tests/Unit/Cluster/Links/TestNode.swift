@@ -59,7 +59,7 @@ final class TestNode: LinkHost, GossipHost {
     generator = SeededGenerator(seed: number &* 31 &+ incarnation)
     listener = try TCPListener.listen(address, loops: 1)[0]
     let hello = NodeHello(
-      cluster: cluster.map { ClusterID($0) }, node: id, incarnation: incarnation, roles: .broker, shards: ShardMap(16), replicas: 3,
+      cluster: cluster.map { ClusterID($0) }, node: id, incarnation: incarnation, roles: .broker, shards: ShardMap(16), settings: ClusterSettings(),
       name: "b\(number)")
     port = LinkPort(settings: settings, network: network, own: hello, loop: loop, host: self, seed: generator.next())
   }

@@ -126,12 +126,12 @@ struct AdmissionTests {
     #expect(admission.counters[.unreadable] == 1)
   }
 
-  @Test("A hello contains the number of shards and replicas, up to the limits")
+  @Test("A hello contains the shards and the settings, up to the limits")
   func clusterShape() throws {
     var hello = Self.hello()
-    #expect(hello.shards == nil && hello.replicas == 0)
+    #expect(hello.shards == nil && hello.settings == nil)
     hello.shards = ShardMap(Cursor.maximumPositions)
-    hello.replicas = UInt8(WireLimits.replicas)
+    hello.settings = ClusterSettings(replicas: ClusterSettings.replicaRange.upperBound)
     var buffer = ByteBuffer()
     try NodeMessage.hello(hello).encode(into: &buffer)
     guard case .hello(let read) = try NodeMessage(decoding: Bytes(copying: buffer.bytes)) else {
@@ -143,7 +143,7 @@ struct AdmissionTests {
     tooMany.shards = ShardMap(Cursor.maximumPositions + 1)
     #expect(throws: WireError.self) { try NodeMessage.hello(tooMany).encode(into: &buffer) }
     tooMany = hello
-    tooMany.replicas += 1
+    tooMany.settings?.replicas += 1
     #expect(throws: WireError.outOfBounds) { try NodeMessage.hello(tooMany).encode(into: &buffer) }
   }
 }

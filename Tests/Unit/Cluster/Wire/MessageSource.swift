@@ -26,6 +26,7 @@ struct MessageSource {
       .statusRequest(ticket: random.next(), blob()), .statusReply(ticket: random.next(), Bytes()), .heartbeats([]),
       .heartbeats((0..<1 + random.below(4)).map { _ in heartbeat() }),
     ]
+    messages.append(.settings(ClusterSettings(replicas: 5)))
     for content in [QuestionMessage.Content.question(tag: 7, blob()), .answer(loops: 4, blob()), .failure] {
       messages.append(.question(QuestionMessage(asker: node(), loop: 3, number: random.next(), asked: node(), relay: node(), content: content)))
     }
@@ -42,7 +43,7 @@ struct MessageSource {
     for reply in replies() { messages.append(.reply(edge: edge(), reply)) }
     let members = (1...3).map { NodeID(UInt64($0 * 10 + random.below(10))) }
     let certificate = ClusterDefinition(
-      cluster: cluster(), settings: ClusterFormationSettings(expectedBrokers: 3, shards: ShardMap(16), replicas: 3), members: members)
+      cluster: cluster(), settings: ClusterFormationSettings(expectedBrokers: 3, shards: ShardMap(16), first: ClusterSettings()), members: members)
     messages += [
       .formation(.propose(certificate)), .formation(.confirm(cluster())), .formation(.refuse(cluster(), .settingsDiffer)),
       .formation(.withdraw(cluster())), .formation(.start(certificate)), .formation(.started(cluster())),
@@ -61,7 +62,7 @@ struct MessageSource {
     NodeHello(
       versions: 1...UInt16(1 + random.below(9)), cluster: cluster(), node: node(), incarnation: random.next(), roles: [.broker, .edge],
       knowsItIsRemoved: random.below(2) == 0, shards: random.below(4) == 0 ? nil : ShardMap(1 + random.below(Cursor.maximumPositions)),
-      replicas: UInt8(random.below(WireLimits.replicas + 1)), name: "b\(random.below(9))",
+      settings: ClusterSettings(replicas: 1 + random.below(9)), name: "b\(random.below(9))",
       clock: random.below(3) == 0 ? nil : WallTime(milliseconds: Int64(bitPattern: random.next())))
   }
 

@@ -36,6 +36,7 @@ struct NodeMessageTests {
     case .replica(let shard, .raft(.append(let append), let session)): return "\(shard) \(session) \(append.entries.array) \(append.previous)"
     case .gossipRequest(let ticket, let bytes), .statusRequest(let ticket, let bytes), .statusReply(let ticket, let bytes):
       return "\(message.kind) \(ticket) \(bytes.array)"
+    case .settings(let settings): return "settings \(settings.bytes.array)"
     case .question(let question):
       let route = "\(question.reply(.failure))"
       switch question.content {

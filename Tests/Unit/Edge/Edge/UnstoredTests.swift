@@ -24,7 +24,8 @@ struct UnstoredTests {
 
   @Test("The flag and the rule keep a message out of the log. It is rendered once, has no ID, and keeps its place among stored ones")
   func delivery() throws {
-    let harness = try EdgeHarness(shards: 1) { $0.unstoredTopics = [try! Filter("rule/#")] }
+    let harness = try EdgeHarness(shards: 1)
+    try harness.stopStoring("rule/#")
     let streams = try ["a", "%23"].map { try harness.connect(sending: request("/v1/events?topic=\($0)", eventStream)) }
     let poll = try harness.connect(sending: request("/v1/events?topic=rule/x&wait=30"))
     let publisher = try harness.connect(
@@ -41,7 +42,8 @@ struct UnstoredTests {
 
   @Test("What needs the log is refused")
   func refusals() throws {
-    let harness = try EdgeHarness { $0.unstoredTopics = [try! Filter("a")] }
+    let harness = try EdgeHarness()
+    try harness.stopStoring("a")
     let headers = ["If-Match: 0", "Tidings-Close: true", "Tidings-Lease: 10s", "Tidings-Split: lines"]
     let others = [post("/v1/topics/b", "x", method: "PUT", "Tidings-Stored: false"), request("/v1/topics/a", method: "DELETE")]
     for text in headers.map({ post("/v1/topics/a", "x", $0) }) + others + [post("/v1/streams/a", "x", method: "PUT", "Content-Type: text/plain")] {
@@ -220,5 +222,13 @@ struct UnstoredTests {
     slow.isStalled = false
     harness.settle()
     #expect(words(slow).drop { $0.count == 2 }.filter { $0.first == "a" } == ["a49"] && words(slow).count { $0.first == "b" } == 50)
+  }
+}
+
+extension EdgeHarness {
+  fileprivate func stopStoring(_ filter: String) throws {
+    var settings = ClusterSettings()
+    settings.unstored = [try Filter(filter)]
+    edge.use(settings)
   }
 }

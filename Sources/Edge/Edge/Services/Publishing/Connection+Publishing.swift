@@ -18,7 +18,7 @@ extension Connection {
   @inline(never) private func publishWithinLimits(_ message: inout NewMessage) -> Problem? {
     // The rest of a request is never refused, because its beginning is already in the batch.
     if !message.isAdmitted, !message.continuesRequest {
-      let isStored = !message.draft.flags.contains(.unstored) && !edge.settings.isUnstored(message.topic)
+      let isStored = !message.draft.flags.contains(.unstored) && !edge.clusterSettings.isUnstored(message.topic)
       if let problem = rateProblem ?? (isStored ? writeProblem : nil) {
         edge.counters.publishErrors += 1
         return recorded(problem, topic: Bytes(copying: message.topic))
@@ -44,7 +44,7 @@ extension Connection {
   /// Returns whether the rule `--unstored` applies.
   @inline(never) private func examine(_ message: inout NewMessage) -> Bool {
     edge.observer?.published(self, message)
-    return edge.settings.isUnstored(message.topic)
+    return edge.clusterSettings.isUnstored(message.topic)
   }
 
   @inline(never) private func publishUnstored(_ message: inout NewMessage, _ ticket: Ticket) -> Problem? {

@@ -1,0 +1,126 @@
+/// What must be the same on all nodes, and can change while they run. The log of shard 0 decides each change, and a higher version always wins.
+public struct ClusterSettings: Hashable, Sendable {
+  /// How much a shard keeps.
+  public struct Limits: Hashable, Sendable {
+    public var age: TimeSpan?
+    public var bytes: Int?
+    public var bytesPerUser: Int?
+
+    public init(age: TimeSpan? = nil, bytes: Int? = nil, bytesPerUser: Int? = nil) {
+      self.age = age
+      self.bytes = bytes
+      self.bytesPerUser = bytesPerUser
+    }
+  }
+
+  /// The limits of one pool of the `ShardMap`.
+  public struct Rule: Hashable, Sendable {
+    public var filter: Filter
+    public var limits: Limits
+
+    public init(_ filter: Filter, _ limits: Limits) {
+      self.filter = filter
+      self.limits = limits
+    }
+  }
+
+  public static let replicaRange = 1...9
+  public static let messageRange = 1024...64 << 20
+  /// Of `timesToLive`, and of `unstored`. Each publish compares its topic with all of them.
+  public static let maximumFilters = 64
+  /// Of the filters of each of these lists together.
+  public static let maximumFilterBytes = 4096
+  /// Of the encoded settings.
+  public static let maximumLength = 16 << 10
+
+  /// It is 1 in a new cluster, and 0 on a broker that has lost its copy.
+  public var version: UInt64 = 1
+  public var retention = Limits(age: .seconds(24 * 3600), bytes: 1 << 30)
+  /// In the order of the pools.
+  public var rules: [Rule] = []
+  public var timesToLive: [TopicTimeToLive] = []
+  /// The messages of these topics are not stored.
+  public var unstored: [Filter] = []
+  /// The maximum size of a message, and of a request that contains several.
+  public var maximumMessage = 1 << 20
+  public var replicas = 3
+  /// How long a broker can be down before others copy its shards.
+  public var replaceAfter = TimeSpan.seconds(600)
+  /// If false, a publish counts as stored at the end of its turn, and is synced afterwards.
+  public var waitsForDisk = true
+
+  public init(replicas: Int = 3) { self.replicas = replicas }
+
+  /// What a broker uses until it learns the settings. It deletes nothing.
+  public static var unknown: ClusterSettings {
+    var settings = ClusterSettings()
+    settings.version = 0
+    settings.retention = Limits()
+    return settings
+  }
+
+  /// The limits of a pool's shards, or of the general ones. What a rule leaves out is taken from `retention`; what that leaves out has no limit.
+  public func limits(ofPool pool: Int?) -> Limits {
+    guard let pool, pool < rules.count else { return retention }
+    let own = rules[pool].limits
+    return Limits(age: own.age ?? retention.age, bytes: own.bytes ?? retention.bytes, bytesPerUser: own.bytesPerUser)
+  }
+
+  /// Whether a pool's shards keep a shorter or a smaller log than with `old`.
+  public func keepsLess(than old: ClusterSettings, inPool pool: Int?) -> Bool {
+    let before = old.limits(ofPool: pool)
+    let after = limits(ofPool: pool)
+    return (after.age?.nanoseconds ?? .max) < (before.age?.nanoseconds ?? .max) || (after.bytes ?? .max) < (before.bytes ?? .max)
+  }
+
+  public func isUnstored(_ topic: UnsafeRawBufferPointer) -> Bool { unstored.contains { $0.matches(topic) } }
+}
+
+/// How long messages on some topics are delivered. Unlike a retention rule, it needs no shards of its own.
+public struct TopicTimeToLive: Hashable, Sendable {
+  public var filter: Filter
+  public var milliseconds: UInt32
+
+  public init(_ filter: Filter, milliseconds: UInt32) {
+    self.filter = filter
+    self.milliseconds = milliseconds
+  }
+}
+
+extension ClusterSettings: Coded {
+  public static let blanks = [ClusterSettings()]
+
+  public func coded(by c: Coder) -> ClusterSettings {
+    func amount(_ value: Int) -> Int {
+      let found = c.number(value)
+      c.require(found > 0, .outOfBounds)
+      return found
+    }
+    func time(_ span: TimeSpan) -> TimeSpan { TimeSpan(nanoseconds: Int64(amount(Int(span.nanoseconds)))) }
+    func limits(_ value: Limits) -> Limits {
+      Limits(
+        age: c.optional(value.age, blank: .zero, time), bytes: c.optional(value.bytes, blank: 0, amount),
+        bytesPerUser: c.optional(value.bytesPerUser, blank: 0, amount))
+    }
+    var settings = self
+    settings.version = c.number(version)
+    settings.retention = limits(retention)
+    settings.rules = c.list(rules, atMost: ShardMap.maximumRules, blank: Rule(.blank, Limits())) { Rule(c.value($0.filter), limits($0.limits)) }
+    settings.timesToLive = c.list(timesToLive, atMost: Self.maximumFilters, blank: TopicTimeToLive(.blank, milliseconds: 0)) {
+      TopicTimeToLive(c.value($0.filter), milliseconds: c.number($0.milliseconds))
+    }
+    settings.unstored = c.list(unstored, atMost: Self.maximumFilters)
+    settings.maximumMessage = c.number(maximumMessage)
+    settings.replicas = c.number(replicas)
+    settings.replaceAfter = time(replaceAfter)
+    settings.waitsForDisk = c.flag(waitsForDisk)
+    c.require(settings.version < UInt64(Int.max), .outOfBounds)
+    c.require(Self.messageRange.contains(settings.maximumMessage) && Self.replicaRange.contains(settings.replicas), .outOfBounds)
+    return settings
+  }
+
+  /// Settings were checked when they were parsed or decoded, so this cannot fail.
+  public var bytes: Bytes {
+    do throws(CodingError) { return try encoded() } catch { preconditionFailure("the settings exceed their limits: \(error)") }
+  }
+}

@@ -1,0 +1,35 @@
+public import Core
+public import Feeds
+
+/// A request about the settings of the cluster, for the leader of a shard.
+public enum SettingsRequest: FeatureValue {
+  case read
+  /// Counts the messages of the shard that these settings would delete.
+  case preview(ClusterSettings)
+  /// Only for `shard`. It has no effect if this version is taken; the answer then has other settings.
+  case change(ClusterSettings)
+
+  /// The shard whose log decides. Every cluster has it.
+  public static let shard = ShardID(0)
+  public static let feature = FeatureTag(254)
+  public static let blanks: [Self] = [.read, .preview(.blank), .change(.blank)]
+
+  public func coded(by c: Coder) -> Self {
+    switch self {
+    case .read: c.kind(0, .read)
+    case .preview(let settings): c.kind(1, .preview(c.value(settings)))
+    case .change(let settings): c.kind(2, .change(c.value(settings)))
+    }
+  }
+}
+
+public struct SettingsAnswer: FeatureValue {
+  public static let feature = SettingsRequest.feature
+  public static let blanks = [SettingsAnswer(settings: .blank)]
+
+  /// Those in force after the request.
+  public let settings: ClusterSettings
+  public var deletedMessages: UInt64 = 0
+
+  public func coded(by c: Coder) -> Self { Self(settings: c.value(settings), deletedMessages: c.number(deletedMessages)) }
+}
