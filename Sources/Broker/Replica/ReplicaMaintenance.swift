@@ -25,6 +25,7 @@ final class ReplicaMaintenance {
   private static var expiryInterval: TimeSpan { .seconds(5) }
   /// Enough to close a segment and write a large snapshot.
   private static var hurryTime: TimeSpan { .seconds(30) }
+
   private let settings: ReplicaSettings
   private let store: ReplicaStore
   private let transfers: ReplicaTransfers

@@ -32,8 +32,10 @@ extension ShardReplica {
 
   /// As the leader. Until something must be deleted, the followers need no settings, and the log of an idle shard stays empty.
   func tellFollowersSettings(wall: WallTime, into output: inout ReplicaOutput) {
-    guard state.settings != store.cluster, !hasProposedSettings, !isOnlyReplica, appendRefusal == nil else { return }
-    guard state.settings != nil || store.beforeFirst > .zero || space.isNeeded else { return }
+    guard state.settings != store.cluster, !hasProposedSettings, appendRefusal == nil else { return }
+    let followersNeedThem = !isOnlyReplica && (store.beforeFirst > .zero || space.isNeeded)
+    // Outdated ones would return from the log if the node lost its own copy.
+    guard state.settings != nil || followersNeedThem else { return }
     propose(store.cluster) { _ in }
     appendCommands(wall: wall, into: &output)
   }

@@ -16,6 +16,7 @@ public enum ShardCommand: Sendable {
   case limitMemory(ShardMemory)
   /// In shard 0, changes the settings of the cluster. In every shard, tells the followers which retention applies from here on.
   indirect case useSettings(ClusterSettings)
+
   /// How many topics one `forgetTopics` examines. This takes about 2 ms.
   public static let topicsPerSweep = 50_000
   /// The maximum number of commands in one entry.

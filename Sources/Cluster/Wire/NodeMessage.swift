@@ -33,6 +33,7 @@ public enum NodeMessage: Sendable {
   indirect case question(QuestionMessage)
   /// The sender has learned newer settings than its hello had.
   indirect case settings(ClusterSettings)
+
   public var kind: WireKind {
     switch self {
     case .hello: .hello

@@ -57,6 +57,7 @@ final class AccessStore: Sendable {
 
   var control: AccessControl { state.withLock(\.control) }
   var fingerprints: [Fingerprint] { state.withLock(\.fingerprints) }
+
   private var version: Version { Version(files: files.version(in: fileSystem), keys: downloads?.version ?? 0) }
 
   /// Checks credentials on another thread, and calls `done` there.

@@ -56,6 +56,7 @@ struct NodeReport: Sendable {
   var fingerprints: [Fingerprint] = []
   /// See `KnownSettings.ignoredOptions`.
   var ignoredOptions: [String] = []
+
   /// The brokers that this node's report may not reach directly.
   var hardToReach: [NodeID] { unreachable + unsteady }
 

@@ -13,6 +13,7 @@ public struct OptionDescription: Sendable {
   var heading = "Options"
   /// Otherwise only `--help-all` shows it.
   var isCommon = true
+
   public init(_ name: String, _ placeholder: String?, letter: Character? = nil, default defaultText: String = "", _ help: String) {
     self.name = name
     self.placeholder = placeholder

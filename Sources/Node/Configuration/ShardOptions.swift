@@ -1,4 +1,5 @@
 public import Core
+
 /// The options that decide which shard stores a topic, as far as they are set. `tidings serve` and `tidings restore` have the same ones.
 public struct ShardOptions: Sendable {
   static let defaultMap = ShardMap(16)

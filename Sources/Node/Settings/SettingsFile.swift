@@ -33,9 +33,12 @@ package struct SettingsFile: Coded, Equatable {
     for (index, setting) in Setting.allCases.enumerated() {
       let isGiven = configuration.givenSettings.contains(setting)
       let digest = isGiven ? StableHash.of(text: setting.text(in: configuration.settings)) : 0
-      guard exchange(&options[index], with: digest) != digest else { continue }
+      let earlier = exchange(&options[index], with: digest)
+      guard earlier != digest else { continue }
       // Rules have shards, and cannot be removed. The brokers of a cluster need no options, so there a missing one means nothing.
-      if isGiven || (setting != .topicRetention && !configuration.isClustered) { setting.copy(from: configuration.settings, to: &settings) }
+      let canBeRemoved = setting != .topicRetention && !configuration.isClustered
+      let wasInForce = earlier == StableHash.of(text: setting.text(in: old))
+      if isGiven || (canBeRemoved && wasInForce) { setting.copy(from: configuration.settings, to: &settings) }
     }
     if !configuration.isClustered {
       settings.replicas = 1

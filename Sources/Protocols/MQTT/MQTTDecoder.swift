@@ -26,7 +26,7 @@ public enum MQTTStep: Equatable, Sendable {
 /// ```
 public struct MQTTDecoder: Sendable {
   /// The limits for the peer.
-  public let limits: MQTTLimits
+  public internal(set) var limits: MQTTLimits
   /// The protocol version, or nil before CONNECT. It is known as soon as the version was read, even if the rest of
   /// CONNECT is invalid. For an unsupported version, it is the closest supported one, in which the client can be
   /// refused.

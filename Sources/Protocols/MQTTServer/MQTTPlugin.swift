@@ -111,7 +111,7 @@ final class MQTTService {
   /// The space for topic and properties in a packet, in addition to the largest message.
   private static let packetOverhead = 64 << 10
 
-  /// Connected clients keep the limit that their CONNACK has named.
+  /// Connected clients with 5.0 keep the limit that their CONNACK has named.
   fileprivate func limitPackets() {
     settings.channel.maximumPacketSize = edge.clusterSettings.maximumMessage + Self.packetOverhead
     channelSettings = MQTTSharedSettings(settings.channel)

@@ -161,7 +161,8 @@ extension MQTTSession {
   }
 
   private func processPart(_ bytes: RawSpan, _ client: Client) -> Int {
-    withChannel(client) { channel, output in channel.receive(bytes, at: edge.now, into: &output) }
+    channel.raisePacketLimit(to: mqtt.settings.channel.maximumPacketSize)
+    return withChannel(client) { channel, output in channel.receive(bytes, at: edge.now, into: &output) }
   }
 
   /// Runs `body` with the connection's channel, sends its output, and performs its actions.

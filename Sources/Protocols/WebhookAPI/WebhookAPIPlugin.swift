@@ -54,7 +54,7 @@ public struct WebhookAPIPlugin: Plugin {
         throw problem("asks for connects and disconnects, which this node does not store. Start all nodes with --client-events stored.")
       }
       if let unstored = request.edge.clusterSettings.unstored.first(where: { FilterCover.covers($0.description, filter.description) }) {
-        throw problem("has none, because this node runs with --unstored '\(unstored)'.")
+        throw problem("has none, because the setting unstored has '\(unstored)'.")
       }
     }
     return body

@@ -72,6 +72,11 @@ public struct MQTTChannel: ~Copyable {
     lastReceived = now
   }
 
+  /// Lets a client before 5.0 send larger packets. It was told no limit, and could not learn that its messages are dropped.
+  public mutating func raisePacketLimit(to size: Int) {
+    if size > decoder.limits.maximumPacketSize, !isVersion5 { decoder.limits = MQTTLimits(maximumPacketSize: size) }
+  }
+
   /// The protocol version, or nil before CONNECT.
   public var version: MQTTVersion? { decoder.version }
 
