@@ -57,6 +57,8 @@ public final class DiskProbe: Sendable {
       let file = try directory.entries.open(Self.fileName, .createIfMissing)
       try file.write(Bytes([UInt8](repeating: 0, count: Self.fileSize)), at: 0)
       try file.sync(withMetadata: false)
+      // A disk can be slow for reads only.
+      file.dropCache(at: 0, count: Self.fileSize)
       var buffer = ByteBuffer(capacity: Self.fileSize)
       try file.read(at: 0, count: Self.fileSize, into: &buffer)
       return nil
