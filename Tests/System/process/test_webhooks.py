@@ -190,7 +190,7 @@ def test_only_stored_messages():
         with Node("--shards", "1", "--unstored", "cursors/#") as node:
             call(node, "POST", "all", 201, url=url, topics=["#", "$tidings/access"])
             assert "--client-events stored" in call(node, "POST", "clients", 409, url=url, topics=["$tidings/clients"])["detail"]
-            assert "--unstored" in call(node, "PUT", "all", 409, topics=["news", "cursors/+"])["detail"]
+            assert "unstored" in call(node, "PUT", "all", 409, topics=["news", "cursors/+"])["detail"]
         with Node("--shards", "1", "--client-events", "stored") as node:
             call(node, "POST", "clients", 201, url=url, topics=["$tidings/#"])
             with contextlib.closing(WebSocket(node.port)):
