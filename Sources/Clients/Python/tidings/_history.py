@@ -16,7 +16,6 @@ async def read_history(transport: Transport, topic: str, before: str | None, lim
     while len(messages) < limit:
         parameters = {"topic": topic, "limit": limit - len(messages), **({} if before is None else {"before": before})}
         query = urllib.parse.urlencode(parameters, quote_via=urllib.parse.quote)
-        query = urllib.parse.urlencode(parameters, quote_via=urllib.parse.quote)
         try:
             page, before = await transport.request("GET", f"/v1/history?{query}", _decode, topics=[topic])
         except PositionGoneError:

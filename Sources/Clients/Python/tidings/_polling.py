@@ -11,7 +11,7 @@ from typing import Any
 
 from ._errors import AuthenticationError, ForbiddenError, InvalidRequestError
 from ._messages import CLOSED, Gap, Message, Page, decode_page, format_cursor, items_of, matches, parse_cursor
-from ._transport import Transport
+from ._transport import SharedGrantError, Transport
 
 WAIT = 25  # seconds that a node may hold a long-poll, which is less than the timeout of common proxies
 MAX_FILTERS = 1_024  # in one request; this is the limit of a node
@@ -142,6 +142,8 @@ class SharedPoll:
             self._admit()
             try:
                 page = await self._request(wait)
+            except SharedGrantError:
+                return self._dissolve()
             except (AuthenticationError, ForbiddenError, InvalidRequestError) as error:
                 if len(self._members) == 1 and not self._joining:
                     raise

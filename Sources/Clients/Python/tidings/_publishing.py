@@ -3,6 +3,7 @@
 import asyncio
 import base64
 import collections
+import contextlib
 import contextvars
 import copy
 import dataclasses
@@ -13,10 +14,11 @@ from typing import Any
 
 import httpx
 
-from ._errors import InvalidRequestError, TidingsError
+from ._errors import ForbiddenError, InvalidRequestError, TidingsError
 from ._transport import Credentials, Transport, refusal
 
 MAX_BATCH = 262_144  # bytes in one request, until a node or a proxy refuses that as too large
+MAX_GRANT_HEADER = 6_000  # bytes of the grants of one request. Common proxies accept a header of 8 KiB
 STALL = 0.1  # seconds after which a request no longer holds up the next one, because its node or one of its shards may hang
 BATCH_PATH = "/v1/publish"
 # The header of a single publish for each field of an event. `retain` is its method.
@@ -66,7 +68,7 @@ class _Route:
     """Messages with the same route can share a request."""
 
     url: str
-    credentials: Credentials
+    token: str | None
     can_wait: bool
     """A response waits for its slowest shard. Retries and renewals keep coming for a shard that is down, so they stay apart from new messages."""
 
@@ -74,8 +76,13 @@ class _Route:
 @dataclasses.dataclass(frozen=True, slots=True)
 class _Waiting:
     line: bytes
+    grants: tuple[str, ...]
     result: asyncio.Future[Published | None]
     """`None` if the request was too large."""
+
+
+class _MixedGrantsError(Exception):
+    """One bad grant makes a node refuse the whole request, so each of its messages must try alone."""
 
 
 class Publisher:
@@ -100,30 +107,33 @@ class Publisher:
 
         async def attempt(url: str, credentials: Credentials) -> Published:
             nonlocal can_wait
-            route = _Route(url, credentials, can_wait)
+            route = _Route(url, credentials.token, can_wait)
             can_wait = True
-            while line and len(line) <= self._max_batch:
-                if published := await self._enqueue(route, line):
-                    return published
-            return await self._send_alone(route, topic, payload, fields, properties)
+            with contextlib.suppress(_MixedGrantsError):
+                while line and len(line) <= self._max_batch:
+                    if published := await self._enqueue(route, line, credentials.grants):
+                        return published
+            return await self._send_alone(url, credentials, topic, payload, fields, properties)
 
         return await self._transport.retry(attempt, [topic])
 
-    async def _send_alone(self, route: _Route, topic: str, payload: bytes, fields: dict[str, str | bool], properties: Properties) -> Published:
+    async def _send_alone(
+        self, url: str, credentials: Credentials, topic: str, payload: bytes, fields: dict[str, str | bool], properties: Properties,
+    ) -> Published:
         """Without base64 and the fields around it, a payload can be as large as the node allows."""
         headers = {HEADERS[name]: value if isinstance(value, str) else json.dumps(value) for name, value in fields.items() if name != "retain"}
         # httpx would resolve the levels `.` and `..`, and publish to another topic.
         levels = [level.replace(".", "%2E") if level in (".", "..") else urllib.parse.quote(level) for level in topic.split("/")]
         return await self._transport.send(
-            route.url, route.credentials, "PUT" if "retain" in fields else "POST", "/v1/topics/" + "/".join(levels),
+            url, credentials, "PUT" if "retain" in fields else "POST", "/v1/topics/" + "/".join(levels),
             lambda response: _published(response.json()), body=payload, headers=headers | properties.headers())
 
-    def _enqueue(self, route: _Route, line: bytes) -> asyncio.Future[Published | None]:
+    def _enqueue(self, route: _Route, line: bytes, grants: tuple[str, ...]) -> asyncio.Future[Published | None]:
         if route not in self._queues or self._queues[route][1].done():
             queue: collections.deque[_Waiting] = collections.deque()
             # In the first caller's context, an instrumented httpx would give that caller's trace and baggage to the messages of all others.
             self._queues[route] = queue, contextvars.Context().run(lambda: self._transport.spawn(self._drain(route, queue)))
-        waiting = _Waiting(line, asyncio.get_running_loop().create_future())
+        waiting = _Waiting(line, grants, asyncio.get_running_loop().create_future())
         self._queues[route][0].append(waiting)
         return waiting.result
 
@@ -131,7 +141,11 @@ class Publisher:
         while queue:
             batch: list[_Waiting] = []
             size = 0
+            grants: set[str] = set()
             while queue and (not batch or size + len(queue[0].line) <= self._max_batch):
+                grants.update(queue[0].grants)
+                if batch and sum(map(len, grants)) > MAX_GRANT_HEADER:
+                    break
                 waiting = queue.popleft()
                 if not waiting.result.cancelled():
                     batch.append(waiting)
@@ -147,13 +161,16 @@ class Publisher:
                 for _, result in zip(batch, response.json()["results"], strict=True)]
 
         body = b"".join(waiting.line for waiting in batch)
+        credentials = Credentials(route.token, tuple(dict.fromkeys(grant for waiting in batch for grant in waiting.grants)))
         try:
             outcomes = await self._transport.send(
-                route.url, route.credentials, "POST", BATCH_PATH, decode, body=body, headers={"Content-Type": "application/x-ndjson"})
+                route.url, credentials, "POST", BATCH_PATH, decode, body=body, headers={"Content-Type": "application/x-ndjson"})
         except Exception as error:
             if isinstance(error, TidingsError) and error.status == 413:
                 self._max_batch = min(self._max_batch, len(body) // 2)
                 outcomes = [None] * len(batch)
+            elif isinstance(error, ForbiddenError) and any(waiting.grants != credentials.grants for waiting in batch):
+                outcomes = [_MixedGrantsError() for _ in batch]
             else:
                 outcomes = [_copy(error) for _ in batch]
         for waiting, outcome in zip(batch, outcomes):

@@ -38,6 +38,10 @@ class Credentials:
     grants: tuple[str, ...]
 
 
+class SharedGrantError(Exception):
+    """The function for grants has failed for a request of several subscriptions. Only one of them may be concerned."""
+
+
 class Transport:
     """The connections to the nodes. Requests go to one node until it fails, and then to the next."""
 
@@ -132,9 +136,7 @@ class Transport:
                 grants: list[str] = []
                 index = self._current
                 try:
-                    for cache in caches:
-                        grant = cache.current
-                        grants.append(await self._run(self._get_token(cache, "grant")) if grant is None else grant)
+                    grants = await self._get_grants(caches, is_shared=not replaces_grants)
                     async with self._turn() if takes_turns else contextlib.nullcontext():
                         index = self._current  # Only now, because an earlier turn may have found that a node hangs.
                         token = await self._run(self._get_token(self._token, "token")) if isinstance(self._token, TokenCache) else self._token
@@ -198,6 +200,14 @@ class Transport:
         self._tasks.discard(task)
         if not task.cancelled():
             task.exception()  # Otherwise asyncio logs the error of a step whose caller was cancelled.
+
+    async def _get_grants(self, caches: list[TokenCache], is_shared: bool) -> list[str]:
+        try:
+            return [await self._run(self._get_token(cache, "grant")) if (grant := cache.current) is None else grant for cache in caches]
+        except Exception as error:
+            if is_shared:
+                raise SharedGrantError from error
+            raise
 
     async def _get_token(self, cache: TokenCache, name: str) -> str:
         try:

@@ -28,6 +28,7 @@ const RENEWING = 30_000; // ms before its expiry at which a token is replaced
 const BUFFERING = 1_000; // events that wait for a slow `for await` loop, or for the older messages of their subscription
 const CHANGING = 100; // unanswered requests to subscribe or unsubscribe; the node closes a WebSocket on which 256 wait
 const MOST_FILTERS = 1_024; // of one request
+const MOST_ROOMS = 256; // whose presence one request can have
 const GRANTING = 16; // calls of the function `grant` that run at the same time
 const ADMITTING = 1_000; // ms without a further grant after which new subscriptions no longer wait for the others
 const LONGEST_GRANT = 86_400; // s that a node accepts a grant
@@ -294,6 +295,7 @@ class Room {
   members = new Map();
   count = 0;
   wire = null; // the ID of the latest request on the WebSocket
+  awaitsGrant = false; // and is no part of a stream meanwhile
   #isPartial = false;
 
   constructor(client, topic, handler, options) {
@@ -412,6 +414,7 @@ class Grants {
   /** Asks about these topics, and returns whether a grant has changed. Requests for the same topic share one call. */
   async load(topics) {
     const [before, errors] = [this.changes, []];
+    const withoutGrant = new Set();
     await Promise.all(topics.map((topic) => {
       if (!this.#loading.has(topic)) {
         const lane = this.#calls++ % GRANTING;
@@ -420,11 +423,18 @@ class Grants {
         this.#loading.set(topic, call.finally(() => this.#loading.delete(topic)));
         this.#lanes[lane] = call.catch(() => {});
       }
-      return this.#loading.get(topic).catch((error) => errors.push(error));
+      return this.#loading.get(topic).catch((error) => {
+        errors.push(error);
+        withoutGrant.add(topic);
+      });
     }));
     const [cause] = errors;
     if (errors.length === 0) return this.changes !== before;
-    throw Object.assign(new UnavailableError(`The function 'grant' has failed: ${cause?.message ?? cause}`, { cause }), { outcome: "refused" });
+    throw Object.assign(new UnavailableError(`The function 'grant' has failed: ${cause?.message ?? cause}`, { cause }), { outcome: "refused", withoutGrant });
+  }
+
+  forget(topics) {
+    for (const topic of topics) this.#known.delete(topic);
   }
 
   /** Asks again after a refusal. */
@@ -901,6 +911,7 @@ class Client {
         error = await this.#refuseSome(stream, error);
         if (!error || this.#isIdle) continue;
       }
+      if (error?.withoutGrant && this.#setAside(error.withoutGrant)) continue;
       this.#failures = stream.opened ? 0 : this.#failures + 1;
       // Others see a member leave that is away for 10 s, so its delays grow more slowly.
       const wait = stream.delay ?? error?.delay ?? backoff(this.isMember ? this.#failures / 4 : this.#failures);
@@ -1154,7 +1165,7 @@ class Client {
       part.replaced = true;
       part.end("replaced");
     };
-    const unplaced = new Set([...this.union().started, ...this.rooms.values()]);
+    const unplaced = new Set([...this.union().started, ...this.#readyRooms]);
     for (const part of stream.parts) {
       if (part.users.every((each) => unplaced.has(each))) part.users.forEach((each) => unplaced.delete(each));
       else drop(part);
@@ -1245,6 +1256,33 @@ class Client {
   #startAdmitted() {
     for (const [subscription, isReady] of this.#waiting) if (isReady && this.#waiting.delete(subscription)) this.subscriptions.add(subscription);
     this.#scheduleChanges();
+  }
+
+  get #readyRooms() {
+    return [...this.rooms.values()].filter(({ awaitsGrant }) => !awaitsGrant);
+  }
+
+  /** Lets the subscriptions and rooms of these topics wait for their grants outside the stream. Returns whether that frees others. */
+  #setAside(topics) {
+    const subscriptions = [...this.subscriptions].filter(({ filters }) => filters.some((filter) => topics.has(filter)));
+    const rooms = this.#readyRooms.filter(({ topic }) => topics.has(topic));
+    const count = subscriptions.length + rooms.length;
+    if (count === 0 || count === this.subscriptions.size + this.#readyRooms.length) return false;
+    this.#grants.forget(topics);
+    for (const subscription of subscriptions) {
+      this.subscriptions.delete(subscription);
+      if (subscription.received) subscription.start = { cursor: subscription.cursor };
+      subscription.received = null;
+      this.#admit(subscription);
+    }
+    for (const room of rooms) {
+      room.awaitsGrant = true;
+      this.#awaitGrants([room.topic], () => this.rooms.get(room.topic) === room).then(() => {
+        room.awaitsGrant = false;
+        this.changed(room);
+      });
+    }
+    return true;
   }
 
   /** Asks the application until it has answered, or nobody needs the answer. The status has the error meanwhile. */
@@ -1736,7 +1774,7 @@ class Client {
    * these. Returns a problem if the client should wait and try again.
    */
   async #refuseSome(stream, error) {
-    const suspects = stream.suspects ?? [...this.subscriptions, ...this.rooms.values()];
+    const suspects = stream.suspects ?? [...this.subscriptions, ...this.#readyRooms];
     // This stream only limits the time of the requests, and lets `close` end them.
     const probe = (this.#stream = new Stream());
     const grantChanges = this.#grants.changes;
@@ -1749,7 +1787,8 @@ class Client {
     if (temporary) return this.#typed(temporary);
     if (this.#grants.changes !== grantChanges) return undefined;
     // Each may be read alone. So a room cannot be entered, or they are too many together, or the new token allows more.
-    const rooms = stream.transport === "websocket" ? [] : suspects.filter((each) => each.isEntered);
+    const watched = stream.transport === "websocket" ? [] : suspects.filter((each) => each instanceof Room);
+    const rooms = watched.length > MOST_ROOMS ? watched.slice(MOST_ROOMS) : watched.filter((room) => room.isEntered);
     const culprits = rooms.length > 0 || isAboutAccess(error) ? rooms : suspects;
     for (const each of culprits) this.#refuse(each, error);
     return culprits.length > 0 ? undefined : error;
