@@ -102,6 +102,22 @@ class RunTests(LibraryTest):
             until(lambda: not self.client.history(topic), PATIENCE, "the messages to expire")
             self.assertEqual(self.read(topic), ("expired", [], EXPIRED), topic)
 
+    def test_beginning_expired(self):
+        """The rest of a run whose beginning has expired does not pass for the complete answer"""
+        def source():
+            until(lambda: not self.client.history("rest/python"), PATIENCE, "the beginning to expire")
+            self.client.publish("rest/python", "safe.")
+            yield from ()
+
+        self.client.relay("rest/python", source(), ttl=0.001)
+        self.js.run("await client.relay('rest/js', async function* () { await client.publish('rest/js', 'safe.'); }, { ttl: '1ms' })")
+        for topic in ("rest/python", "rest/js"):
+            until(lambda: data(self.client.history(topic)) == ["safe."], PATIENCE, "the beginning to expire")
+            self.assertEqual(self.read(topic), ("expired", [("text", "safe.")], EXPIRED), topic)
+        # Other producers need not begin with `started`.
+        self.client.publish("rest/plain", "all", close=True)
+        self.assertEqual(self.read("rest/plain"), ("complete", [("text", "all")], None))
+
     def test_thinking(self):
         """A relay whose source has yielded nothing yet is running, and has no pieces"""
         def source():

@@ -135,7 +135,7 @@ class AsyncClient:
 
         A run that is not stored after `start_within` seconds has expired.
         """
-        async for run in read_run(self._transport, await self.subscribe(topic, since="earliest"), topic, start_within):
+        async for run in read_run(self._transport, await self.subscribe(topic, since="earliest", include_closed=True), topic, start_within):
             yield run
 
     async def stop(self, topic: str) -> None:

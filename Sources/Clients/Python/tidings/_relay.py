@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Literal
 
 from ._errors import TidingsError, UnavailableError
 from ._messages import Message
-from ._runs import JOINED, STARTED, Piece, RunError
+from ._runs import FIRST_EVENT, JOINED, STARTED, Piece, RunError
 from ._subscription import AsyncSubscription
 
 if TYPE_CHECKING:
@@ -195,7 +195,10 @@ class Relay:
     async def _close_topic(self) -> None:
         reason = _reason(self._error) if self._ending == "failed" else ""
         try:
-            await self._client.publish(self._topic, reason, type=self._ending, ttl=self._ttl if self._ending else None, close=True)
+            if self._ending:
+                await self._client.publish(self._topic, reason, type=self._ending, ttl=self._ttl, close=True)
+            else:
+                await self._client.publish(self._topic, "", properties={FIRST_EVENT: STARTED}, close=True)
         except Exception as error:
             self._error = self._error or error
 

@@ -8,7 +8,7 @@ from typing import Any, Literal
 
 import httpx
 
-from ._messages import Gap, Message
+from ._messages import CLOSED, Gap, Message
 from ._subscription import AsyncSubscription
 from ._transport import Transport
 
@@ -16,6 +16,7 @@ START_WITHIN = 5  # seconds after which a run that is not stored counts as expir
 CHECK_EVERY = 30  # seconds between the checks that a quiet run is still stored
 JOINED = ("text", "reasoning")  # the types whose consecutive pieces are one text
 STARTED = "started"
+FIRST_EVENT = "first-event"  # a property of the end of a complete run: the type of the message with which it has begun
 DISAPPEARED = "The producer has disappeared."
 EXPIRED = "The run has expired, was deleted, or has never started."
 
@@ -70,6 +71,7 @@ def _with_message(run: Run, message: Message) -> Run:
 
 async def read_run(transport: Transport, subscription: AsyncSubscription, topic: str, start_within: float) -> AsyncGenerator[Run, None]:
     run = None
+    has_started = False
     patience = start_within
     while True:
         try:
@@ -86,6 +88,11 @@ async def read_run(transport: Transport, subscription: AsyncSubscription, topic:
         # A relay begins with a message, so a topic that is closed and empty has lost them.
         if item is None or isinstance(item, Gap):
             break
+        if item.type == CLOSED:
+            if item.properties.get(FIRST_EVENT) == STARTED and not has_started:
+                break
+            continue
+        has_started |= item.type == STARTED
         patience = CHECK_EVERY
         run = _with_message(run or Run(), item)
         yield run

@@ -41,6 +41,7 @@ const LEASE = 20_000; // ms after which the node ends the topic of a relay that 
 const RELAYING = 1_000; // pieces that a relay reads before the earlier ones are stored
 const JOINING = 8_192; // characters of text that a relay joins into one message
 const JOINED = ["text", "reasoning"]; // the types whose consecutive pieces are one text
+const FIRST_EVENT = "first-event"; // a property of the end of a complete run: the type of the message with which it has begun
 const LONGEST_REASON = 500; // characters, so that the message that closes a topic is never too large
 const STARTING = 5_000; // ms after which a run that is not stored counts as expired
 const CHECKING = 30_000; // ms between the checks that a run is still stored
@@ -177,6 +178,7 @@ class Subscription {
   wire = null; // the subscription ID on the WebSocket; several subscriptions can share one
   joining = null; // `{target, events, isClosed}` while it catches up with an open WebSocket
   latest = null; // the position of the last message, until a notice about it follows
+  closing = null; // the latest notice that a topic is closed
   #closed = new Set(); // topics without further messages
   #saving = false;
 
@@ -248,7 +250,10 @@ class Subscription {
   }
 
   notify(event) {
-    if (event.type === CLOSED) return this.#end(event.topic);
+    if (event.type === CLOSED) {
+      this.closing = event;
+      return this.#end(event.topic);
+    }
     try {
       this.handler(event, this);
     } catch (error) {
@@ -657,14 +662,18 @@ class Client {
     const expired = Symbol("expired");
     this.#whileStored(topic, startWithin, control.signal).then(() => control.abort(expired), (error) => control.abort(error));
     let run = null;
+    let hasStarted = false;
+    let needsStart = false;
+    const onClose = (_, { closing }) => (needsStart = closing?.properties?.[FIRST_EVENT] === "started");
     try {
-      for await (const event of this.events(topic, { since: "earliest", timeout, signal: control.signal, onGap: () => control.abort(expired) })) {
+      for await (const event of this.events(topic, { since: "earliest", timeout, signal: control.signal, onClose, onGap: () => control.abort(expired) })) {
+        hasStarted ||= event.type === "started";
         run = withEvent(run ?? NO_RUN, event);
         yield run;
         if (run.state !== "running") return;
       }
       // A relay begins with a message, so a topic that is closed and empty has lost them.
-      if (!run) throw expired;
+      if (!run || (needsStart && !hasStarted)) throw expired;
       yield { ...run, state: "complete" };
     } catch (error) {
       if (error !== expired) throw error;
@@ -1673,7 +1682,8 @@ class Client {
     await storing;
     isClosing = true;
     const ending = problem ? "failed" : control.signal.aborted ? "stopped" : undefined;
-    await this.publish(topic, ending && (problem ? reasonOf(problem) : ""), { type: ending, ttl: ending && ttl, close: true }).catch((error) => (problem ??= error));
+    const fields = ending ? { type: ending, ttl } : { properties: { [FIRST_EVENT]: "started" } };
+    await this.publish(topic, ending && (problem ? reasonOf(problem) : ""), { ...fields, close: true }).catch((error) => (problem ??= error));
     // Only now, so that a complete text does not fail while its end is retried.
     endRenewals();
     if (problem) throw problem;
