@@ -60,7 +60,8 @@ final class PostingThread: WebPoster {
     }
     if (200..<300).contains(response.status) { return .success(Bytes()) }
     let hint = (300..<400).contains(response.status) ? " Redirects are not followed; use the final URL." : ""
-    var problem = Problem(.internalError, "The receiver answered with status \(response.status).\(hint)")
+    let kind: Problem.Kind = response.status == 429 ? .tooManyRequests : .internalError
+    var problem = Problem(kind, "The receiver answered with status \(response.status).\(hint)")
     problem.retryAfterSeconds = response.retryAfter.map { $0.milliseconds / 1000 }
     return .failure(problem)
   }

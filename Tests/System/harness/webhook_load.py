@@ -14,8 +14,9 @@ from .node import until
 class SlowReceiver:
     """Accepts each message after `delay` seconds. The data of a message is its number in its topic, and the time when it was published."""
 
-    def __init__(self, delay):
+    def __init__(self, delay, refuses=lambda event: False):
         self.delay = delay
+        self.refuses = refuses
         self.accepted = collections.Counter()  # by topic, without repetitions
         self.too_early = []  # messages that came before the previous one of their topic was accepted
         self.lags = []  # in seconds, for each accepted message
@@ -47,7 +48,11 @@ class SlowReceiver:
         with contextlib.closing(writer), contextlib.suppress(asyncio.IncompleteReadError, ConnectionError, asyncio.CancelledError):
             while True:
                 length = re.search(rb"(?i)content-length: (\d+)", await reader.readuntil(b"\r\n\r\n"))[1]
-                await self.process(json.loads(await reader.readexactly(int(length))))
+                event = json.loads(await reader.readexactly(int(length)))
+                if self.refuses(event):
+                    writer.write(b"HTTP/1.1 500 Internal Server Error\r\nContent-Length: 0\r\n\r\n")
+                    continue
+                await self.process(event)
                 writer.write(b"HTTP/1.1 204 No Content\r\n\r\n")
 
     async def process(self, event):

@@ -172,6 +172,20 @@ def test_a_receiver_with_few_workers():
         assert node.metric('tidings_webhook_attempts_total{result="failed"}') < 40
 
 
+def test_occasional_errors():
+    """A receiver that fails once in 400 requests keeps getting many at once"""
+    def refuses(_):
+        at_once.append(slow.running)
+        return len(at_once) % 400 == 0
+
+    at_once = []
+    with SlowReceiver(0.1, refuses) as slow, Node("--shards", "1") as node:
+        publish_steadily(node, 500, 100_000, 1_900)
+        call(node, "POST", "load", 201, url=slow.url, topics=["load/#"], since="earliest")
+        until(lambda: len(slow.lags) == 1_900, 60, "all messages")
+        assert max(at_once[-200:]) > 16 and not slow.too_early
+
+
 def test_more_than_the_queue_holds():
     """A backlog that is larger than the memory of a webhook arrives once and in order"""
     texts = [f"{number:03}" + "x" * 100_000 for number in range(120)]

@@ -12,9 +12,12 @@ struct RequestWindow {
   /// Without it, a receiver that refuses more than a few requests at once would get too many again right after each wait.
   private var ceiling: (size: Int, since: Instant)?
   private var fastest: TimeSpan?
+  private var acceptedSinceFailure = 0
+  private var wasLastFailureEarly = false
 
   /// `wanted` is the size that the webhook could use now.
   mutating func accepted(after duration: TimeSpan, wanted: Int, at now: Instant) {
+    acceptedSinceFailure += 1
     let fastest = min(self.fastest ?? duration, duration)
     self.fastest = fastest
     guard duration.nanoseconds - fastest.nanoseconds < Self.longestQueueing.nanoseconds else {
@@ -29,9 +32,13 @@ struct RequestWindow {
     size += 1
   }
 
-  /// The webhook tries again at `retry`.
-  mutating func failed(retry: Instant) {
-    if size > 1 { ceiling = (size / 2, retry) }
+  /// The webhook tries again at `retry`. `isOverloaded` is whether the receiver has said so.
+  mutating func failed(retry: Instant, isOverloaded: Bool) {
+    // Too many requests fail each time that the window has grown again. Fewer requests do not help against an occasional error.
+    let isEarly = acceptedSinceFailure < 3 * size
+    if size > 1, isOverloaded || (isEarly && wasLastFailureEarly) { ceiling = (size / 2, retry) }
+    wasLastFailureEarly = isEarly
+    acceptedSinceFailure = 0
     size = 1
     fastest = nil
   }

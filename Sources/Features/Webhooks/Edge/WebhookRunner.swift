@@ -199,7 +199,7 @@ final class WebhookRunner: ClientProtocol {
     let asked = 1000 * min(problem.retryAfterSeconds ?? 0, Self.longestWaitMilliseconds / 1000)
     let pause = TimeSpan.milliseconds(max(asked, wait - edge.randomNumber(below: wait / 2)))
     client.setTimer(after: pause)
-    window.failed(retry: edge.now + pause)
+    window.failed(retry: edge.now + pause, isOverloaded: problem.kind == .tooManyRequests || asked > 0)
     progress.failures &+= 1
     progress.lastFailure = WebhookProgress.Failure(time: edge.wallTime, reason: WebhookProgress.shortened(problem.detail))
     // Single failures need no attention.
