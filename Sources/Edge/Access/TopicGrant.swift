@@ -39,6 +39,8 @@ extension TopicGrant {
     guard members.allSatisfy({ $0.name == "topic" || ($0.name == "publish" && $0.value.boolean != nil) }) else {
       throw TokenError("'tidings' can only have 'topic', and 'publish' with true or false")
     }
+    // The client chooses the topic that its application signs.
+    guard !name.hasPrefix("$tidings/") else { throw TokenError("the events of the cluster are for administrators") }
     let topic: Topic
     do throws(TopicError) { topic = try Topic(name) } catch { throw TokenError("'topic' is not one topic: \(error)") }
     guard try TokenClaims.user(claims["sub"])?.hasSameBytes(as: user) == true else { throw TokenError("it is for another user") }

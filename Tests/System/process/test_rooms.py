@@ -167,6 +167,7 @@ def test_bad_grants(cluster, edge):
         (grant("bob", "room"), "another user"), (grant("cy", "room", lifetime=-1), "expired"), (create_grant(b"x" * 32, "cy", "room"), "signature"),
         (grant("cy", "#"), "not one topic"), (grant("cy", "room", admin=True), "can only have"), (token("cy"), "'topic'"), ("nonsense", "not a token"),
         (create_token(SECRET, "cy", 600, tidings={"topic": "room"}), "'iat'"), (grant("cy", "other"), None),
+        (grant("cy", "$tidings/access"), "administrators"),
     ]:
         socket.send({"op": "subscribe", "id": "bad", "topic": "room", "grant": proof})
         error = socket.message("error")
