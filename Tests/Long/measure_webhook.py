@@ -32,11 +32,12 @@ def main(rate=1000, topics=500, seconds=60):
             leader = cluster.leader_of(0)
             leader.kill()
             leader.start()
-        publishing.result()
+        late = publishing.result()
         until(lambda: len(receiver.lags) == count, 60, "all messages")
         lags = receiver.lags
         print(f"{count:,} messages on {topics} topics, {len(kills)} brokers killed: {len(receiver.too_early)} out of order, {receiver.requests - count} repeated")
         print(f"lag: median {statistics.median(lags):.2f} s, longest {max(lags):.1f} s, at the end {lags[-1]:.2f} s; up to {receiver.most_running} requests at once")
+        print(f"at the end, the publisher itself was {late:.2f} s late")
         assert not receiver.too_early and lags[-1] < 5
 
 

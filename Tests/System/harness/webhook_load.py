@@ -71,7 +71,10 @@ class SlowReceiver:
 
 
 def publish_steadily(node, topics, rate, count):
-    """Publishes `count` messages, `rate` in a second, to the topics in turn. After an election it catches up."""
+    """Publishes `count` messages, `rate` in a second, to the topics in turn. After an election it catches up.
+
+    Returns how many seconds too late it has ended.
+    """
     began = time.monotonic()
     size = min(topics, rate // 10)
     for first in range(0, count, size):
@@ -81,3 +84,4 @@ def publish_steadily(node, topics, rate, count):
             {"topic": f"load/{index % topics}", "data": [index // topics, due], "key": str(index)}
             for index in range(first, min(count, first + size))])
         until(lambda: json.loads(node.request("POST", "/v1/publish", batch, timeout=60)[2]).get("failed") == 0, 60, "a batch to be stored")
+    return time.monotonic() - due
