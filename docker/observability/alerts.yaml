@@ -66,6 +66,14 @@ groups:
           summary: "{{ $labels.instance }} cannot reach a broker that is running: `tidings status` names it; check the network between them"
           description: The broker hands over its shards, unless this node misses most brokers.
 
+      - alert: TidingsClusterDegraded
+        expr: avg by (job) (avg_over_time(tidings_cluster_healthy[5m])) < 0.5
+        for: 20m
+        labels: {severity: warning}
+        annotations:
+          summary: "The cluster is not healthy most of the time: `tidings status` gives the cause"
+          description: A fault that comes and goes, such as a path that loses packets, does not last long enough for the other alerts.
+
       - alert: TidingsElectionsRepeat
         expr: sum by (job, shard) (increase(tidings_shard_elections_total[15m])) > 10
         for: 15m

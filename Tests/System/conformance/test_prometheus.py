@@ -39,6 +39,7 @@ ALERTS = {
     "TidingsDiskUnusable": (3, {f"tidings_disk_working{{{NODE}}}": "0x9"}, {f"tidings_disk_working{{{NODE}}}": "1x9"}),
     "TidingsDiskSlow": (7, {f"tidings_disk_sync_seconds{{{NODE}}}": "0.11x9"}, {f"tidings_disk_sync_seconds{{{NODE}}}": "0.004x9"}),
     "TidingsBrokerUnreachable": (3, {f"tidings_unreachable_brokers{{{NODE}}}": "1x9"}, {f"tidings_unreachable_brokers{{{NODE}}}": "1 0x9"}),
+    "TidingsClusterDegraded": (25, {f"tidings_cluster_healthy{{{NODE}}}": "0 0 0 1 " * 8 + "0"}, {f"tidings_cluster_healthy{{{NODE}}}": "1x15 0x15"}),
     "TidingsElectionsRepeat": (
         40, {f"tidings_shard_elections_total{{{SHARD}}}": "0+1x50"}, {f"tidings_shard_elections_total{{{SHARD}}}": "0x20 12x30"}),
     "TidingsShardUnderReplicated": (20, {f"tidings_shard_under_replicated{{{SHARD}}}": "1x30"}, {f"tidings_shard_under_replicated{{{SHARD}}}": "0x30"}),
