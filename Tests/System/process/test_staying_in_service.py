@@ -200,3 +200,8 @@ def test_two_brokers_of_three_are_neither_healthy_nor_safe():
         # A cluster is safe when nothing was missing for 4 s, so a shorter wait would be refused in any case.
         assert edge.get("/readyz/cluster?wait=6", timeout=PATIENCE)[0] == 503
         wait_for_complaint(cluster.running(), "replica")
+
+
+def test_new_nodes_are_not_logged_as_restarted():
+    with Cluster(edges=1, shards=1) as cluster:
+        assert not [node.name for node in cluster.nodes if "node-restarted" in node.whole_log()]
