@@ -127,7 +127,7 @@ final class NodePlan: Sendable {
       }
     case .journalFailed(let reason):
       log.error(
-        "journal-failed", "A disk write failed. Shard \(shard) refuses publishes until you restart the node. Check the disk first.",
+        "journal-failed", "A disk write failed. This node stores nothing in shard \(shard) until you restart it. Check the disk first.",
         ["shard": number, "error": LogValue(reason)])
     case .damaged(let reason):
       log.error(

@@ -59,7 +59,9 @@ final class FitnessService {
     if wait > hangLimit(atLeast: Self.probeLimit, sharers: 1) {
       setDisk(.hangs, "hangs: a write does not end")
     } else if let shardProblem, shardProblem.disk == .hangs || findings.failure == nil {
-      setDisk(shardProblem.disk, shardProblem.text)
+      // Writes also wait for file descriptors. Only the probe's error tells the operator that the disk is not to blame.
+      let cause: String = findings.failure.map { "; \($0)" } ?? ""
+      setDisk(shardProblem.disk, shardProblem.text + cause)
     } else if let failure = findings.failure {
       setDisk(.fails, "cannot be used: \(failure)")
     } else {

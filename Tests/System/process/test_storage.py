@@ -3,6 +3,7 @@
 import http.client
 import pathlib
 import re
+import resource
 import shutil
 import socket
 import unittest
@@ -51,6 +52,27 @@ class DescriptorTests(unittest.TestCase):
             self.assertLess(metric(node, "tidings_connections_limit"), metric(node, "tidings_open_files"))
             self.assertLess(metric(node, "tidings_open_files"), node.limit)
             self.assertNotIn("too many open files", node.whole_log())
+
+    def test_writes_wait_for_descriptors(self):
+        """Writes that wait for a file descriptor are reported with that cause, and continue when there is one"""
+        with Node("--shards", "1", "--reactors", "1", "--retention", "1h,1MiB") as node:
+            publisher = http.client.HTTPConnection(node.host, node.port, timeout=30)
+            self.addCleanup(publisher.close)
+
+            def publish():
+                publisher.request("POST", "/v1/topics/large", b"x" * 100_000, {"Tidings-Ack": "none"})
+                publisher.getresponse().read()
+
+            publish()
+            limits = resource.prlimit(node.process.pid, resource.RLIMIT_NOFILE)
+            resource.prlimit(node.process.pid, resource.RLIMIT_NOFILE, (3, limits[1]))
+            # With this retention, these need a new segment.
+            for _ in range(15):
+                publish()
+            line = until(lambda: re.search("writes of a shard do not end.*", node.whole_log()), 30, "the node to report its waiting writes")[0]
+            resource.prlimit(node.process.pid, resource.RLIMIT_NOFILE, limits)
+            node.publish("large", "afterwards")
+            self.assertIn("too many open files", line)
 
 
 class DamageTests(unittest.TestCase):
