@@ -37,13 +37,15 @@ public struct Handicap: Hashable, Comparable, Sendable {
   public var unreachedBy = 0
   /// The disk is far slower than that of another broker.
   public var hasSlowDisk = false
+  /// See `PauseWatch`. This keeps shards away, but causes no hand-over: elections take the shards from a broker whose pauses matter.
+  public var keepsPausing = false
 
   public init() {}
 
   public static func < (a: Handicap, b: Handicap) -> Bool { a.rank < b.rank }
 
   /// The worst comes first: a bad disk cannot even save a vote, and a slow one still serves everybody.
-  private var rank: (Int, Int, Int) { (hasBadDisk ? 1 : 0, unreachedBy, hasSlowDisk ? 1 : 0) }
+  private var rank: (Int, Int, Int, Int) { (hasBadDisk ? 1 : 0, unreachedBy, hasSlowDisk ? 1 : 0, keepsPausing ? 1 : 0) }
 }
 
 extension Handicap {

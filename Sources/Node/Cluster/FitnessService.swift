@@ -34,6 +34,7 @@ final class FitnessService {
   private let peers: Peers
   private var own = OwnFitness()
   private var judge = FitnessJudge()
+  private var pauses = PauseWatch()
   private var memories = BrokerMemories()
   private var probeCount = 0
   /// The ticks since the probe last ended a try. Unlike a clock, they stop while the process is paused.
@@ -52,6 +53,7 @@ final class FitnessService {
 
   /// Runs every 50 ms.
   func tick() {
+    pauses.tick(at: peers.now)
     guard let findings = plan.store?.probe.findings else { return }
     ticksWithoutProbe = exchange(&probeCount, with: findings.count) == findings.count ? ticksWithoutProbe + 1 : 0
     if ticksWithoutProbe == 0 { recordSyncTimes(findings.times) }
@@ -138,7 +140,7 @@ final class FitnessService {
     let wasReachable = judge.isReachable
     let leadsShards = status.own.shards.contains(where: \.isLeader)
     judge.update(own: nodes[0], nodes: nodes, successors: successors, leadsShards: leadsShards, at: peers.now)
-    if exchange(&own.reported.handicap, with: judge.handicap) != judge.handicap { plan.sharedState.statusChanged() }
+    reportHandicap()
     if judge.isReachable != wasReachable { peers.postToAll(.broker(.reachable(judge.isReachable))) }
     guard judge.fitterBrokers != before else { return }
     peers.postToAll(.broker(.fitterBrokers(judge.fitterBrokers)))
@@ -147,6 +149,16 @@ final class FitnessService {
     let path = apart.isEmpty ? nil : "\(apart.joined(separator: ", ")) cannot reach it; check the network between them"
     let reason = own.diskProblem ?? path ?? nodes[0].slowDiskReason(among: nodes) ?? "other brokers are fitter"
     plan.log.warning("hands-over", "\(name) hands its shards over to other brokers, because \(reason).")
+  }
+
+  private func reportHandicap() {
+    var handicap = judge.handicap
+    handicap.keepsPausing = pauses.keepsPausing
+    let before = exchange(&own.reported.handicap, with: handicap)
+    if handicap != before { plan.sharedState.statusChanged() }
+    guard handicap.keepsPausing, !before.keepsPausing else { return }
+    plan.log.warning(
+      "pauses", "\(name) stands still again and again, so other brokers are preferred as leaders. Check the processors and memory of its machine.")
   }
 
   private func judgeReadiness(_ status: StatusPage, _ health: ClusterHealth) {

@@ -74,6 +74,7 @@ extension BrokerFitness {
     fitness.handicap.hasBadDisk = c.flag(handicap.hasBadDisk)
     fitness.handicap.unreachedBy = c.number(handicap.unreachedBy, atMost: unlimited)
     fitness.handicap.hasSlowDisk = c.flag(handicap.hasSlowDisk)
+    fitness.handicap.keepsPausing = c.flag(handicap.keepsPausing)
     return fitness
   }
 }

@@ -181,6 +181,27 @@ def test_a_leader_that_the_edges_reach_now_and_then_hands_over_for_good():
         publisher.check_stored()
 
 
+def test_a_broker_that_stands_still_again_and_again_gets_no_shards_back():
+    with Cluster(edges=1, shards=3) as cluster:
+        publisher, pausing = Publisher(cluster, 3), cluster.leader_of(0)
+
+        def leads_after_a_pause():
+            pausing.pause()
+            time.sleep(1.5)
+            publisher.publish_to_all_shards()
+            pausing.resume()
+            # Balancing looks at the brokers every second.
+            time.sleep(3)
+            return bool(cluster.shards_of(pausing))
+
+        for _ in range(3):
+            leads_after_a_pause()
+        # On a busy machine, it can still win an election.
+        until(lambda: not any(leads_after_a_pause() for _ in range(2)), PATIENCE, f"{pausing.name} to stay without shards")
+        assert "stands still again and again" in pausing.whole_log()
+        publisher.check_stored()
+
+
 def test_two_brokers_of_three_are_neither_healthy_nor_safe():
     with Cluster(edges=1, shards=2) as cluster:
         publisher, edge, dead = Publisher(cluster, 2), cluster.edges[0], cluster.brokers[2]
