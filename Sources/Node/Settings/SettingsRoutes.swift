@@ -97,14 +97,22 @@ private final class SettingsChange {
     ask(.read, of: SettingsRequest.shard) { [self] _ throws(Problem) in
       old = plan.settings.current
       guard expectedVersion ?? old.version == old.version else { throw Self.overtaken }
-      new = old
-      for setting in affected { setting.copy(from: wanted, to: &new) }
+      new = changed(old)
       guard new != old else { return respond(isApplied: false) }
       new.version += 1
       if new.replicas > old.replicas { try checkBrokers() }
       try countDeletions(from: 0)
     }
   }
+
+  private func changed(_ settings: ClusterSettings) -> ClusterSettings {
+    var result = settings
+    for setting in affected { setting.copy(from: wanted, to: &result) }
+    return result
+  }
+
+  /// An upgrade applies its file, and must be able to repair a cluster without a majority. Then this node's copy says that nothing is to do.
+  private var isUnchangedFile: Bool { isDryRun && affected == Setting.allCases && changed(plan.settings.current) == plan.settings.current }
 
   private func checkBrokers() throws(Problem) {
     let others = plan.sharedState.peers.members.count { $0.isBroker && $0.status == .alive && !$0.isDraining }
@@ -146,8 +154,13 @@ private final class SettingsChange {
 
   private func ask(_ question: SettingsRequest, of shard: ShardID, then: @escaping (SettingsAnswer) throws(Problem) -> Void) {
     let proceed = request.onSuccess(then)
-    request.client.ask(shard, .feature(FeatureRequest(question, .forClient))) { [plan] (result: Result<SettingsAnswer, ShardError>) in
+    request.client.ask(shard, .feature(FeatureRequest(question, .forClient))) { [self] (result: Result<SettingsAnswer, ShardError>) in
       if case .success(let answer) = result { plan.learn(answer.settings) }
+      if case .failure = result, case .read = question, isUnchangedFile { 
+        old = plan.settings.current
+        new = old
+        return respond(isApplied: false)
+      }
       proceed(result.mapError { Self.problem($0, of: question, shard) })
     }
   }
