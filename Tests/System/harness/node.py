@@ -150,11 +150,14 @@ class Node:
         """Returns the highest resident memory that the node has had, in bytes."""
         return self._number("status", "VmHWM") * 1024
 
+    def wait_for_write_ahead_log(self):
+        """A new node may be ready before it has filled this log with zeroes."""
+        until(pathlib.Path(self.data, "group-0.mark").exists, 60, "the node to create its write-ahead log")
+
     def written_bytes(self):
-        """Returns how much the node has written to files, without the zeroes that fill its write-ahead log. It may be ready before those are written."""
-        data = pathlib.Path(self.data)
-        until((data / "group-0.mark").exists, 60, "the node to create its write-ahead log")
-        return self._number("io", "wchar") - (data / "group-0.log").stat().st_size
+        """Returns how much the node has written to files, without the zeroes that fill its write-ahead log."""
+        self.wait_for_write_ahead_log()
+        return self._number("io", "wchar") - pathlib.Path(self.data, "group-0.log").stat().st_size
 
     def _number(self, file, name):
         lines = pathlib.Path(f"/proc/{self.process.pid}/{file}").read_text().splitlines()

@@ -7,6 +7,7 @@ import itertools
 import json
 import pathlib
 import re
+import select
 import socket
 import struct
 import tempfile
@@ -49,6 +50,8 @@ class HostileTestCase(unittest.TestCase):
             "--jwt-secret-file", str(folder / "secret"), *options))
         self.ann = self.connect("ann", WebSocket)
         self.ann.subscribe("ann/#")
+        # Until then, stored messages wait for the disk, which would look like the effect of an attack.
+        self.node.wait_for_write_ahead_log()
 
     def connect(self, user, kind=DeflatingSocket):
         headers = [f"{name}: {value}" for name, value in (bearer(user) if user else {}).items()]
@@ -71,6 +74,20 @@ class HostileTestCase(unittest.TestCase):
             reader.recv(4096)
         return readers
 
+    def deliver_to_ann(self):
+        """Returns the least and the most processor time that the node can have used meanwhile. They differ if this test is kept waiting."""
+        before = self.node.processor_time()
+        self.ann.send({"op": "publish", "topic": "ann/1", "data": "x"})
+        sent = missing_at = self.node.processor_time()
+        deadline = time.monotonic() + 120
+        while time.monotonic() < deadline:
+            now = self.node.processor_time()
+            if not self.ann.buffer and not select.select([self.ann.socket], [], [], 0.005)[0]:
+                missing_at = now
+            elif self.ann.message()["op"] == "event":
+                return missing_at - sent, self.node.processor_time() - before
+        self.fail("ann's message has not arrived")
+
     def assert_ann_is_served(self, attack):
         """Ann's messages arrive while the attack runs. Processor time of the node is measured, because other tests share the machine."""
         delays = []
@@ -78,16 +95,14 @@ class HostileTestCase(unittest.TestCase):
             began = self.node.processor_time()
             attacking = pool.submit(attack)
             until(lambda: self.node.processor_time() > began + 0.05 or attacking.done(), 60, "the attack to begin")
-            while not attacking.done():
-                before = self.node.processor_time()
-                self.ann.send({"op": "publish", "topic": "ann/1", "data": "x"})
-                self.ann.message("event")
-                delays.append(self.node.processor_time() - before)
+            while not delays or not attacking.done():
+                delays.append(self.deliver_to_ann())
                 time.sleep(0.005)
             result = attacking.result()
-        print(f"{len(delays)} deliveries, the longest took {max(delays):.2f} s of processor time")
-        # This test can be kept waiting too, so a single delivery proves nothing.
-        self.assertLessEqual(sum(delay for delay in delays if delay > 0.25), sum(delays) / 2, "most of the time, ann had to wait")
+        least, most = zip(*delays)
+        print(f"{len(delays)} deliveries, the longest took {max(least):.2f} s of processor time")
+        # The disk can be slow too, so a single delivery proves nothing.
+        self.assertLessEqual(sum(delay for delay in least if delay > 0.25), sum(most) / 2, "most of the time, ann had to wait")
         return result
 
 
