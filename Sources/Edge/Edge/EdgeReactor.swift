@@ -41,6 +41,8 @@ public final class EdgeReactor: EdgeState {
   private(set) var registry: Registry!
 
   var connectionBudget: ConnectionBudget
+  /// The slot that `closeStranger` has examined last.
+  var strangerSearchSlot = 0
   var connections = SlotTable<Connection>()
   /// One for each transport.
   private(set) var transports: [Transport] = []

@@ -59,6 +59,8 @@ public struct ClientStatus {
   public let name: Bytes
   /// Whether the client signs in only to look at the state of the node. That is possible before the node has the revocations of its cluster.
   public var onlyInspects = false
+  /// Whether other clients use this connection. They sign in by themselves, so it has no user.
+  public var carriesClients = false
   /// For a client without subscriptions that gets messages in another way. Administrators see it as its subscription.
   public var filter: Filter?
   public var terms: ClientTerms?

@@ -15,6 +15,8 @@ struct ConnectionBudget {
     var count: ClientCount { self == .regular ? .connections : .reservedConnections }
   }
 
+  var isFull: Bool { host.changeClientCount(Pool.regular.count, by: 0) >= limit }
+
   /// Returns nil if no connection is available.
   func acquire(mayUseReserve: Bool) -> Pool? {
     if take(.regular, upTo: limit) { return .regular }

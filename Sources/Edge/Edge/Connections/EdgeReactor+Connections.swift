@@ -10,6 +10,7 @@ extension EdgeReactor {
   /// Accepts the socket of a client that connected to a listener of this reactor. With `hasProxyHeader`, trusted proxies begin with the PROXY protocol.
   public func accept(_ socket: ClientSocket, from address: RemoteAddress, speaking listener: ListenerProtocol, hasProxyHeader: Bool = false) {
     counters.accepted += 1
+    if isAccessEnforced, connectionBudget.isFull { closeStranger(for: socket) }
     guard let served = registry.listeners[listener], let pool = connectionBudget.acquire(mayUseReserve: listener.servesHealthChecks) else {
       refuse(socket, from: address, as: listener)
       return sockets.close(socket, discardsOutput: false)
@@ -26,6 +27,23 @@ extension EdgeReactor {
       return sockets.close(socket, discardsOutput: false)
     }
     start(connection)
+  }
+
+  /// How many slots a full node examines for one new client.
+  private static let strangerSearchLength = 64
+
+  /// Makes room for a new client. Otherwise, clients without any grant could keep all users out.
+  ///
+  /// The search goes round all slots. The new client gets the one that it has just passed, and so has a whole round to sign in.
+  private func closeStranger(for socket: ClientSocket) {
+    let carrier = sockets.carrier(of: socket)
+    for _ in 0..<min(connections.slotCount, Self.strangerSearchLength) {
+      strangerSearchSlot = (strangerSearchSlot + 1) % connections.slotCount
+      guard let connection = connections[slot: strangerSearchSlot], connection.isStranger, connection !== carrier else { continue }
+      guard !connection.isClosed, !connection.isFromReserve, !connection.status.carriesClients else { continue }
+      connection.recordRefusal(.limit, "The node has no room for more connections, and this client had not signed in.")
+      return close(connection)
+    }
   }
 
   func start(_ connection: Connection) {

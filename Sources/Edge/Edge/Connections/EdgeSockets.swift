@@ -19,10 +19,15 @@ final class EdgeSockets {
   private func key(of socket: ClientSocket) -> SlotKey? { carried.key(at: UInt32(-1 - socket.rawValue)) }
   private subscript(socket: ClientSocket) -> (any CarriedSocket)? { key(of: socket).flatMap { carried[$0]?.socket } }
 
+  func carrier(of socket: ClientSocket) -> Connection? {
+    guard socket.isCarried else { return nil }
+    return key(of: socket).flatMap { carried[$0]?.carrier }
+  }
+
   /// The socket of the event loop that the client uses; nil if it is closed.
   private func outer(_ socket: ClientSocket) -> ClientSocket? {
     guard socket.isCarried else { return socket }
-    return key(of: socket).flatMap { carried[$0]?.carrier }.flatMap { $0.isClosed ? nil : $0.socket }
+    return carrier(of: socket).flatMap { $0.isClosed ? nil : $0.socket }
   }
 
   func credentials(of socket: ClientSocket) -> Credentials? { outer(socket).flatMap(host.credentials) }

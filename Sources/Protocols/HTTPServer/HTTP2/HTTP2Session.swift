@@ -94,7 +94,11 @@ final class HTTP2Session: ClientProtocol {
   }
 
   /// When the node drains, its streams are disconnected one by one, like other clients. The connection itself only refuses new requests.
-  func status(of client: Client) -> ClientStatus { ClientStatus(isIdle: true) }
+  func status(of client: Client) -> ClientStatus {
+    var status = ClientStatus(isIdle: true)
+    status.carriesClients = streams.values.contains { !$0.isAbandoned }
+    return status
+  }
 
   func drain(_ client: Client) {
     server.finish()
