@@ -36,6 +36,9 @@ public struct MQTTSharedSubscriptions: UsuallyUnused {
   }
 
   private var byGroup: [ObjectIdentifier: MQTTSharedMembership] = [:]
+  /// The keys of `byGroup`. A group has only one filter.
+  private var byFilter: [Bytes: ObjectIdentifier] = [:]
+  public private(set) var filterBytes = 0
   /// Deliveries that the client has not acknowledged, by token.
   private var deliveries: [UInt64: Delivery] = [:]
 
@@ -51,7 +54,6 @@ public struct MQTTSharedSubscriptions: UsuallyUnused {
   public init() {}
 
   public var count: Int { byGroup.count }
-  public var filterBytes: Int { byGroup.values.reduce(0) { $0 + $1.filter.count } }
   public var isEmpty: Bool { byGroup.isEmpty && deliveries.isEmpty }
   public var isUnused: Bool { isEmpty && unsaved.isEmpty && pendingClaims == 0 }
   public var groups: [SharedGroup] { byGroup.values.map(\.group) }
@@ -63,29 +65,36 @@ public struct MQTTSharedSubscriptions: UsuallyUnused {
     let isConfirmed = byGroup[ObjectIdentifier(membership.group)]?.isConfirmed == true
     byGroup[ObjectIdentifier(membership.group)] = membership
     byGroup[ObjectIdentifier(membership.group)]?.isConfirmed = isConfirmed
+    if byFilter.updateValue(ObjectIdentifier(membership.group), forKey: membership.filter) == nil { filterBytes += membership.filter.count }
   }
 
   /// The client has received a SUBACK for these filters.
   public mutating func confirm(_ filters: [Bytes]) {
-    for (key, membership) in byGroup where filters.contains(membership.filter) { byGroup[key]?.isConfirmed = true }
+    for filter in filters {
+      if let key = byFilter[filter] { byGroup[key]?.isConfirmed = true }
+    }
   }
 
   /// What is stored with the session, in a fixed order.
   public var saved: [MQTTSessionState.Subscription] {
-    byGroup.values.filter(\.isConfirmed).sorted { $0.filter.text < $1.filter.text }.map {
+    byGroup.values.filter(\.isConfirmed).sorted { $0.filter.precedes($1.filter) }.map {
       MQTTSessionState.Subscription($0.subscription, identifier: $0.identifier ?? 0)
     }
   }
 
-  public func contains(_ filter: Bytes) -> Bool { byGroup.values.contains { $0.filter == filter } }
+  public func contains(_ filter: Bytes) -> Bool { byFilter[filter] != nil }
 
   public mutating func remove(_ filter: Bytes) -> SharedGroup? {
-    guard let (key, membership) = byGroup.first(where: { $0.value.filter == filter }) else { return nil }
-    byGroup[key] = nil
-    return membership.group
+    guard let key = byFilter[filter], let group = byGroup[key]?.group else { return nil }
+    remove(group)
+    return group
   }
 
-  public mutating func remove(_ group: SharedGroup) { byGroup[ObjectIdentifier(group)] = nil }
+  public mutating func remove(_ group: SharedGroup) {
+    guard let membership = byGroup.removeValue(forKey: ObjectIdentifier(group)) else { return }
+    byFilter[membership.filter] = nil
+    filterBytes -= membership.filter.count
+  }
 
   /// Records a delivery. With `isKept` the session completes it, once it is saved.
   public mutating func track(_ holding: Delivery, token: UInt64, isKept: Bool) {

@@ -92,9 +92,12 @@ extension MQTTSession: Subscriber {
     }
     let name = nextSubscribeName()
     var waiting = MQTTSession.PendingSubscribe(name: name, ticket: request.ticket, codes: codes)
-    waiting.groups = groups.filter { !$0.isLive }
-    for group in waiting.groups { group.waitingMembers.insert(client.key) }
+    for group in groups where !group.isLive {
+      waiting.groups.insert(ObjectIdentifier(group))
+      group.waitingMembers.insert(client.key)
+    }
     waiting.filters = request.subscriptions.map(\.filter)
+    waiting.sharedFilters = Set(waiting.filters.filter { MQTTSharedFilter.isShared($0) })
     pending.subscribes.append(waiting)
     if accepted.isEmpty { sendReadySubacks(client) } else { set.subscribe(accepted, as: name) }
   }
@@ -145,15 +148,17 @@ extension MQTTSession: Subscriber {
     var starting: Set<String> = []
     var lastToken: UInt64?
     while let first = pending.subscribes.first {
+      // This comes before the look at all cursors, because the answer of each group leads here.
+      guard first.groups.isEmpty else { return }
       // A SUBACK lets the channel pass on further packets. Each SUBSCRIBE among them takes a token.
       if exchange(&lastToken, with: mqtt.lastToken) != mqtt.lastToken {
         starting = Set(client.subscriptions.cursors.lazy.filter { !$0.isAnnounced }.map(\.subscriptionID))
       }
-      guard first.groups.isEmpty, !starting.contains(first.name) else { return }
+      guard !starting.contains(first.name) else { return }
       pending.subscribes.removeFirst()
       confirm(first.filters)
       mqtt.sessions.subscriptionsChanged(self, client)
-      withChannel(client) { $0.subscribed(first.ticket, first.codes, at: edge.now, into: &$1) }
+      withChannel(client) { $0.subscribed(first.ticket, first.finalCodes, at: edge.now, into: &$1) }
       if !client.isMQTT { return }
       mqtt.groups.resumeSharedDelivery(self)
       releaseIdleMemory()

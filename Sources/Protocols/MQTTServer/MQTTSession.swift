@@ -59,12 +59,17 @@ final class MQTTSession {
     var ticket: MQTTTicket
     var codes: [MQTTReasonCode]
     /// The groups that are not ready yet.
-    var groups: [SharedGroup] = []
+    var groups: Set<ObjectIdentifier> = []
     var filters: [Bytes] = []
+    /// Those of `filters` that name a group.
+    var sharedFilters: Set<Bytes> = []
+    /// The filters for whose groups a shard has no room.
+    var rejected: Set<Bytes> = []
 
-    /// A shard accepts no more groups, so this filter is rejected.
-    mutating func reject(_ filter: Bytes) {
-      for index in filters.indices where filters[index] == filter { codes[index] = .quotaExceeded }
+    var finalCodes: [MQTTReasonCode] {
+      var result = codes
+      for index in filters.indices where rejected.contains(filters[index]) { result[index] = .quotaExceeded }
+      return result
     }
   }
 

@@ -170,6 +170,7 @@ public final class GroupService {
     guard !scheduled.isEmpty else { return }
     let groups = exchange(&scheduled, with: [])
     for group in groups { group.isScheduled = false }
+    var finished: Set<ObjectIdentifier> = []
     for group in groups {
       if !group.waitingMembers.isEmpty, group.isLive { notifyWaitingMembers(of: group, .live) }
       distribute(group)
@@ -182,8 +183,9 @@ public final class GroupService {
       byName[group.name] = nil
       let owner = Owner(of: group.name.name)
       memberships[owner] = memberships[owner].flatMap { $0 > group.memberships.count ? $0 - group.memberships.count : nil }
-      all.removeAll { $0 === group }
+      finished.insert(ObjectIdentifier(group))
     }
+    if !finished.isEmpty { all.removeAll { finished.contains(ObjectIdentifier($0)) } }
   }
 
   fileprivate func receive(_ message: ShardReply) -> Bool {

@@ -19,7 +19,7 @@ final class MQTTGroupMember: GroupMember {
   func deliver(_ message: SharedGroup.Message, _ record: RecordView, of group: SharedGroup, to client: Client) -> GroupDelivery {
     guard client.isMQTT, let membership = session.sharedSubscriptions[group] else { return .refused }
     // No messages may precede the SUBACK.
-    guard !session.pending.subscribes.contains(where: { $0.filters.contains(membership.filter) }), client.hasRoomForGroupMessage else {
+    guard !session.pending.subscribes.contains(where: { $0.sharedFilters.contains(membership.filter) }), client.hasRoomForGroupMessage else {
       return skip()
     }
     let shard = group.shard(of: message)
@@ -54,8 +54,8 @@ final class MQTTGroupMember: GroupMember {
     case .live: Self.stopWaiting(session, for: group, client)
     case .full:
       guard let filter = session.sharedSubscriptions[group]?.filter else { return }
-      for index in session.pending.subscribes.indices where session.pending.subscribes[index].groups.contains(where: { $0 === group }) {
-        session.pending.subscribes[index].reject(filter)
+      for index in session.pending.subscribes.indices where session.pending.subscribes[index].groups.contains(ObjectIdentifier(group)) {
+        session.pending.subscribes[index].rejected.insert(filter)
       }
       session.sharedSubscriptions.remove(group)
       session.mqtt.groups.service.leave(group, client.key, isPermanent: true)
@@ -65,7 +65,7 @@ final class MQTTGroupMember: GroupMember {
 
   /// Answers the SUBSCRIBE packets that waited for this group only.
   static func stopWaiting(_ session: MQTTSession, for group: SharedGroup, _ client: Client) {
-    for index in session.pending.subscribes.indices { session.pending.subscribes[index].groups.removeAll { $0 === group } }
+    for index in session.pending.subscribes.indices { session.pending.subscribes[index].groups.remove(ObjectIdentifier(group)) }
     session.sendReadySubacks(client)
   }
 }
