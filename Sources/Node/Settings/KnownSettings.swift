@@ -6,6 +6,7 @@ final class KnownSettings: Sendable {
   private struct State {
     var file: SettingsFile
     var ignored: [Setting]
+    var savedVersion: UInt64
   }
 
   private let given: ClusterSettings
@@ -13,11 +14,18 @@ final class KnownSettings: Sendable {
 
   init(_ file: SettingsFile, _ configuration: NodeConfiguration) {
     given = configuration.settings
-    state = Mutex(State(file: file, ignored: configuration.givenSettings.filter { $0.differs(configuration.settings, file.settings) }))
+    let ignored = configuration.givenSettings.filter { $0.differs(configuration.settings, file.settings) }
+    state = Mutex(State(file: file, ignored: ignored, savedVersion: file.settings.version))
   }
 
   var file: SettingsFile { state.withLock { $0.file } }
   var current: ClusterSettings { file.settings }
+
+  /// The version with which a broker would start again.
+  var savedVersion: UInt64 {
+    get { state.withLock { $0.savedVersion } }
+    set { state.withLock { $0.savedVersion = newValue } }
+  }
 
   /// Returns whether they are newer. All event loops must then get `ReactorMessage.settingsChanged`.
   func learn(_ new: ClusterSettings) -> Bool {

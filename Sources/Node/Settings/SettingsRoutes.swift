@@ -13,9 +13,10 @@ struct SettingsRoutes: Plugin {
 
   func install(in registry: Registry) {
     let http: HTTPService = registry.service()
+    let saves = registry.add(SettingsSaves(registry, plan))
     http.add([.get, .head], "/v1/settings", for: .admin, show)
-    http.add([.post], "/v1/settings", for: .admin) { request throws(Problem) in try SettingsChange(request, plan, resetsOthers: false).begin() }
-    http.add([.put], "/v1/settings", for: .admin) { request throws(Problem) in try SettingsChange(request, plan, resetsOthers: true).begin() }
+    http.add([.post], "/v1/settings", for: .admin) { request throws(Problem) in try SettingsChange(request, plan, saves, resetsOthers: false).begin() }
+    http.add([.put], "/v1/settings", for: .admin) { request throws(Problem) in try SettingsChange(request, plan, saves, resetsOthers: true).begin() }
   }
 
   private func show(_ request: Request) throws(Problem) {
@@ -39,6 +40,7 @@ private final class SettingsChange {
 
   private let request: Request
   private let plan: NodePlan
+  private let saves: SettingsSaves
   private var isDryRun = false
   private var isConfirmed = false
   private var expectedVersion: UInt64?
@@ -49,9 +51,10 @@ private final class SettingsChange {
   private var new = ClusterSettings.unknown
   private var deletedMessages: UInt64 = 0
 
-  init(_ request: Request, _ plan: NodePlan, resetsOthers: Bool) throws(Problem) {
+  init(_ request: Request, _ plan: NodePlan, _ saves: SettingsSaves, resetsOthers: Bool) throws(Problem) {
     self.request = request
     self.plan = plan
+    self.saves = saves
     wanted = plan.configuration.isClustered ? ClusterSettings() : ClusterSettings(replicas: 1)
     try request.parameters(readParameter)
     guard request.body.count <= Self.maximumBodyBytes else {
@@ -97,6 +100,9 @@ private final class SettingsChange {
     ask(.read, of: SettingsRequest.shard) { [self] _ throws(Problem) in
       old = plan.settings.current
       guard expectedVersion ?? old.version == old.version else { throw Self.overtaken }
+      guard old.version > ClusterSettings.unknown.version || affected == Setting.allCases else {
+        throw Problem(.conflict, "Nothing was changed: the settings are lost. Give all of them with 'tidings settings apply'.")
+      }
       new = changed(old)
       guard new != old else { return respond(isApplied: false) }
       new.version += 1
@@ -144,7 +150,7 @@ private final class SettingsChange {
     request.client.recordCommand("change the settings: " + Setting.describeChanges(from: old, to: new))
     ask(.change(new), of: SettingsRequest.shard) { [self] answer throws(Problem) in
       guard answer.settings == new else { throw Self.overtaken }
-      respond(isApplied: true)
+      saves.wait(for: new.version) { self.respond(isApplied: true) }
     }
   }
 

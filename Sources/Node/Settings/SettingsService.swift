@@ -11,7 +11,6 @@ internal import Wire
 final class SettingsService {
   private let peers: Peers
   private var announced: ClusterSettings
-  private var savedVersion: UInt64
   private var isSaving = false
   private var saveRetry = RetrySchedule(first: .seconds(1), longest: .seconds(60))
   /// The links that this node has opened.
@@ -20,7 +19,6 @@ final class SettingsService {
   init(_ peers: Peers) {
     self.peers = peers
     announced = peers.plan.broker.cluster
-    savedVersion = announced.version
   }
 
   private var plan: NodePlan { peers.plan }
@@ -51,7 +49,7 @@ final class SettingsService {
   }
 
   func saveIfDue() {
-    guard savedVersion < announced.version, !isSaving, saveRetry.isDue(at: peers.now), plan.hasCluster, let store = plan.store else { return }
+    guard plan.settings.savedVersion < announced.version, !isSaving, saveRetry.isDue(at: peers.now), plan.hasCluster, let store = plan.store else { return }
     isSaving = true
     let file = plan.settings.file
     store.write(.settings, file.text) { [mailbox = plan.mailboxes[0]] in mailbox.post(.settingsSaved(file.settings.version, problem: $0?.description))
@@ -61,7 +59,7 @@ final class SettingsService {
   func saved(_ version: UInt64, problem: String?) {
     isSaving = false
     guard let problem else {
-      savedVersion = version
+      plan.settings.savedVersion = version
       return saveRetry.succeeded()
     }
     saveRetry.failed(at: peers.now)
