@@ -103,7 +103,7 @@ let modules: [Module] = [
       "Core", "Feeds", "Journal", "Shard", "Replica", "MQTT", "FeatureKit", "Consumers", "Sessions", "SharedSubscriptions", "Streams",
       "Access", "ManagedAccess", "Webhooks",
     ]),
-  Module(path: "Sources/Cluster/Wire", kind: .pure, imports: ["Core", "Feeds", "Journal", "Raft", "Replica", "Gossip", "Placement"]),
+  Module(path: "Sources/Cluster/Wire", kind: .pure, imports: ["Core", "Feeds", "Raft", "Gossip", "Placement"]),
   Module(path: "Sources/Cluster/Links", kind: .pure, imports: ["Core", "Clocks", "Hosting", "Gossip", "Sealing", "Wire"]),
   Module(path: "Sources/Broker/Disks", kind: .pure, imports: ["Core", "Hosting", "Journal", "GroupLogs"]),
   Module(

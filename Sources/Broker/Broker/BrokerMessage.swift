@@ -1,3 +1,4 @@
+public import Raft
 public import Core
 public import Disks
 public import Feeds

@@ -5,7 +5,7 @@ internal import FeatureKit
 internal import Hosting
 internal import Journal
 public import Placement
-internal import Raft
+public import Raft
 public import Replica
 
 /// Runs the shards of one reactor: passes requests and completions to their replicas, and carries out the output of the

@@ -39,7 +39,7 @@ public final class DiskReserve: Sendable {
   private let isStarted = Mutex(false)
   /// What the next snapshots need, for each event loop with shards.
   private let snapshotBytes = Mutex<[Int: Int]>([:])
-  private let level = Atomic(DiskSpace.Level.ample.rawValue)
+  private let level = Atomic(DiskLevel.ample.rawValue)
   private let freeBytes = Atomic(DiskReserve.unlimited)
   private let checksWithSpace = Atomic(0)
   private let users = Atomic(1)
@@ -59,7 +59,7 @@ public final class DiskReserve: Sendable {
 
   /// The result of the last `refresh`.
   public var space: DiskSpace {
-    DiskSpace(level: DiskSpace.Level(rawValue: level.load(ordering: .relaxed)) ?? .ample, freeBytes: freeBytes.load(ordering: .relaxed))
+    DiskSpace(level: DiskLevel(rawValue: level.load(ordering: .relaxed)) ?? .ample, freeBytes: freeBytes.load(ordering: .relaxed))
   }
 
   /// The number of event loops that share the free space.
@@ -108,7 +108,7 @@ public final class DiskReserve: Sendable {
       // The distance keeps the level from changing with every message. It applies only for a while, because there may be nothing more to delete.
       let needsDistance = space.level != .ample && checksWithSpace.load(ordering: .relaxed) < Self.checksUntilAmple
       let wanted = 2 * logBytes + (needsDistance ? logBytes / 4 : 0)
-      let found: DiskSpace.Level = spare >= wanted ? .ample : spare >= logBytes / 2 ? .low : .scarce
+      let found: DiskLevel = spare >= wanted ? .ample : spare >= logBytes / 2 ? .low : .scarce
       level.store(found.rawValue, ordering: .relaxed)
       freeBytes.store(max(0, spare - logBytes), ordering: .relaxed)
     }

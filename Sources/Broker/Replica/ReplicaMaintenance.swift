@@ -52,7 +52,7 @@ final class ReplicaMaintenance {
 
   /// Does the work of one tick. Returns whether it has applied the retention, which is also the time for the upkeep of a leader.
   /// Without `expiry`, nothing is deleted.
-  func run(_ group: inout RaftGroup, diskLevel: DiskSpace.Level, at now: Instant, expiringAt expiry: WallTime?, into output: inout ReplicaOutput)
+  func run(_ group: inout RaftGroup, diskLevel: DiskLevel, at now: Instant, expiringAt expiry: WallTime?, into output: inout ReplicaOutput)
     -> Bool
   {
     if exchange(&needsHardStateSave, with: false) { store.log.saveHardState(group.hardState, into: &output.disk) }

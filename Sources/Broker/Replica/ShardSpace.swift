@@ -12,7 +12,7 @@ internal import Shard
 struct ShardSpace {
   private struct Report {
     var node: NodeID
-    var level: DiskSpace.Level
+    var level: DiskLevel
     var logBytes: UInt64
     var receivedAt: Instant
   }
@@ -26,7 +26,7 @@ struct ShardSpace {
   /// The other members whose disks are full.
   private var reports: [Report] = []
   /// The lowest level that a majority of the members does not exceed.
-  private var majorityLevel = DiskSpace.Level.ample
+  private var majorityLevel = DiskLevel.ample
   /// As the leader with a full disk: a voter that can lead instead, and accept messages.
   private(set) var successor: NodeID?
   private var reportedAt: Instant?
@@ -39,7 +39,7 @@ struct ShardSpace {
   /// The other members that have reported a full disk.
   var fullMembers: [NodeID] { reports.map(\.node) }
 
-  private func level(of node: NodeID) -> DiskSpace.Level { reports.first { $0.node == node }?.level ?? .ample }
+  private func level(of node: NodeID) -> DiskLevel { reports.first { $0.node == node }?.level ?? .ample }
 
   /// Whether so many logs cannot grow, this one among them, that the shard can commit nothing.
   func blocksCommits(_ store: ReplicaStore, _ group: borrowing RaftGroup) -> Bool {
@@ -49,7 +49,7 @@ struct ShardSpace {
   }
 
   /// Why a request that needs a disk below `level` is refused, or nil.
-  func refusal(from level: DiskSpace.Level, bytes: Int = 0) -> ShardError? {
+  func refusal(from level: DiskLevel, bytes: Int = 0) -> ShardError? {
     guard disk.level >= level || majorityLevel >= level || bytes > disk.freeBytes else { return nil }
     return successor == nil ? .diskFull : .electing
   }
@@ -91,7 +91,7 @@ struct ShardSpace {
     for member in group.membership.members where member != group.node { output.send(report, to: member) }
   }
 
-  mutating func noteFullDisk(of node: NodeID, _ level: DiskSpace.Level, logBytes: UInt64, at now: Instant) {
+  mutating func noteFullDisk(of node: NodeID, _ level: DiskLevel, logBytes: UInt64, at now: Instant) {
     reports.removeAll { $0.node == node }
     reports.append(Report(node: node, level: level, logBytes: logBytes, receivedAt: now))
   }
@@ -99,7 +99,7 @@ struct ShardSpace {
   private mutating func assessMembers(of group: borrowing RaftGroup, logBytes bytes: UInt64, at now: Instant, into output: inout ReplicaOutput) {
     let (membership, known, own) = (group.membership, self, (node: group.node, level: disk.level))
     let present = group.status.members.filter { $0.node != own.node && now - $0.heardAt < ShardSpace.validity }
-    func hasMajority(atMost level: DiskSpace.Level) -> Bool {
+    func hasMajority(atMost level: DiskLevel) -> Bool {
       membership.isQuorum { node in node == own.node ? own.level <= level : present.contains { $0.node == node } && known.level(of: node) <= level }
     }
     majorityLevel = hasMajority(atMost: .ample) ? .ample : hasMajority(atMost: .low) ? .low : .scarce

@@ -1,8 +1,7 @@
 public import Core
 public import Feeds
 public import Placement
-internal import Raft
-public import Replica
+public import Raft
 
 /// All messages that nodes send to each other over a link.
 public enum NodeMessage: Sendable {

@@ -1,7 +1,5 @@
 public import Core
-internal import Journal
-internal import Raft
-public import Replica
+public import Raft
 
 // u8 part, then
 //   1 raft     u32 incarnation, the message as Raft encodes it

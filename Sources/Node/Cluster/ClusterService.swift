@@ -1,3 +1,4 @@
+internal import Raft
 internal import Broker
 internal import Clocks
 internal import Core

@@ -1,3 +1,4 @@
+internal import Raft
 internal import Core
 internal import Replica
 internal import Wire

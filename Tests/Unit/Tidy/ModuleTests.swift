@@ -45,6 +45,13 @@ struct ModuleTests {
     }
   }
 
+  @Test("The cluster imports nothing of the broker")
+  func clusterIsBelowBroker() {
+    let rows = ModuleTable.here.rows
+    let broker = Set(rows.filter { $0.path.hasPrefix("Sources/Broker/") }.map(\.name))
+    for row in rows where row.path.hasPrefix("Sources/Cluster/") { #expect(broker.isDisjoint(with: row.imports), "\(row.name)") }
+  }
+
   @Test("The code of the edge, the broker and the cluster names no protocol and no feature")
   func pluginNames() {
     let names = [

@@ -1,6 +1,4 @@
 public import Core
-public import Journal
-public import Raft
 
 /// The messages between the replicas of one shard. The carrier adds the shard and the sender.
 ///
@@ -28,32 +26,9 @@ public enum RepairMessage: Hashable, Sendable {
   /// The replica has acknowledged everything up to this offset in this term, and now reports that it lacks some of it.
   case missing(term: Term, upTo: Offset, incarnation: UInt32)
   /// The disk of the replica is full, and its log there has this size. The replica repeats this as long as it is true.
-  case diskFull(DiskSpace.Level, logBytes: UInt64)
+  case diskFull(DiskLevel, logBytes: UInt64)
   /// The leader's log is smaller than that of a replica which cannot write any more. The replica requests a repair, and so gets the smaller log.
   case startOver(term: Term)
   /// Some committed entries on the replica's disk are damaged. It repeats this to all members until it has lost its vote, see `DamagedMembers`.
   case damageFound
-}
-
-public struct AddressedReplicaMessage: Hashable, Sendable {
-  public var to: NodeID
-  public var message: ReplicaMessage
-}
-
-extension RaftMessage {
-  /// Whether a follower reports its progress to the leader with this message.
-  var isAcknowledgement: Bool {
-    switch self {
-    case .appendReply, .appendRejection, .heartbeatReply, .snapshotReply: true
-    case .preVote, .preVoteReply, .vote, .voteReply, .append, .snapshotChunk, .heartbeat, .timeoutNow: false
-    }
-  }
-
-  /// Whether only leaders send this message.
-  public var isFromLeader: Bool {
-    switch self {
-    case .append, .snapshotChunk, .heartbeat: true
-    case .preVote, .preVoteReply, .vote, .voteReply, .appendReply, .appendRejection, .heartbeatReply, .snapshotReply, .timeoutNow: false
-    }
-  }
 }
