@@ -135,7 +135,7 @@ class DocumentationTests(unittest.TestCase):
     def test_conformance(self):
         """mqtt-conformance.md lists exactly the MQTT statements that the tests name, with these tests"""
         named = {}
-        for path in sorted((ROOT / "Tests/Unit/Protocols/MQTT").glob("*.swift")):
+        for path in sorted((ROOT / "Tests/Unit/Protocols/Codecs/MQTT").glob("*.swift")):
             for sentence, function in re.findall(r'@Test\(\s*"((?:[^"\\]|\\.)*)".*?func (\w+)', path.read_text(), re.DOTALL):
                 for statement in re.findall(STATEMENT, sentence):
                     named.setdefault(statement, set()).add(f"{path.stem}.{function}")

@@ -35,12 +35,12 @@ struct ModuleTests {
   @Test("The layers that carry protocols and features import none of them, and these see only the kits")
   func plugins() {
     let rows = ModuleTable.here.rows
-    let plugins = rows.filter { row in ["Features", "Protocols"].contains { row.path.hasPrefix("Sources/\($0)/") } && row.name != "FeatureKit" }
+    let plugins = rows.filter { row in ["Features", "Protocols"].contains { row.path.hasPrefix("Sources/\($0)/") } }
     let carriers = rows.filter { row in ["Base", "Broker", "Cluster", "Edge"].contains { row.path.hasPrefix("Sources/\($0)/") } }
     for row in carriers { #expect(Set(row.imports).isDisjoint(with: plugins.map(\.name)), "\(row.name) imports a protocol or a feature") }
     let inner = carriers.filter { row in ["Broker", "Cluster"].contains { row.path.hasPrefix("Sources/\($0)/") } }.map(\.name) + ["Edge"]
     for row in plugins {
-      #expect(Set(row.imports).isDisjoint(with: inner), "\(row.name) imports the inside of the edge, the broker or the cluster")
+      #expect(Set(row.imports).subtracting(["FeatureKit"]).isDisjoint(with: inner), "\(row.name) imports the inside of the edge, the broker or the cluster")
       #expect(row.isPlugin || !row.imports.contains("EdgeKit"), "\(row.name) must be of the kind plugin")
     }
   }

@@ -11,7 +11,7 @@ struct UncheckedConcurrencyTests {
     "Sources/Base/Core/CompactBytes.swift": "nothing writes to the memory once it is shared",
     "Sources/Base/Feeds/ShardRequest.swift": "a batch is passed on, never shared",
     "Sources/Broker/Broker/BrokerMessage.swift": "a new replica is passed on, never shared",
-    "Sources/Protocols/HTTP2/HTTP2Server.swift": "nghttp2's table of functions is complete before it is shared, and never changes",
+    "Sources/Protocols/Codecs/HTTP2/HTTP2Server.swift": "nghttp2's table of functions is complete before it is shared, and never changes",
     "Sources/System/Linux/EPoller.swift": "only the poller's own thread uses the events, and the descriptors never change",
     "Sources/System/Linux/FutexThread.swift": "the address of the futex never changes, and its word is only changed atomically",
     "Sources/Broker/Disks/DirectoryLock.swift": "nothing uses the file after the initializer; it only stays open",

@@ -26,7 +26,7 @@ static const uint8_t common_js[] = {
 #embed "../../../Protocols/Admin/Web/common.js"
 };
 static const uint8_t tidings_js[] = {
-#embed "../../../Protocols/Admin/Web/tidings.js"
+#embed "../../../Clients/JavaScript/tidings.js"
 };
 
 tidings_web_file tidings_web_file_at(const char *path) {
