@@ -32,7 +32,9 @@ extension NodeConfiguration {
   /// The protocols and features of every edge, each after those that it uses. Options, addresses and the edge know them only by this list.
   private func makePlugins(_ pluginValues: OptionValues) -> [any Plugin] {
     var httpSettings = HTTPSettings()
-    (httpSettings.origins, httpSettings.hosts, httpSettings.forwardedHeader) = (origins, hostPolicy, forwardedHeader)
+    httpSettings.origins = origins
+    httpSettings.hosts = hostPolicy
+    httpSettings.forwardedHeader = forwardedHeader
     let clientAdmin = ClientAdminPlugin(pluginValues)
     return [
       ConsumerPlugin(),

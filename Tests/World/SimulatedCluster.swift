@@ -88,7 +88,8 @@ public final class SimulatedCluster {
     // Only the first publisher uses the last topic. It publishes there on a condition.
     publishers = (0..<plan.publishers).map { SimulatedPublisher(index: $0, conditionalTopic: $0 == 0 ? plan.topics - 1 : nil) }
     subscribers = (0..<plan.subscribers).map { index in
-      let (one, other) = (index % plan.topics, (index + 2) % plan.topics)
+      let one = index % plan.topics
+      let other = (index + 2) % plan.topics
       let subscriptions: [TopicSet] =
         switch index % 4 {
         case 0: [TopicSet.all(of: plan)]
@@ -144,7 +145,9 @@ public final class SimulatedCluster {
     defer {
       for machine in machines { machine.process.take()?.end() }
       events = PriorityQueue()
-      (report.simulatedTime, report.acknowledged, report.deliveries) = (now - .zero, ledger.acknowledgedCount, ledger.checkedDeliveries)
+      report.simulatedTime = now - .zero
+      report.acknowledged = ledger.acknowledgedCount
+      report.deliveries = ledger.checkedDeliveries
     }
     for machine in machines { after(.milliseconds(random.below(1000))) { self.start(machine) } }
     if plan.clocksStartAhead != 0 { after(.seconds(20)) { for broker in self.brokers { broker.clockError = 0 } } }
@@ -204,7 +207,8 @@ public final class SimulatedCluster {
     let end = now + span
     while failure == nil, let next = events.first, next.time <= end {
       let event = events.removeFirst()
-      (now, ledger.currentTime) = (event.time, event.time)
+      now = event.time
+      ledger.currentTime = event.time
       traceHash = (traceHash ^ UInt64(event.time.nanoseconds) ^ UInt64(event.order) << 40) &* 0x0000_0100_0000_01b3
       try event.action()
     }

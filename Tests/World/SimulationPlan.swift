@@ -222,34 +222,47 @@ public struct SimulationPlan: Sendable {
     switch draw.random.below(16) {
     case 0, 1:
       // Leaders change in quick succession. This finds bugs that need several elections in a row.
-      (meanFaultMilliseconds, faultDurationPercent) = (draw(200, 400, 800), draw(10, 20, 40))
-      (network.delayMicroseconds, network.jitterMicroseconds) = (draw(500, 5000, 20_000), draw(1000, 30_000))
+      meanFaultMilliseconds = draw(200, 400, 800)
+      faultDurationPercent = draw(10, 20, 40)
+      network.delayMicroseconds = draw(500, 5000, 20_000)
+      network.jitterMicroseconds = draw(1000, 30_000)
       setFaults([
         .kill: 4, .powerCut: 4, .newLeaderKill: draw(0, 6), .pause: 2, .isolation: 4, .oneWayPartition: 3, .partition: 2, .stalledDisk: 3, .drain: 1,
       ])
     case 2, 3:
       damageableBrokers = [draw.random.below(brokers)]
-      (meanFaultMilliseconds, faultDurationPercent) = (draw(500, 1500), draw(20, 50))
+      meanFaultMilliseconds = draw(500, 1500)
+      faultDurationPercent = draw(20, 50)
       setFaults([.kill: 2, .allPowerCut: 4, .powerCut: 2, .isolation: 3, .shortFile: 4, .bitRot: 4, .damagedGroupLog: 4, .stalledDisk: 1])
     case 4:
       // The disks of all brokers are damaged, one after another, between power cuts.
-      (damagesMajority, damageableBrokers, sizes.logBytes) = (true, Array(0..<brokers), nil)
+      damagesMajority = true
+      damageableBrokers = Array(0..<brokers)
+      sizes.logBytes = nil
       // If shard 0 stops, a node that starts lacks the revocations and admits no user, so the other shards could not be checked.
       hasAccessRules = false
-      (clients, workers, consumers, streamWriters, redisClients) = (0, 0, 0, 0, 0)
+      clients = 0
+      workers = 0
+      consumers = 0
+      streamWriters = 0
+      redisClients = 0
       hasWebhook = false
-      (meanFaultMilliseconds, faultDurationPercent) = (draw(500, 2000), draw(20, 50))
+      meanFaultMilliseconds = draw(500, 2000)
+      faultDurationPercent = draw(20, 50)
       setFaults([
         .kill: 2, .allPowerCut: 3, .powerCut: 2, .isolation: 3, .shortFile: 1, .missingFile: 1, .bitRot: 2, .lostVote: 1, .damagedSnapshot: 1,
         .damagedGroupLog: 3,
       ])
     case 5...8:
       // A replaced disk is a lost disk, so no other disk is damaged.
-      (hasOperator, damageableBrokers) = (true, [])
+      hasOperator = true
+      damageableBrokers = []
       // If all other nodes restart too, none knows the name of a broker that was replaced. Only this time helps then.
       replaceAfterSeconds = 30
       // These clients cannot return to the time of a backup.
-      (hasPoller, hasPipeliningProducer, hasTicker) = (false, false, false)
+      hasPoller = false
+      hasPipeliningProducer = false
+      hasTicker = false
       faults.removeAll { $0 == .failedSync || $0 == .fullDisk || $0 == .drain }
     case 9, 10:
       // Replicas move away from each broker that is down for a moment.
@@ -283,7 +296,12 @@ public struct SimulationPlan: Sendable {
   /// Also removes the clients that need all messages when they reconnect.
   mutating func shortenRetention(to age: String) {
     retentionAge = age
-    (clients, workers, redisClients, streamWriters, hasPipeliningProducer, clocksStartAhead) = (0, 0, 0, 0, false, 0)
+    clients = 0
+    workers = 0
+    redisClients = 0
+    streamWriters = 0
+    hasPipeliningProducer = false
+    clocksStartAhead = 0
   }
 
   private mutating func setFaults(_ weights: KeyValuePairs<FaultKind, Int>) { faults = weights.flatMap { repeatElement($0.key, count: $0.value) } }

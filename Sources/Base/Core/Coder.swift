@@ -51,7 +51,8 @@ public final class Coder {
 
   /// Appends the value, or nothing if it exceeds a limit.
   public static func encode(_ value: some Coded, into buffer: inout ByteBuffer) throws(CodingError) {
-    let (coder, start) = (Coder(input: nil), buffer.count)
+    let coder = Coder(input: nil)
+    let start = buffer.count
     swap(&coder.output, &buffer)
     _ = value.coded(by: coder)
     swap(&coder.output, &buffer)

@@ -78,7 +78,8 @@ public struct Cursor: Hashable, Sendable, CustomStringConvertible {
   /// The digits for each shard, or nil if packing does not pay.
   private static func packedWidth(of positions: [Position]) -> Int? {
     guard positions.count >= fewestPacked else { return nil }
-    var (widest, plainLength) = (0, 0)
+    var widest = 0
+    var plainLength = 0
     for position in positions {
       let bits = UInt64.bitWidth - position.offset.next.value.leadingZeroBitCount
       widest = max(widest, (bits + 5) / 6)
@@ -132,7 +133,10 @@ extension Cursor {
     }
     var offsets: [ShardID: Offset] = [:]
     var rest = parts.dropFirst(2)
-    if let packed = rest.first.flatMap(Cursor.unpack) { (offsets, rest) = (packed, rest.dropFirst()) }
+    if let packed = rest.first.flatMap(Cursor.unpack) {
+      offsets = packed
+      rest = rest.dropFirst()
+    }
     var listed: Set<ShardID> = []
     for part in rest {
       let position = try Position(parsing: part)

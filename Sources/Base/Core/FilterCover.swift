@@ -36,9 +36,11 @@ public enum FilterCover {
   /// Whether some topic can match both filters.
   static func overlap(_ one: UnsafeRawBufferPointer, _ other: UnsafeRawBufferPointer) -> Bool {
     guard Topic.isSystem(one) == Topic.isSystem(other) else { return false }
-    var (ones, others) = (Levels(one), Levels(other))
+    var ones = Levels(one)
+    var others = Levels(other)
     while true {
-      let (a, b) = (ones.next(), others.next())
+      let a = ones.next()
+      let b = others.next()
       if a?.isHash == true || b?.isHash == true { return true }
       guard let a, let b else { return a == nil && b == nil }
       guard a.isPlus || b.isPlus || a.elementsEqual(b) else { return false }
@@ -47,7 +49,9 @@ public enum FilterCover {
 
   /// The length of the leading levels of `topic` that `prefix` matches, or nil. The prefix has no `#`.
   static func length(of prefix: UnsafeRawBufferPointer, in topic: UnsafeRawBufferPointer) -> Int? {
-    var (wanted, levels, length) = (Levels(prefix), Levels(topic), -1)
+    var wanted = Levels(prefix)
+    var levels = Levels(topic)
+    var length = -1
     while let want = wanted.next() {
       guard let level = levels.next(), want.isPlus || want.elementsEqual(level) else { return nil }
       length += level.count + 1
@@ -56,7 +60,8 @@ public enum FilterCover {
   }
 
   public static func covers(_ allowed: String, _ wanted: String) -> Bool {
-    var (allowed, wanted) = (allowed, wanted)
+    var allowed = allowed
+    var wanted = wanted
     return allowed.withUTF8 { allowed in
       wanted.withUTF8 { covers(UnsafeRawBufferPointer(allowed), UnsafeRawBufferPointer($0)) }
     }

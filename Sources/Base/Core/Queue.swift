@@ -37,7 +37,8 @@ public struct Queue<Element> {
   @inlinable @inline(never) mutating func grow() {
     var larger = [Element?](repeating: nil, count: Swift.max(1, slots.count * 2))
     for index in 0..<used { larger[index] = slots[slot(index)].take() }
-    (slots, head) = (larger, 0)
+    slots = larger
+    head = 0
   }
 
   @inlinable @discardableResult @inline(always) public mutating func removeFirst() -> Element {
@@ -74,7 +75,8 @@ public struct Queue<Element> {
 
   /// Returns the index of the first element for which `isBefore` is false. The others must come first. O(log n).
   @inlinable @inline(__always) public func lowerBound(_ isBefore: (Element) -> Bool) -> Int {
-    var (low, high) = (0, used)
+    var low = 0
+    var high = used
     while low < high {
       let middle = (low + high) / 2
       if isBefore(self[middle]) { low = middle + 1 } else { high = middle }

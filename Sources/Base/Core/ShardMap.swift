@@ -14,7 +14,10 @@ public final class ShardMap: Sendable {
     public let filter: Filter
     public let shardCount: Int
 
-    public init(_ filter: Filter, shardCount: Int) { (self.filter, self.shardCount) = (filter, shardCount) }
+    public init(_ filter: Filter, shardCount: Int) {
+      self.filter = filter
+      self.shardCount = shardCount
+    }
   }
 
   /// The most prefixes, and the most pools. Each publish compares its topic with all of them.
@@ -29,7 +32,12 @@ public final class ShardMap: Sendable {
   public let count: Int
 
   /// A map without prefixes and pools.
-  public init(_ count: Int) { (generalCount, prefixes, pools, self.count) = (count, [], [], count) }
+  public init(_ count: Int) {
+    generalCount = count
+    prefixes = []
+    pools = []
+    self.count = count
+  }
 
   public init(generalCount: Int, prefixes: [Filter], pools: [Pool]) throws(TopicError) {
     guard max(prefixes.count, pools.count) <= Self.maximumRules else { throw TopicError("there can be at most \(Self.maximumRules) filters") }
@@ -45,11 +53,14 @@ public final class ShardMap: Sendable {
         throw TopicError("'\(pool.filter)' would never apply, because '\(earlier.filter)' comes before it")
       }
     }
-    let (counts, allowed) = ([generalCount] + pools.map(\.shardCount), 1...Cursor.maximumPositions)
+    let counts = [generalCount] + pools.map(\.shardCount)
+    let allowed = 1...Cursor.maximumPositions
     guard counts.allSatisfy(allowed.contains), allowed.contains(counts.reduce(0, +)) else {
       throw TopicError("a cluster has 1 to \(Cursor.maximumPositions) shards in all")
     }
-    (self.generalCount, self.pools, count) = (generalCount, pools, counts.reduce(0, +))
+    self.generalCount = generalCount
+    self.pools = pools
+    count = counts.reduce(0, +)
     self.prefixes = Set(prefixes).sorted { $0.bytes.precedes($1.bytes) }
   }
 
@@ -101,7 +112,8 @@ public final class ShardMap: Sendable {
       func range(from first: Int, count: Int) -> Range<Int> {
         hash.map { first + Self.choose(by: $0, among: count) }.map { $0..<$0 + 1 } ?? first..<first + count
       }
-      var (found, first) = ([Range<Int>](), generalCount)
+      var found = [Range<Int>]()
+      var first = generalCount
       for pool in pools {
         if pool.filter.bytes.withUnsafeBytes({ FilterCover.overlap($0, text) }) { found.append(range(from: first, count: pool.shardCount)) }
         if pool.filter.bytes.withUnsafeBytes({ FilterCover.covers($0, text) }) { return found }
@@ -148,7 +160,8 @@ extension ShardMap: Coded {
 
   public convenience init(text: String) throws(TopicError) {
     let fields = text.split(separator: "\t", omittingEmptySubsequences: false)
-    var (prefixes, pools) = ([Filter](), [Pool]())
+    var prefixes = [Filter]()
+    var pools = [Pool]()
     for field in fields.dropFirst() {
       let halves = field.utf8.split(separator: UInt8(ascii: "="), maxSplits: 1).map { String(decoding: $0, as: UTF8.self) }
       let filter = try Filter(halves.count == 2 ? halves[1] : "")

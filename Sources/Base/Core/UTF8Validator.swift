@@ -50,7 +50,8 @@ public struct UTF8Validator: Sendable {
   /// Most messages are short and ASCII, which needs no branch for each part. For a long text, a second pass would cost more than this saves.
   @inline(__always) private static func isShortASCII(_ bytes: UnsafeRawBufferPointer) -> Bool {
     guard (16...512).contains(bytes.count), let start = bytes.baseAddress else { return false }
-    var (all, at) = (start.loadUnaligned(as: SIMD2<UInt64>.self), bytes.count &- 16)
+    var all = start.loadUnaligned(as: SIMD2<UInt64>.self)
+    var at = bytes.count &- 16
     while at > 0 {
       all |= start.loadUnaligned(fromByteOffset: at, as: SIMD2<UInt64>.self)
       at &-= 16

@@ -74,7 +74,9 @@ public struct PublishOrder: Equatable, Sendable {
     time = record.time.milliseconds
     let key = record.messageKey
     guard EdgeKey.isEdgeKey(key), let start = key.baseAddress else {
-      (edge, number, followsOtherShard) = (0, 0, false)
+      edge = 0
+      number = 0
+      followsOtherShard = false
       return
     }
     edge = UInt64(littleEndian: start.loadUnaligned(fromByteOffset: 1, as: UInt64.self))

@@ -89,12 +89,18 @@ public struct FeatureRequest: Sendable {
   public var isBulk: Bool
 
   public init<Value: FeatureValue>(_ value: Value, _ routing: Routing) {
-    (feature, message, self.routing, isBulk) = (Value.feature, .value(value), routing, value.isBulk)
+    feature = Value.feature
+    message = .value(value)
+    self.routing = routing
+    isBulk = value.isBulk
   }
 
   /// A request that has arrived from another node.
   public init(feature: FeatureTag, message: FeatureMessage, isBulk: Bool = false) {
-    (self.feature, self.message, routing, self.isBulk) = (feature, message, .forClient, isBulk)
+    self.feature = feature
+    self.message = message
+    routing = .forClient
+    self.isBulk = isBulk
   }
 }
 

@@ -21,14 +21,20 @@ public struct FeedClient {
     var holders: Int32 = 1
     private var phase: Phase
 
-    init(liveFrom: Offset?) { (offset, phase) = (liveFrom ?? .zero, liveFrom == nil ? .requested : .live) }
+    init(liveFrom: Offset?) {
+      offset = liveFrom ?? .zero
+      phase = liveFrom == nil ? .requested : .live
+    }
 
     /// The shard pushes all matching messages after this offset. Nil until the shard has confirmed the filter.
     var liveFrom: Offset? { phase == .live ? offset : nil }
     /// The value of `liveFrom` before the interruption. Everything after it and up to `upTo` was pushed.
     var resumesFrom: Offset? { phase == .interrupted ? offset : nil }
 
-    mutating func becomeLive(from start: Offset) { (offset, phase) = (start, .live) }
+    mutating func becomeLive(from start: Offset) {
+      offset = start
+      phase = .live
+    }
     mutating func interrupt() { if phase == .live { phase = .interrupted } }
     mutating func abandonResuming() { if phase == .interrupted { phase = .requested } }
   }
@@ -223,8 +229,10 @@ public struct FeedClient {
 
   /// Starts the feed again after its broker or the link was lost. All held filters are requested again.
   public mutating func reopen() {
-    (pendingChanges, lastAdditions) = ([], [:])
-    (additions, removals) = (FilterQueue(), FilterQueue())
+    pendingChanges = []
+    lastAdditions = [:]
+    additions = FilterQueue()
+    removals = FilterQueue()
     restarts = true
     reopenings += 1
     wasInterrupted = true

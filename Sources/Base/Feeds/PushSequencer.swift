@@ -88,7 +88,8 @@ public struct PushSequencer {
     var parts: [FeedPush] = []
     held = held.compactMap { each in
       let shard = each.push.shard
-      let (visited, rest) = (merge.visited(of: shard), merge.unvisited(of: shard))
+      let visited = merge.visited(of: shard)
+      let rest = merge.unvisited(of: shard)
       guard let next = rest.first?.withUnsafeBytes({ RecordView(trusting: $0.baseAddress.unsafelyUnwrapped).offset }) else {
         parts.append(each.push)
         return nil

@@ -35,7 +35,10 @@ public struct TopicChange: Sendable {
   /// The number of parts before this record.
   public let index: UInt16
 
-  public init(_ effect: Effect, index: UInt16 = 0) { (self.effect, self.index) = (effect, index) }
+  public init(_ effect: Effect, index: UInt16 = 0) {
+    self.effect = effect
+    self.index = index
+  }
 
   /// Whether a record has this layout.
   @inlinable @inline(__always) public static func isIn(_ record: RecordView) -> Bool { record.properties.first == layout }

@@ -58,7 +58,9 @@ public final class WorkQueue<Work: Sendable>: Sendable {
       state.wantedSize = state.waiting.isEmpty ? 0 : nil
       guard !state.waiting.isEmpty else { return state.isClosed ? .closed : .empty }
       swap(&state.waiting, &emptied)
-      (state.dequeued, state.size, state.parts) = ((state.size, state.parts), 0, 0)
+      state.dequeued = (state.size, state.parts)
+      state.size = 0
+      state.parts = 0
       return .work
     }
   }

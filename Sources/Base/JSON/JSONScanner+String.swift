@@ -54,12 +54,20 @@ extension JSONScanner {
     var second: ClosedRange<UInt8> = 0x80...0xBF
     switch bytes.byte(at: start) {
     case 0xC2...0xDF: length = 2
-    case 0xE0: (length, second) = (3, 0xA0...0xBF)
-    case 0xED: (length, second) = (3, 0x80...0x9F)
+    case 0xE0:
+      length = 3
+      second = 0xA0...0xBF
+    case 0xED:
+      length = 3
+      second = 0x80...0x9F
     case 0xE1...0xEF: length = 3
-    case 0xF0: (length, second) = (4, 0x90...0xBF)
+    case 0xF0:
+      length = 4
+      second = 0x90...0xBF
     case 0xF1...0xF3: length = 4
-    case 0xF4: (length, second) = (4, 0x80...0x8F)
+    case 0xF4:
+      length = 4
+      second = 0x80...0x8F
     default: throw JSONError(.invalidUTF8, in: bytes, at: start)
     }
     guard start + length <= bytes.byteCount, second.contains(bytes.byte(at: start + 1)) else {

@@ -17,7 +17,8 @@ public struct JSONWriter {
   /// Writes a comma if the next value needs one. The caller then appends exactly one value to the buffer.
   @inlinable @inline(__always) public mutating func beginValue(into buffer: inout ByteBuffer) {
     if needsComma { buffer.append(UInt8(ascii: ",")) }
-    (needsComma, followsName) = (depth > 0, false)
+    needsComma = depth > 0
+    followsName = false
   }
 
   @inlinable @inline(__always) public mutating func beginObject(into buffer: inout ByteBuffer) { open(UInt8(ascii: "{"), into: &buffer) }
@@ -27,21 +28,24 @@ public struct JSONWriter {
 
   /// Writes a member's name, which must not contain characters that need escapes. Write the value next.
   @inlinable @inline(__always) public mutating func name(_ name: StaticString, into buffer: inout ByteBuffer) {
-    let (start, length) = (needsComma ? 2 : 1, name.utf8CodeUnitCount)
+    let start = needsComma ? 2 : 1
+    let length = name.utf8CodeUnitCount
     let target = buffer.reserve(start + length + 2)
     target.storeBytes(of: UInt8(ascii: ","), as: UInt8.self)
     target.storeBytes(of: UInt8(ascii: "\""), toByteOffset: start - 1, as: UInt8.self)
     (target + start).copyMemory(from: name.utf8Start, byteCount: length)
     target.storeBytes(of: (UInt8(ascii: "\""), UInt8(ascii: ":")), toByteOffset: start + length, as: (UInt8, UInt8).self)
     buffer.advance(start + length + 2)
-    (needsComma, followsName) = (false, true)
+    needsComma = false
+    followsName = true
   }
 
   public mutating func name(text name: String, into buffer: inout ByteBuffer) {
     beginValue(into: &buffer)
     buffer.append(jsonText: name)
     buffer.append(UInt8(ascii: ":"))
-    (needsComma, followsName) = (false, true)
+    needsComma = false
+    followsName = true
   }
 
   @inlinable @inline(__always) mutating func open(_ bracket: UInt8, into buffer: inout ByteBuffer) {

@@ -252,7 +252,10 @@ public final class BrokerReactor {
       shard.countTick()
       shard.replica.tick(at: now, wall: wall, into: &output)
       if shard.replica.isErasing { erasing = shard.id }
-      if !isEncoding, shard.replica.isEncodingSnapshot { (isEncoding, lastSnapshot) = (true, (shard.id, now)) }
+      if !isEncoding, shard.replica.isEncodingSnapshot {
+        isEncoding = true
+        lastSnapshot = (shard.id, now)
+      }
       collectOutput(of: shard)
     }
     if let shard = checkPace.advance(hosted, loops: store.directory.reserve.userCount, at: now, into: &output) { collectOutput(of: shard) }
@@ -341,7 +344,9 @@ public final class BrokerReactor {
   }
 
   private func submitReads(of shard: HostedShard) {
-    let (post, id, directory) = (postToSelf, shard.id, shard.directory)
+    let post = postToSelf
+    let id = shard.id
+    let directory = shard.directory
     for read in shard.reads {
       store.reader.perform { post(.readCompleted(id, read.ticket, directory.read(read.plan).map { CheckedRead($0, of: read.plan) })) }
     }

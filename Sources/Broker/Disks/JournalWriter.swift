@@ -64,7 +64,8 @@ final class JournalWriter {
     if let (size, end) = expected, now < end, queue.wait(forSize: size, evenIfEmpty: !isAwaited) { return .atMost(end - now) }
     switch queue.dequeueAll(into: &work) {
     case .work:
-      (expected, idleAt) = (nil, nil)
+      expected = nil
+      idleAt = nil
       execute(at: now)
       // Releases the bytes before this thread sleeps.
       work.clear()

@@ -32,8 +32,13 @@ public struct TopicSummary: Sendable, Equatable {
   public init() {}
 
   public mutating func add(_ other: TopicSummary) {
-    (topics, messages, bytes, rate) = (topics &+ other.topics, messages &+ other.messages, bytes &+ other.bytes, rate &+ other.rate)
-    (updated, hasValue, isClosed) = (max(updated, other.updated), hasValue || other.hasValue, isClosed || other.isClosed)
+    topics &+= other.topics
+    messages &+= other.messages
+    bytes &+= other.bytes
+    rate &+= other.rate
+    updated = max(updated, other.updated)
+    hasValue = hasValue || other.hasValue
+    isClosed = isClosed || other.isClosed
   }
 }
 
@@ -42,8 +47,13 @@ extension TopicSummary: Coded {
 
   public func coded(by c: Coder) -> Self {
     var summary = self
-    (summary.topics, summary.messages, summary.bytes, summary.rate) = (c.number(topics), c.number(messages), c.number(bytes), c.number(rate))
-    (summary.updated, summary.hasValue, summary.isClosed) = (c.value(updated), c.flag(hasValue), c.flag(isClosed))
+    summary.topics = c.number(topics)
+    summary.messages = c.number(messages)
+    summary.bytes = c.number(bytes)
+    summary.rate = c.number(rate)
+    summary.updated = c.value(updated)
+    summary.hasValue = c.flag(hasValue)
+    summary.isClosed = c.flag(isClosed)
     return summary
   }
 }

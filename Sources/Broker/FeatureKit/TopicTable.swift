@@ -35,7 +35,10 @@ public struct TopicHead {
   public let newest: Offset
   public let isClosed: Bool
 
-  package init(newest: Offset, isClosed: Bool) { (self.newest, self.isClosed) = (newest, isClosed) }
+  package init(newest: Offset, isClosed: Bool) {
+    self.newest = newest
+    self.isClosed = isClosed
+  }
 }
 
 extension TopicTable {

@@ -21,8 +21,12 @@ package struct DelayedWrites: Sendable {
   /// overwrite its footer.
   mutating func add(_ write: FileWrite) -> Bool {
     guard write.bytes.count <= Self.largestWrite else { return false }
-    if bytes.isEmpty { (file, position) = (write.file, write.position) }
-    let (start, end) = (write.position - position, write.position - position + write.bytes.count)
+    if bytes.isEmpty {
+      file = write.file
+      position = write.position
+    }
+    let start = write.position - position
+    let end = write.position - position + write.bytes.count
     guard write.file == file, start >= 0, start <= bytes.count, end >= bytes.count, end <= Self.capacity else { return false }
     bytes.reserveCapacity(Self.capacity)
     bytes.removeLast(bytes.count - start)

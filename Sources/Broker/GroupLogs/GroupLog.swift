@@ -88,7 +88,8 @@ final class GroupLog<File: GroupLogFile> {
   /// Under load each epoch fills the log, and nothing is left.
   private func clearPreviousEpoch() throws(DiskError) {
     guard previousEnd > position else { return }
-    let (page, chunk) = (4096, 256 << 10)
+    let page = 4096
+    let chunk = 256 << 10
     let zeroes = Bytes([UInt8](repeating: 0, count: min(chunk, previousEnd)))
     try zeroes.withUnsafeBytes { bytes throws(DiskError) in
       for start in stride(from: position / page * page, to: previousEnd, by: chunk) {

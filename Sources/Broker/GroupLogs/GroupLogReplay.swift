@@ -89,7 +89,8 @@ package struct GroupLogReplay<Files: GroupLogFiles> {
     var sizes: [ShardID: [JournalFileName: Int]] = [:]
     var touched: [(shard: ShardID, file: JournalFileName)] = []
     for each in contents.writes {
-      let (shard, write) = (each.shard, each.write)
+      let shard = each.shard
+      let write = each.write
       if sizes[shard] == nil {
         try withDisk(of: shard) { disk throws(DiskError) in
           sizes[shard] = Dictionary(uniqueKeysWithValues: try disk.list().map { ($0.name, $0.size) })

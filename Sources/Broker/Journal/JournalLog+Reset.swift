@@ -30,7 +30,8 @@ extension JournalLog {
     startEmptyLog(after: base, snapshot: stored)
 
     var begun = keepsOldLog ? DurableMark(of: self, sequence: 0) : DurableMark()
-    (begun.sequence, begun.isResetting) = (mark.sequence + 1, true)
+    begun.sequence = mark.sequence + 1
+    begun.isResetting = true
     let whole = DurableMark(of: self, sequence: mark.sequence + 2)
     // Always write this file: the old one can contain a committed offset that the new log does not reach yet.
     let vote = [DiskOperation.replace(.hardState, header: HardStateFile.encode(hardState), body: Bytes())]
@@ -148,7 +149,8 @@ extension Recovery {
       guard try performIfSpace(.create(.segment(begun.first), reserve: JournalLog.reserveUnit), &disk) else { return }
       files[.segment(begun.first)] = JournalLog.reserveUnit
     }
-    (begun.sequence, begun.isResetting) = (begun.sequence + 1, false)
+    begun.sequence += 1
+    begun.isResetting = false
     for operation in begun.slotWrite { try disk.perform(operation) }
     mark = begun
   }

@@ -11,7 +11,8 @@ extension JournalLog {
       submit(heldWrites.removeFirst(), into: &output)
     }
     let active = segments.count - 1
-    let (end, reserved) = (segments[active].end, segments[active].reserved)
+    let end = segments[active].end
+    let reserved = segments[active].reserved
     let isShort = reserved - end < min(reserved / 2, settings.largestReserveBytes / 4, growthBytes / 4) && reserved < settings.segmentBytes
     if !segments[active].isCreated || isShort { requestSpace(segment: removedSegments + active, atLeast: end + 1, into: &output) }
   }

@@ -21,7 +21,8 @@ struct BackwardSearch {
     earlier.clear()
     bytes = entries
     entries.withUnsafeBytes { memory in
-      var (records, start) = (RecordSequence(trusting: memory), 0)
+      var records = RecordSequence(trusting: memory)
+      var start = 0
       while let entry = records.next(), entry.offset <= offset {
         earlier.append((entry.offset...entry.lastOffset, start))
         start += entry.length

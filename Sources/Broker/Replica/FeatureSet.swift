@@ -55,7 +55,8 @@ struct ReplicaFeatureHost: FeatureHost {
   func index(ofTopic name: Bytes) -> Int? { name.withUnsafeBytes { replica.state.topics.index(of: $0) } }
 
   func visitTopics(at indices: Range<Int>, _ visit: (UnsafeRawBufferPointer, TopicSummary) -> Void) {
-    let (topics, time) = (replica.state.topics, replica.features.time)
+    let topics = replica.state.topics
+    let time = replica.features.time
     for index in indices { topics.withTopic(at: index) { visit($0, topics.summary(at: index, time)) } }
   }
 

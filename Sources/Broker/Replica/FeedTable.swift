@@ -91,7 +91,8 @@ struct FeedTable {
 
   private mutating func extendRun(_ number: UInt32, _ range: Range<Int>, _ batch: Bytes) {
     let index = Int(number)
-    let (start, end) = (feeds[index].runStart, feeds[index].runEnd)
+    let start = feeds[index].runStart
+    let end = feeds[index].runEnd
     if end == range.upperBound { return }
     if end == range.lowerBound, end > start {
       feeds[index].runEnd = range.upperBound
@@ -114,7 +115,8 @@ struct FeedTable {
   mutating func endBatch(_ batch: Bytes) {
     for number in running {
       let index = Int(number)
-      let (start, end) = (feeds[index].runStart, feeds[index].runEnd)
+      let start = feeds[index].runStart
+      let end = feeds[index].runEnd
       appendPiece(index, end - start == batch.count ? batch : batch.slice(start..<end))
       feeds[index].runStart = 0
       feeds[index].runEnd = 0

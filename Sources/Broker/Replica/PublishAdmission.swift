@@ -27,8 +27,10 @@ struct PublishAdmission {
   mutating func admit(
     _ batch: PublishBatch, to store: ReplicaStore, term: Term, wall: WallTime, into records: inout ByteBuffer, _ results: inout [PublishResult]
   ) -> Int {
-    let (next, stamped) = (store.log.next, stamp(wall))
-    let (entries, target) = (batch.entries, records.reserve(batch.records.count))
+    let next = store.log.next
+    let stamped = stamp(wall)
+    let entries = batch.entries
+    let target = records.reserve(batch.records.count)
     let timesToLive = store.cluster.timesToLive
     var offset = next
     let kept = batch.records.withUnsafeBytes { memory -> Int in
@@ -36,7 +38,8 @@ struct PublishAdmission {
       var from = 0
       var to = 0
       // The records before `from` that share the decision about the last record of their request.
-      var (parts, partBytes) = (0, 0)
+      var parts = 0
+      var partBytes = 0
       for (index, entry) in entries.enumerated() {
         precondition(entry.length >= RecordLayout.headerSize && entry.length <= memory.count - from, "the lengths in the batch are wrong")
         let record = RecordView(trusting: base + from)
@@ -58,7 +61,8 @@ struct PublishAdmission {
             if !timesToLive.isEmpty { timesToLive.limitTimeToLive(ofRecordAt: target + to) }
             RecordStamp(offset: offset, previous: previous, time: stamped, term: term).stamp(target + to)
             to += RecordView(trusting: target + to).length
-            (previous, offset) = (offset, offset.next)
+            previous = offset
+            offset = offset.next
           }
           outcome = .accepted(last, stamped)
         case .duplicate(let use):
@@ -87,7 +91,8 @@ struct PublishAdmission {
           results.append(PublishResult(ticket: entries[part].ticket, outcome: outcome))
         }
         if entry.wantsAnswer { results.append(PublishResult(ticket: entry.ticket, outcome: outcome)) }
-        (parts, partBytes) = (0, 0)
+        parts = 0
+        partBytes = 0
       }
       precondition(from == memory.count, "the lengths in the batch are wrong")
       return to

@@ -81,7 +81,8 @@ final class ReplicaTransfers {
     guard case .success(let known) = ReplicaSnapshot.decode(body, tables: settings.emptyTables), known.state.applied == mark.state else {
       return false
     }
-    (installing, isInstalling) = ((mark, known.state), true)
+    installing = (mark, known.state)
+    isInstalling = true
     store.log.reset(
       after: mark.base.offset, snapshot: Snapshot(offset: mark.state, body: body), hardState: hardState, freeBytes: freeBytes, into: &output)
     return true

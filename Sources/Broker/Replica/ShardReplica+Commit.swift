@@ -8,7 +8,8 @@ internal import Shard
 extension ShardReplica {
   /// Commits everything up to `offset`: applies it to the state, answers the waiting requests, and pushes to the feeds.
   func commit(upTo offset: Offset, into output: inout ReplicaOutput) {
-    var (moved, hasCommands) = (false, false)
+    var moved = false
+    var hasCommands = false
     while !store.queue.isEmpty, store.queue[0].last <= offset {
       moved = true
       let appended = store.dequeue()

@@ -59,7 +59,8 @@ struct ShardSpace {
     store.log.growthBytes = disk.growthBytes
     announce(store, into: &output)
     if !reports.isEmpty { reports.removeAll { now - $0.receivedAt >= ShardSpace.validity } }
-    (majorityLevel, successor) = (.ample, nil)
+    majorityLevel = .ample
+    successor = nil
     return isFull || !reports.isEmpty
   }
 
@@ -97,7 +98,9 @@ struct ShardSpace {
   }
 
   private mutating func assessMembers(of group: borrowing RaftGroup, logBytes bytes: UInt64, at now: Instant, into output: inout ReplicaOutput) {
-    let (membership, known, own) = (group.membership, self, (node: group.node, level: disk.level))
+    let membership = group.membership
+    let known = self
+    let own = (node: group.node, level: disk.level)
     let present = group.status.members.filter { $0.node != own.node && now - $0.heardAt < ShardSpace.validity }
     func hasMajority(atMost level: DiskLevel) -> Bool {
       membership.isQuorum { node in node == own.node ? own.level <= level : present.contains { $0.node == node } && known.level(of: node) <= level }
@@ -124,7 +127,9 @@ struct ShardSpace {
 
   /// Refuses the records of a batch that need disk space, and returns the others. A record that belongs to a larger request is always refused.
   func refuseMessages(of batch: PublishBatch, _ refusal: ShardError) -> (rest: PublishBatch, refused: [PublishResult]) {
-    let (rest, entries, acceptsChanges) = (PublishBatch(), batch.entries, self.refusal(from: .scarce) == nil)
+    let rest = PublishBatch()
+    let entries = batch.entries
+    let acceptsChanges = self.refusal(from: .scarce) == nil
     var results: [PublishResult] = []
     batch.records.withUnsafeBytes { memory in
       for (index, record) in zip(entries.indices, RecordSequence(trusting: memory)) {

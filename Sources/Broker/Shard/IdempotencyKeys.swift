@@ -52,7 +52,8 @@ public struct IdempotencyKeys {
 
   /// The reverse of `encodeName`. It accepts any bytes, because names also come from snapshots.
   static func parts(of name: UnsafeRawBufferPointer) -> (topic: UnsafeRawBufferPointer, key: UnsafeRawBufferPointer) {
-    let (rest, length) = (name.dropFirst(2), name.count < 2 ? 0 : Int(name[0]) | Int(name[1]) << 8)
+    let rest = name.dropFirst(2)
+    let length = name.count < 2 ? 0 : Int(name[0]) | Int(name[1]) << 8
     return (UnsafeRawBufferPointer(rebasing: rest.prefix(length)), UnsafeRawBufferPointer(rebasing: rest.dropFirst(length)))
   }
 
@@ -61,7 +62,8 @@ public struct IdempotencyKeys {
 
   /// Adds the key of a record, if it has one, and removes the keys that have expired at its time. `name` is memory for the key's name.
   @inline(always) mutating func apply(_ record: RecordView, name: inout [UInt8]) {
-    let (key, use) = (record.messageKey, Use(offset: record.offset, time: record.time))
+    let key = record.messageKey
+    let use = Use(offset: record.offset, time: record.time)
     if let key = EdgeKey.parts(of: key) {
       // The previous record had the same time, so nothing has expired since.
       if edges.insert(key, use) { return }

@@ -75,7 +75,8 @@ extension IncompleteRequests {
   }
 
   private static func range(_ reader: inout FieldReader<FormatError>, upTo applied: Offset) throws(FormatError) -> ClosedRange<Offset> {
-    let (first, last) = (Offset(try reader.u64()), Offset(try reader.u64()))
+    let first = Offset(try reader.u64())
+    let last = Offset(try reader.u64())
     guard first > .zero, first <= last, last <= applied else { throw FormatError(reason: "invalid parts of a request") }
     return first...last
   }

@@ -192,7 +192,8 @@ public struct PublishGate {
   ///
   /// An owner at its limit can still close, delete and clear what exists.
   @inline(never) private mutating func hasReached(_ limit: Int, _ record: RecordView, over state: inout ShardState) -> Bool {
-    let (owner, topic) = (record.owner, record.topic)
+    let owner = record.owner
+    let topic = record.topic
     let pending = (older.bytesByOwner[owner] ?? 0) + (newer.bytesByOwner[owner] ?? 0)
     guard !owner.isEmpty, (state.topics.ownedBytes.totals[owner] ?? 0) + pending >= limit else { return false }
     if record.flags.contains(.clear) { return currentValue(topic, over: &state).bytes == 0 }

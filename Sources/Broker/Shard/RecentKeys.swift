@@ -64,7 +64,8 @@ struct RecentKeys {
   /// Makes room for a key, and adds it.
   mutating func insert(_ name: UnsafeRawBufferPointer, _ use: Use) {
     expire(at: use.time)
-    let (owner, amount) = (Self.owner(of: name), Quota.Amount(count: 1, bytes: name.count))
+    let owner = Self.owner(of: name)
+    let amount = Quota.Amount(count: 1, bytes: name.count)
     // The share shrinks when others fill the table. The owner then replaces its keys, but does not lose more of them.
     var freed = 0
     while freed < name.count, let index = byOwner.index(of: owner), !quota.isWithinShare(amount, of: byOwner[at: index].owner) {
@@ -114,7 +115,10 @@ struct RecentKeys {
     }
     order[position] = 1
     while oldest < order.count, order[oldest] != 0 { oldest += order.withUnsafeBytes { Entry(at: oldest, in: $0).bytes.count } }
-    if count == 0 { (order, oldest) = ([], 0) }
+    if count == 0 {
+      order = []
+      oldest = 0
+    }
     return length
   }
 
@@ -122,7 +126,9 @@ struct RecentKeys {
   private mutating func compact() {
     let before = order
     var position = oldest
-    (order, oldest, byOwner) = ([], 0, ByteKeyTable())
+    order = []
+    oldest = 0
+    byOwner = ByteKeyTable()
     order.reserveCapacity(before.count)
     before.withUnsafeBytes { bytes in
       while position < bytes.count {

@@ -19,7 +19,10 @@ struct RetryKeys {
     private var members: UInt64 = 1
     private(set) var count: UInt8 = 1
 
-    init(_ number: UInt64, _ use: Use) { (self.number, first) = (number, use) }
+    init(_ number: UInt64, _ use: Use) {
+      self.number = number
+      first = use
+    }
 
     var lastNumber: UInt64 { number &+ UInt64(63 &- members.leadingZeroBitCount) }
     var last: Use { use(at: Int(count) - 1) }
@@ -80,7 +83,8 @@ struct RetryKeys {
 
   @inline(__always) private func index(of edge: UInt64) -> Int {
     sources.withUnsafeBufferPointer { sources in
-      var (low, high) = (0, sources.count)
+      var low = 0
+      var high = sources.count
       while low < high {
         let middle = (low + high) / 2
         if sources[middle].edge < edge { low = middle + 1 } else { high = middle }

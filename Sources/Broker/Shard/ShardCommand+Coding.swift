@@ -32,7 +32,8 @@ extension ShardCommand {
     guard bytes.count >= headerSize else { throw ShardStateError(.truncated) }
     let count = Int(bytes[1]) | Int(bytes[2]) << 8
     guard count <= maximumPerEntry else { throw .malformedCommand("too many commands in one entry: \(count)") }
-    var (commands, position) = ([ShardCommand](), headerSize)
+    var commands = [ShardCommand]()
+    var position = headerSize
     do throws(CodingError) {
       for _ in 0..<count {
         let (command, length) = try Coder.decodeFirst(Self.self, from: UnsafeRawBufferPointer(rebasing: bytes[position...]))

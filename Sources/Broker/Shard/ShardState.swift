@@ -88,7 +88,9 @@ public struct ShardState {
   }
 
   private mutating func apply(_ effect: TopicChange.Effect, of record: RecordView, countsOwner: Bool) {
-    let (offset, head, parts) = (record.offset, topics.head(record.topic), visibility.requests.complete())
+    let offset = record.offset
+    let head = topics.head(record.topic)
+    let parts = visibility.requests.complete()
     tables.ofTopics?.apply(record, newest: head?.newest ?? .zero)
     let beginning = effect == .begin && (head?.newest ?? .zero) == .zero ? Offset((parts?.offsets.lowerBound ?? offset).value - 1) : .zero
     let start = visibility.raiseStart(of: record.topic, to: effect == .delete ? offset : beginning)

@@ -103,7 +103,8 @@ public struct SnapshotDecoder: ~Copyable {
       }
       topic.withUnsafeBytes { state.topics.ownedBytes.restore(run, of: $0) }
     case .start:
-      let (topic, start) = (try reader.copiedField(), Offset(try reader.u64()))
+      let topic = try reader.copiedField()
+      let start = Offset(try reader.u64())
       guard start > .zero, topic.withUnsafeBytes({ state.visibility.raiseStart(of: $0, to: start) }) == .zero else {
         throw ShardStateError.malformedSnapshot("invalid start of a topic")
       }
@@ -128,7 +129,8 @@ public struct SnapshotDecoder: ~Copyable {
     case .deletions:
       let waiting = Deletions.Waiting(
         first: Offset(try reader.u64()), last: Offset(try reader.u64()), bytes: try reader.u64(), since: try reader.time())
-      let (first, last) = (Offset(try reader.u64()), Offset(try reader.u64()))
+      let first = Offset(try reader.u64())
+      let last = Offset(try reader.u64())
       guard waiting.first <= waiting.last, first <= last, max(waiting.last, last) <= state.applied else {
         throw ShardStateError.malformedSnapshot("invalid deletions")
       }
@@ -166,7 +168,8 @@ public struct SnapshotDecoder: ~Copyable {
     let creator = try reader.copiedField()
     let newest = Offset(try reader.u64())
     let count = try reader.u32()
-    let (bytes, time) = (try reader.u64(), try reader.time())
+    let bytes = try reader.u64()
+    let time = try reader.time()
     var retained: Bytes?
     if !reader.isAtEnd {
       let record = Bytes(copying: reader.bytes.extracting(try reader.skip(reader.remaining)))

@@ -111,8 +111,12 @@ public struct TopicHeads {
   public func summary(at index: Int, _ now: WallTime) -> TopicSummary {
     let head = table[at: index]
     var summary = TopicSummary()
-    (summary.topics, summary.messages, summary.bytes, summary.rate) = (1, UInt64(head.count), head.bytes, head.rate(at: now))
-    (summary.updated, summary.isClosed) = (head.time, head.isClosed)
+    summary.topics = 1
+    summary.messages = UInt64(head.count)
+    summary.bytes = head.bytes
+    summary.rate = head.rate(at: now)
+    summary.updated = head.time
+    summary.isClosed = head.isClosed
     summary.hasValue = head.retained != 0 && (expiringCount == 0 || !retained[Int(head.retained) - 1].recordView.isExpired(at: now))
     return summary
   }

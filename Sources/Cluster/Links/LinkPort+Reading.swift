@@ -141,7 +141,8 @@ extension LinkPort {
 
   var currentHello: NodeHello {
     var hello = own
-    (hello.clock, hello.agreedTime) = (host.clock.system, host.clock.agreed)
+    hello.clock = host.clock.system
+    hello.agreedTime = host.clock.agreed
     return hello
   }
 

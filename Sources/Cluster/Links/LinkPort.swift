@@ -157,7 +157,8 @@ public final class LinkPort {
   /// Unstored messages get only a quarter of their lane.
   @inline(__always) private func hasRoom(for message: NodeMessage, on connection: LinkConnection) -> Bool {
     let lane = message.lane
-    let (queued, limit) = (connection.channel!.queued(lane), settings.limit(of: lane))
+    let queued = connection.channel!.queued(lane)
+    let limit = settings.limit(of: lane)
     return queued < limit / 4 || (queued < limit && !message.isUnstored)
   }
 

@@ -79,7 +79,9 @@ public struct MembershipStore: Sendable {
     case .failure(let reason): return (nil, failExpired(reason.text))
     case .success(let value):
       guard let value else {
-        (state, headOffset, currentAsOf) = (MembershipState(), .zero, requestedAt)
+        state = MembershipState()
+        headOffset = .zero
+        currentAsOf = requestedAt
         return processPending()
       }
       do throws(PlacementDecodingError) {
@@ -87,7 +89,8 @@ public struct MembershipStore: Sendable {
       } catch {
         return (nil, failExpired("this version cannot read the cluster's membership state: \(error)"))
       }
-      (headOffset, currentAsOf) = (value.offset, requestedAt)
+      headOffset = value.offset
+      currentAsOf = requestedAt
       return processPending()
     }
   }
@@ -98,7 +101,8 @@ public struct MembershipStore: Sendable {
     stateBeingWritten = nil
     switch outcome {
     case .accepted(let offset):
-      (state, headOffset) = (written, offset)
+      state = written
+      headOffset = offset
       // The command is now in effect, so applying it again changes nothing and gives its result.
       return processPending()
     case .conflict: return (nil, failExpired("other nodes keep changing the cluster's membership state; try again"))

@@ -29,10 +29,12 @@ extension PlanningState {
 
   private func isWorse(_ a: Int, than b: Int, in shard: Int) -> Bool {
     if isLive(a) != isLive(b) { return !isLive(a) }
-    let (sharingA, sharingB) = (rackConflicts(shard, a), rackConflicts(shard, b))
+    let sharingA = rackConflicts(shard, a)
+    let sharingB = rackConflicts(shard, b)
     if sharingA != sharingB { return sharingA > sharingB }
     if replicaCounts[a] != replicaCounts[b] { return replicaCounts[a] > replicaCounts[b] }
-    let (votesA, votesB) = (shards[shard].voters.contains(a), shards[shard].voters.contains(b))
+    let votesA = shards[shard].voters.contains(a)
+    let votesB = shards[shard].voters.contains(b)
     if votesA != votesB { return !votesA }
     if (a == shards[shard].leader) != (b == shards[shard].leader) { return b == shards[shard].leader }
     return a > b
@@ -43,7 +45,8 @@ extension PlanningState {
   mutating func assignMissingReplicas() -> Bool {
     let incomplete = shards.indices.filter { targets[$0].count < policy.replicas }
     let ordered = incomplete.sorted { a, b in
-      let (liveA, liveB) = (targets[a].count(where: isLive), targets[b].count(where: isLive))
+      let liveA = targets[a].count(where: isLive)
+      let liveB = targets[b].count(where: isLive)
       return liveA != liveB ? liveA < liveB : a < b
     }
     for shard in ordered {
@@ -59,7 +62,8 @@ extension PlanningState {
         best = candidate
         continue
       }
-      let (sharingA, sharingB) = (rackConflicts(shard, candidate), rackConflicts(shard, current))
+      let sharingA = rackConflicts(shard, candidate)
+      let sharingB = rackConflicts(shard, current)
       if sharingA != sharingB {
         if sharingA < sharingB { best = candidate }
       } else if (replicaCounts[candidate], loads[candidate]) < (replicaCounts[current], loads[current]) {
@@ -115,7 +119,8 @@ extension PlanningState {
             && rackConflicts(shard, to, without: from) <= rackConflicts(shard, from)
         }
         let lightest = movable.min { a, b in
-          let (leadsA, leadsB) = (shards[a].leader == from ? 1 : 0, shards[b].leader == from ? 1 : 0)
+          let leadsA = shards[a].leader == from ? 1 : 0
+          let leadsB = shards[b].leader == from ? 1 : 0
           return (leadsA, shards[a].load, a) < (leadsB, shards[b].load, b)
         }
         if let lightest { return Move(shard: lightest, from: from, to: to) }

@@ -20,7 +20,8 @@ struct FollowerSet: ~Copyable {
 
   /// Follows the current membership.
   mutating func update(from log: borrowing RaftLog, at now: Instant) {
-    let (membership, first) = (log.memberships.current, firstProbeOffset(in: log))
+    let membership = log.memberships.current
+    let first = firstProbeOffset(in: log)
     var list: [FollowerProgress] = []
     for member in membership.members where member != settings.node {
       var follower = index(of: member).map { progress[$0] } ?? FollowerProgress(node: member, next: first, heardAt: now)

@@ -108,7 +108,8 @@ extension NodeHello: Coded {
   public static let blanks = [Self(cluster: nil, node: .blank, incarnation: 0, roles: [], name: "")]
 
   public func coded(by c: Coder) -> Self {
-    let (lowest, highest) = (c.number(versions.lowerBound), c.number(versions.upperBound))
+    let lowest = c.number(versions.lowerBound)
+    let highest = c.number(versions.upperBound)
     c.require(lowest <= highest, .invalid("the range of versions is empty"))
     let hello = Self(
       versions: lowest...max(lowest, highest), cluster: c.optional(cluster), node: c.value(node), incarnation: c.number(incarnation),

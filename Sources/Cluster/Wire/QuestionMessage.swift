@@ -32,7 +32,12 @@ public struct QuestionMessage: Coded {
   public var content: Content
 
   public init(asker: NodeID, loop: UInt16, number: UInt64, asked: NodeID, relay: NodeID? = nil, content: Content) {
-    (self.asker, self.loop, self.number, self.asked, self.relay, self.content) = (asker, loop, number, asked, relay, content)
+    self.asker = asker
+    self.loop = loop
+    self.number = number
+    self.asked = asked
+    self.relay = relay
+    self.content = content
   }
 
   public var isQuestion: Bool { if case .question = content { true } else { false } }

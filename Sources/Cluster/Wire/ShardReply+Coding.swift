@@ -91,7 +91,10 @@ private struct ReplyHead: Coded {
       whole = .read(ReadReply(shard: shard, ticket: reply.ticket, result: result))
     case .history(let reply):
       var result = reply.result
-      if case .success = result { (result, rest) = (.success(try RecordValidator.split(records)), Bytes()) }
+      if case .success = result {
+        result = .success(try RecordValidator.split(records))
+        rest = Bytes()
+      }
       whole = .history(HistoryReply(shard: shard, ticket: reply.ticket, result: result, isBehind: reply.isBehind))
     case .feature(var reply):
       if case .push(let message, _) = reply.content { reply.content = .push(message, pieces: try pieces(isAscending: true)) }

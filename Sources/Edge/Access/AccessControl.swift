@@ -26,7 +26,9 @@ public struct SignInRefusal: Sendable {
   public let user: String?
 
   public init(_ answer: String, because detail: String? = nil, user: String? = nil) {
-    (self.answer, self.detail, self.user) = (answer, detail ?? answer, user)
+    self.answer = answer
+    self.detail = detail ?? answer
+    self.user = user
   }
 
   public init(_ answer: String, _ revocation: Revocation, of identity: Identity) {
@@ -85,7 +87,8 @@ public struct AccessControl: Sendable {
     case .certificate(let user, let issuedAt, let expiresAt):
       guard expiresAt > now else { return .refused(SignInRefusal("Your certificate has expired.", user: user)) }
       var identity = Identity(user: user)
-      (identity.issuedAt, identity.expiresAt) = (issuedAt, expiresAt)
+      identity.issuedAt = issuedAt
+      identity.expiresAt = expiresAt
       return accept(identity, unlessRevoked: "Your certificate was revoked.")
     case .password(let user, let secret) where credentials.isDeviceSecret: return examine(DeviceSecret(of: secret), of: user, at: now)
     case .password(let user, let password):

@@ -19,7 +19,10 @@ public struct Device: NamedRow, Coded {
   private var revision: UInt32 = 0
 
   public init(name: Bytes, secret: DeviceSecret, grants: Bytes, created: WallTime) {
-    (self.name, self.secret, self.grants, self.created) = (name, secret, grants, created)
+    self.name = name
+    self.secret = secret
+    self.grants = grants
+    self.created = created
   }
 
   /// Such a name fits into a path, a topic level and the header `Authorization` unchanged.
@@ -32,7 +35,9 @@ public struct Device: NamedRow, Coded {
   /// The old secret remains valid during `grace`.
   public mutating func rotate(to new: DeviceSecret, grace: TimeSpan, at time: WallTime) {
     previous = grace > .zero ? (secret, WallTime(milliseconds: time.milliseconds &+ Int64(grace.milliseconds))) : nil
-    (secret, rotated, revision) = (new, time, revision &+ 1)
+    secret = new
+    rotated = time
+    revision &+= 1
   }
 
   /// Who a client is that has sent a secret with this `DeviceSecret.key`; nil if it is the wrong one.
@@ -41,11 +46,13 @@ public struct Device: NamedRow, Coded {
     if key == secret.key {
       identity.issuedAt = rotated ?? created
     } else if let previous, key == previous.secret.key {
-      (identity.issuedAt, identity.expiresAt) = (created, previous.expires)
+      identity.issuedAt = created
+      identity.expiresAt = previous.expires
     } else {
       return nil
     }
-    (identity.key, identity.revision) = (key, revision)
+    identity.key = key
+    identity.revision = revision
     identity.grants = parsedGrants
     return identity
   }
@@ -60,7 +67,8 @@ public struct Device: NamedRow, Coded {
     var device = Device(
       name: c.text(name, atMost: Self.maximumNameLength), secret: c.value(secret), grants: c.text(grants, atMost: Self.maximumGrantsLength),
       created: c.value(created))
-    (device.rotated, device.revision) = (c.optional(rotated), c.number(revision))
+    device.rotated = c.optional(rotated)
+    device.revision = c.number(revision)
     device.previous = c.optional(previous, blank: (secret: .blank, expires: .blank)) { (secret: c.value($0.secret), expires: c.value($0.expires)) }
     return device
   }
@@ -79,7 +87,10 @@ public struct DeviceSecret: Hashable, Coded {
   private let high: UInt64
   private let low: UInt64
 
-  private init(high: UInt64, low: UInt64) { (self.high, self.low) = (high, low) }
+  private init(high: UInt64, low: UInt64) {
+    self.high = high
+    self.low = low
+  }
 
   public init(of text: Bytes) {
     var digest = [UInt64](repeating: 0, count: 4)

@@ -52,7 +52,11 @@ public struct StoredRevocation: NamedRow, Coded {
   public let time: WallTime
 
   public init(name: Bytes, issuedBefore: WallTime?, reason: Bytes, author: Bytes, time: WallTime) {
-    (self.name, self.issuedBefore, self.reason, self.author, self.time) = (name, issuedBefore, reason, author, time)
+    self.name = name
+    self.issuedBefore = issuedBefore
+    self.reason = reason
+    self.author = author
+    self.time = time
   }
 
   public static func name(_ kind: Kind, _ subject: String) -> Bytes { Bytes("\(kind.rawValue):\(subject)") }

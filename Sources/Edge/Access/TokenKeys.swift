@@ -43,13 +43,16 @@ public struct TokenKeys: Sendable {
       switch (entry["kty"]?.string, entry["crv"]?.string) {
       case ("RSA", _):
         guard let modulus = bytes("n"), let exponent = bytes("e") else { return nil }
-        (algorithm, structure) = (.rs256, PublicKeyInfo.rsa(modulus: modulus, exponent: exponent))
+        algorithm = .rs256
+        structure = PublicKeyInfo.rsa(modulus: modulus, exponent: exponent)
       case ("EC", "P-256"):
         guard let x = bytes("x"), let y = bytes("y"), x.count == 32, y.count == 32 else { return nil }
-        (algorithm, structure) = (.es256, PublicKeyInfo.ellipticCurve(x: x, y: y))
+        algorithm = .es256
+        structure = PublicKeyInfo.ellipticCurve(x: x, y: y)
       case ("OKP", "Ed25519"):
         guard let x = bytes("x"), x.count == 32 else { return nil }
-        (algorithm, structure) = (.edDSA, PublicKeyInfo.ed25519(x))
+        algorithm = .edDSA
+        structure = PublicKeyInfo.ed25519(x)
       default: return nil
       }
       guard entry["alg"]?.string ?? algorithm.rawValue == algorithm.rawValue else { return nil }
@@ -92,7 +95,10 @@ final class TokenKey: @unchecked Sendable {
       throw TokenError(
         "the secret has \(secret.count) bytes; it needs at least \(TokenKey.minimumSecretBytes), such as the output of 'openssl rand -hex 32'")
     }
-    (algorithm, identifier, self.secret, key) = (.hs256, nil, secret, nil)
+    algorithm = .hs256
+    identifier = nil
+    self.secret = secret
+    key = nil
     fingerprint = TokenKey.digest(secret.withUnsafeBytes { Array($0) })
   }
 
@@ -109,7 +115,10 @@ final class TokenKey: @unchecked Sendable {
       EVP_PKEY_free(key)
       return nil
     }
-    (self.algorithm, self.identifier, secret, self.key) = (algorithm, identifier, Bytes(), key)
+    self.algorithm = algorithm
+    self.identifier = identifier
+    secret = Bytes()
+    self.key = key
     var encoded: UnsafeMutablePointer<UInt8>?
     let count = i2d_PUBKEY(key, &encoded)
     precondition(count > 0, "OpenSSL has no memory for a key")

@@ -63,6 +63,9 @@ extension EdgeReactor {
       if measure(slot, into: &sweptGauges) { visits.request(slot) }
       if slot < fanout.audiences.count, let audience = fanout.audiences[slot] { reading.maintain(audience) }
     }
-    if sweep.isFinished { (lastGauges, dueSlots) = (exchange(&sweptGauges, with: ClientGauges()), []) }
+    if sweep.isFinished {
+      lastGauges = exchange(&sweptGauges, with: ClientGauges())
+      dueSlots = []
+    }
   }
 }

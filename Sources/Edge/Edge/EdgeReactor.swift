@@ -192,7 +192,8 @@ public final class EdgeReactor: EdgeState {
   }
 
   private func route(_ results: [PublishResult], of shard: ShardID) {
-    let (publishing, now) = (publishing, now)
+    let publishing = publishing
+    let now = now
     reading.catchUpBudget.noteLiveMessage(at: now)
     var index = 0
     while index < results.count {

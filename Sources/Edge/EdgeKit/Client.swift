@@ -62,7 +62,10 @@ open class ClientState {
   @usableFromInline @inline(never) final func borrowOutput() -> UnsafeMutablePointer<OutputQueue> { loop.outputs.lend(to: self) }
 
   package init(_ loop: EdgeState, key: SlotKey, session: any ClientProtocol, access: ClientAccess) {
-    (self.loop, self.key, self.session, self.access) = (loop, key, session, access)
+    self.loop = loop
+    self.key = key
+    self.session = session
+    self.access = access
   }
 
   deinit { borrowedOutput?.destroy() }
@@ -246,7 +249,8 @@ extension ClientCommands {
     guard payload.count <= limit else { throw recorded(Problem(.contentTooLarge, "A message can have at most \(limit) bytes."), topic: topic) }
     let number = context.requestNumbers.next()
     let problem = NewMessage.with(topic: topic, payload: payload) { message in
-      (message.draft.flags, message.number) = (RecordFlags(payload: payload.bytes, isJSON: false), number)
+      message.draft.flags = RecordFlags(payload: payload.bytes, isJSON: false)
+      message.number = number
       return publish(&message)
     }
     if let problem { throw problem }

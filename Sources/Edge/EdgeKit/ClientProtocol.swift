@@ -43,7 +43,9 @@ public struct ClientProfile {
   public let subscriber: (any Subscriber)?
 
   public init(_ transport: Transport, traits: ClientTraits = [], subscriber: (any Subscriber)? = nil) {
-    (self.transport, self.traits, self.subscriber) = (transport, traits, subscriber)
+    self.transport = transport
+    self.traits = traits
+    self.subscriber = subscriber
   }
 }
 
@@ -68,7 +70,10 @@ public struct ClientStatus {
   public var lastInput = Instant.zero
 
   public init(isIdle: Bool = false, heldBytes: Int = 0, mayContinue: Bool = true, name: Bytes = Bytes()) {
-    (self.isIdle, self.heldBytes, self.mayContinue, self.name) = (isIdle, heldBytes, mayContinue, name)
+    self.isIdle = isIdle
+    self.heldBytes = heldBytes
+    self.mayContinue = mayContinue
+    self.name = name
   }
 }
 

@@ -57,7 +57,8 @@ public final class EventRenderer {
 
   /// Adds the members of an event.
   public func addEvent(_ kind: EventKind, _ record: RecordView, _ shard: ShardID, to json: inout JSONBuilder) {
-    let (flags, payload) = (record.flags, record.payload)
+    let flags = record.flags
+    let payload = record.payload
     json.member("topic", text: record.topic)
     addPosition(shard, record.offset, record.time, to: &json)
     if flags.contains(.sender) { json.member("sender", text: record.sender) }

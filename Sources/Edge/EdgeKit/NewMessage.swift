@@ -25,7 +25,12 @@ public struct NewMessage: ~Copyable {
   @inlinable @inline(__always) public init(topic: UnsafeRawBufferPointer, payload: UnsafeRawBufferPointer) {
     draft = RecordDraft()
     let nothing = UnsafeRawBufferPointer(start: nil, count: 0)
-    (self.topic, self.payload, type, contentType, key, properties) = (topic, payload, nothing, nothing, nothing, nothing)
+    self.topic = topic
+    self.payload = payload
+    type = nothing
+    contentType = nothing
+    key = nothing
+    properties = nothing
   }
 
   /// Calls `body` with a message of these parts.
@@ -35,7 +40,10 @@ public struct NewMessage: ~Copyable {
   ) -> Result {
     func part(_ bytes: Bytes) -> UnsafeRawBufferPointer { UnsafeRawBufferPointer(start: bytes.isEmpty ? nil : bytes.readPointer, count: bytes.count) }
     var message = NewMessage(topic: part(topic), payload: part(payload))
-    (message.type, message.contentType, message.key, message.properties) = (part(type), part(contentType), part(key), part(properties))
+    message.type = part(type)
+    message.contentType = part(contentType)
+    message.key = part(key)
+    message.properties = part(properties)
     return withExtendedLifetime((topic, type, contentType, key, properties, payload)) { body(&message) }
   }
 

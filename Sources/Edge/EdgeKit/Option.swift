@@ -32,7 +32,11 @@ public struct Option: Sendable {
   ) {
     self.check = check
     self.mustAgree = mustAgree
-    (self.name, self.placeholder, self.kind, self.defaultText, self.help) = (name, placeholder, kind, defaultText, help)
+    self.name = name
+    self.placeholder = placeholder
+    self.kind = kind
+    self.defaultText = defaultText
+    self.help = help
   }
 }
 

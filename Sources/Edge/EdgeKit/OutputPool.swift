@@ -28,7 +28,8 @@ package struct OutputPool: ~Copyable {
   /// Takes the client's queue back if everything in it has been sent.
   package mutating func takeBack(from client: ClientState) {
     guard let queue = client.borrowedOutput, queue.pointee.isEmpty else { return }
-    (client.borrowedOutput, queue.pointee.sent) = (nil, 0)
+    client.borrowedOutput = nil
+    queue.pointee.sent = 0
     queue.pointee.own.removeAll()
     if case let capacity = queue.pointee.own.capacity, capacity > OutputQueue.keptCapacity {
       if capacity > largeBuffer.capacity, capacity <= OutputQueue.largestSpare { swap(&queue.pointee.own, &largeBuffer) }

@@ -23,7 +23,11 @@ public struct OutputQueue: ~Copyable {
       case own(Bytes)
     }
 
-    package init(start: UnsafeRawPointer, count: Int, owner: Owner) { (self.start, self.count, self.owner) = (start, count, owner) }
+    package init(start: UnsafeRawPointer, count: Int, owner: Owner) {
+      self.start = start
+      self.count = count
+      self.owner = owner
+    }
 
     init(_ body: SharedBody) {
       start = body.bytes.readPointer

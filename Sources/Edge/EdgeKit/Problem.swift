@@ -23,7 +23,9 @@ public struct Problem: Error {
   public private(set) var isRecorded = false
 
   public init(_ kind: Kind, _ detail: String, cause: ShardError? = nil) {
-    (self.kind, self.detail, self.cause) = (kind, detail, cause)
+    self.kind = kind
+    self.detail = detail
+    self.cause = cause
     if kind == .unavailable || kind == .tooManyRequests { retryAfterSeconds = 1 }
     if kind == .insufficientStorage { retryAfterSeconds = 10 }
   }
@@ -126,6 +128,7 @@ extension Problem {
   /// For the result of a publish, which the edge has recorded.
   public init(ofPublish error: ShardError) {
     self.init(error)
-    (outcome, isRecorded) = (error.outcome, true)
+    outcome = error.outcome
+    isRecorded = true
   }
 }

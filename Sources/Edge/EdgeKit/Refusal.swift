@@ -35,8 +35,10 @@ public struct ClientDescription: Hashable, Sendable {
   public let transport: String
 
   public init(name: Bytes = Bytes(), user: String? = nil, address: RemoteAddress, transport: String = "") {
-    (self.name, self.user) = (String(name, cutAt: Self.nameBytes), String(user ?? "", cutAt: Self.nameBytes))
-    (self.address, self.transport) = (address, transport)
+    self.name = String(name, cutAt: Self.nameBytes)
+    self.user = String(user ?? "", cutAt: Self.nameBytes)
+    self.address = address
+    self.transport = transport
   }
 
   /// `name` and `user` are for a client that does not have them yet.
@@ -70,8 +72,10 @@ public struct Refusal: Hashable, Sendable {
   public fileprivate(set) var client: ClientDescription
 
   public init(_ reason: RefusalReason, _ detail: String, topic: Bytes = Bytes(), client: ClientDescription) {
-    (self.reason, self.client) = (reason, client)
-    (self.detail, self.topic) = (String(Self.hidingCredentials(in: detail), cutAt: Self.detailBytes), String(topic, cutAt: Self.topicBytes))
+    self.reason = reason
+    self.client = client
+    self.detail = String(Self.hidingCredentials(in: detail), cutAt: Self.detailBytes)
+    self.topic = String(topic, cutAt: Self.topicBytes)
   }
 
   /// A detail can quote a token or a device's secret that a client has sent in the wrong place, for example as a command.

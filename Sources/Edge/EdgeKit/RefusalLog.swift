@@ -13,7 +13,11 @@ public final class RefusalLog {
     public var number: UInt64
 
     public init(_ refusal: Refusal, count: Int, firstTime: WallTime, time: WallTime, number: UInt64) {
-      (self.refusal, self.count, self.firstTime, self.time, self.number) = (refusal, count, firstTime, time, number)
+      self.refusal = refusal
+      self.count = count
+      self.firstTime = firstTime
+      self.time = time
+      self.number = number
     }
   }
 

@@ -24,7 +24,10 @@ public final class Registry {
     package let isDue: () -> Bool
     package let flush: () -> Void
 
-    public init(isDue: @escaping () -> Bool, flush: @escaping () -> Void) { (self.isDue, self.flush) = (isDue, flush) }
+    public init(isDue: @escaping () -> Bool, flush: @escaping () -> Void) {
+      self.isDue = isDue
+      self.flush = flush
+    }
   }
 
   public struct Listener {
@@ -33,7 +36,8 @@ public final class Registry {
 
     /// `refusal` is what a client is told if the node has reached its connection limit.
     public init(makeSession: @escaping () -> any ClientProtocol, refusal: @escaping () -> Bytes = { Bytes() }) {
-      (self.makeSession, self.refusal) = (makeSession, refusal)
+      self.makeSession = makeSession
+      self.refusal = refusal
     }
   }
 
@@ -122,8 +126,13 @@ public struct ListenerProtocol: Hashable, Sendable {
     _ title: String, option: String, tlsOption: String, defaultPort: UInt16? = nil, applicationProtocols: [String],
     servesHealthChecks: Bool = false, busyResponse: String = ""
   ) {
-    (self.title, self.option, self.tlsOption, self.defaultPort) = (title, option, tlsOption, defaultPort)
-    (self.applicationProtocols, self.servesHealthChecks, self.busyResponse) = (applicationProtocols, servesHealthChecks, busyResponse)
+    self.title = title
+    self.option = option
+    self.tlsOption = tlsOption
+    self.defaultPort = defaultPort
+    self.applicationProtocols = applicationProtocols
+    self.servesHealthChecks = servesHealthChecks
+    self.busyResponse = busyResponse
   }
 
   public static func == (one: Self, other: Self) -> Bool { one.option == other.option }
@@ -143,7 +152,10 @@ public final class Transport {
   /// The time from the acceptance of a message by its shard's leader until it was written.
   package var latency = LatencyHistogram()
 
-  package init(_ name: String, index: Int) { (self.name, self.index) = (name, index) }
+  package init(_ name: String, index: Int) {
+    self.name = name
+    self.index = index
+  }
 }
 
 /// A feature that keeps something for clients, for topics that they need a grant for.

@@ -12,7 +12,11 @@ public struct RemoteAddress: Hashable, Sendable {
 
   public static var unknown: RemoteAddress { RemoteAddress(high: 0, low: 0, port: 0) }
 
-  package init(high: UInt64, low: UInt64, port: UInt16) { (self.high, self.low, self.port) = (high, low, port) }
+  package init(high: UInt64, low: UInt64, port: UInt16) {
+    self.high = high
+    self.low = low
+    self.port = port
+  }
 
   package init(_ address: SocketAddress) { self.init(high: address.v6Bits.high, low: address.v6Bits.low, port: address.port) }
 
@@ -55,11 +59,13 @@ public struct AddressRange: Sendable {
     let bits = text.contains(":") ? 128 : 32
     guard let address = RemoteAddress(host: String(parts[0])), let length = parts.count == 2 ? Int(parts[1]) : bits, (0...bits).contains(length)
     else { return nil }
-    (self.address, self.length) = (address, 128 - bits + length)
+    self.address = address
+    self.length = 128 - bits + length
   }
 
   public func contains(_ other: RemoteAddress) -> Bool {
-    let (high, low) = (other.high ^ address.high, other.low ^ address.low)
+    let high = other.high ^ address.high
+    let low = other.low ^ address.low
     return (high == 0 ? 64 + low.leadingZeroBitCount : high.leadingZeroBitCount) >= length
   }
 }

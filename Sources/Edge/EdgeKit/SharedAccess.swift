@@ -26,7 +26,10 @@ public final class SharedAccess: Sendable {
   package var state: State { guarded.withLock { $0 } }
 
   package func replace(_ control: AccessControl) {
-    change { ($0.control, $0.version) = (control, ($0.version.newest + 1, $0.version.newest + 1)) }
+    change {
+      $0.control = control
+      $0.version = ($0.version.newest + 1, $0.version.newest + 1)
+    }
   }
 
   package func replace(_ stored: StoredAccess, restricts: Bool) {

@@ -69,7 +69,11 @@ public struct SubscriptionRequest {
   /// The filters that add nothing to the load, apart from those of an own audience.
   package var known: Set<Filter>
 
-  package init(load: FilterLoad, known: Set<Filter>) { (before, after, self.known) = (load, load, known) }
+  package init(load: FilterLoad, known: Set<Filter>) {
+    before = load
+    after = load
+    self.known = known
+  }
 
   public var isEmpty: Bool { queries.isEmpty }
 }
@@ -100,7 +104,8 @@ public enum CompactCursors {
       case .list(let cursors): return cursors
       case .single(let id, let filters, let start):
         var cursor = SubscriptionCursor(filters: filters, subscriptionID: id, shardCursors: [])
-        (cursor.startOffsets, cursor.isAnnounced) = ([start], true)
+        cursor.startOffsets = [start]
+        cursor.isAnnounced = true
         return [cursor]
       }
     }
@@ -119,7 +124,10 @@ public struct PollRequest {
   public let wait: TimeSpan
 
   public init(_ query: ReadQuery, as format: EventFormat, limit: Int, wait: TimeSpan) {
-    (self.query, self.format, self.limit, self.wait) = (query, format, limit, wait)
+    self.query = query
+    self.format = format
+    self.limit = limit
+    self.wait = wait
   }
 }
 

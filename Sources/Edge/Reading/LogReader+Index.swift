@@ -29,7 +29,8 @@ extension LogReader {
 
   /// The next step for cursors that include the index, and whose feed has all that the index wants after their offset.
   final func nextStep(withIndex aligned: AlignedCursors, _ feeds: FeedClients) -> NextStep {
-    let (shard, offset) = (aligned.shard, offset(of: aligned))
+    let shard = aligned.shard
+    let offset = offset(of: aligned)
     guard let start = feeds[shard].coverage(of: filters(of: aligned)) else { return .waiting }
     guard offset >= start else { return .readWithoutIndex }
     if feeds[shard].cache.hasPushes(after: offset) { return .deliverPushes }
@@ -62,7 +63,8 @@ extension LogReader {
 extension LogReader.SubscriptionCursor {
   fileprivate init(_ index: SubscriptionIndex) {
     self.init(filters: [], subscriptionID: "index", shardCursors: [])
-    (self.index, isAnnounced) = (index, true)
+    self.index = index
+    isAnnounced = true
   }
 
   /// A subscription with a stored cursor keeps its own offsets, and the index does not know which ones want only the newest messages.

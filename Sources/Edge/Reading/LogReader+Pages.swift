@@ -12,7 +12,8 @@ extension LogReader {
   public final func receive(_ page: ReadReply.Page, forRead number: UInt32, _ client: any ReaderClient) {
     guard let index = pendingReads.firstIndex(where: { $0.number == number }) else { return }
     let (_, aligned, isProbe) = pendingReads.remove(at: index)
-    let (cursorIndex, shardIndex) = (aligned.cursorIndex, aligned.shardIndex)
+    let cursorIndex = aligned.cursorIndex
+    let shardIndex = aligned.shardIndex
     cursors[cursorIndex].shardCursors[shardIndex].isLast = page.isLast
     if page.isCurrentValues { return receiveValues(page, cursorIndex, shardIndex, client) }
     if let start = cursors[cursorIndex].shardCursors[shardIndex].start {
@@ -49,11 +50,13 @@ extension LogReader {
       isResolved, page.gap == nil, !page.isCurrentValues, page.byteCount > limit
     else { return false }
     _ = client.announceStart()
-    var (delivered, finished) = (0, 0)
+    var delivered = 0
+    var finished = 0
     while delivered < limit {
       let piece = page.pieces[finished]
       let length: Int? = piece.withUnsafeBytes { bytes in
-        var (records, length) = (RecordSequence(trusting: bytes), 0)
+        var records = RecordSequence(trusting: bytes)
+        var length = 0
         while delivered + length < limit, let record = records.next() { length += record.length }
         return client.deliverAll(UnsafeRawBufferPointer(rebasing: bytes[..<length]), aligned) ? length : nil
       }

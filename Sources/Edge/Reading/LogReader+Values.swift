@@ -12,7 +12,8 @@ extension LogReader {
     let cursor = cursors[cursorIndex].shardCursors[shardIndex]
     if let start = cursor.start { resolve(start, page, cursorIndex, shardIndex) }
     var values = cursor.values ?? PendingValues(after: .zero)
-    (values.pieces, values.hasMore) = (page.pieces, page.hasMoreValues)
+    values.pieces = page.pieces
+    values.hasMore = page.hasMoreValues
     cursors[cursorIndex].shardCursors[shardIndex].values = page.pieces.isEmpty ? nil : values
     cursors[cursorIndex].shardCursors[shardIndex].isAtEnd = cursors[cursorIndex].shardCursors[shardIndex].offset == page.committed
     client.continueReading()

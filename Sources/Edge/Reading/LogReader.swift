@@ -316,7 +316,8 @@ open class LogReader {
     let feeds = client.feeds
     let upTo = feeds[aligned.shard].upTo
     let end = min(upTo, aligned.ceiling ?? upTo)
-    let (filters, index) = (filters(of: aligned), cursors[aligned.cursorIndex].index)
+    let filters = filters(of: aligned)
+    let index = cursors[aligned.cursorIndex].index
     var isAtEnd = true
     let cache = feeds[aligned.shard].cache
     cache.forEach(after: offset(of: aligned)) { record in

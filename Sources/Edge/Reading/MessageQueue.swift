@@ -13,7 +13,11 @@ public struct MessageQueue {
     public let isReplaceable: Bool
 
     public init(_ record: Bytes, _ shard: ShardID, offset: Offset, number: UInt64 = 0, isReplaceable: Bool) {
-      (self.record, self.shard, self.offset, self.number, self.isReplaceable) = (record, shard, offset, number, isReplaceable)
+      self.record = record
+      self.shard = shard
+      self.offset = offset
+      self.number = number
+      self.isReplaceable = isReplaceable
     }
 
     public func withRecord<Result>(_ body: (RecordView) -> Result) -> Result {

@@ -210,7 +210,8 @@ extension LogReader.SubscriptionCursor {
   public var withoutIndex: Self {
     guard let index else { return self }
     var cursor = self
-    (cursor.filters, cursor.index) = (allFilters, nil)
+    cursor.filters = allFilters
+    cursor.index = nil
     for at in shardCursors.indices { cursor.shardCursors[at].filters += index.filters(in: shardCursors[at].shard) }
     return cursor
   }

@@ -29,7 +29,10 @@ public final class SubscriptionIndex {
   /// The distinct filters of each shard. Only a client that is behind the feeds needs them. A change removes them.
   private var lists: [[Filter]]?
 
-  init(_ shardMap: ShardMap) { (self.shardMap, shards) = (shardMap, [Shard](repeating: Shard(), count: shardMap.count)) }
+  init(_ shardMap: ShardMap) {
+    self.shardMap = shardMap
+    shards = [Shard](repeating: Shard(), count: shardMap.count)
+  }
 
   // MARK: Looking up
 

@@ -29,7 +29,10 @@ public struct Permissions: Sendable, Hashable {
     let publishing, subscribing, enteringAsAnyone, stamped: Scope
 
     init(publishing: Scope, subscribing: Scope, enteringAsAnyone: Scope, stamped: Scope) {
-      (self.publishing, self.subscribing, self.enteringAsAnyone, self.stamped) = (publishing, subscribing, enteringAsAnyone, stamped)
+      self.publishing = publishing
+      self.subscribing = subscribing
+      self.enteringAsAnyone = enteringAsAnyone
+      self.stamped = stamped
     }
 
     private var all: [Scope] { [publishing, subscribing, enteringAsAnyone, stamped] }

@@ -59,7 +59,11 @@ final class InspectionFeature: ShardFeature {
 
   func handle(_ event: ShardEvent, _ shard: Shard) {
     switch event {
-    case .steppedDown: (consumerLags, groupLags, round, nextRoundAt) = ([:], [:], nil, .zero)
+    case .steppedDown:
+      consumerLags = [:]
+      groupLags = [:]
+      round = nil
+      nextRoundAt = .zero
     case .maintenance: if shard.now >= round.map({ $0.continued + InspectionLimits.roundTimeout }) ?? nextRoundAt { beginRound(shard) }
     case .leads, .edgeLost, .applied, .turnEnded, .tick: break
     }
@@ -101,8 +105,10 @@ final class InspectionFeature: ShardFeature {
 
   private func beginRound(_ shard: Shard) {
     forgetDeleted(shard)
-    (round, nextRoundAt) = (nil, shard.now + InspectionLimits.shortestRest)
-    let (consumers, groups) = (shard.consumers.rows.values.map(\.name).sorted(), shard.groups.all.map(\.group))
+    round = nil
+    nextRoundAt = shard.now + InspectionLimits.shortestRest
+    let consumers = shard.consumers.rows.values.map(\.name).sorted()
+    let groups = shard.groups.all.map(\.group)
     guard !consumers.isEmpty || !groups.isEmpty else { return }
     round = Round(consumers: consumers, groups: groups, began: shard.now, continued: shard.now)
     shard.push(InspectionAnswer.roundIsDue, to: nil)
@@ -115,12 +121,14 @@ final class InspectionFeature: ShardFeature {
     if let name = round?.groups.popLast() { return .group(name) }
     // A round that has waited for an election must not stop the measurements for long.
     let rest = TimeSpan.milliseconds((shard.now - began).milliseconds * InspectionLimits.restFactor)
-    (round, nextRoundAt) = (nil, shard.now + min(max(rest, InspectionLimits.shortestRest), InspectionLimits.longestRest))
+    round = nil
+    nextRoundAt = shard.now + min(max(rest, InspectionLimits.shortestRest), InspectionLimits.longestRest)
     return .done
   }
 
   private func forgetDeleted(_ shard: Shard) {
-    let (consumers, groups) = (shard.consumers, shard.groups)
+    let consumers = shard.consumers
+    let groups = shard.groups
     for name in consumerLags.keys.filter({ consumers[$0] == nil }) { consumerLags[name] = nil }
     for name in groupLags.keys.filter({ groups[$0] == nil }) { groupLags[name] = nil }
   }

@@ -44,7 +44,11 @@ public struct LagQuery: Coded {
   let isByLag: Bool
 
   public init(_ selection: OwnedSelection, search: Bytes, after: Bytes, limit: Int, isByLag: Bool) {
-    (self.selection, self.search, self.after, self.limit, self.isByLag) = (selection, search, after, limit, isByLag)
+    self.selection = selection
+    self.search = search
+    self.after = after
+    self.limit = limit
+    self.isByLag = isByLag
   }
 
   func contains(_ storedName: Bytes) -> Bool { storedName.withUnsafeBytes { selection.contains($0) && search.occurs(in: $0) } }
@@ -85,12 +89,16 @@ public struct MeasuredGroup: Coded {
   public internal(set) var lag: Lag?
 
   init(name: GroupName, members: Int, updated: WallTime, lag: Lag? = nil) {
-    (self.name, self.members, self.updated, self.lag) = (name, members, updated, lag)
+    self.name = name
+    self.members = members
+    self.updated = updated
+    self.lag = lag
   }
 
   /// Adds the part in another shard. Each member belongs to the group in all its shards.
   mutating func add(_ part: MeasuredGroup) {
-    (members, updated) = (max(members, part.members), max(updated, part.updated))
+    members = max(members, part.members)
+    updated = max(updated, part.updated)
     lag = lag.flatMap { lag in part.lag.map(lag.adding) }
   }
 

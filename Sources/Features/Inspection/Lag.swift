@@ -42,7 +42,8 @@ struct LagMeasurement {
     _ filters: [Filter], after cursor: Offset, group: GroupProgress? = nil, _ shard: InspectionFeature.Shard,
     then: @escaping (Result<Lag, ShardError>) -> Void
   ) {
-    let (start, none) = (max(cursor, shard.log.trimmed), Lag(measured: shard.time))
+    let start = max(cursor, shard.log.trimmed)
+    let none = Lag(measured: shard.time)
     guard start < shard.log.committed else { return then(.success(none)) }
     let isCheap = filters.count(where: \.hasWildcard) * shard.contents.topicCount <= InspectionLimits.examinedTopics
     let heads = isCheap ? shard.contents.newestOffsets(matching: filters, after: start, atMost: mostTopics) : nil

@@ -26,7 +26,12 @@ public struct TopicQuery: Coded {
   var bound: TopicRow?
 
   public init(filters: [Filter], search: Bytes, prefix: Bytes?, order: Order, start: Bytes, limit: Int) {
-    (self.filters, self.search, self.prefix, self.order, self.start, self.limit) = (filters, search, prefix, order, start, limit)
+    self.filters = filters
+    self.search = search
+    self.prefix = prefix
+    self.order = order
+    self.start = start
+    self.limit = limit
   }
 
   public func coded(by c: Coder) -> Self {
@@ -52,7 +57,8 @@ public struct TopicQuery: Coded {
       for index in filters.compactMap({ shard.index(ofTopic: $0.bytes) }) { shard.visitTopics(at: index..<index + 1) { offer($0, $1, to: &page) } }
       return page
     }
-    let (block, count) = (InspectionLimits.topicsPerBlock, shard.topicCount)
+    let block = InspectionLimits.topicsPerBlock
+    let count = shard.topicCount
     for first in stride(from: step * block, to: count, by: max(1, steps) * block) {
       shard.visitTopics(at: first..<min(first + block, count)) { offer($0, $1, to: &page) }
     }
@@ -75,7 +81,8 @@ public struct TopicQuery: Coded {
   }
 
   fileprivate func precedes(_ row: TopicRow, _ name: UnsafeRawBufferPointer, _ summary: TopicSummary) -> Bool {
-    let (one, other) = (rank(of: row.summary), rank(of: summary))
+    let one = rank(of: row.summary)
+    let other = rank(of: summary)
     return one == other ? row.name.withUnsafeBytes { $0.lexicographicallyPrecedes(name) } : one > other
   }
 

@@ -37,7 +37,8 @@ struct ListCopy<Row: ListedRow> {
         state = .loading(loaded, after: next, version: first ?? version)
         return .none
       }
-      (rows, state) = (loaded, .following(first ?? version))
+      rows = loaded
+      state = .following(first ?? version)
       return .restricted
     case (.following, .changes(let stored, let removed, let version)):
       state = .following(version)

@@ -38,7 +38,8 @@ public final class ListFeature<Row: ListedRow>: ShardFeature {
   }
 
   private func answerWaiting(_ shard: ShardContext<ListTable<Row>>) {
-    let (table, now) = (shard.table, shard.now)
+    let table = shard.table
+    let now = shard.now
     waiting.removeAll { node in
       guard node.version != table.version || node.until <= now else { return false }
       shard.reply(to: node.requester, .success(table.changes(after: node.version)))

@@ -61,18 +61,22 @@ public struct ListTable<Row: ListedRow>: FeatureTable {
     let missed = self.version.number &- known.number
     guard missed <= UInt64(recent.count), case let start = recent.count - Int(missed), version(at: start) == known else { return .outdated }
     let end = min(recent.count, start + ListLimits.rowsPerMessage)
-    var (stored, removed) = ([Row](), [Bytes]())
+    var stored = [Row]()
+    var removed = [Bytes]()
     for index in start..<end { if let row = rows[recent[index].name] { stored.append(row) } else { removed.append(recent[index].name) } }
     return .changes(stored, removed: removed, version(at: end))
   }
 
   func page(after: Bytes, search: Bytes, limit: Int) -> ListAnswer<Row> {
-    var (found, last, examined) = ([Row](), after, 0)
+    var found = [Row]()
+    var last = after
+    var examined = 0
     for row in rows.rows(after: after) {
       guard found.count < limit, examined < ListLimits.rowsPerSearch else { return .page(found, next: last, version) }
       if row.name.has(part: search) { found.append(row) }
       // Long names take longer to search.
-      (last, examined) = (row.name, examined + 1 + (search.isEmpty ? 0 : row.name.count / 32))
+      last = row.name
+      examined = examined + 1 + (search.isEmpty ? 0 : row.name.count / 32)
     }
     return .page(found, next: nil, version)
   }
@@ -80,7 +84,9 @@ public struct ListTable<Row: ListedRow>: FeatureTable {
   // MARK: Snapshots
 
   public func snapshot() -> (count: Int, item: (Int) -> Item) {
-    let (row, count, version) = (rows.byPosition(), rows.count, version)
+    let row = rows.byPosition()
+    let count = rows.count
+    let version = version
     return (count + (version == .blank ? 0 : 1), { $0 < count ? .row(row($0)) : .version(version) })
   }
 

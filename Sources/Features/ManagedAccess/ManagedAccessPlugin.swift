@@ -31,7 +31,9 @@ private final class ListFollower<Row: ListedRow> {
   private var copy = ListCopy<Row>()
 
   init(_ registry: Registry, updating field: WritableKeyPath<StoredAccess, SortedRows<Row>?>, of lists: NodeLists) {
-    (edge, self.lists, self.field) = (registry.edge, lists, field)
+    edge = registry.edge
+    self.lists = lists
+    self.field = field
     let timer = registry.addTimer { [unowned self] in ask() }
     registry.receive[.feature(Row.feature)] = { [unowned self] reply in
       guard let answer = FeatureAnswer<ListAnswer<Row>>(reply) else { return false }

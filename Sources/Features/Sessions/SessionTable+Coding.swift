@@ -27,13 +27,16 @@ extension StoredSession: Coded {
   public func coded(by c: Coder) -> Self {
     var session = Self(epoch: c.number(epoch), identity: c.number(identity), nonce: c.number(nonce), expiry: c.number(expiry))
     session.lastSave = c.number(lastSave)
-    (session.wasPresent, session.wasExact, session.isExact) = (c.flag(wasPresent), c.flag(wasExact), c.flag(isExact))
+    session.wasPresent = c.flag(wasPresent)
+    session.wasExact = c.flag(wasExact)
+    session.isExact = c.flag(isExact)
     session.owner = c.optional(owner)
     if session.owner == nil { session.disconnectedAt = c.value(disconnectedAt) }
     session.terms = c.value(terms)
     session.will = c.optional(will)
     if session.will != nil { session.willDue = c.optional(willDue) }
-    (session.subscriptions, session.progress) = (c.part(subscriptions), c.part(progress))
+    session.subscriptions = c.part(subscriptions)
+    session.progress = c.part(progress)
     return session
   }
 }

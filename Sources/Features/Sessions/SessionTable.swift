@@ -317,7 +317,9 @@ public struct SessionTable: FeatureTable {
   public func list(into listing: inout OwnedListing) { for index in 0..<count { byClient.withKey(at: index) { listing.offer($0) } } }
 
   func run(_ search: SessionSearch) -> SessionAnswer {
-    var (found, bytes, index) = ([SessionSummary](), 0, min(count, Int(search.remaining ?? .max)))
+    var found = [SessionSummary]()
+    var bytes = 0
+    var index = min(count, Int(search.remaining ?? .max))
     let end = max(0, index - SessionSearch.sessionsPerStep)
     while index > end, found.count < OwnedPage.maximumItems, bytes < SessionSearch.bytesPerStep {
       index -= 1

@@ -152,7 +152,8 @@ extension Coder {
   fileprivate func ranges(_ ranges: [OffsetRange]) -> [OffsetRange] {
     var end: Offset?
     return list(ranges, atMost: GroupLimits.doneRanges, blank: OffsetRange(first: .zero, last: .zero)) {
-      let (first, last) = (value($0.first), value($0.last))
+      let first = value($0.first)
+      let last = value($0.last)
       require(first <= last && end.map { $0 < first } ?? true, .invalid("offset ranges out of order"))
       end = last
       return OffsetRange(first: first, last: max(first, last))

@@ -243,7 +243,8 @@ struct GroupAssignments {
 
   /// Messages that had to be assigned again, and that the scan did not find, have expired. They are done.
   private mutating func completeMissing(before offset: Offset) {
-    let (from, to) = (pendingIndex(of: position.next), pendingIndex(of: offset))
+    let from = pendingIndex(of: position.next)
+    let to = pendingIndex(of: offset)
     guard from < to else { return }
     for item in pending[from..<to] where item.edge == nil { acknowledged.append(item.offset) }
     pending.removeAll { $0.edge == nil && $0.offset > position && $0.offset < offset }

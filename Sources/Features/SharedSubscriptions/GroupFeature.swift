@@ -171,7 +171,8 @@ public final class GroupFeature: ShardFeature {
   private func distribute(_ shard: Shard) {
     guard !groups.entries.isEmpty else { return shard.observeTurns(false) }
     guard hasSettled(shard) else { return }
-    let (table, committed) = (shard.table, shard.log.committed)
+    let table = shard.table
+    let committed = shard.log.committed
     for index in groups.entries.indices {
       sendAssigned(index, table, shard)
       readNextPage(index, committed: committed, shard)
@@ -180,7 +181,8 @@ public final class GroupFeature: ShardFeature {
 
   private func readNextPage(_ index: Int, committed: Offset, _ shard: Shard) {
     guard let number = groups.beginRead(index, committed: committed) else { return }
-    let (name, start) = (groups[index].group, groups[index].assignments.position)
+    let name = groups[index].group
+    let start = groups[index].assignments.position
     shard.read([name.filter], after: start, maximumBytes: GroupCoordinator.pageBytes) { [self] result in
       // A page that could not be read is read again in the next turn.
       guard let index = groups.finishRead(number, of: name), case .success(let page) = result else { return }

@@ -114,7 +114,8 @@ extension GroupProgress: Row {
   fileprivate mutating func markDone(_ ranges: [OffsetRange], at time: WallTime) -> Bool {
     var merged: [OffsetRange] = []
     merged.reserveCapacity(doneRanges.count + ranges.count)
-    var (old, new) = (0, 0)
+    var old = 0
+    var new = 0
     var reached = cursor
     while old < doneRanges.count || new < ranges.count {
       let next: OffsetRange
@@ -134,7 +135,9 @@ extension GroupProgress: Row {
       }
     }
     guard merged.count <= GroupLimits.doneRanges else { return false }
-    (cursor, doneRanges, updated) = (reached, merged, time)
+    cursor = reached
+    doneRanges = merged
+    updated = time
     return true
   }
 

@@ -111,7 +111,8 @@ public struct DurableStream: Sendable, Hashable {
   /// Whether the owner can have another producer.
   private func hasRoom(for owner: Bytes, counting isCounted: (ProducerProgress) -> Bool) -> Bool {
     guard producers.count >= StreamLimits.producersPerOwner else { return true }
-    var (all, own) = (0, 0)
+    var all = 0
+    var own = 0
     for (key, progress) in producers where isCounted(progress) {
       all += 1
       if !owner.isEmpty, key.owner == owner { own += 1 }

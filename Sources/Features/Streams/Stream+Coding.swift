@@ -26,7 +26,8 @@ extension StreamOrigin: Coded {
 
   public func coded(by c: Coder) -> Self {
     var origin = Self(source: c.field(source), position: c.position(position), subOffset: c.number(subOffset))
-    (origin.inheritedCount, origin.inheritedEnd) = (c.number(inheritedCount), c.position(inheritedEnd))
+    origin.inheritedCount = c.number(inheritedCount)
+    origin.inheritedEnd = c.position(inheritedEnd)
     return origin
   }
 }
@@ -36,10 +37,13 @@ extension StoredStream: Coded {
 
   public func coded(by c: Coder) -> Self {
     var new = DurableStream()
-    (new.properties, new.owner) = (c.optional(stream.properties), c.field(stream.owner))
-    (new.lastChange, new.renewed) = (c.value(stream.lastChange), c.value(stream.renewed))
+    new.properties = c.optional(stream.properties)
+    new.owner = c.field(stream.owner)
+    new.lastChange = c.value(stream.lastChange)
+    new.renewed = c.value(stream.renewed)
     new.sequence = c.optional(stream.sequence, blank: Bytes(), c.field)
-    (new.closedBy, new.newestBeforeClose) = (c.optional(stream.closedBy), c.optional(stream.newestBeforeClose))
+    new.closedBy = c.optional(stream.closedBy)
+    new.newestBeforeClose = c.optional(stream.newestBeforeClose)
     new.forks = c.forks(stream.forks)
     // Only the leader limits their number.
     let producers = c.list(stream.producers.sorted { $0.key.precedes($1.key) }, atMost: .max, blank: (key: .blank, value: .blank)) {

@@ -133,7 +133,8 @@ extension StreamChange {
       guard let code = Code(rawValue: flags >> StreamChange.codeShift) else { return nil }
       var change = StreamChange(.append, index: header.index, isLast: flags & StreamChange.isLastMessage != 0)
       if flags & StreamChange.hasProducer != 0 {
-        let (epoch, number) = (try reader.u64(), try reader.u64())
+        let epoch = try reader.u64()
+        let number = try reader.u64()
         change.producer = StreamProducer(name: try reader.counted(), epoch: epoch, sequence: number)
       }
       if flags & StreamChange.hasSequence != 0 { change.sequence = try reader.counted() }

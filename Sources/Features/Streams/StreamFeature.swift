@@ -58,7 +58,8 @@ public final class StreamFeature: ShardFeature {
   /// Deletes the messages of streams that have expired. Until then, nobody can read the streams, but subscribers of the topics see the messages.
   public func handle(_ event: ShardEvent, _ shard: ShardContext<StreamTable>) {
     guard case .maintenance = event else { return }
-    let (table, time) = (shard.table, shard.time)
+    let table = shard.table
+    let time = shard.time
     for _ in 0..<min(Self.examinedStreams, table.count) {
       searchIndex = (searchIndex + 1) % table.count
       guard table.rows[at: searchIndex].hasExpired(at: time) else { continue }

@@ -40,7 +40,8 @@ public enum ChannelName {
 
   /// Returns the length of the topic.
   @usableFromInline static func escape(_ name: UnsafeRawBufferPointer, sharded: Bool, into topic: UnsafeMutableRawBufferPointer) -> Int {
-    var (at, length) = (0, 0)
+    var at = 0
+    var length = 0
     func append(_ byte: UInt8) {
       topic[length] = byte
       length += 1
@@ -78,13 +79,15 @@ public enum ChannelName {
   /// Returns the length of the name, or nil if `escape` does not make this topic of it.
   @usableFromInline static func unescape(_ topic: UnsafeRawBufferPointer, sharded: Bool, into name: UnsafeMutableRawBufferPointer) -> Int? {
     let end = topic.count - (sharded ? shardSuffix.utf8CodeUnitCount : 0)
-    var (at, length) = (0, 0)
+    var at = 0
+    var length = 0
     func value(_ digit: UInt8) -> UInt8 { digit &- (digit <= UInt8(ascii: "9") ? UInt8(ascii: "0") : UInt8(ascii: "A") - 10) }
     while at < end {
       let isEscaped = topic[at] == UInt8(ascii: "%")
       if isEscaped, at + 2 >= end { break }
       name[length] = isEscaped ? value(topic[at + 1]) << 4 | value(topic[at + 2]) : topic[at]
-      (at, length) = (at + (isEscaped ? 3 : 1), length + 1)
+      at = at + (isEscaped ? 3 : 1)
+      length += 1
     }
     return withTopic(of: UnsafeRawBufferPointer(rebasing: name[..<length]), sharded: sharded) { $0.isEqual(to: topic) } ? length : nil
   }

@@ -78,7 +78,8 @@ public struct CountQuestions: Sendable {
     packed.withUnsafeBytes { bytes in
       let start = position + Self.headerLength
       guard start <= bytes.count else { return nil }
-      let (withPatterns, end) = (bytes[position] != 0, start + Int(bytes[position + 1]) + Int(bytes[position + 2]) << 8)
+      let withPatterns = bytes[position] != 0
+      let end = start + Int(bytes[position + 1]) + Int(bytes[position + 2]) << 8
       guard end <= bytes.count else { return nil }
       position = end
       return body(UnsafeRawBufferPointer(rebasing: bytes[start..<end]), withPatterns)
@@ -167,7 +168,8 @@ extension CountQuestions: Coded {
   public func coded(by c: Coder) -> Self {
     let questions = Self(
       packed: c.bytes(packed, atMost: CountLimits.messageBytes + Self.headerLength + Topic.maximumLength), awaitsCommit: c.flag(awaitsCommit))
-    var (position, count) = (0, 0)
+    var position = 0
+    var count = 0
     while let length = questions.read(at: &position, { topic, _ in topic.count }) {
       c.require(length <= Topic.maximumLength, .tooLong(limit: Topic.maximumLength))
       count += 1

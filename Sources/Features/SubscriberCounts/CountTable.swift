@@ -14,7 +14,10 @@ struct CountTable {
     var isComplete = false
     var entries = ByteKeyTable<(count: UInt32, sequence: UInt64)>()
 
-    init(_ id: UInt64, edge: EdgeReactorID) { (self.id, self.edge) = (id, edge) }
+    init(_ id: UInt64, edge: EdgeReactorID) {
+      self.id = id
+      self.edge = edge
+    }
   }
 
   private var sources: [Source] = []
@@ -37,8 +40,13 @@ struct CountTable {
     // A router sends a request again if its answer is late.
     guard report.sequence > source.sequence else { return true }
     guard report.begins || report.sequence - 1 == source.sequence else { return false }
-    (source.edge, source.sequence, source.expiry) = (edge, report.sequence, now + CountLimits.silenceTimeout)
-    if report.begins { (source.began, source.isComplete) = (report.sequence, false) }
+    source.edge = edge
+    source.sequence = report.sequence
+    source.expiry = now + CountLimits.silenceTimeout
+    if report.begins {
+      source.began = report.sequence
+      source.isComplete = false
+    }
     for (subscription, count) in report.entries {
       subscription.name.withUnsafeBytes { name in
         if case .pattern(let glob, let filter) = subscription { patterns.insert(name, default: (glob, filter, 0)) }
@@ -70,7 +78,8 @@ struct CountTable {
 
   private mutating func removeEntries(of source: Source, reportedIn isOld: (_ sequence: UInt64) -> Bool) {
     for index in (0..<source.entries.count).reversed() where isOld(source.entries[at: index].sequence) {
-      let (name, scope) = (source.entries.withKey(at: index) { Bytes(copying: $0) }, source.entries.scope(at: index))
+      let name = source.entries.withKey(at: index) { Bytes(copying: $0) }
+      let scope = source.entries.scope(at: index)
       name.withUnsafeBytes { set($0, scope: scope, to: 0, of: source) }
     }
   }
@@ -102,8 +111,10 @@ struct CountTable {
   func page(of listing: CountListing, term: UInt64, steps: inout Int) -> CountAnswer {
     let total = listing.subject == .patterns ? patterns.count : channels.count
     var remaining = listing.term == term ? min(total, Int(clamping: listing.remaining)) : total
-    let (lowest, mostSteps) = (max(0, remaining - CountLimits.messageNames), steps + CountLimits.stepsPerRequest)
-    var (found, bytes) = ([CountedSubscription](), 0)
+    let lowest = max(0, remaining - CountLimits.messageNames)
+    let mostSteps = steps + CountLimits.stepsPerRequest
+    var found = [CountedSubscription]()
+    var bytes = 0
     while remaining > lowest, bytes < CountLimits.messageBytes, steps < mostSteps {
       remaining -= 1
       guard let subscription = entry(at: remaining, in: listing, steps: &steps) else { continue }

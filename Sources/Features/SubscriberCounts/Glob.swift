@@ -22,7 +22,9 @@ public struct Glob: Sendable {
   /// Returns nil if the text is too long. Any other text is a pattern.
   public init?(_ text: Bytes) {
     guard text.count <= Self.maximumLength else { return nil }
-    var (tokens, sets, stars) = ([UInt16](), [SIMD4<UInt64>](), [Int]())
+    var tokens = [UInt16]()
+    var sets = [SIMD4<UInt64>]()
+    var stars = [Int]()
     var rest = text.array[...]
     while let byte = rest.popFirst() {
       switch byte {
@@ -35,7 +37,10 @@ public struct Glob: Sendable {
       default: tokens.append(UInt16(byte))
       }
     }
-    (self.text, self.tokens, self.sets, self.stars) = (text.compacted, tokens, sets, stars)
+    self.text = text.compacted
+    self.tokens = tokens
+    self.sets = sets
+    self.stars = stars
     cost = 1 + tokens.count + Topic.maximumLength * (zip(stars, stars.dropFirst()).map { $1 - $0 }.max() ?? 0)
   }
 
@@ -47,7 +52,8 @@ public struct Glob: Sendable {
     while var first = rest.popFirst(), first != UInt8(ascii: "]") {
       var last = first
       if first == UInt8(ascii: "\\"), let escaped = rest.popFirst() {
-        (first, last) = (escaped, escaped)
+        first = escaped
+        last = escaped
       } else if rest.count >= 2, rest.first == UInt8(ascii: "-") {
         rest.removeFirst()
         last = rest.removeFirst()
@@ -71,7 +77,8 @@ public struct Glob: Sendable {
     func isAt(_ start: Int, _ segment: Range<Int>) -> Bool {
       for index in segment {
         steps += 1
-        let (token, byte) = (tokens[index], name[start + index - segment.lowerBound])
+        let token = tokens[index]
+        let byte = name[start + index - segment.lowerBound]
         if token == UInt16(byte) || token == Self.anyByte { continue }
         guard token >= Self.firstSet, sets[Int(token - Self.firstSet)][Int(byte >> 6)] >> UInt64(byte & 63) & 1 == 1 else { return false }
       }

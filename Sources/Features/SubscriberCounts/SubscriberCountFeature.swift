@@ -38,7 +38,10 @@ public final class SubscriberCountFeature: ShardFeature {
   /// The size of all questions that wait, for whatever reason.
   private var waitingBytes = 0
 
-  public init(shard: ShardID, settlingTime: TimeSpan) { (longestSettlingTime, isSettled) = (settlingTime, settlingTime == .zero) }
+  public init(shard: ShardID, settlingTime: TimeSpan) {
+    longestSettlingTime = settlingTime
+    isSettled = settlingTime == .zero
+  }
 
   public func handle(_ operation: CountOperation, from requester: Requester, _ shard: ShardContext<NoTable>) {
     if case .report(let report) = operation {
@@ -54,7 +57,8 @@ public final class SubscriberCountFeature: ShardFeature {
   }
 
   private func begin(_ question: Question, _ shard: ShardContext<NoTable>) {
-    var (question, steps) = (question, 0)
+    var question = question
+    var steps = 0
     if isSettled, answer(&question, steps: &steps, shard) { return }
     guard waitingBytes + question.size <= CountLimits.waitingBytes else { return reply(to: question.requester, .failure(.overloaded), shard) }
     waitingBytes += question.size
@@ -74,7 +78,9 @@ public final class SubscriberCountFeature: ShardFeature {
 
   public func handle(_ event: ShardEvent, _ shard: ShardContext<NoTable>) {
     switch event {
-    case .leads: (leadsSince, isSettled) = (shard.now, longestSettlingTime == .zero)
+    case .leads:
+      leadsSince = shard.now
+      isSettled = longestSettlingTime == .zero
     case .steppedDown(let error):
       for question in exchange(&uncommitted, with: []) { waiting.append(question) }
       while !waiting.isEmpty {

@@ -24,7 +24,12 @@ public struct Webhook: Sendable {
   public var progress: WebhookProgress
 
   public init(name: String, url: String, filters: [Filter], secret: Bytes, revision: UInt64, progress: WebhookProgress) {
-    (self.name, self.url, self.filters, self.secret, self.revision, self.progress) = (name, url, filters, secret, revision, progress)
+    self.name = name
+    self.url = url
+    self.filters = filters
+    self.secret = secret
+    self.revision = revision
+    self.progress = progress
   }
 }
 
@@ -115,7 +120,8 @@ extension Webhook: Coded {
     var webhook = Self(
       name: c.name(name), url: c.text(url, atMost: Self.maximumURLLength), filters: c.list(filters, atMost: Self.maximumFilters),
       secret: c.bytes(secret, atMost: Self.secretLength), revision: c.number(revision), progress: c.value(progress))
-    (webhook.created, webhook.updated) = (c.value(created), c.value(updated))
+    webhook.created = c.value(created)
+    webhook.updated = c.value(updated)
     return webhook
   }
 }
@@ -129,12 +135,15 @@ extension WebhookProgress: Coded {
 
   public func coded(by c: Coder) -> Self {
     var progress = Self(cursor: c.value(cursor))
-    (progress.node, progress.waitingSince) = (c.text(node, atMost: Self.maximumTextLength), c.optional(waitingSince))
-    (progress.delivered, progress.failures) = (c.number(delivered), c.number(failures))
+    progress.node = c.text(node, atMost: Self.maximumTextLength)
+    progress.waitingSince = c.optional(waitingSince)
+    progress.delivered = c.number(delivered)
+    progress.failures = c.number(failures)
     progress.lastFailure = c.optional(lastFailure, blank: Failure(time: .blank, reason: "")) {
       Failure(time: c.value($0.time), reason: c.text($0.reason, atMost: Self.maximumTextLength))
     }
-    (progress.gaps, progress.lastGap) = (c.number(gaps), c.optional(lastGap))
+    progress.gaps = c.number(gaps)
+    progress.lastGap = c.optional(lastGap)
     return progress
   }
 }

@@ -18,7 +18,8 @@ public struct WebhookTable: RowTable {
     case .list, .show: return .failure(.invalid("a question is not a command"))
     case .create(var new):
       if let old = rows[new.name] { return old.revision == new.revision ? find(new.name) : .failure(.webhookExists) }
-      (new.created, new.updated) = (time, time)
+      new.created = time
+      new.updated = time
       return rows.insert(new).map { WebhookAnswer(webhooks: [$0]) }
     case .change(let new, let revision, let moves):
       guard let old = rows[new.name], old.revision != new.revision else { return find(new.name) }
@@ -50,6 +51,10 @@ extension Webhook: Row {
     progress.cursor = Cursor(cluster: start.cluster, positions: start.positions.map { kept[$0.shard] ?? $0 })
     progress.failures = 0
     if moves { progress.waitingSince = nil }
-    (url, filters, secret, revision, updated) = (new.url, new.filters, new.secret, new.revision, time)
+    url = new.url
+    filters = new.filters
+    secret = new.secret
+    revision = new.revision
+    updated = time
   }
 }

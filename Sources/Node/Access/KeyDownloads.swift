@@ -76,7 +76,8 @@ final class KeyDownloads: Sendable {
           state.problems[url] = nil
           guard text != state.texts[url] else { continue }
           do throws(UsageError) {
-            (state.keys[url], state.texts[url]) = (try KeyDownloads.keys(text), text)
+            state.keys[url] = try KeyDownloads.keys(text)
+            state.texts[url] = text
             state.version += 1
           } catch { state.problems[url] = error.problem }
         // The keys that are there remain.

@@ -299,7 +299,12 @@ final class NodeSharedState: Sendable {
   /// What is wrong with this machine's clock, as a sentence.
   var clockProblem: String? { state.withLock { $0.clockProblem } }
   var isClockSettled: Bool { state.withLock { $0.isClockSettled } }
-  func setClock(problem: String?, isSettled: Bool) { state.withLock { ($0.clockProblem, $0.isClockSettled) = (problem, isSettled) } }
+  func setClock(problem: String?, isSettled: Bool) {
+    state.withLock {
+      $0.clockProblem = problem
+      $0.isClockSettled = isSettled
+    }
+  }
 
   var fitness: OwnFitness { state.withLock { $0.fitness } }
   func setFitness(_ fitness: OwnFitness) { state.withLock { $0.fitness = fitness } }

@@ -8,11 +8,17 @@ extension NodeSummary {
   /// About this node from its reactors, about the cluster from its status.
   init(_ reports: [ReactorReport], _ status: StatusPage, at now: Instant) {
     self.init()
-    let (plan, health) = (status.plan, status.health)
-    (uptime, allocatedBytes, self.reports) = (now - plan.started, plan.machine.allocatedBytes(), reports.map(\.edge.plugins))
-    (state, shards) = (health.state.rawValue, plan.hasCluster ? plan.shardCount : 0)
-    (leaderlessShards, underReplicatedShards) = (health.leaderless.count, health.underReplicated)
-    (connections, currentValues) = (Int(clamping: status.sum(\.connections)), Int(clamping: status.sum(\.retained)))
+    let plan = status.plan
+    let health = status.health
+    uptime = now - plan.started
+    allocatedBytes = plan.machine.allocatedBytes()
+    self.reports = reports.map(\.edge.plugins)
+    state = health.state.rawValue
+    shards = plan.hasCluster ? plan.shardCount : 0
+    leaderlessShards = health.leaderless.count
+    underReplicatedShards = health.underReplicated
+    connections = Int(clamping: status.sum(\.connections))
+    currentValues = Int(clamping: status.sum(\.retained))
     totals = Dictionary(status.reports.flatMap(\.totals).map { ($0.name, $0.value) }, uniquingKeysWith: &+).mapValues { Int(clamping: $0) }
     var versions: Set<String> = [plan.edge.version]
     count(plan.configuration.role.rawValue, isAlive: true)

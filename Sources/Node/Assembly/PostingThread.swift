@@ -39,7 +39,8 @@ final class PostingThread: WebPoster {
   func close() { queue.take()?.finish() }
 
   private func start(_ server: any WebServer) throws(SystemError) -> WorkQueue<Post> {
-    let (queue, mailbox) = (WorkQueue<Post>(for: reactor.plan.machine.makeThread(named: "post")), reactor.loop.mailbox)
+    let queue = WorkQueue<Post>(for: reactor.plan.machine.makeThread(named: "post"))
+    let mailbox = reactor.loop.mailbox
     try queue.thread.start {
       let client = server.makeClient(timeout: PostingThread.timeout, maximumResponse: PostingThread.maximumResponse)
       return {

@@ -196,7 +196,8 @@ struct PeerView: Sendable {
   private let indices: [NodeID: Int]
 
   init(reports: [NodeReport] = [], members: [Member] = []) {
-    (self.reports, self.members) = (reports, members)
+    self.reports = reports
+    self.members = members
     indices = Dictionary(zip(members.map(\.node), members.indices)) { first, _ in first }
   }
 

@@ -26,7 +26,10 @@ final class MembershipService {
   private var isDrainRequested = false
   private(set) var isLeaving = false
 
-  init(_ peers: Peers, ask: @escaping (ShardID, ShardRequest) -> Void) { (self.peers, self.ask) = (peers, ask) }
+  init(_ peers: Peers, ask: @escaping (ShardID, ShardRequest) -> Void) {
+    self.peers = peers
+    self.ask = ask
+  }
 
   var state: MembershipState { store.state }
   var currentAsOf: Instant? { store.currentAsOf }

@@ -55,9 +55,13 @@ extension ShardStatus {
   /// The shard and the leader are known from the report.
   fileprivate func coded(by c: Coder) -> Self {
     var status = self
-    (status.voters, status.missingVoters, status.unfitVoters) = (c.nodes(voters), c.nodes(missingVoters), c.nodes(unfitVoters))
-    (status.isChanging, status.load) = (c.flag(isChanging), c.number(load))
-    (status.committed, status.replicated) = (Offset(c.number(committed.value)), Offset(c.number(replicated.value)))
+    status.voters = c.nodes(voters)
+    status.missingVoters = c.nodes(missingVoters)
+    status.unfitVoters = c.nodes(unfitVoters)
+    status.isChanging = c.flag(isChanging)
+    status.load = c.number(load)
+    status.committed = Offset(c.number(committed.value))
+    status.replicated = Offset(c.number(replicated.value))
     status.learners = c.list(learners, atMost: unlimited, blank: LearnerStatus(id: .blank, isCaughtUp: false)) {
       LearnerStatus(id: c.value($0.id), isCaughtUp: c.flag($0.isCaughtUp))
     }
@@ -106,7 +110,8 @@ struct NodeReportDecoder {
     func number(at position: Int) -> Int {
       rest.withUnsafeBytes { Int(UInt32(littleEndian: $0.loadUnaligned(fromByteOffset: position, as: UInt32.self))) }
     }
-    let (length, age) = (number(at: 0), number(at: 4))
+    let length = number(at: 0)
+    let age = number(at: 4)
     guard (NodeReport.headerSize...rest.count).contains(length),
       let found = try? rest.slice(NodeReport.headerSize..<length).withUnsafeBytes({ try Coder.decodeFirst(NodeReport.self, from: $0) })
     else { return nil }

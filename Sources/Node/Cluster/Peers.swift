@@ -20,7 +20,9 @@ final class Peers {
   private var paths: [(broker: NodeID, watch: PathWatch)] = []
 
   init(plan: NodePlan, loop: EventLoop<NodeReactor>, post: @escaping (ReactorMessage, Int) -> Void) {
-    (self.plan, self.loop, self.post) = (plan, loop, post)
+    self.plan = plan
+    self.loop = loop
+    self.post = post
   }
 
   var now: Instant { loop.now }
@@ -99,7 +101,8 @@ final class Peers {
 
   /// The answer to the request of an edge: the reports of all brokers, and of the edges whose turn it is.
   func pages(for ticket: UInt64) -> [Bytes] {
-    let (turns, turn) = (max(1, ticket >> 32), ticket & 0xffff_ffff)
+    let turns = max(1, ticket >> 32)
+    let turn = ticket & 0xffff_ffff
     return reports.pages(at: now) { $0.value % turns == turn || port?.gossip?.node.member($0)?.profile.role.ownsShards != false }
   }
 

@@ -12,7 +12,10 @@ final class PlacementService {
   /// nil while another broker controls placement. If this one takes over again, all its timers must start from zero.
   private var control: (since: Instant, controller: PlacementController)?
 
-  init(_ peers: Peers, _ membership: MembershipService) { (self.peers, self.membership) = (peers, membership) }
+  init(_ peers: Peers, _ membership: MembershipService) {
+    self.peers = peers
+    self.membership = membership
+  }
 
   private var plan: NodePlan { peers.plan }
 

@@ -23,7 +23,8 @@ final class Timekeeper {
   private var savedBrokerCount: Int
 
   init(_ peers: Peers, _ membership: MembershipService) {
-    (self.peers, self.membership) = (peers, membership)
+    self.peers = peers
+    self.membership = membership
     let machine = peers.plan.machine
     clock = NodeClock(system: machine.systemTime(), at: machine.monotonicTime(), suspendedTime: machine.suspendedTime())
     savedBrokerCount = peers.plan.clusterPlan.earlierBrokerCount
@@ -42,7 +43,10 @@ final class Timekeeper {
     compare()
   }
 
-  func unlinked(_ node: NodeID) { (initialClocks[node], linkedAt[node]) = (nil, nil) }
+  func unlinked(_ node: NodeID) {
+    initialClocks[node] = nil
+    linkedAt[node] = nil
+  }
 
   /// Compares the clocks in the latest reports. Runs once a second, and when a link to a broker opens.
   func compare() {
@@ -90,7 +94,8 @@ final class Timekeeper {
   }
 
   private func compare(with others: [NodeClock.Peer], brokers: Int) {
-    let (machine, isBroker) = (plan.machine, plan.clusterPlan.isBroker)
+    let machine = plan.machine
+    let isBroker = plan.clusterPlan.isBroker
     let before = (trouble: clock.finding, offset: clock.offset, wasSettled: clock.isSettled)
     clock.compare(
       system: machine.systemTime(), at: machine.monotonicTime(), slept: machine.suspendedTime(), peers: others, brokers: brokers, isBroker: isBroker)

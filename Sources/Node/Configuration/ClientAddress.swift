@@ -23,7 +23,8 @@ extension NodeConfiguration {
   /// In the order in which the node binds them. The optional ones are last, so that they take no port from another one.
   var clientAddresses: [ClientAddress] {
     var chosen = pluginAddresses
-    (chosen[ListenerProtocol.http.option], chosen[ListenerProtocol.http.tlsOption]) = (http, https)
+    chosen[ListenerProtocol.http.option] = http
+    chosen[ListenerProtocol.http.tlsOption] = https
     var addresses: [ClientAddress] = []
     for listener in listenerProtocols {
       addresses += chosen[listener.option, default: []].map { ClientAddress(speaks: listener, isEncrypted: false, endpoint: $0) }

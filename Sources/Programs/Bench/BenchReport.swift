@@ -16,7 +16,11 @@ public struct BenchReport: Sendable {
       func percentile(_ share: Double) -> Double { Double(histogram.percentile(share) ?? 0) }
       count = histogram.total
       mean = Double(histogram.sum) / Double(max(1, count))
-      (p50, p90, p99, p999, maximum) = (percentile(0.5), percentile(0.9), percentile(0.99), percentile(0.999), percentile(1))
+      p50 = percentile(0.5)
+      p90 = percentile(0.9)
+      p99 = percentile(0.99)
+      p999 = percentile(0.999)
+      maximum = percentile(1)
     }
   }
 

@@ -72,7 +72,8 @@ extension Restoration {
 
   /// With other shards: the latest positions after which the filters find every message that followed the `old` offsets.
   private func positions(of filters: [Filter], after old: (ShardID) -> Offset?) -> [Position] {
-    var (divisor, rest) = (sources.count, targets.count)
+    var divisor = sources.count
+    var rest = targets.count
     while rest > 0 { (divisor, rest) = (rest, divisor % rest) }
     if oldShards.prefixes != newShards.prefixes || !oldShards.pools.isEmpty || !newShards.pools.isEmpty { divisor = 1 }
     var offsets: [ShardID: Offset] = [:]
@@ -135,7 +136,8 @@ extension Restoration {
   // MARK: MQTT sessions
 
   private func progress(of session: StoredSession, _ client: Bytes) throws(RestoreError) -> Bytes {
-    let (stored, storedSubscriptions) = (session.progress, session.subscriptions)
+    let stored = session.progress
+    let storedSubscriptions = session.subscriptions
     guard !stored.isEmpty else { return stored }
     var progress: MQTTSessionProgress
     var filters: [Filter?] = []

@@ -27,7 +27,9 @@ public final class Restoration {
 
   /// `sources` are all shards of the backup, in order.
   public init(_ sources: [ShardBackup], from oldShards: ShardMap, to newShards: ShardMap, cluster: ClusterID) {
-    (self.oldShards, self.newShards, keepsPositions) = (oldShards, newShards, oldShards == newShards)
+    self.oldShards = oldShards
+    self.newShards = newShards
+    keepsPositions = oldShards == newShards
     self.sources = sources
     self.cluster = cluster
     base = (sources.map(\.state.applied).max() ?? .zero).next
@@ -125,7 +127,8 @@ public final class Restoration {
     var copy = ByteBuffer()
     while !queue.isEmpty {
       let next = queue.removeFirst()
-      let (old, source) = (next.record, sources[next.source])
+      let old = next.record
+      let source = sources[next.source]
       let target = shard(of: old.topic, in: source)
       time = max(time, old.time)
       let stamp = RecordStamp(

@@ -57,7 +57,8 @@ public final class ShardBackup {
     while true {
       while position == part.count {
         guard let bytes = try nextPart() else { return nil }
-        (part, position) = (bytes, 0)
+        part = bytes
+        position = 0
       }
       let record = RecordView(trusting: part.readPointer + position)
       guard case .valid(let length) = RecordView.check(UnsafeRawBufferPointer(start: record.start, count: part.count - position)),

@@ -101,7 +101,8 @@ enum CertificateCommand {
   }
 
   private static func authority(in folder: String) throws(UsageError) -> CertificateAuthority {
-    let (file, keyFile) = ("\(folder)/ca.pem", "\(folder)/ca-key.pem")
+    let file = "\(folder)/ca.pem"
+    let keyFile = "\(folder)/ca-key.pem"
     guard access(file, F_OK) == 0 || access(keyFile, F_OK) == 0 else {
       let authority = CertificateAuthority(name: "Tidings development on \(ProcessEnvironment.hostName)")
       try OutputFile.write(authority.keyText, to: keyFile, isSecret: true)

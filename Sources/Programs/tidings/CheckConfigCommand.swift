@@ -63,7 +63,8 @@ enum CheckConfigCommand {
   private static func count(_ number: Int, _ noun: String) -> String? { number == 0 ? nil : "\(number) \(noun)\(number == 1 ? "" : "s")" }
 
   private static func table(_ rows: [ConfigurationCheck.Row]) -> String {
-    let (first, second) = (rows.map(\.option.count).max() ?? 0, min(maximumColumnWidth, rows.map(\.value.count).max() ?? 0))
+    let first = rows.map(\.option.count).max() ?? 0
+    let second = min(maximumColumnWidth, rows.map(\.value.count).max() ?? 0)
     func line(_ option: String, _ value: String, _ source: String) -> String { "\(pad(option, first))  \(pad(value, second))  \(source)\n" }
     return Console.styled(line("OPTION", "VALUE", "FROM"), .bold)
       + rows.map { row in

@@ -38,7 +38,8 @@ enum ClientsCommand {
   }
 
   private static func behind(_ value: JSONValue?) -> String {
-    let (entries, bytes) = (value?["entries"]?.integer ?? 0, value?["bytes"]?.integer ?? 0)
+    let entries = value?["entries"]?.integer ?? 0
+    let bytes = value?["bytes"]?.integer ?? 0
     let parts = [entries > 0 ? "up to \(ValueText.counted(entries, "message"))" : nil, bytes > 0 ? ByteSize.rounded(bytes) : nil]
     return parts.compactMap(\.self).joined(separator: ", ")
   }

@@ -14,7 +14,11 @@ struct Context {
   var password: String?
 
   init(_ value: (String) -> String?) {
-    (url, ca, token, user, password) = (value("url"), value("ca"), value("token"), value("user"), value("password"))
+    url = value("url")
+    ca = value("ca")
+    token = value("token")
+    user = value("user")
+    password = value("password")
   }
 
   init(options: Arguments) { self.init(options.text) }
@@ -24,7 +28,8 @@ struct Context {
   /// Fills in what is missing. Credentials are taken as a whole.
   func completed(by other: Context) -> Context {
     var context = token != nil || user != nil ? self : other
-    (context.url, context.ca) = (url ?? other.url, ca ?? other.ca)
+    context.url = url ?? other.url
+    context.ca = ca ?? other.ca
     return context
   }
 }

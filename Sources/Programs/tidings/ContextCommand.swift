@@ -64,7 +64,10 @@ enum ContextCommand {
       free(path)
     }
     context.password = nil
-    if case .password(_, let password) = node.credentials { (context.password, context.token) = (password, nil) }
+    if case .password(_, let password) = node.credentials {
+      context.password = password
+      context.token = nil
+    }
     file.contexts[name] = context
     return try use(name, in: &file, arguments)
   }

@@ -30,7 +30,8 @@ struct Listing {
   func print(_ arguments: Arguments, _ query: QueryParameters = []) throws -> Int32 {
     let limit = try arguments.number("limit", in: 1...Int.max) ?? (Console.isTerminal ? Listing.terminalRows : .max)
     var columns = self.columns
-    var (rows, count) = ([[String]](), 0)
+    var rows = [[String]]()
+    var count = 0
     let end = try NodeConnection.client(arguments).list(path, query + arguments.query("search"), shape: shape, limit: limit) { item, json in
       count += 1
       if arguments.has("json") {

@@ -59,5 +59,8 @@ struct NotFoundError: Error, CustomStringConvertible {
   let description: String
   let hint: String
 
-  init(_ description: String, hint: String = "") { (self.description, self.hint) = (description, hint) }
+  init(_ description: String, hint: String = "") {
+    self.description = description
+    self.hint = hint
+  }
 }

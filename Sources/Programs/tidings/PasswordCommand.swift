@@ -21,7 +21,8 @@ enum PasswordCommand {
   private static let maximumBytes = 1024
 
   static func run(_ arguments: Arguments) throws -> Int32 {
-    let (path, name) = (arguments.operands[0], arguments.operands[1])
+    let path = arguments.operands[0]
+    let name = arguments.operands[1]
     guard !name.isEmpty, !name.utf8.contains(UInt8(ascii: ":")), !name.contains(where: \.isNewline), name.utf8.first != UInt8(ascii: "#") else {
       throw UsageError("'\(name)' cannot be a user name", hint: "use a name without colons and line breaks that does not begin with '#'")
     }

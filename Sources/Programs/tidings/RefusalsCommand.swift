@@ -64,7 +64,9 @@ enum RefusalsCommand {
 
   /// Prints events until the trace ends or `wait` returns false. Returns the nodes that did not always answer.
   private static func follow(_ path: String, _ client: HTTPClient, _ arguments: Arguments, wait: (TimeSpan) -> Bool) throws -> Set<String> {
-    var (cursor, dropped, missing) = (String?.none, 0, Set<String>())
+    var cursor = String?.none
+    var dropped = 0
+    var missing = Set<String>()
     while true {
       let response = try client.send(.get, path, [("after", cursor)])
       let page = try response.document()
@@ -85,7 +87,8 @@ enum RefusalsCommand {
   private static func line(_ event: JSONValue) -> String {
     let fields = (event.object?.members ?? []).filter { $0.name != "time" && $0.name != "event" }
     let rest = fields.map { Console.styled($0.name.printable() + "=", .dim) + ValueText.plain($0.value).printable() }
-    let (time, kind) = (ValueText.plain(event["time"]).printable(), ValueText.plain(event["event"]).printable())
+    let time = ValueText.plain(event["time"]).printable()
+    let kind = ValueText.plain(event["event"]).printable()
     return ([time, Console.styled(kind, .bold)] + rest).joined(separator: " ") + "\n"
   }
 }

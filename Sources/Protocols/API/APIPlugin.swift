@@ -13,7 +13,9 @@ public struct APIPlugin: Plugin {
   public func install(in registry: Registry) {
     let http: HTTPService = registry.service()
     let workers = Workers(registry)
-    let (events, topics, consumers) = (Events(registry, workers), TopicReads(registry), ConsumerRoutes(consumers: registry.service()))
+    let events = Events(registry, workers)
+    let topics = TopicReads(registry)
+    let consumers = ConsumerRoutes(consumers: registry.service())
     http.add([.post], "/v1/publish", .isPipelined, Batch.publish)
     http.add([.get, .head, .post, .query], "/v1/events", .isLongLived, events.read)
     http.add([.get, .head], "/v1/topics/*", [], topics.readCurrentValue)

@@ -20,7 +20,8 @@ final class Batch {
   private init(_ request: Request) { self.request = request }
 
   static func publish(_ request: Request) throws(Problem) {
-    let (client, body) = (request.client, request.body)
+    let client = request.client
+    let body = request.body
     let span = request.headSpan
     let type = request.head.first(.contentType)
     let isLines =

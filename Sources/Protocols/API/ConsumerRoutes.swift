@@ -17,7 +17,8 @@ struct ConsumerRoutes {
   }
 
   private func withConsumer(_ request: Request, of named: Owner?, then: @escaping (String) -> Void) throws(Problem) {
-    let (name, client) = (try request.nameAsText(), request.client)
+    let name = try request.nameAsText()
+    let client = request.client
     let owner = named ?? client.owner
     let isAdministrator = !request.edge.isAccessEnforced || client.isAdministrator
     if !isAdministrator, let problem = consumers.refusal(client) { throw problem }

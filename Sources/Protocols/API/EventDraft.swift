@@ -205,7 +205,9 @@ public struct EventDraft {
     guard payload.isEmpty, !retain else { return "An event of type '\(self.type)' can have neither data nor 'retain'." }
     if isType(EventType.interrupted) { return nil }
     if isType(EventType.closed) { closesTopic = true } else { clearsValue = true }
-    (self.type, contentType, timeToLive) = ("", "", 0)
+    self.type = ""
+    contentType = ""
+    timeToLive = 0
     return nil
   }
 

@@ -38,7 +38,8 @@ final class Events {
   }
 
   func read(_ request: Request) throws(Problem) {
-    let (client, method) = (request.client, request.head.method)
+    let client = request.client
+    let method = request.head.method
     var parameters = ReadParameters()
     try request.parameters { parameters.apply($0, $1) }
     let body = request.body

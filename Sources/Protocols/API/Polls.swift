@@ -26,7 +26,8 @@ final class Polls {
   }
 
   func start(_ query: ReadQuery, _ cursor: StoredCursor?, _ parameters: ReadParameters, _ request: Request) throws(Problem) {
-    let (client, wait) = (request.client, TimeSpan.seconds(parameters.waitSeconds ?? 0))
+    let client = request.client
+    let wait = TimeSpan.seconds(parameters.waitSeconds ?? 0)
     let poll = PendingPoll(request, self, advancing: cursor, waits: wait > .zero)
     if let problem = client.poll(PollRequest(query, as: format, limit: parameters.limit, wait: wait), then: { poll.finish($0) }) { throw problem }
     if poll.waits { client.speak(poll) }
@@ -103,7 +104,9 @@ private final class PendingPoll: RequestProtocol {
   let waits: Bool
 
   init(_ request: Request, _ polls: Polls, advancing cursor: StoredCursor?, waits: Bool) {
-    (self.request, self.polls, self.waits) = (request, polls, waits)
+    self.request = request
+    self.polls = polls
+    self.waits = waits
     self.cursor = cursor
   }
 

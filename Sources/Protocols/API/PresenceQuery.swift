@@ -78,12 +78,14 @@ enum PresenceQuery {
     var parameters = PresenceParameters()
     try request.parameters { parameters.apply($0, $1) }
     if let problem = parameters.problem { throw problem }
-    let (client, shardMap) = (request.client, request.edge.settings.shardMap)
+    let client = request.client
+    let shardMap = request.edge.settings.shardMap
     for filter in parameters.filters where !client.allows(.subscribe, filter.bytes) {
       throw client.accessProblem("You may not subscribe to '\(filter)' or see its members.", topic: filter.bytes)
     }
     let shards = shardMap.shards(of: parameters.filters)
-    var (all, remaining) = (PresenceList(topics: [], count: 0), shards.count)
+    var all = PresenceList(topics: [], count: 0)
+    var remaining = shards.count
     for shard in shards {
       let query = PresenceListRequest(
         filters: shardMap.filters(parameters.filters, in: shard), limit: parameters.limit, after: parameters.after,
@@ -95,7 +97,8 @@ enum PresenceQuery {
         case .success(.list(let list)):
           all.topics += list.topics
           all.count += list.count
-          (all.isTruncated, all.isPartial) = (all.isTruncated || list.isTruncated, all.isPartial || list.isPartial)
+          all.isTruncated = all.isTruncated || list.isTruncated
+          all.isPartial = all.isPartial || list.isPartial
           remaining -= 1
           if remaining == 0 { respond(with: all, parameters, request) }
         }

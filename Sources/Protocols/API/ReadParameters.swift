@@ -107,7 +107,8 @@ public struct ReadParameters {
       consumer = value
     case "ack":
       guard value == "auto" || value == "explicit" else { return Problem(.badRequest, "ack must be 'auto' or 'explicit'.") }
-      (acknowledgesAutomatically, hasAck) = (value == "auto", true)
+      acknowledgesAutomatically = value == "auto"
+      hasAck = true
     case "group": group = value
     case "ackWait":
       guard let seconds = Int(value), (1...RequestLimits.ackWaitSeconds).contains(seconds) else {
@@ -122,7 +123,8 @@ public struct ReadParameters {
       waitSeconds = min(seconds, RequestLimits.waitSeconds)
     case "limit":
       guard let count = Int(value), count >= 1 else { return Problem(.badRequest, "limit must be a number of at least 1.") }
-      (limit, hasLimit) = (min(count, RequestLimits.eventsPerResponse), true)
+      limit = min(count, RequestLimits.eventsPerResponse)
+      hasLimit = true
     case "format":
       guard value == "json" || value == "raw" else { return Problem(.badRequest, "format must be 'json' or 'raw'.") }
       wantsWholeEvents = value == "json"

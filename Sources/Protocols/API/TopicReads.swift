@@ -46,7 +46,9 @@ final class TopicReads {
   }
 
   private func respond(with record: RecordView, in value: Bytes, _ page: ReadReply.Page, _ shard: ShardID, _ request: Request) {
-    let (position, options, payload) = (Position(shard, record.offset), request.options, record.payload)
+    let position = Position(shard, record.offset)
+    let options = request.options
+    let payload = record.payload
     let isUnchanged = request.knows(tag: position.description)
     let hasBody = !isUnchanged && !options.isHead
     var body: SharedBody?
@@ -99,7 +101,8 @@ final class TopicReads {
     if let problem = parameters.resolveStart(lastEventID: nil, now: request.edge.wallTime) ?? request.client.refusal(of: parameters.filters) {
       throw problem
     }
-    let (cluster, shardMap) = (request.edge.settings.cluster, request.edge.settings.shardMap)
+    let cluster = request.edge.settings.cluster
+    let shardMap = request.edge.settings.shardMap
     let shards = shardMap.shards(of: parameters.filters)
     var start = shards.first.map { Position($0, .zero) }
     if case .cursor(let cursor) = parameters.start { start = cursor.cluster == cluster ? cursor.positions.first : nil }

@@ -36,7 +36,8 @@ final class Workers {
 
   /// The body is `{"positions":["3.17",…]}`.
   func acknowledge(_ request: Request) throws(Problem) {
-    let (name, body) = (try group(of: request, accepting: ["topic"]).name, request.body)
+    let name = try group(of: request, accepting: ["topic"]).name
+    let body = request.body
     if let error = JSONValidator.validate(body.bytes) { throw Problem(.badRequest, "The body is not JSON: \(error.description).") }
     var positions: [Position] = []
     do throws(JSONError) {
@@ -109,7 +110,10 @@ private final class WorkerRequest: RequestProtocol {
   private var gaps: [SubscriptionGap] = []
 
   init(_ workers: Workers, _ request: Request, _ stream: EventStreamProtocol?, wait: TimeSpan) {
-    (self.workers, self.request, self.stream, self.wait) = (workers, request, stream, wait)
+    self.workers = workers
+    self.request = request
+    self.stream = stream
+    self.wait = wait
   }
 
   func join(_ options: GroupWorker.Options) throws(Problem) {
@@ -170,7 +174,9 @@ private final class WorkerStream: ClientProtocol {
   private let encoder: any EventEncoder
 
   init(_ worker: GroupWorker, _ stream: EventStreamProtocol, _ encoder: any EventEncoder) {
-    (self.worker, self.stream, self.encoder) = (worker, stream, encoder)
+    self.worker = worker
+    self.stream = stream
+    self.encoder = encoder
   }
 
   func begin(_ client: Client) {

@@ -27,7 +27,8 @@ private struct ExplainParameters {
 /// `GET /v1/access`: tells the client who it is. With an action, it tells administrators whether some client may do it, and why.
 enum AccessExplanation {
   static func respond(_ request: Request) throws(Problem) {
-    let (client, control) = (request.client, request.edge.accessControl)
+    let client = request.client
+    let control = request.edge.accessControl
     var parameters = ExplainParameters()
     try request.parameters { parameters.apply($0, $1) }
     guard let action = parameters.action else {

@@ -20,7 +20,9 @@ enum Backup {
       return numbers[name] == nil ? Problem(.badRequest, "'\(name)' must be a number.") : nil
     }
     let settings = request.edge.settings
-    let (shard, offset, position) = (numbers["shard"] ?? 0, Offset(numbers["offset"] ?? 0), numbers["state"])
+    let shard = numbers["shard"] ?? 0
+    let offset = Offset(numbers["offset"] ?? 0)
+    let position = numbers["state"]
     guard shard < UInt64(settings.shardCount) else { throw Problem(.badRequest, "'shard' must be 0 to \(settings.shardCount - 1).") }
     if (position ?? offset.value) == 0, shard == 0 { request.client.recordCommand("backup of the \(position == nil ? "messages" : "state")") }
     let start: ReadStart = position.map { .state(at: offset, position: $0) } ?? .after(offset)

@@ -44,7 +44,8 @@ enum DeviceRoutes {
       grace = span
       return nil
     }
-    let (name, secret) = (try name(in: request), DeviceSecret.generate { request.edge.randomNumber() })
+    let name = try name(in: request)
+    let secret = DeviceSecret.generate { request.edge.randomNumber() }
     let change = DeviceChange.rotate(Bytes(name), to: DeviceSecret(of: Bytes(secret)), grace: grace)
     try List.change(change, "rotate the secret of device \(name)", request) { device throws(Problem) in
       guard device != nil else { throw notFound }

@@ -15,7 +15,8 @@ struct InspectionRoutes {
 
   /// `GET /v1/cluster/topics`.
   func listTopics(_ request: Request) throws(Problem) {
-    var (parameters, order) = (ReadParameters(), TopicQuery.Order.name)
+    var parameters = ReadParameters()
+    var order = TopicQuery.Order.name
     let list = try ListQuery(request) { name, value in
       guard name == "sort" else { return name == "topic" ? parameters.apply(name, value) : Problem(unknownParameter: name) }
       guard let chosen = TopicQuery.Order.allCases.first(where: { $0.name == value }) else {
@@ -94,7 +95,8 @@ struct InspectionRoutes {
   }
 
   private static func lagQuery(_ request: Request, _ kind: OwnedSelection.Kind) throws(Problem) -> LagQuery {
-    var (selection, isByLag) = (OwnedSelection(kind), false)
+    var selection = OwnedSelection(kind)
+    var isByLag = false
     let list = try ListQuery(request) { name, value in
       guard name == "sort" else { return selection.apply(name, value) }
       isByLag = value == "lag"

@@ -46,7 +46,8 @@ enum OwnedRoutes {
   private static func askAllShards(
     _ operation: OwnedOperation, limit: Int, _ request: Request, _ write: @escaping (OwnedPage, inout JSONBuilder) -> Void
   ) {
-    var (page, remaining) = (OwnedPage(), request.edge.settings.shardCount)
+    var page = OwnedPage()
+    var remaining = request.edge.settings.shardCount
     let merge = request.onSuccess { (reply: ShardReply) throws(Problem) in
       guard case .owned(let reply) = reply else { throw Problem(.unknownOutcome) }
       page.merge(try reply.result.mapError { Problem($0) }.get(), limit: limit)

@@ -76,7 +76,8 @@ private struct RefusalQuestion: ClusterQuestion {
   /// One item more than the limit shows that there is a further page.
   func answer(at edge: EdgeContext) -> RefusalPage {
     let items = edge.refusals.entries.compactMap { entry -> RefusalItem? in
-      let (key, refusal) = (EventKey(time: entry.time, loop: edge.loopID, number: entry.number), entry.refusal)
+      let key = EventKey(time: entry.time, loop: edge.loopID, number: entry.number)
+      let refusal = entry.refusal
       guard reason ?? refusal.reason == refusal.reason, before.map({ key < $0 }) ?? true,
         search.occurs(in: refusal.client, [refusal.topic, refusal.detail, edge.settings.nodeName])
       else { return nil }

@@ -17,7 +17,8 @@ enum RevocationRoutes {
     for kind in StoredRevocation.Kind.allCases {
       if let text = try body.text(kind.rawValue, atMost: StoredRevocation.maximumSubjectLength) { named.append((kind.rawValue, text)) }
     }
-    let (access, now) = (request.client.access, request.edge.wallTime)
+    let access = request.client.access
+    let now = request.edge.wallTime
     let isNow = body["before"]?.string == "now" || (body["before"] == nil && body["topic"] != nil)
     var before = isNow ? NextSecond.after(now) : body["before"]?.string.flatMap { WallTime(timestamp: $0) }
     // The application refuses new grants already, so the only danger is to miss one of the same second.

@@ -15,7 +15,9 @@ final class ClientDirectory {
   private let loop: UInt64
 
   init(_ registry: Registry) {
-    (edge, visits, loop) = (registry.edge, ClientVisits(registry), registry.edge.randomNumber())
+    edge = registry.edge
+    visits = ClientVisits(registry)
+    loop = registry.edge.randomNumber()
     registry.answer(FindClients.self, find)
     registry.answer(FindDevices.self, findDevices)
     registry.answer(DescribeClients.self) { [self] question, reply in reply(describe(question)) }
@@ -58,7 +60,8 @@ final class ClientDirectory {
   }
 
   private func describe(_ question: DescribeClients) -> DescribeClients.Answer {
-    var (answer, bytes) = (DescribeClients.Answer(loop: loop, objects: []), 0)
+    var answer = DescribeClients.Answer(loop: loop, objects: [])
+    var bytes = 0
     for client in question.clients.ids.compactMap(client) {
       let (count, filters) = client.subscribedFilters(atMost: bytes < Self.bytesWithFilters ? question.filters : 0)
       let lag = client.lag

@@ -29,7 +29,9 @@ final class ClientEvents {
   private var disconnects: [DisconnectReason: Int] = [:]
 
   init(_ registry: Registry, _ mode: Mode, _ directory: ClientDirectory) {
-    (edge, self.mode, self.directory) = (registry.edge, mode, directory)
+    edge = registry.edge
+    self.mode = mode
+    self.directory = directory
     timer = registry.addTimer(publish)
     registry.clientChanged.append(handle)
     registry.everySecond.append(refill)

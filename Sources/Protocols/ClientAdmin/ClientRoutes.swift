@@ -7,7 +7,8 @@ internal import JSON
 /// `/v1/clients`.
 enum ClientRoutes {
   static func list(_ request: Request) throws(Problem) {
-    var (selection, nodes) = (ClientSelection(), Set<String>?.none)
+    var selection = ClientSelection()
+    var nodes = Set<String>?.none
     let query = try ListQuery(request) { name, value in
       switch name {
       case "node": nodes = [value]
@@ -27,7 +28,8 @@ enum ClientRoutes {
   }
 
   private static func respond(withFirst limit: Int, of found: ClusterAnswers<ClientIDs>, _ request: Request) {
-    var (page, nodes) = ([ClientID](), Set<String>())
+    var page = [ClientID]()
+    var nodes = Set<String>()
     for (node, answer) in found.all.filter({ !$0.value.ids.isEmpty }).sorted(by: { $0.value.ids[0] < $1.value.ids[0] }) where page.count <= limit {
       page += answer.ids
       nodes.insert(node)

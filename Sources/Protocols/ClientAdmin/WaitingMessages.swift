@@ -25,7 +25,8 @@ final class WaitingMessages {
   private var counted: Set<Position> = []
 
   init(of session: SessionSummary, _ client: Client) {
-    (self.client, deadline) = (client, client.context.now + Self.longestCount)
+    self.client = client
+    deadline = client.context.now + Self.longestCount
     guard let progress = try? MQTTSessionProgress(decoding: session.progress.bytes) else { return }
     // They are before the cursors, and are sent again.
     messages = progress.inFlight.count { !$0.isReceived } + progress.backlog.count

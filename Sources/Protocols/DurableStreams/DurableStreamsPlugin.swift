@@ -25,7 +25,10 @@ final class StreamService {
   let forkMemory = ForkMemory()
   let longPolls, events: Transport
 
-  init(_ registry: Registry) { (longPolls, events) = (registry.transport("longpoll"), registry.transport("sse")) }
+  init(_ registry: Registry) {
+    longPolls = registry.transport("longpoll")
+    events = registry.transport("sse")
+  }
 
   fileprivate func handle(_ http: Request) throws(Problem) {
     let request = StreamRequest(http, self, topic: try http.name())
@@ -33,7 +36,9 @@ final class StreamService {
   }
 
   private func start(_ request: StreamRequest, _ http: Request) throws(Problem) {
-    let (head, client, topic) = (http.head, http.client, request.topic)
+    let head = http.head
+    let client = http.client
+    let topic = request.topic
     if let problem = topic.withUnsafeBytes(Topic.validationError) { throw Problem(.badRequest, "Invalid name of a stream: \(problem.description).") }
     if head.method == .get || head.method == .head {
       guard client.allows(.subscribe, topic) else { throw client.accessProblem("You may not read this stream.", topic: topic) }

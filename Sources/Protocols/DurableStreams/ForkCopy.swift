@@ -57,7 +57,8 @@ final class ForkCopy: StreamSink {
     let flags = record.flags.intersection([.text, .json])
     if position <= origin.position {
       var message = StreamMessage(Bytes(copying: record.payload), flags: flags)
-      (message.isLast, message.inherited) = (isLast || position == origin.position, position)
+      message.isLast = isLast || position == origin.position
+      message.inherited = position
       append(message)
       origin.inheritedCount += 1
       origin.inheritedEnd = position

@@ -6,7 +6,8 @@ extension Problem {
   /// Why a write failed. If it had messages, the problem says whether they may have been stored.
   init(ofWrite error: ShardError, hasMessages: Bool = true) {
     self = StreamRefusal(error).map { Problem($0) } ?? Problem(error)
-    (cause, outcome) = (error, hasMessages ? error.outcome : nil)
+    cause = error
+    outcome = hasMessages ? error.outcome : nil
     // The edge has recorded it, unless it is that of a feature.
     if StreamRefusal(error) == nil { self = asRecorded }
   }

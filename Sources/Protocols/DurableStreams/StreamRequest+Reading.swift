@@ -94,7 +94,8 @@ extension StreamRequest {
   func respond(with data: StreamData, isAtEnd: Bool, afterGap: Bool = false, _ query: StreamQuery) {
     var isFromEnd = false
     if case .end = query.start { isFromEnd = true }
-    let (next, isClosed) = (data.next, data.isClosed)
+    let next = data.next
+    let isClosed = data.isClosed
     let hasNoContent = query.mode == .longPoll && data.isEmpty
     // Where the stream begins in the log tells it from earlier ones with this name. Positions do not: forks have those of their sources.
     let range = "\(data.status.start.value):\(data.start):\(next)"

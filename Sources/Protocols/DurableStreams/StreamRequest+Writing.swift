@@ -20,7 +20,8 @@ extension StreamRequest {
     }
     if !body.isEmpty, headers.contentType.isEmpty { return respond(Problem(.badRequest, "Content-Type is missing. Send the type of the stream.")) }
     var request = StreamWrite(StreamChange(.append, producer: headers.producer, sequence: headers.sequence))
-    (request.contentType, request.closes) = (headers.contentType, headers.closes)
+    request.contentType = headers.contentType
+    request.closes = headers.closes
     if headers.producer != nil { request.change.owner = owner }
     if let problem = request.add(body: body) { return respond(problem) }
     let isClosingOnly = request.messages.isEmpty
@@ -85,7 +86,9 @@ extension StreamRequest {
     then: @escaping (StreamStatus) -> Void
   ) {
     var request = StreamWrite(StreamChange(.create(properties)))
-    (request.contentType, request.closes, request.messages) = (properties.contentType, headers.closes, first)
+    request.contentType = properties.contentType
+    request.closes = headers.closes
+    request.messages = first
     request.change.owner = owner
     if let problem = request.add(body: body) ?? problem(of: request) { return respond(problem) }
     let count = UInt64(request.messages.count)

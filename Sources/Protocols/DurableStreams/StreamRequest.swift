@@ -28,7 +28,11 @@ final class StreamRequest {
   var edge: EdgeContext { http.edge }
   var client: Client { http.client }
 
-  init(_ http: Request, _ service: StreamService, topic: Bytes) { (self.http, self.service, self.topic) = (http, service, topic) }
+  init(_ http: Request, _ service: StreamService, topic: Bytes) {
+    self.http = http
+    self.service = service
+    self.topic = topic
+  }
 
   // MARK: Asking the shards
 
@@ -61,7 +65,8 @@ final class StreamRequest {
     _ write: StreamWrite, to topic: Bytes, with grant: Permissions.Action = .publish, isAdmitted: Bool = false,
     then: @escaping (PublishResult.Outcome) -> Void
   ) {
-    let (number, answer) = (edge.requestNumbers.next(), waiting(then))
+    let number = edge.requestNumbers.next()
+    let answer = waiting(then)
     var problem: Problem?
     write.forEachRecord { draft, properties, payload, index, isLast in
       guard problem == nil else { return }
@@ -70,7 +75,8 @@ final class StreamRequest {
         message.number = number
         message.grant = grant
         message.isAdmitted = isAdmitted
-        (message.continuesRequest, message.endsRequest) = (index > 0, isLast)
+        message.continuesRequest = index > 0
+        message.endsRequest = isLast
         return client.publish(&message)
       }
     }

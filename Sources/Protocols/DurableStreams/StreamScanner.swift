@@ -44,7 +44,8 @@ final class StreamScanner {
 
   /// Calls `then` when the sink has enough, at a gap, or at the end.
   func run(into sink: any StreamSink, then: @escaping () -> Void) {
-    (isAtEnd, hasGap) = (false, false)
+    isAtEnd = false
+    hasGap = false
     guard sink.wantedBytes > 0 else { return then() }
     request.read(topic, after: after, maximumBytes: sink.wantedBytes) { [self] page in
       if page.gap?.reason == .expired { mayHaveGap = true }
@@ -60,7 +61,9 @@ final class StreamScanner {
       isAtEnd = true
       guard last < status.newest else { return then() }
       // Messages are missing at the end. They have expired, or the stream was deleted.
-      (hasGap, mayHaveGap, last) = (mayHaveGap, false, status.newest)
+      hasGap = mayHaveGap
+      mayHaveGap = false
+      last = status.newest
       confirmExistence(then: then)
     }
   }
@@ -72,10 +75,12 @@ final class StreamScanner {
     hasGap = mayHaveGap && (record.previous > last || (record.previous == .zero && last > status.start))
     mayHaveGap = false
     if hasGap {
-      (after, last) = (Offset(record.offset.value - 1), record.previous)
+      after = Offset(record.offset.value - 1)
+      last = record.previous
       return false
     }
-    (after, last) = (record.offset, record.offset)
+    after = record.offset
+    last = record.offset
     sink.add(record)
     return true
   }

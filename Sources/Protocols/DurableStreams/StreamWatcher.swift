@@ -191,7 +191,9 @@ final class StreamWatcher: RequestProtocol {
       guard !bytes.isEmpty else { return }
       return client.write(asChunk: isChunked) { $0.append(bytes) }
     }
-    let (format, position, isClosed) = (data.format, data.next, data.isClosed)
+    let format = data.format
+    let position = data.next
+    let isClosed = data.isClosed
     if format == .text {
       if !unfinished.isEmpty { bytes = Bytes(joining: [unfinished, bytes]) }
       unfinished = isClosed ? Bytes() : bytes.unfinishedCharacter

@@ -24,7 +24,8 @@ public enum ForwardedHeader: String, Sendable {
 
   /// `192.0.2.7`, `192.0.2.7:51234`, `2001:db8::1` or `[2001:db8::1]:443`; in `Forwarded` as the parameter `for`.
   private func address(in element: ArraySlice<UInt8>) -> RemoteAddress? {
-    var (rest, text) = (element, Substring())
+    var rest = element
+    var text = Substring()
     while text.isEmpty, !rest.isEmpty {
       let part = rest.removeLastPart(after: ";").filter { $0 > 0x20 && $0 != UInt8(ascii: "\"") }
       text = String(decoding: part, as: UTF8.self).lowercased()[...]
@@ -43,7 +44,8 @@ extension ArraySlice<UInt8> {
   /// Removes what follows the last separator outside of quotes: a proxy quotes what the client has chosen, such as the host. The search begins at the
   /// end, so that a client cannot open a quotation that contains what the proxy has added.
   fileprivate mutating func removeLastPart(after separator: Unicode.Scalar) -> ArraySlice {
-    var (start, isQuoted) = (endIndex, false)
+    var start = endIndex
+    var isQuoted = false
     while start > startIndex, isQuoted || self[start - 1] != UInt8(ascii: separator) {
       start -= 1
       let isEscaped = isQuoted && self[..<start].last == UInt8(ascii: "\\")

@@ -76,7 +76,9 @@ public final class HTTPService {
 
   init(_ edge: EdgeContext, _ settings: HTTPSettings, _ transport: Transport) {
     self.edge = edge
-    (self.settings, self.transport, renderer) = (settings, transport, edge.renderer)
+    self.settings = settings
+    self.transport = transport
+    renderer = edge.renderer
   }
 
   /// Adds a route. A `*` in the pattern stands for any text, see `Request.name`.

@@ -73,7 +73,9 @@ extension HTTPSession {
     guard let last = lastPublish, !edge.isDraining, wasAccessEnforced == edge.isAccessEnforced,
       !wasAccessEnforced || client.isAccessCurrent
     else { return 0 }
-    let (pattern, headers, options) = (last.pattern, last.headers, last.options)
+    let pattern = last.pattern
+    let headers = last.headers
+    let options = last.options
     var offset = 0
     // A topic is decoded once for all requests in a row that have it.
     var known: (path: Range<Int>, topic: Range<Int>)?
@@ -150,7 +152,9 @@ extension HTTPSession {
     let head = headBytes.readPointer
     func part(_ range: Range<Int>) -> UnsafeRawBufferPointer { UnsafeRawBufferPointer(start: head + range.lowerBound, count: range.count) }
     var message = NewMessage(topic: UnsafeRawBufferPointer(start: topics.readPointer + topic.lowerBound, count: topic.count), payload: payload)
-    (message.type, message.contentType, message.key) = (part(headers.type), part(headers.contentType), part(headers.key))
+    message.type = part(headers.type)
+    message.contentType = part(headers.contentType)
+    message.key = part(headers.key)
     message.expectedHead = headers.expectedHead
     return message
   }
@@ -160,9 +164,11 @@ extension HTTPSession {
     let topicStart = topics.count
     var headers = PublishHeaders()
     if let problem = decodeTopic() ?? headers.parse(&head, headSpan, http) { throw problem }
-    (headers.type, headers.contentType) = (0..<0, 0..<0)
+    headers.type = 0..<0
+    headers.contentType = 0..<0
     var message = makeMessage(topic: topicStart..<topics.count, UnsafeRawBufferPointer(start: nil, count: 0), headers)
-    (message.draft.flags, message.number) = ([.clear, .text], request.number)
+    message.draft.flags = [.clear, .text]
+    message.number = request.number
     if !headers.isStored { message.draft.flags.insert(.unstored) }
     if headers.closesTopic { message.draft.close(hasMessage: true) }
     if let problem = request.client.publish(&message, with: try request.properties()) { throw problem }

@@ -169,7 +169,8 @@ extension HTTPSession {
     guard route.handler != nil else { return publish(client, options, body: body) }
     let body = Bytes(copying: body)
     guard !route.traits.contains(.isPipelined), !pendingResponses.isEmpty else { return dispatch(options, body: body, client) }
-    (isPaused, deferredRequest) = (true, (options, body))
+    isPaused = true
+    deferredRequest = (options, body)
   }
 
   private func dispatch(_ options: ResponseOptions, body: Bytes, _ client: Client) {

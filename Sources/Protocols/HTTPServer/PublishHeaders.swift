@@ -25,7 +25,8 @@ struct PublishHeaders {
       guard let isJSON = http.examine(contentType: span.extracting(contentType)) else {
         return Problem(.unsupportedMediaType, "Content-Type is not a valid media type. Example: application/json.")
       }
-      (self.contentType, self.isJSON) = (contentType, isJSON)
+      self.contentType = contentType
+      self.isJSON = isJSON
     }
     if let type = head.first(.tidingsEvent) {
       guard span.extracting(type).withUnsafeBytes(UTF8Validator.isValid) else { return Problem(.badRequest, "Tidings-Event must be UTF-8 text.") }

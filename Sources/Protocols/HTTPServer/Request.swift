@@ -18,7 +18,9 @@ public final class Request {
   init(_ session: HTTPSession, _ route: Route, _ options: ResponseOptions, body: Bytes, _ client: Client) {
     self.session = session
     self.client = client
-    (self.options, self.body, number) = (options, body, session.reserveResponse(options))
+    self.options = options
+    self.body = body
+    number = session.reserveResponse(options)
     nameRange = route.name(in: session.head.path, session.headSpan) ?? 0..<0
   }
 

@@ -39,9 +39,12 @@ public final class Route {
 
   init(_ methods: [HTTPMethod], _ pattern: String, _ traits: Traits, _ privilege: Permissions.Privilege? = nil, _ handler: Handler?) {
     self.methods = methods
-    (self.traits, self.privilege, self.handler) = (traits, privilege, handler)
+    self.traits = traits
+    self.privilege = privilege
+    self.handler = handler
     let parts = pattern.utf8.split(separator: UInt8(ascii: "*"), omittingEmptySubsequences: false).map { Array($0) }
-    (prefix, suffix) = (parts[0], parts.dropFirst().first)
+    prefix = parts[0]
+    suffix = parts.dropFirst().first
   }
 
   /// The part of the path that `*` stands for; nil if the path does not match.

@@ -12,7 +12,8 @@ enum SessionCookie {
 
   /// `POST /v1/session`: stores the client's token. With `?stream=`, that event stream continues with this token.
   static func start(_ request: Request) throws(Problem) {
-    let (edge, client) = (request.edge, request.client)
+    let edge = request.edge
+    let client = request.client
     // Without access control, a page that signs in works as well.
     guard edge.isAccessEnforced else { return end(request) }
     guard case .success(.token(let token)) = request.session.credentials(client), client.access.identity.isSignedIn else {

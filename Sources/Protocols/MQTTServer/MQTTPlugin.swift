@@ -95,7 +95,9 @@ final class MQTTService {
   fileprivate init(_ registry: Registry, _ settings: MQTTSettings, _ clients: MQTTClientCount) {
     edge = registry.edge
     http = registry.service()
-    (self.settings, self.clients, channelSettings) = (settings, clients, MQTTSharedSettings(settings.channel))
+    self.settings = settings
+    self.clients = clients
+    channelSettings = MQTTSharedSettings(settings.channel)
     let transport = registry.transport("mqtt")
     self.transport = transport
     formats = [false, true].flatMap { isFramed in
@@ -104,7 +106,9 @@ final class MQTTService {
     sessions = MQTTSessionService(edge)
     groups = SharedSubscriptionService(registry.service())
     systemTopics = SystemTopicService(at: edge.now)
-    (sessions.mqtt, groups.mqtt, systemTopics.mqtt) = (self, self, self)
+    sessions.mqtt = self
+    groups.mqtt = self
+    systemTopics.mqtt = self
     sessions.timer = registry.addTimer(sessions.timerFired)
   }
 

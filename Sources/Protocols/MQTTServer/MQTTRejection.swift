@@ -17,7 +17,8 @@ extension MQTTService {
   }
 
   func reportDropped(of session: MQTTSession, _ reason: MQTTReasonCode, _ text: Bytes?) {
-    let (count, identifier) = ((session.pending.dropped?.count ?? 0) + 1, session.clientIdentifier.text)
+    let count = (session.pending.dropped?.count ?? 0) + 1
+    let identifier = session.clientIdentifier.text
     if let next = session.pending.dropped?.nextReportAt, edge.now < next { return session.pending.dropped = (count, next) }
     session.pending.dropped = (0, edge.now + Self.reportInterval)
     edge.node.warn(

@@ -139,7 +139,8 @@ extension MQTTSession {
   func sendNotice(_ payload: Bytes, to topic: Bytes, _ client: Client) -> Bool {
     // The fixed header, the length of the topic, and the length of the properties.
     guard 5 + 2 + 1 + topic.count + payload.count <= channel.maximumDeliverySize else { return false }
-    let (version, properties) = (channel.version ?? .v311, Bytes())
+    let version = channel.version ?? .v311
+    let properties = Bytes()
     mqtt.traffic.publishesSent += 1
     withChannel(client) { _, output in
       _ = MQTTPublishRendering.append(version, topic: topic.bytes, properties: properties.bytes, payload: payload.bytes, into: &output.bytes)

@@ -145,7 +145,8 @@ extension MQTTSession {
       if request.qos == .exactlyOnce, edge.clusterSettings.isUnstored(topic) { return false }
       if client.access.limits.writes != nil, client.writeProblem != nil { return false }
       var message = NewMessage(topic: topic, payload: payload)
-      (message.draft.publisher, message.draft.flags) = (publisher, RecordFlags(payload: payload.bytes, isJSON: false))
+      message.draft.publisher = publisher
+      message.draft.flags = RecordFlags(payload: payload.bytes, isJSON: false)
       withUnsafeBytes(of: (MessageProperties.layout, request.qos.rawValue)) { properties in
         message.properties = properties
         publish(&message, request.ticket, packetIdentifier: 0, client, edge)
@@ -194,7 +195,8 @@ extension MQTTSession {
       topic: request.topic, type: facts.type, contentType: request.contentType ?? Bytes(), key: key,
       properties: mqtt.recordProperties(request.qos, properties), payload: request.payload
     ) { message in
-      (message.draft, message.owner) = (draft, key.isEmpty && !request.isRetained ? nil : owner)
+      message.draft = draft
+      message.owner = key.isEmpty && !request.isRetained ? nil : owner
       publish(&message, request.ticket, packetIdentifier: number == nil ? 0 : request.packetIdentifier, client, edge)
     }
   }

@@ -25,7 +25,10 @@ final class MQTTSession {
     init(filter: Filter, options: MQTTSubscription, identifier: UInt32?, wantsPositions: Bool = false, isConfirmed: Bool = false) {
       self.filter = filter
       self.identifier = identifier
-      (qos, noLocal, retainAsPublished, retainHandling) = (options.qos, options.noLocal, options.retainAsPublished, options.retainHandling)
+      qos = options.qos
+      noLocal = options.noLocal
+      retainAsPublished = options.retainAsPublished
+      retainHandling = options.retainHandling
       self.wantsPositions = wantsPositions
       self.isConfirmed = isConfirmed
     }
@@ -35,7 +38,9 @@ final class MQTTSession {
 
     var options: MQTTSubscription {
       var options = MQTTSubscription(filter.bytes, qos)
-      (options.noLocal, options.retainAsPublished, options.retainHandling) = (noLocal, retainAsPublished, retainHandling)
+      options.noLocal = noLocal
+      options.retainAsPublished = retainAsPublished
+      options.retainHandling = retainHandling
       return options
     }
   }

@@ -41,7 +41,8 @@ enum MQTTSubscriptionTable {
 
     /// The last subscription moves to its position.
     fileprivate func remove(at position: Int) {
-      let (removed, last) = (all[position], all.removeLast())
+      let removed = all[position]
+      let last = all.removeLast()
       trie.remove(removed.filter, UInt32(position))
       totals.add(removed, times: -1)
       guard position < all.count else { return }

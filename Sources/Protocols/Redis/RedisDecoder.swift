@@ -44,7 +44,8 @@ struct RedisDecoder {
   }
 
   mutating func beginNext() {
-    (state, length) = (.start, 0)
+    state = .start
+    length = 0
     arguments.removeAll(keepingCapacity: arguments.capacity <= 16)
   }
 
@@ -56,7 +57,8 @@ struct RedisDecoder {
     guard let (count, end) = try number(after: 0, input, orThrow: .arrayLength) else { return }
     guard count <= Self.maximumArguments else { throw .arrayLength }
     guard !mustSignIn || count <= Self.argumentsBeforeSignIn else { throw .arrayBeforeSignIn }
-    (state, length) = (.array(count: count), end)
+    state = .array(count: count)
+    length = end
   }
 
   private mutating func decodeStrings(
@@ -102,7 +104,8 @@ struct RedisDecoder {
     let line = UnsafeMutableRawBufferPointer(rebasing: input[..<end])
     var at = 0
     while at < end { if Self.isSpace(line[at]) { at += 1 } else { arguments.append(try Self.unquoteWord(at: &at, line)) } }
-    (state, length) = (.complete, end + 1)
+    state = .complete
+    length = end + 1
   }
 
   private static func isSpace(_ byte: UInt8) -> Bool { byte == UInt8(ascii: " ") || (0x09...0x0d).contains(byte) }
@@ -118,7 +121,8 @@ struct RedisDecoder {
     while at < line.count, line[at] != quote {
       let (byte, length) = character(UnsafeRawBufferPointer(rebasing: line[at...]), within: quote)
       line[end] = byte
-      (end, at) = (end + 1, at + length)
+      end += 1
+      at += length
     }
     at += 1
     guard at == line.count || at < line.count && isSpace(line[at]) else { throw .unbalancedQuotes }

@@ -71,7 +71,10 @@ struct MatchingSteps {
 
   subscript(now: Instant) -> Int {
     get { turn == now ? steps : 0 }
-    set { (turn, steps) = (now, newValue) }
+    set {
+      turn = now
+      steps = newValue
+    }
   }
 }
 
@@ -101,7 +104,9 @@ final class RedisService {
     let transport = registry.transport("redis")
     edge = registry.edge
     counts = registry.service()
-    (self.transport, self.prefix, self.clientIDs) = (transport, prefix, clientIDs)
+    self.transport = transport
+    self.prefix = prefix
+    self.clientIDs = clientIDs
     self.signedInMessage = signedInMessage
     shardMap = registry.edge.settings.shardMap
     streams = [RedisMessageEncoder(.two, prefix), RedisMessageEncoder(.three, prefix)].map { ($0, registry.addFormat($0, of: transport)) }

@@ -80,7 +80,10 @@ final class RedisMessageEncoder: EventEncoder {
   private let version: RESPVersion
   private let prefix: ChannelPrefix
 
-  init(_ version: RESPVersion, _ prefix: ChannelPrefix) { (self.version, self.prefix) = (version, prefix) }
+  init(_ version: RESPVersion, _ prefix: ChannelPrefix) {
+    self.version = version
+    self.prefix = prefix
+  }
 
   func appendMessage(_ record: RecordView, _ shard: ShardID, at time: WallTime, isCurrent: Bool, into buffer: inout ByteBuffer) {
     if record.hasMessage { append(record, into: &buffer) }

@@ -25,7 +25,8 @@ struct RedisSignIn {
 extension RedisSession {
   func expectSignIn(_ client: Client) {
     signIn = RedisSignIn(deadline: redis.edge.now + RequestLimits.signInTime)
-    (isTimerSet, subscriptions.isReadingDelayed) = (false, false)
+    isTimerSet = false
+    subscriptions.isReadingDelayed = false
     if client.isStranger { client.setTimer(after: RequestLimits.signInTime) }
   }
 
@@ -74,7 +75,9 @@ extension RedisSession {
   }
 
   func hello(_ request: RedisRequest, _ client: Client) throws(RedisError) {
-    var (version, name, credentials) = (version, name, Credentials?.none)
+    var version = version
+    var name = name
+    var credentials = Credentials?.none
     if request.count > 1 {
       guard let number = Int(redisNumber: request[1]) else { throw RedisError("Protocol version is not an integer or out of range") }
       guard let chosen = RESPVersion(rawValue: number) else { throw RedisError(code: "NOPROTO", "unsupported protocol version") }
@@ -83,8 +86,12 @@ extension RedisSession {
     var at = 2
     while at < request.count {
       switch request.keyword(at) {
-      case "auth" where at + 2 < request.count: (credentials, at) = (self.credentials(request, user: at + 1, password: at + 2), at + 3)
-      case "setname" where at + 1 < request.count: (name, at) = (try Self.clientName(request[at + 1]), at + 2)
+      case "auth" where at + 2 < request.count:
+        credentials = self.credentials(request, user: at + 1, password: at + 2)
+        at += 3
+      case "setname" where at + 1 < request.count:
+        name = try Self.clientName(request[at + 1])
+        at += 2
       default: throw RedisError("Syntax error in HELLO option '\(request.text(at))'")
       }
     }

@@ -66,7 +66,9 @@ extension RedisSession {
       unsubscribeSilently()
       return false
     }
-    (version, name, replyMode) = (.two, nil, .on)
+    version = .two
+    name = nil
+    replyMode = .on
     // RESET gives a client that has not signed in no further time for that.
     if !client.isStranger {
       client.use(nil)

@@ -40,7 +40,8 @@ struct RedisPublishes {
 extension RedisSession: CountReceiver {
   /// Returns false if the message must wait.
   func publish(_ request: RedisRequest, sharded: Bool, _ client: Client) -> Bool {
-    let (channel, payload) = (request[1], request[2])
+    let channel = request[1]
+    let payload = request[2]
     let limit = redis.maximumMessage(of: client)
     guard payload.count <= limit else {
       return refuse(tooLarge: RedisError("A message can have at most \(limit) bytes."), channel, client)
@@ -61,7 +62,8 @@ extension RedisSession: CountReceiver {
     }
     let number = redis.edge.requestNumbers.next()
     var message = NewMessage(topic: topic, payload: payload)
-    (message.number, message.draft.flags) = (number, RecordFlags(payload: payload.bytes, isJSON: false))
+    message.number = number
+    message.draft.flags = RecordFlags(payload: payload.bytes, isJSON: false)
     if !isStored { message.draft.flags.insert(.unstored) }
     if let problem = client.publish(&message) { return refusePublish(RedisError(problem), client) }
     let isCounted = !isSilent || !isStored
@@ -69,7 +71,8 @@ extension RedisSession: CountReceiver {
     let bytes = RecordLayout.headerSize + topic.count + payload.count
     publishes.entries.append(RedisPublishes.Entry(number: number, isSilent: isSilent, bytes: bytes, subscribers: isCounted ? nil : 0))
     publishes.bytes += bytes
-    (publishes.shard, publishes.areStored) = (shard, isStored)
+    publishes.shard = shard
+    publishes.areStored = isStored
     if publishes.exceedsLimits() { pause = .room }
     return true
   }

@@ -247,7 +247,8 @@ extension RedisSession: Subscriber {
   }
 
   private func deliver(_ record: RecordView, toPatternsOf channel: UnsafeRawBufferPointer, _ client: Client) {
-    var (matches, steps) = (0, 0)
+    var matches = 0
+    var steps = 0
     var body: SharedBody?
     func deliver(to glob: Glob) {
       guard glob.matches(channel, steps: &steps) else { return }

@@ -53,7 +53,10 @@ final class RedisSession: ClientProtocol {
   private(set) var isEnding = false
   private(set) var hasEnded = false
 
-  init(_ redis: RedisService) { (self.redis, id) = (redis, redis.clientIDs.next()) }
+  init(_ redis: RedisService) {
+    self.redis = redis
+    id = redis.clientIDs.next()
+  }
 
   var profile: ClientProfile { ClientProfile(redis.transport, traits: [.deliversItself, .finishesInput], subscriber: self) }
 
@@ -76,7 +79,8 @@ final class RedisSession: ClientProtocol {
     while start < input.count, !isInputPaused(client), runFirstCommand(of: UnsafeMutableRawBufferPointer(rebasing: input[start...]), client) {
       start += decoder.length
       decoder.beginNext()
-      (hasBegun, namesDone) = (false, 0)
+      hasBegun = false
+      namesDone = 0
     }
     if hasEnded { return input.count }
     commitChange(client)
@@ -153,7 +157,8 @@ final class RedisSession: ClientProtocol {
     let now = redis.edge.now
     work = (now, steps + (work.turn == now ? work.steps : 0))
     guard work.steps >= RedisLimits.namesPerStep, pause == .nothing, !hasEnded else { return }
-    (pause, work.steps) = (.timer, 0)
+    pause = .timer
+    work.steps = 0
     continueLater(client)
   }
 
@@ -181,7 +186,8 @@ final class RedisSession: ClientProtocol {
       isEnding = true
       if publishes.isEmpty { client.closeWhenSent() }
     case .ended:
-      (isEnding, hasEnded) = (true, true)
+      isEnding = true
+      hasEnded = true
       stopCounting()
     default: client.handleByDefault(event)
     }

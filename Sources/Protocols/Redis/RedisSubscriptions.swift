@@ -71,7 +71,8 @@ struct RedisSubscriptions {
     case .pattern(let glob, let filter):
       let pattern = Pattern(glob: glob, filter: filter, change: number)
       patterns.append(pattern)
-      (patternSteps, patternBytes) = (patternSteps + pattern.steps, patternBytes + pattern.heldBytes)
+      patternSteps += pattern.steps
+      patternBytes += pattern.heldBytes
     }
   }
 
@@ -81,7 +82,8 @@ struct RedisSubscriptions {
     case .pattern(let glob, _):
       guard let index = patterns.lastIndex(where: { $0.glob.text == glob.text }) else { return }
       let pattern = patterns.remove(at: index)
-      (patternSteps, patternBytes) = (patternSteps - pattern.steps, patternBytes - pattern.heldBytes)
+      patternSteps -= pattern.steps
+      patternBytes -= pattern.heldBytes
     }
   }
 }

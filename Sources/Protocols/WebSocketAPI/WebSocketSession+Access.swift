@@ -39,7 +39,8 @@ extension WebSocketSession {
     guard let token else {
       return sendError(client, OperationError(code: "bad-message", detail: "'auth' requires a 'token'."), reference: reference)
     }
-    (isSigningIn, pending.signInReference) = (true, reference)
+    isSigningIn = true
+    pending.signInReference = reference
     if let result = client.signIn(with: .token(Bytes(token))) { finishSignIn(result, client) }
   }
 
@@ -53,7 +54,8 @@ extension WebSocketSession {
 
   private func finishSignIn(_ result: SignInResult, _ client: Client) {
     let reference = pending.signInReference
-    (isSigningIn, pending.signInReference) = (false, nil)
+    isSigningIn = false
+    pending.signInReference = nil
     switch result {
     case .accepted(let access):
       if let reason = client.use(access) {

@@ -20,7 +20,11 @@ extension WebSocketSession {
     }
     var options = PresenceOptions()
     let topic = operation.topic
-    if let member = operation.member { (options.topicsToEnter, options.memberID, options.memberData) = ([topic], member.id, member.data) }
+    if let member = operation.member {
+      options.topicsToEnter = [topic]
+      options.memberID = member.id
+      options.memberData = member.data
+    }
     if operation.events == true { options.topicsToWatch = [topic] }
     if let problem = service.presence.refusal(of: options, client) {
       let code: StaticString = problem.kind == .badRequest ? "bad-request" : problem.kind == .tooManyRequests ? "too-many" : "unavailable"

@@ -71,10 +71,13 @@ final class WebSocketSession {
   var edge: EdgeContext { service.edge }
 
   init(_ service: WebSocketService, _ compression: DeflateAgreement?, isEcho: Bool) {
-    (self.service, lastInput) = (service, service.edge.now)
+    self.service = service
+    lastInput = service.edge.now
     // Each message is compressed once for all connections, with a window of 15 bits. A client with a smaller window could not decompress it, and
     // receives uncompressed frames.
-    (allowsCompression, isCompressed, self.isEcho) = (compression != nil, compression?.serverWindowBits == 15, isEcho)
+    allowsCompression = compression != nil
+    isCompressed = compression?.serverWindowBits == 15
+    self.isEcho = isEcho
   }
 
   /// Sessions with the same number can use the same `Input`.

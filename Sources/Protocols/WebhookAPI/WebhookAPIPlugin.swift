@@ -61,7 +61,8 @@ public struct WebhookAPIPlugin: Plugin {
   }
 
   private func create(_ request: Request) throws(Problem) {
-    let (name, body) = (try request.webhookName(), try parseBody(request))
+    let name = try request.webhookName()
+    let body = try parseBody(request)
     guard let url = body.url, let filters = body.filters else { throw Problem(.badRequest, "A new webhook needs 'url' and 'topics'.") }
     try request.findStart(of: body, filters) { progress in
       let new = Webhook(
@@ -74,7 +75,8 @@ public struct WebhookAPIPlugin: Plugin {
   }
 
   private func change(_ request: Request) throws(Problem) {
-    let (name, body) = (try request.webhookName(), try parseBody(request))
+    let name = try request.webhookName()
+    let body = try parseBody(request)
     request.send(.show(name: name)) { old throws(Problem) in
       let filters = body.filters ?? old.filters
       try request.findStart(of: body, filters) { progress in
@@ -104,7 +106,8 @@ extension Request {
   fileprivate func newSecret() -> Bytes { Bytes((0..<Webhook.secretLength).map { _ in UInt8(truncatingIfNeeded: edge.randomNumber()) }) }
 
   fileprivate func findStart(of body: WebhookBody, _ filters: [Filter], then: @escaping (WebhookProgress) -> Void) throws(Problem) {
-    let (query, settings) = (try body.query(filters, at: edge.wallTime), edge.settings)
+    let query = try body.query(filters, at: edge.wallTime)
+    let settings = edge.settings
     guard case .cursor(let cursor) = query.start else {
       let found = onSuccess { (start: Cursor) in then(WebhookProgress(cursor: start)) }
       return client.findStart(of: query) { found($0.mapError { Problem($0) }) }

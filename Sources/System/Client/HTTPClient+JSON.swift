@@ -42,7 +42,8 @@ extension HTTPClient {
     throws -> ListEnd
   {
     var end = ListEnd()
-    var (after, left) = (String?.none, limit)
+    var after = String?.none
+    var left = limit
     // A list with the worst items first has only one page.
     let isRanking = query.contains { $0.name == "sort" && ($0.value ?? "name") != "name" }
     repeat {

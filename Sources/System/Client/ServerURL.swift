@@ -35,7 +35,9 @@ public struct ServerURL: Hashable, Sendable {
     if let separator = rest.firstRange(of: "://") {
       switch rest[..<separator.lowerBound].lowercased() {
       case "http": port = 80
-      case "https": (port, isSecure) = (443, true)
+      case "https":
+        port = 443
+        isSecure = true
       default: throw TextParseError("“\(text)” is not a valid address; \(hint)")
       }
       rest = rest[separator.upperBound...]

@@ -158,7 +158,10 @@ final class SecureSockets {
         (gathered.baseAddress.unsafelyUnwrapped + size).copyMemory(from: parts[part].start + offset, byteCount: length)
         size += length
         offset += length
-        if offset == parts[part].count { (part, offset) = (part + 1, 0) }
+        if offset == parts[part].count {
+          part += 1
+          offset = 0
+        }
       }
       guard session.connection.send(UnsafeRawBufferPointer(rebasing: gathered[..<size])) else {
         // The next connection must not send the records that this one leaves.

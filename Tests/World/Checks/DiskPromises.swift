@@ -16,7 +16,10 @@ struct DiskPromises {
 
   mutating func record(_ status: RaftStatus, of shard: ShardID) { stored[shard] = min(status.committed, status.durable) }
 
-  mutating func remove(_ shard: ShardID) { (votedTerms[shard], stored[shard]) = (nil, nil) }
+  mutating func remove(_ shard: ShardID) {
+    votedTerms[shard] = nil
+    stored[shard] = nil
+  }
 
   /// Checks a replica that was just opened.
   mutating func check(_ status: ReplicaStatus, of shard: ShardID, on name: String) throws(CheckError) {

@@ -104,7 +104,8 @@ struct Ledger {
     // Entries of Raft itself are not checked, because nothing expires relative to them. A leader's first entry may have the time of the
     // entry before it.
     if entry.kind == .record || entry.kind == .command {
-      let (right, isKnown) = (SimulatedMachine.correctTime(currentTime), knows.map { entry.time >= $0 } ?? false)
+      let right = SimulatedMachine.correctTime(currentTime)
+      let isKnown = knows.map { entry.time >= $0 } ?? false
       let hadCaughtUp = shards[shard].timeChecker.hasCaughtUp
       if let wrong = shards[shard].timeChecker.check(entry.time, at: right, isKnown: isKnown) {
         return CheckError("the entry at offset \(offset) of shard \(shard) \(wrong)")
@@ -246,7 +247,8 @@ struct Ledger {
     throws(CheckError)
   {
     checkedDeliveries += 1
-    let (shard, offset) = (position.shard.index, position.offset)
+    let shard = position.shard.index
+    let offset = position.offset
     guard offset > seen.offset else {
       throw CheckError("\(name) received offset \(offset) of shard \(shard), although it had already read up to offset \(seen.offset)")
     }

@@ -11,7 +11,8 @@ extension SimulatedCluster {
       guard let response, response.status == 200 else { return }
       let lines = response.body.text.split(separator: "\n")
       func sum(_ prefix: String) -> Int { lines.filter { $0.hasPrefix(prefix) }.compactMap { Int($0.split(separator: " ").last ?? "") }.reduce(0, +) }
-      let (queued, clients) = (sum("tidings_queue_bytes "), sum("tidings_connections{"))
+      let queued = sum("tidings_queue_bytes ")
+      let clients = sum("tidings_connections{")
       let largestMessage = plan.payloadBytes + 1024
       // A poll is answered with one response that ends at its `limit` or at `bytesPerResponse`, whichever comes first.
       let polls = sum("tidings_connections{transport=\"http") + sum("tidings_connections{transport=\"long")

@@ -9,7 +9,11 @@ struct RedisDeliveryChecker {
   private var firstRequired: Int
 
   /// The client has just received the confirmation.
-  init(topic: Int, shard: Int, _ ledger: Ledger) { (self.topic, self.shard, firstRequired) = (topic, shard, ledger.shards[shard].records.count) }
+  init(topic: Int, shard: Int, _ ledger: Ledger) {
+    self.topic = topic
+    self.shard = shard
+    firstRequired = ledger.shards[shard].records.count
+  }
 
   /// Returns what is wrong with a delivery, or nil.
   mutating func check(_ message: UInt32, _ ledger: Ledger) -> String? {

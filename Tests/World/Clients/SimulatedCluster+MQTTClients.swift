@@ -52,7 +52,8 @@ extension SimulatedCluster {
     client.connect(through: self.connect(client, to: edge, speaking: client.usesWebSocket ? .http : .mqtt), clean: isClean, self)
     var connect = MQTTConnect(client.version, clientIdentifier: client.name)
     connect.isCleanStart = isClean
-    (connect.userName, connect.password) = (Bytes(SimulatedUsers.application), Bytes(SimulatedUsers.applicationToken))
+    connect.userName = Bytes(SimulatedUsers.application)
+    connect.password = Bytes(SimulatedUsers.applicationToken)
     if client.version == .v5 {
       connect.properties.receiveMaximum = client.index == 0 ? 3 : 9
       if client.isDurable { connect.properties.sessionExpiry = 3600 }

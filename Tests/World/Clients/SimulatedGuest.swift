@@ -78,7 +78,8 @@ final class SimulatedGuest {
     ]
     if isAmbush {
       // The worst moment for a revocation: the node is still sending old messages.
-      (stalledUntil, idleUntil) = (cluster.now + .seconds(6), cluster.now + .seconds(7))
+      stalledUntil = cluster.now + .seconds(6)
+      idleUntil = cluster.now + .seconds(7)
       cluster.after(.milliseconds(300)) { if self.isAdmitted, !cluster.isHealing { self.changeRules(cluster) } }
     }
     let choices = isAmbush ? Array(0...ways.count) : [cluster.clientRandom.below(ways.count + 1)]
@@ -110,7 +111,9 @@ final class SimulatedGuest {
     private var digits: [UInt8] = []
 
     init(of guest: SimulatedGuest, at machine: SimulatedMachine, way: String) {
-      (self.guest, self.machine, description) = (guest, machine, "the guest (\(way))")
+      self.guest = guest
+      self.machine = machine
+      description = "the guest (\(way))"
     }
 
     var stalledUntil: Instant { guest.stalledUntil }

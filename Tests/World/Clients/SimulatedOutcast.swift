@@ -17,7 +17,10 @@ final class SimulatedOutcast {
     private var received = ""
     var isOpen: Bool { socket != nil }
 
-    fileprivate init(_ description: String, _ process: SimulatedProcess?) { (self.description, self.process) = (description, process) }
+    fileprivate init(_ description: String, _ process: SimulatedProcess?) {
+      self.description = description
+      self.process = process
+    }
 
     func receive(_ bytes: Bytes, _ cluster: SimulatedCluster) {
       received += bytes.text
@@ -41,7 +44,8 @@ final class SimulatedOutcast {
   private(set) var lastEarlierProcess: Int?
 
   init(_ name: String, _ way: Way, at node: SimulatedMachine, _ cluster: SimulatedCluster) {
-    (self.name, self.way) = (name, way)
+    self.name = name
+    self.way = way
     guard way == .deletedDevice || way == .rotatedDevice else {
       password = SimulatedUsers.token(of: name)
       return
@@ -88,7 +92,8 @@ final class SimulatedOutcast {
   /// Tries to sign in after the revocation. `done` gets the status.
   func knock(at node: SimulatedMachine, _ cluster: SimulatedCluster, done: @escaping (Int?) -> Void = { _ in }) {
     guard let process = node.process, let lastEarlierProcess else { return done(nil) }
-    let (admitted, restores) = (visits.filter { $0.process === process && $0.isAdmitted }, cluster.report.restores)
+    let admitted = visits.filter { $0.process === process && $0.isAdmitted }
+    let restores = cluster.report.restores
     cluster.request("GET", Self.probe, headers: [authorization], to: node) { [self] response throws(CheckError) in
       defer { done(response?.status) }
       guard restores == cluster.report.restores else { return }

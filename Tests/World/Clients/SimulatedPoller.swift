@@ -50,7 +50,8 @@ final class PipeliningProducer {
       return repeatRequest("PUT", path + "-fork", ["Stream-Forked-From: \(path)"], cluster) { _ in self.read(from: "-1", found: [], cluster) }
     }
     guard cluster.randomEdge != nil else { return cluster.after(.seconds(1)) { self.append(from: first, cluster) } }
-    var (waiting, next) = (min(Self.window, Self.requests - first), first)
+    var waiting = min(Self.window, Self.requests - first)
+    var next = first
     for sequence in first..<first + waiting {
       let headers = [Self.json, "Producer-Id: pipeline", "Producer-Epoch: 0", "Producer-Seq: \(sequence)"]
       let body = "[\(Self.elements(of: sequence).joined(separator: ","))]"

@@ -84,7 +84,8 @@ final class SimulatedReceiver {
   private typealias Range = (shard: ShardID, topic: Int?, follows: Offset, offset: Offset)
 
   private func checkMessage(_ event: [String: String], id: String?, _ cluster: SimulatedCluster) throws(CheckError) -> Range {
-    let (position, number) = (try ReceivedJSON.position(event["position"] ?? ""), SimulatedMessage.number(in: event["data"] ?? ""))
+    let position = try ReceivedJSON.position(event["position"] ?? "")
+    let number = SimulatedMessage.number(in: event["data"] ?? "")
     guard let record = cluster.ledger.record(at: position.offset, position.shard.index), record.message == number else {
       throw CheckError("\(Self.name) received message \(number), which is not committed at \(position)")
     }
@@ -100,7 +101,8 @@ final class SimulatedReceiver {
 
   private func checkGap(_ event: [String: String], _ cluster: SimulatedCluster) throws(CheckError) -> Range {
     let gap = try ReceivedJSON.members(of: Bytes(event["data"] ?? ""))
-    let (from, to) = (try ReceivedJSON.cursor(gap["from"] ?? ""), try ReceivedJSON.cursor(gap["to"] ?? ""))
+    let from = try ReceivedJSON.cursor(gap["from"] ?? "")
+    let to = try ReceivedJSON.cursor(gap["to"] ?? "")
     guard gap["reason"] == "expired", cluster.plan.hasShortRetention, let end = to.positions.first(where: { $0.offset > from[$0.shard] }) else {
       throw CheckError("\(Self.name) received an unexpected gap notice: \(event["data"] ?? "")")
     }

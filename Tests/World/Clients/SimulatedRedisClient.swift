@@ -34,7 +34,8 @@ final class SimulatedRedisClient: SimulatedClient {
   private var newest: [Int: (message: UInt32, end: Int)] = [:]
 
   init(index: Int, seed: UInt64) {
-    (description, version) = ("Redis client \(index)", index % 3 == 1 ? 2 : 3)
+    description = "Redis client \(index)"
+    version = index % 3 == 1 ? 2 : 3
     random = SeededGenerator(seed: seed &+ UInt64(index) ^ 0x7265_6469_73)
     // The first client has no patterns, and receives a shared stream.
     subscriptions = (["t0", "t1", "t\(2 + index % 3)"] + ["t[13]", "t?"].prefix(index)).map { Subscription(name: $0) }
@@ -84,7 +85,10 @@ final class SimulatedRedisClient: SimulatedClient {
 
   private func disconnect() {
     connection.take()?.socket.close()
-    (input, unanswered, order, newest) = ([], [], RedisOrderChecker(), [:])
+    input = []
+    unanswered = []
+    order = RedisOrderChecker()
+    newest = [:]
     for index in subscriptions.indices { subscriptions[index].checkers = [] }
   }
 
@@ -130,7 +134,9 @@ final class SimulatedRedisClient: SimulatedClient {
   }
 
   private func deliver(_ words: [String], _ cluster: SimulatedCluster) throws(CheckError) {
-    let (name, channel, message) = (words[1], words[words.count - 2], SimulatedMessage.number(in: words[words.count - 1]))
+    let name = words[1]
+    let channel = words[words.count - 2]
+    let message = SimulatedMessage.number(in: words[words.count - 1])
     guard let index = subscriptions.firstIndex(where: { $0.name == name }),
       let checker = subscriptions[index].checkers.firstIndex(where: { "t\($0.topic)" == channel })
     else { throw CheckError("\(description) received message \(message) of \(channel) for \(name), which is not confirmed") }
@@ -139,7 +145,8 @@ final class SimulatedRedisClient: SimulatedClient {
     }
     cluster.report.redisDeliveries += 1
     guard !cluster.ledger.topicMessages.mayRepeat(message) else { return }
-    let (shard, end) = (subscriptions[index].checkers[checker].shard, subscriptions[index].checkers[checker].next)
+    let shard = subscriptions[index].checkers[checker].shard
+    let end = subscriptions[index].checkers[checker].next
     if let last = newest.updateValue((message, end), forKey: shard), last.end > end {
       throw CheckError("\(description) received message \(message) of \(channel) after message \(last.message), which follows it in its shard")
     }

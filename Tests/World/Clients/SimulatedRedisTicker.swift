@@ -31,7 +31,9 @@ final class SimulatedRedisTicker: SimulatedClient {
   func connect(to node: SimulatedMachine, _ cluster: SimulatedCluster) {
     socket?.close()
     let socket = cluster.connect(self, to: node, speaking: .redis)
-    (self.socket, connections, unanswered) = (socket, connections + 1, 1)
+    self.socket = socket
+    connections += 1
+    unanswered = 1
     cluster.send(Bytes("AUTH \(SimulatedUsers.applicationToken)\r\n"), through: socket)
   }
 
@@ -56,11 +58,15 @@ final class SimulatedRedisTicker: SimulatedClient {
     connectionEnded(cluster)
   }
 
-  func connectionEnded(_ cluster: SimulatedCluster) { (socket, unanswered) = (nil, 0) }
+  func connectionEnded(_ cluster: SimulatedCluster) {
+    socket = nil
+    unanswered = 0
+  }
 
   /// Whether a message may arrive after one that was sent later.
   fileprivate func mayFollow(_ number: Int, later: Int, _ cluster: SimulatedCluster) -> Bool {
-    let (message, other) = (sent[number], sent[later])
+    let message = sent[number]
+    let other = sent[later]
     guard message.connection == other.connection else { return true }
     guard !isNetworkEven else { return false }
     // A broker that leads for a second time can push a message that was on its way since the first time.
@@ -79,12 +85,18 @@ final class SimulatedRedisListener: SimulatedClient {
   private var socket: SimulatedSocket?
   private var input: [UInt8] = []
 
-  init(_ command: [String]) { (self.command, description) = (command, "the Redis client with \(command[0])") }
+  init(_ command: [String]) {
+    self.command = command
+    description = "the Redis client with \(command[0])"
+  }
 
   fileprivate func connect(to ticker: SimulatedRedisTicker, _ cluster: SimulatedCluster) {
     guard socket == nil, let node = cluster.randomEdge else { return }
     let socket = cluster.connect(self, to: node, speaking: .redis)
-    (self.ticker, self.socket, input, received) = (ticker, socket, [], [])
+    self.ticker = ticker
+    self.socket = socket
+    input = []
+    received = []
     cluster.send(Bytes("AUTH \(SimulatedUsers.applicationToken)\r\n\(command.joined(separator: " "))\r\n"), through: socket)
   }
 

@@ -99,7 +99,11 @@ final class SimulatedWatcher: SimulatedClient {
   /// The messages of this connection. Another node can get an unstored one later, and deliver it to the next connection.
   private var received: Set<Int> = []
 
-  init(index: Int) { (description, usesWebSocket, wantsNewest) = ("watcher \(index)", index & 1 == 1, index & 2 == 2) }
+  init(index: Int) {
+    description = "watcher \(index)"
+    usesWebSocket = index & 1 == 1
+    wantsNewest = index & 2 == 2
+  }
 
   func performNextAction(_ cluster: SimulatedCluster) {
     cluster.after(.milliseconds(200 + cluster.clientRandom.below(3000))) { self.performNextAction(cluster) }
@@ -110,7 +114,10 @@ final class SimulatedWatcher: SimulatedClient {
     }
     guard socket == nil, cluster.id != nil, let node = cluster.randomEdge else { return }
     exchange = HTTPExchange()
-    (status, received, events, frames) = (0, [], EventStreamInput(), WebSocketInput())
+    status = 0
+    received = []
+    events = EventStreamInput()
+    frames = WebSocketInput()
     let socket = cluster.connect(self, to: node)
     self.socket = socket
     let (name, start) = cursor.map { ("cursor", $0.description) } ?? ("since", "earliest")
@@ -151,7 +158,8 @@ final class SimulatedWatcher: SimulatedClient {
   private func receive(event: Bytes, id: String?, _ cluster: SimulatedCluster) throws(CheckError) {
     let members = try ReceivedJSON.members(of: event)
     guard let topic = SimulatedTicker.topics.firstIndex(of: members["topic"] ?? ""), let data = members["data"] else { return }
-    let (isStored, number) = (data.first == "s", Int(data.dropFirst().prefix { $0 != " " }) ?? 0)
+    let isStored = data.first == "s"
+    let number = Int(data.dropFirst().prefix { $0 != " " }) ?? 0
     cluster.log("\(description) receives message \(number) of \(SimulatedTicker.topics[topic]) at \(members["position"] ?? "no position")")
     guard received.insert(number).inserted else { throw CheckError("\(description) received message \(number) twice") }
     guard (members["position"] != nil) == isStored, (members["stored"] == "false") != isStored else {

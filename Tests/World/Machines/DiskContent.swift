@@ -66,7 +66,8 @@ final class DiskContent: DiskEntry {
 
   func write(_ new: UnsafeRawBufferPointer, at position: Int) {
     guard !new.isEmpty else { return }
-    let (end, sector) = (position + new.count, SimulatedDisk.sector)
+    let end = position + new.count
+    let sector = SimulatedDisk.sector
     let sectors = position / sector...(end - 1) / sector
     bytes.append(contentsOf: repeatElement(0, count: max(0, (sectors.upperBound + 1) * sector - bytes.count)))
     let known = dirty.count
@@ -94,7 +95,9 @@ final class DiskContent: DiskEntry {
 
   func copy() -> DiskContent {
     let copy = DiskContent()
-    (copy.size, copy.syncedSize, copy.bytes) = (size, size, bytes)
+    copy.size = size
+    copy.syncedSize = size
+    copy.bytes = bytes
     return copy
   }
 

@@ -45,7 +45,8 @@ final class SimulatedDisk: @unchecked Sendable {
   /// Returns another disk with the same files.
   func copy() -> SimulatedDisk {
     let copy = SimulatedDisk(capacity: capacity)
-    (copy.root, copy.resetShards) = (root.copy(), resetShards)
+    copy.root = root.copy()
+    copy.resetShards = resetShards
     return copy
   }
 
@@ -63,7 +64,9 @@ final class SimulatedDisk: @unchecked Sendable {
 
   /// Prepares the disk for the next process.
   func restart(afterPowerLoss: Bool, _ random: inout SeededGenerator) {
-    (operationsLeft, isOff, failsSync) = (nil, false, false)
+    operationsLeft = nil
+    isOff = false
+    failsSync = false
     hasRefusedAccess = false
     generation += 1
     guard afterPowerLoss else { return }

@@ -136,7 +136,8 @@ extension SimulatedCluster {
     let isExcused = lacksFiles || machine.disk.hasFailedSync || (machine.disk.isFull && !machine.disk.hasReserve)
     // If it was killed just before, it reports an error: it has left, and cannot return.
     if machine.isLeaving, !process.isAskedToStop, !isExcused, code == 0 || process.lastError.contains("has left its cluster") {
-      (machine.hasLeft, machine.isHeld) = (true, true)
+      machine.hasLeft = true
+      machine.isHeld = true
     } else if !isExcused, code != 0 || !process.isAskedToStop {
       fail("\(machine.name) has stopped by itself with the code \(code): \(process.lastError)")
     }

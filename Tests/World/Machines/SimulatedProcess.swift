@@ -62,7 +62,8 @@ final class SimulatedProcess: @unchecked Sendable {
     }
     if let bytes = cluster.plan.sizes.logBytes { configuration.settings.retention.bytes = bytes }
     if cluster.plan.sizes.limitsReads {
-      (configuration.router.reads.pages, configuration.router.reads.lists) = (16, 4)
+      configuration.router.reads.pages = 16
+      configuration.router.reads.lists = 4
       configuration.links.pageBytes = cluster.plan.sizes.page
     }
     configuration.adjustEdge = { [sizes = cluster.plan.sizes] in sizes.adjust(&$0) }
@@ -101,7 +102,12 @@ final class SimulatedProcess: @unchecked Sendable {
     hasEnded = true
     for (_, socket) in sockets.sorted(by: { $0.key < $1.key }) { socket.processEnded() }
     for thread in threads { thread.end() }
-    (sockets, listeners, datagrams, threads, node, checker) = ([:], [], nil, [], nil, nil)
+    sockets = [:]
+    listeners = []
+    datagrams = nil
+    threads = []
+    node = nil
+    checker = nil
   }
 }
 

@@ -42,7 +42,10 @@ final class SimulatedThread: Poller, @unchecked Sendable {
 
   func join() { while begin != nil || step != nil { runStep() } }
 
-  func end() { (begin, step) = (nil, nil) }
+  func end() {
+    begin = nil
+    step = nil
+  }
 
   func watch(_ descriptor: FileDescriptor, _ token: PollToken, _ interest: Interest) {
     process.sockets[descriptor.rawValue]?.watch(by: Watcher(thread: self, token: token))

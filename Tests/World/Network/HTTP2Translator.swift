@@ -70,7 +70,9 @@ final class HTTP2Translator {
     input += bytes.array
     var response: [UInt8] = []
     while input.count >= 9, case let end = 9 + input[..<3].reduce(0, { $0 << 8 | Int($1) }), input.count >= end {
-      let (type, flags, stream) = (FrameType(rawValue: input[3]), input[4], input[5..<9].reduce(0) { $0 << 8 | UInt32($1) })
+      let type = FrameType(rawValue: input[3])
+      let flags = input[4]
+      let stream = input[5..<9].reduce(0) { $0 << 8 | UInt32($1) }
       let payload = Array(input[9..<end])
       input.removeFirst(end)
       switch type {

@@ -72,7 +72,10 @@ final class SimulatedListener: Listener, Watchable, @unchecked Sendable {
     process.sockets[descriptor.rawValue] = nil
   }
 
-  func processEnded() { (watcher, backlog) = (nil, []) }
+  func processEnded() {
+    watcher = nil
+    backlog = []
+  }
 
   // Descriptors never run out, so no reserve is necessary.
   func openReserve() -> FileDescriptor? { nil }

@@ -70,7 +70,9 @@ final class SimulatedSocket: Watchable {
     if let process { near.adopt(by: process) }
     guard let target = cluster.machine(at: address) else { return near }
     let far = SimulatedSocket(on: target, to: process?.computer.address ?? .v4(127, 0, 0, 1, port: 50_000), cluster)
-    (near.peer, far.peer, far.isConnected) = (far, near, true)
+    near.peer = far
+    far.peer = near
+    far.isConnected = true
     near.capacity = (client == nil ? [4000, 64 << 10, 1 << 20] : [600, 4000, 64 << 10])[cluster.random.below(3)]
     if client == nil { far.capacity = near.capacity }
     near.transmit(.open(address))
@@ -106,9 +108,14 @@ final class SimulatedSocket: Watchable {
     // A node that waits for room sends nothing that could be refused, except for the probes of its kernel.
     if client != nil, !isSilent, isPeerBlocked, let peer { cluster.after(.seconds(1)) { peer.receive(.reset) } }
     process?.sockets[descriptor.rawValue] = nil
-    (isOpen, watcher, client) = (false, nil, nil)
+    isOpen = false
+    watcher = nil
+    client = nil
     // Neither end needs the other any longer.
-    if let other = peer, !other.isOpen { (peer, other.peer) = (nil, nil) }
+    if let other = peer, !other.isOpen {
+      peer = nil
+      other.peer = nil
+    }
   }
 
   /// This end disappears without a word. The other one learns of it after `delay`, or when it sends something to a machine that runs again.
@@ -120,7 +127,8 @@ final class SimulatedSocket: Watchable {
   }
 
   func processEnded() {
-    (process, watcher) = (nil, nil)
+    process = nil
+    watcher = nil
     guard machine?.hasPower == false else { return close(discardsOutput: cluster.random.below(2) == 0) }
     // A client has heartbeats. A node has its own.
     vanish(noticedAfter: peer?.machine == nil ? .milliseconds(1000 + cluster.random.below(5000)) : nil)
@@ -149,7 +157,10 @@ final class SimulatedSocket: Watchable {
   // MARK: Receiving
 
   private func deliver(from sender: SimulatedSocket) {
-    if sender.isSilent { (packets, heldCount) = (Queue(), 0) }
+    if sender.isSilent {
+      packets = Queue()
+      heldCount = 0
+    }
     guard heldCount > 0 else { return }
     if let machine, !machine.hasPower || sender.machine.map({ cluster.network.isBlocked($0, machine) }) == true {
       return cluster.after(Self.retransmission) { self.deliver(from: sender) }

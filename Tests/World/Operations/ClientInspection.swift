@@ -9,7 +9,8 @@ final class SimulatedVisitor: SimulatedClient {
   private var received = ""
 
   init(_ name: String, at machine: SimulatedMachine, _ cluster: SimulatedCluster) {
-    (self.name, self.machine) = (name, machine)
+    self.name = name
+    self.machine = machine
     let socket = cluster.connect(self, to: machine, speaking: .redis)
     self.socket = socket
     let commands = (cluster.plan.hasAccessRules ? [["AUTH", SimulatedUsers.applicationToken]] : []) + [["CLIENT", "SETNAME", name], ["PING"]]
@@ -63,10 +64,12 @@ extension SimulatedCluster {
   }
 
   @discardableResult private func listVisitors(_ expected: [SimulatedVisitor]) throws -> [[String: String]] {
-    var (items, after) = ([[String: String]](), String?.some(""))
+    var items = [[String: String]]()
+    var after = String?.some("")
     while let cursor = after {
       let page = try completePage("/v1/clients?search=visitor-&limit=\(1 + clientRandom.below(4))&after=\(cursor)")
-      (items, after) = (items + page.items, page.next)
+      items += page.items
+      after = page.next
       guard items.count <= expected.count else { break }
     }
     let listed = items.map { "\($0["clientId"] ?? "") at \($0["node"] ?? "")" }.sorted()

@@ -42,10 +42,14 @@ extension SimulatedCluster {
     let wasInjecting = exchange(&injectsFaults, with: false)
     ledger.toleratesExpired = plan.clocksStartAhead != 0
     network.partitions = []
-    (network.conditions.loss, network.conditions.stragglers) = (0, 0)
+    network.conditions.loss = 0
+    network.conditions.stragglers = 0
     for machine in machines {
-      (machine.diskTimeTenths, machine.diskStalledUntil, machine.clockError) = (10, now, 0)
-      (machine.disk.foreignBytes, machine.disk.failsSync) = (0, false)
+      machine.diskTimeTenths = 10
+      machine.diskStalledUntil = now
+      machine.clockError = 0
+      machine.disk.foreignBytes = 0
+      machine.disk.failsSync = false
       machine.syncTime = .zero
       machine.isDiskHung = false
       machine.disk.failsReads = false

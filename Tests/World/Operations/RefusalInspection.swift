@@ -10,10 +10,12 @@ extension SimulatedCluster {
     for case let socket? in probes.map(\.socket) { send(Bytes("NONSENSE\r\n"), through: socket) }
     try wait(until: "the probes are refused") { !probes.contains(where: \.isConnected) }
     for target in ["/v1/refusals?search=NONSENSE", "/v1/traces/\(started["id"] ?? "")?search=NONSENSE"] {
-      var (items, after) = ([[String: String]](), String?.some(""))
+      var items = [[String: String]]()
+      var after = String?.some("")
       while let cursor = after, items.count <= probes.count {
         let page = try Self.page(try require(200, "GET", "\(target)&limit=\(1 + clientRandom.below(2))&after=\(cursor)"))
-        (items, after) = (items + page.items, page.next)
+        items += page.items
+        after = page.next
       }
       let listed = items.map { "\($0["client"] ?? "") at \($0["node"] ?? "")" }.sorted()
       guard listed == probes.map(\.description).sorted() else { throw CheckError("\(target) shows \(listed) instead of \(probes)") }

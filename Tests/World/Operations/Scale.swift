@@ -23,8 +23,14 @@ public struct ScaleReport: Sendable {
   /// Runs whole nodes with one event loop each, and a few clients.
   public init(brokers: Int, edges: Int, shards: Int) throws(Violation) {
     var plan = SimulationPlan(scenario: 1)
-    (plan.brokers, plan.edges, plan.shards, plan.eventLoops) = (brokers, edges, shards, 1)
-    (plan.publishers, plan.subscribers, plan.consumers, plan.thinkMilliseconds) = (1, 1, 0, 1000)
+    plan.brokers = brokers
+    plan.edges = edges
+    plan.shards = shards
+    plan.eventLoops = 1
+    plan.publishers = 1
+    plan.subscribers = 1
+    plan.consumers = 0
+    plan.thinkMilliseconds = 1000
     let cluster = SimulatedCluster(plan)
     try cluster.run(checkingRecovery: false) { try measure(cluster) }
   }
@@ -40,7 +46,8 @@ public struct ScaleReport: Sendable {
     try cluster.wait(.seconds(10))
     for machine in cluster.machines { machine.sent = Traffic() }
     try cluster.wait(.seconds(Self.measuredSeconds))
-    (broker, edge) = (Self.mean(of: cluster.brokers), Self.mean(of: cluster.machines.filter { !$0.isBroker }))
+    broker = Self.mean(of: cluster.brokers)
+    edge = Self.mean(of: cluster.machines.filter { !$0.isBroker })
 
     guard let leader = cluster.leader(of: 0)?.machine,
       let topic = (0...).lazy.map({ "c/\($0)" }).first(where: { cluster.plan.shardMap.shard(of: Bytes($0)).index == 0 })

@@ -100,7 +100,9 @@ extension SimulatedCluster {
   /// Gives a stopped machine an empty disk, which makes it a new node.
   func replaceDisk(of broker: SimulatedMachine, atNewAddress: Bool) {
     log("\(broker.name) gets an empty disk\(atNewAddress ? " and a new address" : "")")
-    (broker.disk, broker.isLeaving, broker.hasLeft) = (SimulatedDisk(capacity: plan.diskBytes), false, false)
+    broker.disk = SimulatedDisk(capacity: plan.diskBytes)
+    broker.isLeaving = false
+    broker.hasLeft = false
     if atNewAddress { broker.address = nextAddress() }
   }
 

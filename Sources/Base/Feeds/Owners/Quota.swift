@@ -51,7 +51,8 @@ public struct Quota: Sendable {
 
   public func isWithinShare(_ change: Amount, of owner: Owner) -> Bool {
     if owner.isImplicit { return true }
-    let (own, total) = (held[owner, default: Amount()] + change, total + change)
+    let own = held[owner, default: Amount()] + change
+    let total = total + change
     return (change.count <= 0 || own.count <= Quota.share(of: capacity.count, total: total.count))
       && (change.bytes <= 0 || own.bytes <= Quota.share(of: capacity.bytes, total: total.bytes))
       && (memory(of: change) <= 0 || memory(of: own) <= max(entryBytes, Quota.share(of: memory, total: memory(of: total))))

@@ -105,7 +105,8 @@ struct ShardRoute {
 
   /// Handles the usual results without a search: those that accept the oldest batches completely. Returns their number.
   mutating func dropAccepted(by results: [PublishResult]) -> Int {
-    var (batches, count) = (0, 0)
+    var batches = 0
+    var count = 0
     while batches < publishes.count, publishes[batches].isAccepted(by: results, from: count) {
       count += publishes[batches].unansweredCount
       heldBytes -= publishes[batches].bytes

@@ -35,7 +35,10 @@ struct UnstoredRoute {
     func send(_ records: Bytes) {
       output.sends.append(RoutedSend(to: broker, shard: shard, request: ShardRequest(edge: edge, ticket: .none, .unstored(records))))
     }
-    if leader != broker { (leader, unconfirmedBytes) = (nil, 0) }
+    if leader != broker {
+      leader = nil
+      unconfirmedBytes = 0
+    }
     while leader != nil, unconfirmedBytes < Self.window, isWaiting {
       let batch = waiting.removeFirst().batch
       let records = exchange(&batch.records, with: ByteBuffer()).freeze()
@@ -57,7 +60,9 @@ struct UnstoredRoute {
   /// The broker has answered that it leads. Returns false if it was not asked.
   mutating func confirm(_ broker: NodeID) -> Bool {
     guard let asked = question, asked.broker == broker else { return false }
-    (leader, question, unconfirmedBytes) = (broker, nil, max(0, unconfirmedBytes - asked.bytes))
+    leader = broker
+    question = nil
+    unconfirmedBytes = max(0, unconfirmedBytes - asked.bytes)
     return true
   }
 

@@ -7,7 +7,8 @@ internal import Reading
 extension Connection {
   func markConnected() {
     guard connectedAt == nil, acceptsProtocol else { return }
-    (connectedAt, disconnectReason) = (edge.wallTime, nil)
+    connectedAt = edge.wallTime
+    disconnectReason = nil
     // Otherwise a user could publish more by connecting again.
     throttleIfNeeded()
     for changed in edge.registry.clientChanged { changed(self, .connected) }

@@ -46,7 +46,8 @@ final class Connection: ClientState {
     self.socket = socket
     earlierRequests = edge.requestNumbers.last
     let profile = session.profile
-    (traits, transportNumber) = (profile.traits, UInt8(profile.transport.index))
+    traits = profile.traits
+    transportNumber = UInt8(profile.transport.index)
     super.init(edge, key: key, session: session, access: edge.access.everybody)
     transport.connections += 1
   }
@@ -108,7 +109,8 @@ extension Connection: ClientCommands {
       transport.connections -= 1
       profile.transport.connections += 1
     }
-    (traits, transportNumber) = (profile.traits, UInt8(profile.transport.index))
+    traits = profile.traits
+    transportNumber = UInt8(profile.transport.index)
     if !acceptsInput, undecodedBytes > 0 { changeExtras { $0.input.removeAll(keepingCapacity: false) } }
   }
 

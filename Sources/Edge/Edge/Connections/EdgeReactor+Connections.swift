@@ -19,7 +19,8 @@ extension EdgeReactor {
     if hasProxyHeader, settings.isTrustedProxy(address) { session = ProxyHeaderReader(before: session) }
     let key = connections.insert { Connection(self, key: $0, socket: socket, session: session) }
     guard let connection = connections[key] else { return }
-    (connection.isFromReserve, connection.address) = (pool == .reserve, address)
+    connection.isFromReserve = pool == .reserve
+    connection.address = address
     guard sockets.watch(socket, for: PollToken(kind: Self.connectionKind, key)) else {
       connectionBudget.release(pool)
       connection.transport.connections -= 1
@@ -156,7 +157,8 @@ extension EdgeReactor {
           return false
         }
         connection.output.sent = connection.output.own.count
-        (connection.mayReadMore, connection.peerHasShutDown) = (true, true)
+        connection.mayReadMore = true
+        connection.peerHasShutDown = true
       }
     }
     outputs.takeBack(from: connection)

@@ -44,10 +44,12 @@ enum ProxyHeader: Equatable {
   private static func binary(_ bytes: [UInt8]) -> ProxyHeader {
     func number(at start: Int, count: Int) -> UInt64 { bytes[start..<start + count].reduce(0) { $0 << 8 | UInt64($1) } }
     guard bytes.count >= binaryHead else { return .needs(binaryHead - bytes.count) }
-    let (isLocal, length) = (bytes[12] == 0x20, binaryHead + Int(number(at: 14, count: 2)))
+    let isLocal = bytes[12] == 0x20
+    let length = binaryHead + Int(number(at: 14, count: 2))
     guard isLocal || bytes[12] == 0x21, length <= longestBinary else { return .invalid }
     guard bytes.count >= length else { return .needs(length - bytes.count) }
-    let (isV4, isV6) = (bytes[13] == 0x11, bytes[13] == 0x21)
+    let isV4 = bytes[13] == 0x11
+    let isV6 = bytes[13] == 0x21
     guard !isLocal, isV4 || isV6 else { return .complete(nil) }
     let portStart = binaryHead + (isV4 ? 8 : 32)
     guard length >= portStart + 4 else { return .invalid }

@@ -94,7 +94,8 @@ public final class Inspector {
 
   public func listConsumers(_ query: LagQuery, then: @escaping (InspectedPage<MeasuredConsumer>) -> Void) {
     askAll(allShards, { _ in .consumers(query) }) { [self] answers in
-      var (merged, page) = (OwnedPage(), InspectedPage<MeasuredConsumer>())
+      var merged = OwnedPage()
+      var page = InspectedPage<MeasuredConsumer>()
       for (shard, answer) in answers {
         if case .consumers(let part)? = answer { merged.merge(part, limit: query.limit) } else { page.missing.append(shard) }
       }
@@ -107,7 +108,8 @@ public final class Inspector {
 
   public func listGroups(_ query: LagQuery, then: @escaping (InspectedPage<MeasuredGroup>) -> Void) {
     askAll(allShards, { _ in .groups(query) }) { [self] answers in
-      var (groups, page) = ([GroupName: MeasuredGroup](), InspectedPage<MeasuredGroup>())
+      var groups = [GroupName: MeasuredGroup]()
+      var page = InspectedPage<MeasuredGroup>()
       for (shard, answer) in answers {
         guard case .groups(let parts)? = answer else {
           page.missing.append(shard)

@@ -16,7 +16,10 @@ public final class GroupWorker: GroupMember {
     public let ackWait: TimeSpan
 
     public init(group: String, filter: Filter, limit: Int, ackWait: TimeSpan) {
-      (self.group, self.filter, self.limit, self.ackWait) = (group, filter, min(limit, GroupLimits.credit), ackWait)
+      self.group = group
+      self.filter = filter
+      self.limit = min(limit, GroupLimits.credit)
+      self.ackWait = ackWait
     }
   }
 
@@ -45,7 +48,10 @@ public final class GroupWorker: GroupMember {
 
   /// Joins a group of the client's owner. No event precedes the return. Call `leave` when the client ends or loses the grant for the filter.
   public init(_ options: Options, _ service: GroupService, _ client: Client, handler: @escaping (Event, Client) -> Void) throws(Problem) {
-    (self.options, self.service, key, self.handler) = (options, service, client.key, handler)
+    self.options = options
+    self.service = service
+    key = client.key
+    self.handler = handler
     name = try service.name(options.group, options.filter, client)
     if let problem = client.writeProblem { throw client.recorded(problem) }
     group = try service.join(name, as: self, expiry: GroupLimits.workerExpiry, client)
@@ -60,7 +66,8 @@ public final class GroupWorker: GroupMember {
     guard let group else { return }
     if !keepingMessages { for position in positions.inOrder { service.endLease(of: position, in: group, .released) } }
     for position in positions { if let index = group.shardIndex(of: position.shard) { group.memberships[index].leasedToAbsent += 1 } }
-    (self.group, handler) = (nil, nil)
+    self.group = nil
+    handler = nil
     service.leave(group, key, isPermanent: false)
   }
 
@@ -151,7 +158,8 @@ extension GroupService {
     var refusal: ShardError?
     for (shard, operation) in requests {
       client.ask(shard, .group(name, operation, routing: .forClient)) { (result: Result<GroupAnswer, ShardError>) in
-        (remaining, refusal) = (remaining - 1, refusal ?? result.refusal)
+        remaining -= 1
+        refusal = refusal ?? result.refusal
         if remaining == 0 { then(refusal.map { .failure(Problem(ofGroup: $0)) } ?? .success(())) }
       }
     }

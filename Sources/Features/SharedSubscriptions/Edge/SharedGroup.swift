@@ -57,7 +57,9 @@ public final class SharedGroup {
     /// Prepares the first request to join with a new opening, which returns all messages that are not held. Returns false if it must wait.
     mutating func beginOpening() -> Bool {
       guard announced.isEmpty, !isRefused else { return false }
-      (reportedOpening, reported, released) = (opening, (0, 0), [])
+      reportedOpening = opening
+      reported = (0, 0)
+      released = []
       return true
     }
 
@@ -261,7 +263,8 @@ public final class SharedGroup {
       memberships[shardIndex].reported = (0, 0)
       memberships[shardIndex].isJoined = false
       // Without members, the group can end. The next member would then create one without an expiry.
-      (memberships[shardIndex].reportedExpiry, memberships[shardIndex].confirmedExpiry) = (0, 0)
+      memberships[shardIndex].reportedExpiry = 0
+      memberships[shardIndex].confirmedExpiry = 0
       operations.append(.leave(opening: opening, isPermanent: hasLeftPermanently))
     }
     return operations

@@ -12,7 +12,9 @@ final class CountCollector: CountReceiver {
   var remaining = 0
 
   init(_ topics: [Topic], then: @escaping (Result<[Int], Problem>) -> Void) {
-    (self.topics, self.then, counts) = (topics, then, topics.map { _ in 0 })
+    self.topics = topics
+    self.then = then
+    counts = topics.map { _ in 0 }
   }
 
   func counted(_ number: UInt32, _ result: Result<Int, ShardError>, _ client: Client) {
@@ -46,8 +48,12 @@ final class NameCollector {
   private var bytes = 0
 
   init(_ listing: CountListing, shardCount: Int, _ client: Client, then: @escaping (Result<[Bytes], Problem>) -> Void) {
-    (self.listing, self.shardCount, self.client, self.then) = (listing, shardCount, client, then)
-    (owner, next) = (client.owner, (0, listing))
+    self.listing = listing
+    self.shardCount = shardCount
+    self.client = client
+    self.then = then
+    owner = client.owner
+    next = (0, listing)
   }
 
   func fail(_ error: ShardError) { if !client.isClosed { then(.failure(Problem(counting: error))) } }

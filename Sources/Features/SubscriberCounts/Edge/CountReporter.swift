@@ -61,14 +61,18 @@ struct CountReporter {
   mutating func scheduleHeartbeat() { isHeartbeatDue = true }
 
   /// The leader has lost the subscriptions, or there is another one.
-  mutating func restart() { (mustBegin, pending) = (true, nil) }
+  mutating func restart() {
+    mustBegin = true
+    pending = nil
+  }
 
   /// Call it only if `hasReport`.
   mutating func makeReport(_ ticket: Ticket) -> CountReport {
     sequence += 1
     var report = CountReport(source: source, sequence: sequence, begins: mustBegin)
     if mustBegin { unreported = entries.count }
-    (mustBegin, isHeartbeatDue) = (false, false)
+    mustBegin = false
+    isHeartbeatDue = false
     var bytes = 0
     func append(_ entry: Entry) {
       report.entries.append((entry.subscription, entry.count))
@@ -89,7 +93,8 @@ struct CountReporter {
         index -= 1
         append(entries[at: index])
       }
-      (unreported, report.completes) = (index > 0 ? index : nil, index == 0)
+      unreported = index > 0 ? index : nil
+      report.completes = index == 0
     }
     pending = (ticket, unreported == nil ? changeCount - changed.count : confirmedCount)
     return report
@@ -99,7 +104,9 @@ struct CountReporter {
   mutating func handle(_ result: Result<CountAnswer, ShardError>) -> (due: [Confirmation], error: ShardError?) {
     var failure: ShardError?
     switch result {
-    case .success(.receipt(isAccepted: true)): (confirmedCount, pending) = (pending?.confirmedCount ?? confirmedCount, nil)
+    case .success(.receipt(isAccepted: true)):
+      confirmedCount = pending?.confirmedCount ?? confirmedCount
+      pending = nil
     case .success(.receipt(isAccepted: false)): restart()
     case .success: failure = .unknownOutcome
     case .failure(let error): failure = error

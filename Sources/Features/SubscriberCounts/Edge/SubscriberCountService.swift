@@ -55,7 +55,10 @@ public final class SubscriberCountService {
     var askers: [Asker] = []
     var unanswered = Queue<(number: UInt32, askers: [Asker])>()
 
-    init(_ id: ShardID, source: UInt64) { (self.id, reporter) = (id, CountReporter(source: source)) }
+    init(_ id: ShardID, source: UInt64) {
+      self.id = id
+      reporter = CountReporter(source: source)
+    }
   }
 
   fileprivate static let ticketOwner = Ticket.Owner.feature(.subscriberCounts)
@@ -126,9 +129,12 @@ public final class SubscriberCountService {
 
   /// Calls `then` once, when the counts of every node include all changes of these subscriptions so far.
   public func confirm(_ subscriptions: [CountedSubscription], _ client: Client, then: @escaping Confirmation) {
-    var (remaining, failure, seen) = (1, ShardError?.none, Set<ShardID>())
+    var remaining = 1
+    var failure = ShardError?.none
+    var seen = Set<ShardID>()
     let confirmed: Confirmation = { error in
-      (remaining, failure) = (remaining - 1, failure ?? error)
+      remaining -= 1
+      failure = failure ?? error
       if remaining == 0, !client.isClosed { then(failure) }
     }
     for subscription in subscriptions where seen.count < edge.settings.shardCount {
@@ -194,7 +200,8 @@ public final class SubscriberCountService {
   /// It takes each leader one step. There is no result if a shard does not answer, or if the client may not subscribe to every channel.
   public func countTotals(_ client: Client, then: @escaping (SubscriptionTotals?) -> Void) {
     guard client.allows(.subscribe, Bytes("#")) else { return results.append { if !client.isClosed { then(nil) } } }
-    var (totals, remaining) = (SubscriptionTotals?.some(SubscriptionTotals()), edge.settings.shardCount)
+    var totals = SubscriptionTotals?.some(SubscriptionTotals())
+    var remaining = edge.settings.shardCount
     for shard in 0..<remaining {
       client.ask(ShardID(shard), .feature(FeatureRequest(CountOperation.totals, .repeated))) { (result: Result<CountAnswer, ShardError>) in
         if case .success(.counts(let counts)) = result, counts.count == 3 {
@@ -223,7 +230,8 @@ public final class SubscriberCountService {
   }
 
   private func askForPage(of listing: NameCollector) {
-    let (number, request) = (edge.requestNumbers.next(), FeatureRequest(CountOperation.list(listing.next.page), .repeated))
+    let number = edge.requestNumbers.next()
+    let request = FeatureRequest(CountOperation.list(listing.next.page), .repeated)
     listings[number] = listing
     edge.ask(ShardID(listing.next.shard), Ticket(Self.ticketOwner, number), .feature(request))
   }
@@ -298,7 +306,8 @@ public final class SubscriberCountService {
   }
 
   private func deliver(_ result: Result<CountAnswer, ShardError>, to askers: [Asker]) {
-    var (counts, failure) = ([UInt32](), ShardError.unknownOutcome)
+    var counts = [UInt32]()
+    var failure = ShardError.unknownOutcome
     if case .success(.counts(let found)) = result { counts = found } else if case .failure(let error) = result { failure = error }
     var index = 0
     while index < askers.count {

@@ -41,7 +41,10 @@ final class WebhookRunner: ClientProtocol {
   private var failure: Problem?
 
   init(_ webhook: Webhook, _ service: WebhookService) {
-    (self.webhook, self.service, progress, savedAt) = (webhook, service, webhook.progress, service.edge.now)
+    self.webhook = webhook
+    self.service = service
+    progress = webhook.progress
+    savedAt = service.edge.now
     profile = ClientProfile(service.transport, traits: [.deliversItself, .isOfNode])
     progress.node = WebhookProgress.shortened(service.edge.settings.nodeName)
     let client = service.edge.startClient(speaking: self)

@@ -19,7 +19,8 @@ enum BackupCommand {
     examples: ["tidings backup /mnt/backups/monday", "tidings backup s3://backups/tidings/monday --url https://tidings.example"])
 
   static func run(_ arguments: Arguments) throws -> Int32 {
-    let (store, timeout) = (try BackupOptions.store(arguments), try BackupOptions.timeout(arguments))
+    let store = try BackupOptions.store(arguments)
+    let timeout = try BackupOptions.timeout(arguments)
     let place = arguments.operands[0]
     let node = try NodeConnection(arguments)
     let client = HTTPClient(
@@ -85,7 +86,10 @@ private final class BackupWriter {
       ends.append(end)
     }
     for index in ends.indices { try copyMessages(of: index, upTo: ends[index], &manifest.shards[index]) }
-    if let cluster { (manifest.release, manifest.shardMap) = (cluster.release, cluster.shardMap) }
+    if let cluster {
+      manifest.release = cluster.release
+      manifest.shardMap = cluster.shardMap
+    }
     let encoded = manifest.encoded
     // If the answer is lost, the manifest may exist. It is then removed first, so that it never names a missing part.
     written.append(BackupManifest.name)
@@ -102,17 +106,21 @@ private final class BackupWriter {
   private func copyState(of index: Int) throws -> (BackupManifest.Shard, end: Offset) {
     let before = (files: written.count, bytes: bytes)
     var shard = BackupManifest.Shard()
-    var (end, position) = (Offset.zero, 0)
+    var end = Offset.zero
+    var position = 0
     do {
       while true {
         let page = try read("shard=\(index)&offset=\(end)&state=\(position)")
-        (end, position) = (page.end, position + page.content.count)
+        end = page.end
+        position += page.content.count
         shard.start = min(page.start, end)
         try add(page.content, isLast: !page.hasMore, to: &shard.state, "\(index)-state")
         if !page.hasMore { return (shard, end) }
       }
     } catch let error as ClientError {
-      (pending, pendingBytes, bytes) = ([], 0, before.bytes)
+      pending = []
+      pendingBytes = 0
+      bytes = before.bytes
       try removeFiles(keeping: before.files)
       throw error
     }
@@ -152,7 +160,8 @@ private final class BackupWriter {
     let limit = min(BackupWriter.partBytes.each, BackupWriter.partBytes.ofAllShards / (cluster?.shardMap.count ?? 1))
     guard isLast || pendingBytes >= limit else { return }
     let joined = Bytes(joining: pending)
-    (pending, pendingBytes) = ([], 0)
+    pending = []
+    pendingBytes = 0
     guard !joined.isEmpty else { return }
     let part = BackupManifest.Part(name: "\(id)-\(kind)-\(parts.count)", checksum: BackupManifest.checksum(of: joined))
     written.append(part.name)

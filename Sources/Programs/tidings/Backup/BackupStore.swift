@@ -75,7 +75,8 @@ struct FolderStore: BackupStore {
 
   func write(_ name: String, _ content: Bytes, checksum: String) throws(BackupError) {
     try Folder.create(path)
-    let (file, temporary) = ("\(path)/\(name)", "\(path)/\(name).\(getpid()).new")
+    let file = "\(path)/\(name)"
+    let temporary = "\(path)/\(name).\(getpid()).new"
     let descriptor = open(temporary, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0o600)
     guard descriptor >= 0 else { throw Folder.failure(file, "written") }
     defer { close(descriptor) }

@@ -25,7 +25,9 @@ public final class EventStreamProtocol: ClientProtocol {
   /// The stream ends when the client loses the `privilege`.
   public init(_ registry: Registry, isLines: Bool = false, isChunked: Bool, for privilege: Permissions.Privilege? = nil) {
     profile = ClientProfile(registry.transport(isLines ? "ndjson" : "sse"), traits: .discardsInput)
-    (self.isLines, self.isChunked, self.privilege) = (isLines, isChunked, privilege)
+    self.isLines = isLines
+    self.isChunked = isChunked
+    self.privilege = privilege
   }
 
   public func receive(_ input: UnsafeMutableRawBufferPointer, from client: Client) -> Int { input.count }

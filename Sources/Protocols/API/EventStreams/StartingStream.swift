@@ -17,7 +17,10 @@ final class StartingStream: RequestProtocol {
   private let began: () -> Void
 
   init(_ request: Request, _ stream: EventStreamProtocol, began: @escaping () -> Void) {
-    (self.request, profile, self.stream, self.began) = (request, ClientProfile(request.client.session.profile.transport), stream, began)
+    self.request = request
+    profile = ClientProfile(request.client.session.profile.transport)
+    self.stream = stream
+    self.began = began
   }
 
   func wait() {

@@ -80,7 +80,9 @@ final class Trace {
   var subscribers: [SlotKey] = []
 
   init(_ request: TraceRequest, at now: Instant) {
-    (self.request, endsAt, range) = (request, now + .milliseconds(request.milliseconds), AddressRange(request.address))
+    self.request = request
+    endsAt = now + .milliseconds(request.milliseconds)
+    range = AddressRange(request.address)
   }
 
   func selects(_ client: Client) -> Bool {
@@ -100,7 +102,10 @@ final class Trace {
   func selects(filter: Bytes) -> Bool {
     guard let own = request.topic?.bytes else { return true }
     func levels(_ filter: Bytes) -> [ArraySlice<UInt8>] { filter.array.split(separator: UInt8(ascii: "/"), omittingEmptySubsequences: false) }
-    let (one, other, any, rest) = (levels(own), levels(filter), [UInt8(ascii: "+")][...], [UInt8(ascii: "#")][...])
+    let one = levels(own)
+    let other = levels(filter)
+    let any = [UInt8(ascii: "+")][...]
+    let rest = [UInt8(ascii: "#")][...]
     guard !filter.isEmpty, own.withUnsafeBytes(Topic.isSystem) == filter.withUnsafeBytes(Topic.isSystem) else { return false }
     for (a, b) in zip(one, other) {
       if a == rest || b == rest { return true }

@@ -74,7 +74,9 @@ extension ClusterAnswers<TraceAnswer> {
     var sums: [UInt64: TraceSummary] = [:]
     for part in all.flatMap(\.value.traces) {
       var sum = sums[part.request.id] ?? TraceSummary(request: part.request, isRunning: false, events: 0, dropped: 0)
-      (sum.isRunning, sum.events, sum.dropped) = (sum.isRunning || part.isRunning, sum.events + part.events, sum.dropped + part.dropped)
+      sum.isRunning = sum.isRunning || part.isRunning
+      sum.events += part.events
+      sum.dropped += part.dropped
       sums[part.request.id] = sum
     }
     return sums.values.sorted { ($0.request.started, $0.request.id) > ($1.request.started, $1.request.id) }

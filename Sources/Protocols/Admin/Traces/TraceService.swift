@@ -10,7 +10,8 @@ final class TraceService {
   private var running: [Trace] = []
 
   init(_ registry: Registry) {
-    (edge, visits) = (registry.edge, ClientVisits(registry))
+    edge = registry.edge
+    visits = ClientVisits(registry)
     registry.everySecond.append { [unowned self] in if !traces.isEmpty { removeEnded() } }
     registry.clientChanged.append { [unowned self] in if !running.isEmpty { changed($0, $1) } }
     registry.answer(TraceQuestion.self) { [unowned self] in answer($0, $1) }

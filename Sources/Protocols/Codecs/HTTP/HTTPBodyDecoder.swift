@@ -29,10 +29,18 @@ struct HTTPBodyDecoder {
   init(_ framing: Framing, isLimited: Bool = true) {
     self.isLimited = isLimited
     switch framing {
-    case .none: (stage, remaining) = (.sized, 0)
-    case .sized(let count): (stage, remaining) = (.sized, count)
-    case .chunked: (stage, remaining) = (.chunkSize, 0)
-    case .untilClose: (stage, remaining) = (.untilClose, 0)
+    case .none:
+      stage = .sized
+      remaining = 0
+    case .sized(let count):
+      stage = .sized
+      remaining = count
+    case .chunked:
+      stage = .chunkSize
+      remaining = 0
+    case .untilClose:
+      stage = .untilClose
+      remaining = 0
     }
   }
 
@@ -74,7 +82,10 @@ struct HTTPBodyDecoder {
     -> HTTPDecodeStep
   {
     guard let line = try ChunkSizeLine.read(input, from: start, limit: limits.chunkLine) else { return .needMore }
-    if !isLimited { (received, extensionBytes) = (0, 0) }
+    if !isLimited {
+      received = 0
+      extensionBytes = 0
+    }
     guard line.extensionBytes <= limits.chunkExtensions - Int(extensionBytes) else { throw .tooManyChunkExtensions }
     guard line.size > 0 else { return try readTrailers(input, from: line.end, limits) }
     guard line.size <= limits.body - received || !isLimited else { throw .bodyTooLarge }

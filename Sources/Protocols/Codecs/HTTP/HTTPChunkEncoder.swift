@@ -45,7 +45,8 @@ public enum HTTPChunkEncoder {
 
   /// Writes the line before a chunk: its length in hexadecimal.
   @inlinable @inline(__always) static func storeLine(_ count: Int, at start: UnsafeMutableRawPointer) {
-    var (rest, at) = (count, lineLength(count) &- 2)
+    var rest = count
+    var at = lineLength(count) &- 2
     (start + at).copyMemory(from: chunkEnd.utf8Start, byteCount: 2)
     while at > 0 {
       at &-= 1

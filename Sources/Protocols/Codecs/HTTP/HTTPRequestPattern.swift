@@ -38,7 +38,8 @@ public struct HTTPRequestPattern {
     guard let pathStart = skip(0..<path.lowerBound, at: 0) else { return nil }
     let pathEnd = input.first(notIn: .path, from: pathStart, to: end)
     guard let digits = skip(path.upperBound..<length.lowerBound, at: pathEnd) else { return nil }
-    var (at, count) = (digits, 0)
+    var at = digits
+    var count = 0
     // The last condition prevents an overflow.
     while at < end, input.byte(at: at).isDigit, count <= input.byteCount {
       count = count &* 10 &+ Int(input.byte(at: at) & 0xf)

@@ -207,7 +207,10 @@ public final class HTTP2Server {
   }
 
   private func countReset() {
-    if time - resetsCountedAt > limits.resetPeriod { (resets, resetsCountedAt) = (0, time) }
+    if time - resetsCountedAt > limits.resetPeriod {
+      resets = 0
+      resetsCountedAt = time
+    }
     resets += 1
     if resets > limits.resets { nghttp2_session_terminate_session(session, UInt32(NGHTTP2_ENHANCE_YOUR_CALM.rawValue)) }
   }

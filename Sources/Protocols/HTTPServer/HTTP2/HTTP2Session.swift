@@ -33,7 +33,8 @@ final class HTTP2Session: ClientProtocol {
   private var newStreams: [HTTP2Stream] = []
 
   init(_ http: HTTPService) {
-    (self.http, lastInput) = (http, http.edge.now)
+    self.http = http
+    lastInput = http.edge.now
     server = HTTP2Server(self)
   }
 
@@ -155,7 +156,8 @@ final class HTTP2Session: ClientProtocol {
   /// Tells the clients of the streams what has happened.
   private func passOnEvents() {
     while !newStreams.isEmpty || !events.isEmpty {
-      let (opened, happened) = (newStreams, events)
+      let opened = newStreams
+      let happened = events
       newStreams.removeAll()
       events.removeAll()
       if let client = key.flatMap(edge.client) {

@@ -112,7 +112,8 @@ final class HTTP2Stream: CarriedSocket {
   /// Converts a part of the response. Returns how many bytes were accepted; nil if the stream has ended.
   func send(_ bytes: UnsafeRawBufferPointer) -> Int? {
     guard !hasOutputEnded else { return nil }
-    let (before, limit) = (pendingOutput, outputLimit)
+    let before = pendingOutput
+    let limit = outputLimit
     guard before < limit else {
       isBlocked = true
       return 0
@@ -202,7 +203,8 @@ final class HTTP2Stream: CarriedSocket {
   /// Whether the client has accepted nothing for `time`, although there is output. Call this regularly.
   func hasStalled(for time: TimeSpan, at now: Instant) -> Bool {
     guard pendingOutput > 0, takenBytes == checkedBytes, let checkedAt else {
-      (checkedBytes, checkedAt) = (takenBytes, now)
+      checkedBytes = takenBytes
+      checkedAt = now
       return false
     }
     return now - checkedAt >= time

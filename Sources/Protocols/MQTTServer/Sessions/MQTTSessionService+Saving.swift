@@ -122,9 +122,8 @@ extension MQTTSessionService {
       if let control = edge.accessControl, suffix != SessionWill.approval, sender?.mayPublish(to: view.topic, by: control, at: edge.wallTime) != true
       {
         edge.counters.requestsRefused += 1
-        let (detail, gone) = (
-          "The sender of a will may no longer publish to its topic.", ClientDescription(address: .unknown, transport: mqtt.transport.name)
-        )
+        let detail = "The sender of a will may no longer publish to its topic."
+        let gone = ClientDescription(address: .unknown, transport: mqtt.transport.name)
         edge.record(Refusal(.forbidden, detail, topic: Bytes(copying: view.topic), client: gone))
         return request(shard, .change(.removeWill(number)), for: .removeWill)
       }

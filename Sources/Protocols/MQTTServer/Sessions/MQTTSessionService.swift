@@ -260,7 +260,9 @@ extension MQTTSessionService {
     if isKept { fill(session, &save, client, persistence) }
     if !save.isStorable {
       // The session remains as it was last saved.
-      (save.subscriptions, save.progress, isKept) = (nil, nil, false)
+      save.subscriptions = nil
+      save.progress = nil
+      isKept = false
       mqtt.groups.releaseUnsavedHoldings(session)
     }
     let willAction: SessionClosing.WillAction =

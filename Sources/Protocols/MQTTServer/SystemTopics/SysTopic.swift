@@ -12,7 +12,8 @@ extension SysTopicValues {
   /// dashboards work.
   var topics: [SysTopic] {
     let report = report
-    let (traffic, load) = (report.traffic, report.load)
+    let traffic = report.traffic
+    let load = report.load
     var list = SysTopicList()
     list.root = "$SYS/broker/"
     list.add("version", "tidings version \(version)")

@@ -26,7 +26,8 @@ final class SystemTopicService {
 
   func requestValues() {
     edge.node.summary { [self] summary in
-      let (settings, clients) = (edge.settings, mqtt.clients)
+      let settings = edge.settings
+      let clients = mqtt.clients
       publish(
         SysTopicValues(
           version: settings.version, node: settings.nodeName, clients: clients.current, maximumClients: clients.highest, summary: summary))

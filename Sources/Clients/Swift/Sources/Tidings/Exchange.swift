@@ -51,7 +51,9 @@ final class Exchange: Sendable {
     // the socket is writable. So a short request opens the connection, in a session where no other request can take it.
     let lease = Sessions.Lease()
     var opener = request
-    (opener.httpMethod, opener.httpBody, opener.timeoutInterval) = ("OPTIONS", nil, Transport.requestTimeout)
+    opener.httpMethod = "OPTIONS"
+    opener.httpBody = nil
+    opener.timeoutInterval = Transport.requestTimeout
     _ = try await Exchange(opener, lease: lease).next()
     return Exchange(request, lease: lease)
     #else

@@ -74,7 +74,8 @@ public actor Subscription: AsyncSequence {
     if consumer != nil {
       // The stream of a consumer does not say when the consumer exists. The answer to a poll does.
       var poll = query
-      (poll.format, poll.limit) = (nil, 1)
+      poll.format = nil
+      poll.limit = 1
       try await transport.send(Transport.Request(path: "v1/events", body: JSONEncoder().encode(poll), topics: filters)) { reply in
         guard case .response(let response, _) = reply.first, response.mimeType == "application/json" else {
           throw TidingsError.notANode(reply.node)
@@ -111,7 +112,8 @@ public actor Subscription: AsyncSequence {
   private func nextEvent() async throws -> ServerSentEvent? {
     while true {
       if Task.isCancelled {
-        (exchange, reconnectDelay) = (nil, .zero)
+        exchange = nil
+        reconnectDelay = .zero
         throw CancellationError()
       }
       if let event = initialEvents.popLast() { return event }
@@ -174,7 +176,8 @@ public actor Subscription: AsyncSequence {
       return .gap(gap)
     case "tidings.revoked":
       // The stream would continue without these topics, and its cursor would pass their messages. A new request is refused or renews the token and the grants.
-      (exchange, reconnectDelay) = (nil, .zero)
+      exchange = nil
+      reconnectDelay = .zero
       return nil
     case "tidings.closed":
       // The node ends the stream after its last topic, and the next request says so. With a wildcard, there is no last topic.

@@ -118,7 +118,8 @@ actor Transport {
         let left = deadline - .now
         if left <= .zero, failures >= nodes.count {
           var last = TidingsError(.unavailable, "\(failure) Gave up after \(retryFor). Check the address and the cluster, and try again.")
-          (last.status, last.outcome) = (failure.status, outcome)
+          last.status = failure.status
+          last.outcome = outcome
           throw last
         }
         delay = max(.zero, min(delay, left))

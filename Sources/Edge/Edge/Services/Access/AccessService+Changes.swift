@@ -17,7 +17,8 @@ extension AccessService {
     copiedChanges = count
     let new = shared.state
     let stored = new.stored ?? control?.policy.stored ?? .empty
-    (control, edge.isAccessEnforced) = (new.control, new.control != nil)
+    control = new.control
+    edge.isAccessEnforced = new.control != nil
     control?.policy.stored = stored
     guard exchange(&rulesVersion, with: new.version).ofFiles != new.version.ofFiles else { return }
     knownGrants = [:]
@@ -27,7 +28,8 @@ extension AccessService {
   /// Applies the newest rules and lists to the connected clients too, in the steps of a `Sweep`.
   func applyChanges() {
     catchUp()
-    let (new, old) = (rulesVersion, exchange(&sweptVersion, with: rulesVersion))
+    let new = rulesVersion
+    let old = exchange(&sweptVersion, with: rulesVersion)
     if new.ofFiles != old.ofFiles { sweepsForFiles = true }
     if new.newest != old.newest { checkAllClients() }
     // Each event loop gets the new rules, but the node has changed only once.
@@ -139,7 +141,8 @@ extension AccessService {
       connection.endAccess(.expired)
       return connection.setAccess(everybody)
     }
-    let (remaining, warning) = (Int(min(end.milliseconds - host.wallTime.milliseconds, Int64(Int32.max))), Self.warningTime.milliseconds)
+    let remaining = Int(min(end.milliseconds - host.wallTime.milliseconds, Int64(Int32.max)))
+    let warning = Self.warningTime.milliseconds
     if remaining <= warning, !exchange(&connection.isExpiryAnnounced, with: true) { connection.notify(.accessExpires(at: end)) }
     edge.visits.request(Int(connection.key.index), at: now + .milliseconds(remaining > warning ? remaining - warning : remaining))
   }
@@ -158,5 +161,8 @@ struct Revocations {
   fileprivate var count = 0
   fileprivate var user: String?
 
-  fileprivate mutating func add(_ name: String?) { (count, user) = (count + 1, name ?? user) }
+  fileprivate mutating func add(_ name: String?) {
+    count += 1
+    user = name ?? user
+  }
 }

@@ -22,7 +22,8 @@ extension AccessService {
 
   /// Continues like `signIn`, immediately or when the password has its turn.
   func awaitTurn(_ waiting: WaitingPassword, _ gate: any SharedPasswordGate, _ connection: Connection) -> SignInResult? {
-    let (loop, now) = (id.value, now)
+    let loop = id.value
+    let now = now
     let (number, turns) = gate.update { $0.add(waiting.attempt, on: loop, at: now) }
     for turn in turns where turn.number != number { nodeServices.deliver(turn) }
     if let own = turns.first(where: { $0.number == number }) { return use(own, waiting, connection) }

@@ -156,7 +156,8 @@ final class AccessService: EdgeService {
       maximumKnown = max(Self.usualKnown, 2 * known.count)
     }
     known[digest] = access
-    (access.digest, access.rulesVersion) = (digest, rulesVersion.newest)
+    access.digest = digest
+    access.rulesVersion = rulesVersion.newest
     return access
   }
 

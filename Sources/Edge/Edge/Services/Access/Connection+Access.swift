@@ -70,7 +70,9 @@ extension Connection {
     reader.dropPages()
     reader.cursors.remove(lost)
     guard !reader.cursors.isEmpty else { return false }
-    (reader.hasAnnouncedStart, reader.hasOutput, reader.storedCursor) = (old.hasAnnouncedStart, old.hasOutput, old.storedCursor)
+    reader.hasAnnouncedStart = old.hasAnnouncedStart
+    reader.hasOutput = old.hasOutput
+    reader.storedCursor = old.storedCursor
     edge.reading.release(old, of: self)
     edge.reading.start(reader, on: self, format: format)
     reportRevoked(lost)

@@ -63,7 +63,8 @@ struct AudienceStream {
     contents.base.clear()
     contents.hasUnstored = false
     for index in 0..<count { contents.base.append(offset(index)) }
-    (contents.start, contents.oldestUnsent) = (end, nil)
+    contents.start = end
+    contents.oldestUnsent = nil
   }
 
   mutating func append(_ piece: RenderArena.Piece, arena: inout RenderArena) {

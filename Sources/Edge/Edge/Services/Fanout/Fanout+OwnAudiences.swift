@@ -65,7 +65,8 @@ extension Fanout {
   func finishChange(of audience: Audience, _ format: EventFormat) {
     guard let own = audience.own else { return }
     audience.stream.trim(to: audience.stream.end, arena: &self[audience.format].arena)
-    (audience.format, audience.parkedOffsets) = (format, nil)
+    audience.format = format
+    audience.parkedOffsets = nil
     let shards = own.shardCounts.indices.filter { own.shardCounts[$0] > 0 }.map { ShardID($0) }
     if shards != audience.shards { setShards(of: audience, to: shards) }
   }

@@ -61,7 +61,8 @@ final class Fanout {
   var counters = FanoutCounters()
 
   init(host: any EdgeHost, sockets: EdgeSockets, cluster: ClusterID, shardMap: ShardMap, limits: FanoutLimits) {
-    (self.host, self.sockets) = (host, sockets)
+    self.host = host
+    self.sockets = sockets
     self.shardMap = shardMap
     self.limits = limits
     renderer = EventRenderer(cluster: cluster)
@@ -228,7 +229,8 @@ final class Fanout {
         if isOverloaded { isFinished.withStored[Int(index)] = true }
         continue
       }
-      let (rendered, shards) = (self[audience.format], audience.shards)
+      let rendered = self[audience.format]
+      let shards = audience.shards
       if audience.stream.isEmpty {
         audience.stream.begin(shards: shards.count, arena: &rendered.arena) { $0 == shardIndex ? before : feeds[shards[$0].index].upTo }
       }
@@ -291,7 +293,8 @@ final class Fanout {
         if isOverloaded, !audience.hasReaders { isFinished.withUnstored[Int(index)] = true }
         continue
       }
-      let (rendered, shards) = (self[audience.format], audience.shards)
+      let rendered = self[audience.format]
+      let shards = audience.shards
       if audience.stream.isEmpty { audience.stream.begin(shards: shards.count, arena: &rendered.arena) { feeds[shards[$0].index].upTo } }
       rendered.append(unstored: record, shard, number: recordNumber, to: audience)
       audience.stream.mark(shard: AudienceStream.unstored, offset: .zero)
@@ -362,7 +365,8 @@ final class Fanout {
 
   /// Appends a heartbeat to the audience's stream.
   func appendHeartbeat(to audience: Audience, now: Instant) {
-    let (rendered, cursor) = (self[audience.format], cursor(of: audience))
+    let rendered = self[audience.format]
+    let cursor = cursor(of: audience)
     if audience.stream.isEmpty { audience.stream.begin(shards: cursor.count, arena: &rendered.arena) { cursor[$0] } }
     let isDue = !rendered.carriesCursor || now - audience.announcedAt >= limits.cursorRefresh
     let hasMoved = isDue && progress(of: audience) != audience.announcedProgress

@@ -133,17 +133,21 @@ extension Connection: ReaderClient {
     guard let start = records.baseAddress, !records.isEmpty else { return true }
     beginMessages(of: reader)
     let shard = cursors.shard
-    let (rendered, time) = (edge.fanout[format], edge.time(of: RecordView(trusting: start), shard))
+    let rendered = edge.fanout[format]
+    let time = edge.time(of: RecordView(trusting: start), shard)
     if output.own.isEmpty, records.count > edge.outputs.largeBuffer.capacity / 8, output.own.capacity < edge.outputs.largeBuffer.capacity {
       let buffer = exchange(&edge.outputs.largeBuffer, with: ByteBuffer())
       output.own = buffer
     }
     precondition(!rendered.carriesCursor || reader.cursors.count == 1, "a cursor in each message requires a single subscription")
-    let (encoder, renderer) = (rendered.encoder, edge.renderer)
+    let encoder = rendered.encoder
+    let renderer = edge.renderer
     let shardCursors = reader.cursors[0].shardCursors
-    var (count, last) = (0, Offset.zero)
+    var count = 0
+    var last = Offset.zero
     for record in RecordSequence(trusting: records) {
-      (count, last) = (count + 1, record.offset)
+      count += 1
+      last = record.offset
       guard rendered.carriesCursor else {
         encoder.appendMessage(record, shard, at: time, isCurrent: false, into: &output.own)
         continue
@@ -168,7 +172,8 @@ extension Connection: ReaderClient {
     if let poll = reader.poll { return edge.polls.add(record, shard, isCurrent: true, to: poll, reader, self) }
     guard let format = reader.format, !deliversItself else { return session.deliver(record, shard, isCurrent: true, self) }
     beginOutput(of: reader)
-    let (encoder, time) = (edge.fanout[format].encoder, edge.time(of: record, shard))
+    let encoder = edge.fanout[format].encoder
+    let time = edge.time(of: record, shard)
     write { encoder.appendMessage(record, shard, at: time, isCurrent: true, into: &$0) }
     observeDelivery(of: record)
     return true
@@ -181,7 +186,8 @@ extension Connection: ReaderClient {
     sendNewest(reader)
     guard let format = reader.format, !deliversItself else { return report(SubscriptionEvent.gap(gap)) }
     beginOutput(of: reader)
-    let (encoder, before) = (edge.fanout[format].encoder, output.own.count)
+    let encoder = edge.fanout[format].encoder
+    let before = output.own.count
     write { encoder.appendGap(gap, reader.positions, into: &$0) }
     if output.own.count == before { closeWhenSent() }
   }

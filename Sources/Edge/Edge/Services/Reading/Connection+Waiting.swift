@@ -125,7 +125,8 @@ extension Connection {
 
   /// The last subscription of the client has ended.
   func forgetWaiting() {
-    (wantsNewest, dropsUnstored) = (false, false)
+    wantsNewest = false
+    dropsUnstored = false
     if unstoredBacklog != nil { unstoredBacklog = nil }
   }
 

@@ -18,7 +18,9 @@ final class Poll {
   fileprivate let then: (Result<PollResult, ShardError>) -> Void
 
   init(_ request: PollRequest, at now: Instant, then: @escaping (Result<PollResult, ShardError>) -> Void) {
-    (format, limit, self.then) = (request.format, request.limit, then)
+    format = request.format
+    limit = request.limit
+    self.then = then
     deadline = request.wait > .zero ? now + request.wait : nil
   }
 
@@ -38,7 +40,8 @@ final class Poll {
   func add(_ gap: SubscriptionGap) {
     var gap = gap
     if let earlier = result.gap {
-      (gap.from, gap.reason) = (earlier.from, earlier.reason)
+      gap.from = earlier.from
+      gap.reason = earlier.reason
       gap.skipped = earlier.skipped.flatMap { first in gap.skipped.map { first &+ $0 } }
     }
     result.gap = gap
@@ -108,14 +111,16 @@ final class PollService: EdgeService {
     poll.dropEmptyResult()
     audience.remove(reader: connection.key)
     audience.waiters.append((connection.key, audience.stream.end))
-    (connection.reader, connection.waitingPoll) = (nil, reader)
+    connection.reader = nil
+    connection.waitingPoll = reader
     connection.setTimer(after: deadline - now)
   }
 
   func finish(_ poll: Poll, _ reader: Reader, _ connection: Connection, error: ShardError? = nil) {
     connection.sendNewest(reader)
     connection.stopReading()
-    (poll.result.positions, poll.result.valuesPosition) = (reader.positions, reader.valuesPosition)
+    poll.result.positions = reader.positions
+    poll.result.valuesPosition = reader.valuesPosition
     poll.then(error.map { .failure($0) } ?? .success(poll.result))
   }
 
@@ -221,7 +226,8 @@ final class PollService: EdgeService {
     }
     result.count = audience.stream.messages(from: position)
     result.positions = zip(audience.shards, fanout.cursor(of: audience)).map { Position($0, $1) }
-    (result.hasEnded, result.isLive) = (fanout.areClosed(audience.filters), true)
+    result.hasEnded = fanout.areClosed(audience.filters)
+    result.isLive = true
     return result
   }
 }

@@ -19,7 +19,9 @@ extension ReadingService {
     }
     audience.emptySince = nil
     fanout.addReader(to: audience, connection.key)
-    (reader.audience, reader.wantedFormat, reader.isInReaderList) = (audience, nil, true)
+    reader.audience = audience
+    reader.wantedFormat = nil
+    reader.isInReaderList = true
     return true
   }
 

@@ -66,7 +66,9 @@ extension ReadingService {
   }
 
   @inline(__always) private func deliverStored(in order: PushSequencer.Order, beforeEach: (ShardID, RecordView) -> Void) {
-    let (fanout, now, wallTime) = (fanout, now, host.wallTime)
+    let fanout = fanout
+    let now = now
+    let wallTime = host.wallTime
     let delivered = pushes.deliver(at: now, in: fanout.hasSubscribersOfSeveralShards ? order : .byShard) { shard, record in
       beforeEach(shard, record)
       fanout.deliver(record, shard, now: now, wallTime: wallTime)

@@ -39,7 +39,8 @@ extension ReadingService {
   /// The member is about to leave, and no reader can find unstored messages again. If it lacks any, it takes the rest of the stream along.
   func keepUnstored(_ connection: Connection) {
     guard let audience = connection.audience else { return }
-    let (position, end) = (audience.members[connection.memberIndex].position, audience.stream.end)
+    let position = audience.members[connection.memberIndex].position
+    let end = audience.stream.end
     guard audience.stream.unstoredMessages(from: position) > 0 else { return }
     connection.write { output in
       audience.stream.forEachPiece(in: position..<end) { output.append(UnsafeRawBufferPointer(start: $0.start, count: $0.count)) }
@@ -100,7 +101,8 @@ extension ReadingService {
     let cursor = offsets(ofMember: connection, in: audience)
     var cursors: [SubscriptionCursor]
     if let subscriptions = connection.subscriptionSet {
-      (cursors, subscriptions.resting) = (subscriptions.resting, [])
+      cursors = subscriptions.resting
+      subscriptions.resting = []
       for index in cursors.indices { cursors[index].move(to: cursor, of: audience, settings.shardMap) }
     } else {
       let shardCursors = audience.shards.indices.map { index in
@@ -112,7 +114,8 @@ extension ReadingService {
     }
     for index in cursors.indices { cursors[index].isAnnounced = true }
     let reader = Reader(goal: .subscribe(audience.format), cursors: cursors)
-    (reader.hasAnnouncedStart, reader.hasOutput) = (true, true)
+    reader.hasAnnouncedStart = true
+    reader.hasOutput = true
     leaveAudience(connection)
     reader.storedCursor = exchange(&connection.storedCursor, with: nil)
     start(reader, on: connection, format: audience.format)

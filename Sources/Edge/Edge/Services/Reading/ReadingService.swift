@@ -55,7 +55,8 @@ extension ReadingService {
   /// Attaches the reader to the connection. It starts at the end of the turn, so that many changes of subscriptions create only one audience.
   /// Without a format, it keeps no filters alive.
   func start(_ reader: Reader, on connection: Connection, format: EventFormat?) {
-    (connection.reader, reader.wantedFormat) = (reader, format)
+    connection.reader = reader
+    reader.wantedFormat = format
     connection.requestVisit()
     scheduleReader(of: connection)
   }

@@ -27,7 +27,10 @@ struct Subscriptions: SubscriptionCommands {
   let connection: Connection
   let subscriber: any Subscriber
 
-  init(of subscriber: any Subscriber, _ connection: Connection) { (self.subscriber, self.connection) = (subscriber, connection) }
+  init(of subscriber: any Subscriber, _ connection: Connection) {
+    self.subscriber = subscriber
+    self.connection = connection
+  }
 
   var edge: EdgeReactor { connection.edge }
 
@@ -112,7 +115,10 @@ struct Subscriptions: SubscriptionCommands {
       connection.wantsNewest = true
     }
     var cursor = edge.makeCursor(for: query, subscription: name)
-    if let stored { (cursor.storedCursor, cursor.isResumed) = (stored.cursor, !stored.isNew) }
+    if let stored {
+      cursor.storedCursor = stored.cursor
+      cursor.isResumed = !stored.isNew
+    }
     add([cursor])
     return nil
   }

@@ -63,7 +63,8 @@ extension MQTTChannel {
 
   /// Whether a QoS 1 or 2 message is new and allowed. If not, this function also sends the response.
   private mutating func isNewMessage(_ publish: MQTTPublish, into output: inout MQTTChannelOutput) -> Bool {
-    let (identifier, active) = (publish.packetIdentifier, active)
+    let identifier = publish.packetIdentifier
+    let active = active
     let isExactlyOnce = publish.qos == .exactlyOnce
     if isExactlyOnce, active.incoming.isUnreleased(identifier) {
       // The same message again, regardless of its DUP flag ([MQTT-4.3.3-10]).
@@ -135,7 +136,8 @@ extension MQTTChannel {
   public mutating func published(
     _ ticket: MQTTTicket, _ outcome: MQTTPublishOutcome, at now: Instant, into output: inout MQTTChannelOutput
   ) {
-    let (wasPaused, active) = (isPaused, active)
+    let wasPaused = isPaused
+    let active = active
     switch outcome {
     case .accepted: active.incoming.answer(ticket, .success, nil)
     case .acceptedWithoutSubscribers: active.incoming.answer(ticket, .noMatchingSubscribers, nil)

@@ -138,7 +138,9 @@ extension FieldReader<MQTTSessionDecodeError> {
     let reason = try u8()
     let shard = try number()
     guard shard <= UInt64(UInt16.max) else { throw .invalidValue }
-    let (from, to, skipped) = (try number(), try number(), try number())
+    let from = try number()
+    let to = try number()
+    let skipped = try number()
     return MQTTSessionProgress.Gap(reason: reason, shard: UInt16(shard), from: from, to: to, skipped: skipped == 0 ? nil : skipped - 1)
   }
 
